@@ -17,12 +17,17 @@ pub struct Shell {
     log: PathBuf,
 }
 
+/// The name with which programs of a command log in at PostgreSQL.
+pub fn application(dir: &Path) -> String {
+    dir.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
 impl Cluster {
     /// Starts a command in `dir`, which is below the directory of the region. It has the user of PostgreSQL, the
     /// network of the region, and the variables with which PostgreSQL's programs and `regent` find their servers.
     pub fn shell(&self, region: usize, dir: &Path, script: &str, log: &Path) -> anyhow::Result<Shell> {
         let mut command = self.network.command(region, Path::new("/bin/bash"), self.run.user())?;
-        command.args(["-c", script]).env("DIR", dir);
+        command.args(["-c", script]).env("DIR", dir).env("PGAPPNAME", application(dir));
         let path = std::env::var_os("PATH").unwrap_or_default();
         let programs = [self.postgres_bin().to_owned(), self.run.path().join("bin")];
         command.env("PATH", std::env::join_paths(programs.into_iter().chain(std::env::split_paths(&path)))?);

@@ -17,6 +17,18 @@ pub fn as_superuser(cluster: &Cluster, region: usize, sql: &str) -> anyhow::Resu
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
+/// Ends the sessions of a program that did not end them itself. PostgreSQL does not notice that a client is gone while
+/// it works for it, so the locks of such a session would stay.
+pub fn end_sessions(cluster: &Cluster, region: usize, application: &str) -> anyhow::Result<()> {
+    let statement = format!(
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = '{application}'"
+    );
+    // The locks may be in the usual database.
+    let output = psql(cluster, region, &statement).args(["-d", "template1"]).output();
+    ensure!(output.context("cannot run psql")?.status.success(), "the sessions of {application} may go on");
+    Ok(())
+}
+
 /// The command for that.
 pub fn psql(cluster: &Cluster, region: usize, sql: &str) -> Command {
     let (dir, port) = (cluster.run_dir().region(region), cluster.postgres(region).port());

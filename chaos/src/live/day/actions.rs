@@ -9,6 +9,8 @@ use anyhow::Context;
 use crate::clock::now_ns;
 use crate::cluster::Cluster;
 use crate::cluster::processes;
+use crate::cluster::shell::application;
+use crate::cluster::superuser::end_sessions;
 use crate::cluster::topology::REGIONS;
 use crate::record::ActionRecord;
 use crate::scenario::action::Action;
@@ -53,6 +55,8 @@ impl Ongoing {
     pub async fn end(self, cluster: &Cluster) -> anyhow::Result<ActionRecord> {
         for (region, dir) in &self.places {
             processes::kill_all_under(dir)?;
+            // A server that refuses this is stopped, and has no sessions.
+            let _ = end_sessions(cluster, *region, &application(dir));
             fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))?;
             if let Some(undo) = &self.action.undo {
                 self.undo(cluster, *region, undo).await?;

@@ -26,7 +26,7 @@ pub struct Settings {
     pub port: u16,
     /// The directory of the unix socket. If it is missing, it is made with mode 0700.
     pub socket_dir: PathBuf,
-    /// The role that the agent connects as, only over the unix socket.
+    /// The role that the agent connects as, over the unix socket.
     pub superuser: String,
     /// The database that the agent connects to.
     pub database: String,

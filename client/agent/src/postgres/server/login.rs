@@ -120,7 +120,7 @@ pub(crate) fn refusal(settings: &Settings, error: &Error) -> String {
     if socket.exists() {
         return words(error);
     }
-    format!("its socket {} is gone, and a restart of PostgreSQL makes it again", socket.display())
+    format!("its socket {} is gone, and a new start of PostgreSQL makes it again", socket.display())
 }
 
 /// Whether the server refuses only this login or statement, so that it may serve every client. Whatever it answers to
