@@ -206,8 +206,15 @@ fn only_the_transport_connects_and_listens() {
                 "client/agent/src/postgres/server/run.rs",
             ],
         ),
-        // Looks whether the PostgreSQL of another instance can be reached.
-        (&["TcpStream::connect"], &["client/agent/src/reach.rs"]),
+        (
+            &["TcpStream::connect"],
+            &[
+                // Looks whether the PostgreSQL of another instance can be reached.
+                "client/agent/src/reach.rs",
+                // Looks at the certificate of the agent's own PostgreSQL.
+                "client/agent/src/postgres/service/certificates.rs",
+            ],
+        ),
     ];
     let others = ["proto/src/transport/", "coordinator/src/raft/tests/", "client/agent/src/tasks_tests.rs"];
     for (words, places) in ways {

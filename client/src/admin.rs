@@ -13,7 +13,8 @@ use regent_core::quorum::Electorate;
 use regent_core::state::{Change, Group};
 use regent_proto::api::{
     Assignment, Drain, GroupStatus, Halt, InstanceStatus, NewElectorate, NewGroup, NewMode, NewParameters,
-    NewPause, NewTerms, NodeStatus, Removal, Restart, RestartPlan, Status, Switchover, SwitchoverPlan,
+    NewPause, NewTerms, NodeStatus, Removal, Restart, RestartPlan, Status, Switchover, SwitchoverOrder,
+    SwitchoverPlan,
 };
 use std::time::Duration;
 
@@ -80,7 +81,15 @@ impl Client {
     /// [`Error::Refused`] says why it cannot be done, or why it was called off; [`Error::NotFound`] names
     /// what exists.
     pub async fn switchover(&self, wish: &Switchover) -> Result<Assignment, Error> {
-        self.connection.write(|attempt| wire::switchover(attempt, wish.clone())).await
+        self.order_switchover(&wish.clone().into()).await
+    }
+
+    /// The same for a switchover that may be forced. Nodes of earlier releases force none.
+    ///
+    /// # Errors
+    /// As for [`switchover`](Self::switchover).
+    pub async fn order_switchover(&self, order: &SwitchoverOrder) -> Result<Assignment, Error> {
+        self.connection.write(|attempt| wire::switchover(attempt, order.clone())).await
     }
 
     /// What a switchover would do. Nothing is changed.
@@ -88,7 +97,15 @@ impl Client {
     /// # Errors
     /// [`Error::Refused`] says why it would be refused; [`Error::NotFound`] names what exists.
     pub async fn plan_switchover(&self, wish: &Switchover) -> Result<SwitchoverPlan, Error> {
-        self.connection.read(|attempt| wire::plan_switchover(attempt, wish.clone())).await
+        self.plan_order(&wish.clone().into()).await
+    }
+
+    /// The same for a switchover that may be forced. The remarks of the plan say what that costs.
+    ///
+    /// # Errors
+    /// As for [`plan_switchover`](Self::plan_switchover).
+    pub async fn plan_order(&self, order: &SwitchoverOrder) -> Result<SwitchoverPlan, Error> {
+        self.connection.read(|attempt| wire::plan_switchover(attempt, order.clone())).await
     }
 
     /// Restarts an instance's PostgreSQL. Returns what was done, once the instance is back. No commit fails

@@ -74,6 +74,7 @@ pub use regent_core::restart::How;
 pub use regent_core::state::{Change, Group, Pause};
 pub use regent_proto::api::{
     Assignment, Consistency, Forecast, GroupStatus, InstanceStatus, NewGroup, NewMode, NewParameters,
-    NewTerms, NodeStatus, Primary, Restart, RestartPlan, Status, Switching, Switchover, SwitchoverPlan,
+    NewTerms, NodeStatus, Primary, Restart, RestartPlan, Status, Switching, Switchover, SwitchoverOrder,
+    SwitchoverPlan,
 };
 pub use regent_proto::transport::{Tls, TlsError, TlsFiles, TlsMode};

@@ -6,8 +6,8 @@ use regent_core::ids::{GroupName, NodeId, RegionName};
 use regent_core::state::{Change, Group};
 use regent_proto::api::{
     Assignment, Drain, GroupStatus, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause,
-    NewTerms, NodeStatus, PrimaryQuery, Removal, Restart, RestartPlan, Status, Switchover, SwitchoverPlan,
-    Told, WatchQuery,
+    NewTerms, NodeStatus, PrimaryQuery, Removal, Restart, RestartPlan, Status, SwitchoverOrder,
+    SwitchoverPlan, Told, WatchQuery,
 };
 use regent_proto::convert::{ConvertError, regions};
 use regent_proto::v1::admin_client::AdminClient;
@@ -106,12 +106,15 @@ pub(crate) async fn history(attempt: Attempt, group: GroupName) -> Result<Vec<Ch
     Ok(changes.collect::<Result<_, _>>()?)
 }
 
-pub(crate) async fn switchover(attempt: Attempt, wish: Switchover) -> Result<Assignment, Fault> {
+pub(crate) async fn switchover(attempt: Attempt, wish: SwitchoverOrder) -> Result<Assignment, Fault> {
     let answer = attempt.admin().switchover(attempt.request(wish.into())).await?;
     Ok(answer.into_inner().try_into()?)
 }
 
-pub(crate) async fn plan_switchover(attempt: Attempt, wish: Switchover) -> Result<SwitchoverPlan, Fault> {
+pub(crate) async fn plan_switchover(
+    attempt: Attempt,
+    wish: SwitchoverOrder,
+) -> Result<SwitchoverPlan, Fault> {
     let answer = attempt.admin().plan_switchover(attempt.request(wish.into())).await?;
     Ok(answer.into_inner().try_into()?)
 }

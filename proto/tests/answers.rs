@@ -8,7 +8,7 @@ use regent_core::level::{Level, Outdated};
 use regent_core::replication::Policy;
 use regent_proto::api::{
     Assignment, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms,
-    PrimaryQuery, Removal, Status, Switchover, SwitchoverPlan, Told, WatchQuery,
+    PrimaryQuery, Removal, Status, SwitchoverOrder, SwitchoverPlan, Told, WatchQuery,
 };
 use regent_proto::convert::{ConvertError, outdated, outdated_in};
 use regent_proto::v1;
@@ -79,7 +79,8 @@ fn what_is_asked() {
     let from = [("orders".to_owned(), 7)].into();
     unchanged::<_, WatchQuery>(v1::WatchRequest { groups: vec!["billing".into(), "orders".into()], from });
     for (to, wait_ms) in [(Some("west".to_owned()), None), (None, Some(50_000))] {
-        unchanged::<_, Switchover>(v1::SwitchoverRequest { group: "orders".into(), to, wait_ms });
+        let force = to.is_some();
+        unchanged::<_, SwitchoverOrder>(v1::SwitchoverRequest { group: "orders".into(), to, wait_ms, force });
     }
     for (lag_bytes, pause_ms) in [(Some(9), None), (None, Some(265))] {
         let (from, to) = ("east".into(), "west".into());
@@ -90,6 +91,7 @@ fn what_is_asked() {
             lag_bytes,
             pause_ms,
             archive: "archive_command fails".into(),
+            remarks: vec!["west: it offers no TLS".into()],
         });
     }
     for drained in [true, false] {

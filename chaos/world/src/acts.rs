@@ -104,7 +104,7 @@ impl World {
         let peer = &mut self.nodes[at];
         let name = &self.groups[group];
         let Some(known) = peer.state.groups.get(name) else { return };
-        let wish = Wish { to: Some(to), wait: WAIT, drained: &peer.state.drained };
+        let wish = Wish { to: Some(to), wait: WAIT, drained: &peer.state.drained, is_forced: false };
         let region_of = |id| peer.state.nodes.get(&id).map(|node| node.region.clone());
         match check(known, peer.view.group(name), wish, region_of, now) {
             Ok(plan) => peer.view.ask_hand_over(name, plan.wish, now),
@@ -120,7 +120,7 @@ impl World {
         let me = self.hosts[who].me.clone();
         let peer = &mut self.nodes[at];
         let Some(known) = peer.state.groups.get(&me.group) else { return };
-        let wish = Wish { to: None, wait: WAIT, drained: &peer.state.drained };
+        let wish = Wish { to: None, wait: WAIT, drained: &peer.state.drained, is_forced: false };
         let region_of = |id| peer.state.nodes.get(&id).map(|node| node.region.clone());
         match restart::check(known, peer.view.group(&me.group), &me.instance, wish, region_of, now) {
             Ok(plan) => peer.view.ask_hand_over(&me.group, plan.wish, now),

@@ -55,7 +55,7 @@ impl World {
         if postgres.role == Role::Primary && !postgres.stops() {
             postgres.told_to_stop = true;
             let life = postgres.life;
-            let takes = duration(&Task::StopFor { without: BTreeSet::new() });
+            let takes = duration(&Task::stop_of_standby());
             self.at(self.now + takes, Happening::WalEnds(who, life));
         }
     }
@@ -70,7 +70,7 @@ impl World {
             return self.at(self.now + LOOK_EVERY, Happening::WalEnds(who, life));
         }
         let without = match &postgres.task {
-            Some((Task::StopFor { without }, _)) => Some(without.clone()),
+            Some((Task::StopFor { without, .. }, _)) => Some(without.clone()),
             _ => None,
         };
         let fails = without.is_some() && postgres.broken;
@@ -137,7 +137,7 @@ impl World {
         };
         match &task {
             Task::StopCleanly => self.send_all_wal(who, &BTreeSet::new()),
-            Task::StopFor { without } if !has_sent_all => self.send_all_wal(who, without),
+            Task::StopFor { without, .. } if !has_sent_all => self.send_all_wal(who, without),
             _ => {}
         }
         let gone = source.as_ref().and_then(|source| self.hosts[who].postgres.beyond(source));

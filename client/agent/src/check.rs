@@ -156,11 +156,15 @@ pub(super) async fn look(config: &Config, server: &Server, known: bool) -> Vec<F
         Ok(Directory::Foreign { what }) if !server.half_rewound() => {
             found.push(fault("postgres.data_dir", format!("it has {what}")))
         }
-        Ok(Directory::Cluster(_)) => found.extend(server.expect_replaceable().err().map(|error| {
-            let what =
-                format!("this instance works, but could not be copied again if that is needed: {error}");
-            Finding::Hint(what)
-        })),
+        Ok(Directory::Cluster(_)) => {
+            found.extend(server.expect_replaceable().err().map(|error| {
+                let what =
+                    format!("this instance works, but could not be copied again if that is needed: {error}");
+                Finding::Hint(what)
+            }));
+            let obstacles = server.start_obstacles().await.into_iter();
+            found.extend(obstacles.map(|why| Finding::Fault(format!("PostgreSQL would not start: {why}"))));
+        }
         Ok(_) => {}
         Err(error) => found.push(fault("postgres.data_dir", with_causes(&error))),
     }

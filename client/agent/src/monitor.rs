@@ -4,7 +4,7 @@ use super::copies::Copies;
 use super::nearness::Nearness;
 use super::store::Store;
 use super::with_causes;
-use crate::postgres::{self, Directory, Server, StreamNames};
+use crate::postgres::{self, Directory, Inspection, Inspector, Server, SetupMemory, StreamNames};
 use regent_core::agent::{Event, Observation, Upstream};
 use regent_core::archive::Archive;
 use regent_core::fitness::Trouble;
@@ -62,6 +62,8 @@ pub(super) enum About {
     Reach,
     /// Copies of instances that stream from this server.
     Copies,
+    /// Certificates that PostgreSQL needs.
+    Certificates,
 }
 
 impl About {
@@ -77,6 +79,7 @@ impl About {
             About::Nodes => ProblemKind::NodeWithoutPromise,
             About::Reach => ProblemKind::StandbyUnreachable,
             About::Copies => ProblemKind::CopyStreams,
+            About::Certificates => ProblemKind::PostgresCertificateExpires,
         }
     }
 }
@@ -111,6 +114,7 @@ struct Facts {
     unwritable: Option<String>,
     /// How the server of that process is set up.
     setup: Option<(i32, Box<Setup>)>,
+    inspection: Option<Arc<Inspection>>,
     /// Where the WAL ended when it was last read.
     wal_end: Option<WalEnd>,
     /// What became of the parameters of the group.
@@ -238,6 +242,7 @@ pub(super) fn start(server: Arc<Server>, state_dir: PathBuf, events: mpsc::Sende
     tokio::spawn(watch_free_space(server.clone(), monitor.clone()));
     tokio::spawn(watch_record(state_dir, monitor.clone()));
     tokio::spawn(watch_setup(server.clone(), monitor.clone()));
+    tokio::spawn(watch_service(server.clone(), monitor.clone()));
     tokio::spawn(watch_wal_end(server.clone(), monitor.clone()));
     tokio::spawn(observe_regularly(server, monitor.clone(), events));
     monitor
@@ -295,10 +300,22 @@ async fn watch_record(state_dir: PathBuf, monitor: Arc<Monitor>) {
 
 /// This reads files, so it is a task of its own as well.
 async fn watch_setup(server: Arc<Server>, monitor: Arc<Monitor>) {
-    let mut held_up = None;
+    let mut memory = SetupMemory::default();
     loop {
-        if let Some((pid, setup)) = server.setup(&mut held_up).await {
+        if let Some((pid, setup)) = server.setup(&mut memory).await {
             monitor.facts().setup = Some((pid, Box::new(setup)));
+        }
+        tokio::time::sleep(SETUP_INTERVAL).await;
+    }
+}
+
+/// This runs programs, and must not delay the looks at the setup.
+async fn watch_service(server: Arc<Server>, monitor: Arc<Monitor>) {
+    let mut inspector = Inspector::default();
+    loop {
+        if let Some(inspection) = server.inspect(&mut inspector).await {
+            monitor.set_warning(About::Certificates, inspection.expiring.join("; "));
+            monitor.facts().inspection = Some(Arc::new(inspection));
         }
         tokio::time::sleep(SETUP_INTERVAL).await;
     }
@@ -485,7 +502,10 @@ fn running(
     let hang = waits_in_vain(&seen).map(|words| Trouble::new(ProblemKind::CommitsHang, words));
     let warnings: Vec<Trouble> = hang.into_iter().chain(warnings).collect();
     let setup = setup.filter(|(pid, _)| seen.pid == Some(*pid));
-    let setup = setup.map(|(_, setup)| Box::new(Setup { shared, ..*setup }));
+    let inspection = facts.inspection.filter(|inspection| seen.pid == Some(inspection.pid));
+    let service = inspection.as_ref().map(|inspection| inspection.service.clone());
+    let start_obstacles = inspection.map(|inspection| inspection.start_obstacles.clone()).unwrap_or_default();
+    let setup = setup.map(|(_, setup)| Box::new(Setup { shared, service, start_obstacles, ..*setup }));
     // A standby keeps the values of its primary, whatever its own files say.
     let raised = setup.as_deref().filter(|_| recovering);
     let raised = raised.map(|setup| setup.next_capacity.too_low_for(&setup.capacity)).unwrap_or_default();

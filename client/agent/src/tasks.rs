@@ -286,7 +286,9 @@ impl Runner {
             }
             Task::StopImmediately => self.stop(Mode::Immediate, HARD_STOP).await,
             Task::StopCleanly => self.stop(Mode::Fast, CLEAN_STOP).await,
-            Task::StopFor { without } => self.stop_for(without, &known.instances).await,
+            Task::StopFor { without, subscribers } => {
+                self.stop_for(without, *subscribers, &known.instances).await
+            }
         }
     }
 

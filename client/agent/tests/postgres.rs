@@ -40,6 +40,8 @@ mod reload;
 mod replication;
 #[path = "postgres/role.rs"]
 mod role;
+#[path = "postgres/service.rs"]
+mod service;
 #[path = "postgres/setup.rs"]
 mod setup;
 #[path = "postgres/slots.rs"]

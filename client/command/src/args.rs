@@ -154,6 +154,10 @@ pub enum Command {
         /// How long the new primary may take to catch up, while commits pass: 1ms to 50s.
         #[arg(long, value_name = "SPAN", value_parser = wait, default_value = "5s")]
         wait: Duration,
+        /// Go on although the archive fails, a subscriber is behind, or the new primary would not serve all clients.
+        /// No commit is lost, and the plan says what it costs.
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         confirmation: Confirmation,
     },
@@ -180,6 +184,9 @@ pub enum Command {
         /// How long to wait until the region is free. The drain goes on after that.
         #[arg(long, value_name = "SPAN", value_parser = span, default_value = "1m")]
         wait: Duration,
+        /// Move each primary as `regent switchover --force --yes` does, and print what that costs.
+        #[arg(long)]
+        force: bool,
     },
     /// Allows primaries in a drained region again. None is moved back.
     Undrain {

@@ -15,7 +15,7 @@ use regent_core::quorum::Electorate;
 use regent_core::replication::Mode;
 use regent_core::state::Group;
 use regent_core::switchover::WAIT;
-use regent_proto::api::{Consistency, Halt, NewGroup, NewMode, NewTerms, Switchover};
+use regent_proto::api::{Consistency, Halt, NewGroup, NewMode, NewTerms, Switchover, SwitchoverOrder};
 use regent_status::view::{
     AssignmentView, ChangeView, DeletedView, GroupView, LeaderView, NodeView, RemovedView, ReplicaView,
     StatusView,
@@ -60,9 +60,10 @@ pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
         Command::Replicas { group } => run.replicas(&group).await,
         Command::Watch { groups } => run.watch(groups).await,
         Command::History { group } => run.history(&group).await,
-        Command::Switchover { group, to, at, wait, confirmation } => {
+        Command::Switchover { group, to, at, wait, force, confirmation } => {
             let (patient, wish) = (patient(wait)?, Switchover { group, to, wait: Some(wait) });
-            run.planned_change(&patient, args.timeout).switchover(wish, at, confirmation).await
+            let order = SwitchoverOrder { wish, is_forced: force };
+            run.planned_change(&patient, args.timeout).switchover(order, at, confirmation).await
         }
         Command::Restart { instance, group, pending, wait, confirmation } => {
             // The checkpoint, a stop of at most 5 s, and a start that has much to do.
@@ -70,8 +71,9 @@ pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
             let options = restart::Options { instance, group, pending, wait };
             run.planned_change(&patient, args.timeout).restart(options, confirmation).await
         }
-        Command::Drain { region, wait } => {
-            drain::drain(&run.client, run.format, run.session, &region, wait).await
+        Command::Drain { region, wait, force } => {
+            let forcing = force.then(|| patient(regent_core::switchover::WAIT)).transpose()?;
+            drain::drain(&run.client, forcing.as_ref(), run.format, run.session, &region, wait).await
         }
         Command::Undrain { region } => drain::undrain(&run.client, run.format, run.session, &region).await,
         Command::Pause { group, lasts } => {

@@ -1,12 +1,14 @@
 //! `regent drain` and `undrain`. The nodes keep the mark, and the Raft leader acts on it. The command only
-//! sets the mark, shows each primary that has moved, and finally says which are left.
+//! sets the mark, shows each primary that has moved, and finally says which are left. Forced switchovers are the
+//! exception: the command orders them itself, so none happens after it has ended.
 
 use super::commands::Outcome;
 use super::exit::Exit;
-use super::print::{Format, Session};
+use super::print::{Failure, Format, Session};
+use super::switchover::words_of;
 use regent_client::Client;
 use regent_core::ids::{GroupName, InstanceName, RegionName};
-use regent_proto::api::{GroupStatus, Status};
+use regent_proto::api::{GroupStatus, Status, Switchover, SwitchoverOrder};
 use regent_status::view::DrainView;
 use regent_status::words::span;
 use std::collections::BTreeMap;
@@ -16,8 +18,10 @@ use tokio::time::{Instant, sleep};
 /// The time between two looks at what is left.
 const LOOK: Duration = Duration::from_millis(200);
 
+/// With `forcing`, a client that waits as long as a switchover may take, the primaries are moved by force.
 pub async fn drain(
     client: &Client,
+    forcing: Option<&Client>,
     format: Format,
     session: &mut Session<'_>,
     region: &RegionName,
@@ -28,6 +32,9 @@ pub async fn drain(
     let mut status = client.status(&[]).await?;
     let mut left = primaries_in(&status, region);
     while !left.is_empty() && Instant::now() < end {
+        if let Some(patient) = forcing {
+            force_one(patient, session, &left).await?;
+        }
         sleep(LOOK).await;
         // A node that does not answer now may answer the next time. The move does not depend on it.
         let Ok(now) = client.status(&[]).await else { continue };
@@ -59,6 +66,28 @@ pub async fn drain(
         span(wait)
     ))?;
     Ok(Exit::Open)
+}
+
+/// Forces the first of these primaries out that can move now. The others are tried at the next look, and the reasons
+/// of those that stay are given at the end.
+async fn force_one(
+    client: &Client,
+    session: &mut Session<'_>,
+    left: &BTreeMap<GroupName, InstanceName>,
+) -> Result<(), Failure> {
+    for (group, primary) in left {
+        let mut order = SwitchoverOrder { wish: Switchover::new(group.clone(), None), is_forced: true };
+        let Ok(plan) = client.plan_order(&order).await else { continue };
+        if plan.from != *primary {
+            continue; // the nodes have moved it meanwhile
+        }
+        session.remark(&words_of(&plan))?;
+        order.wish.to = Some(plan.to);
+        if client.order_switchover(&order).await.is_ok() {
+            break;
+        }
+    }
+    Ok(())
 }
 
 pub async fn undrain(

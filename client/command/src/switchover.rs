@@ -8,7 +8,7 @@ use super::print::Failure;
 use super::{changes, moment};
 use regent_core::ids::InstanceName;
 use regent_core::restart::IN_PLACE;
-use regent_proto::api::{Assignment, Consistency, Switchover, SwitchoverPlan};
+use regent_proto::api::{Assignment, Consistency, Switchover, SwitchoverOrder, SwitchoverPlan};
 use regent_status::view::{PlanView, SwitchoverView};
 use regent_status::words;
 use std::time::{Duration, SystemTime};
@@ -21,31 +21,32 @@ impl PlannedChange<'_, '_> {
     /// Moves the primary, at once or at the time `at` that the admin has given.
     pub async fn switchover(
         mut self,
-        wish: Switchover,
+        mut order: SwitchoverOrder,
         at: Option<String>,
         confirmation: Confirmation,
     ) -> Outcome {
         let at =
             at.map(|text| moment::parse(&text, SystemTime::now())).transpose().map_err(Failure::Usage)?;
-        if let Some(primary) = self.there_already(&wish).await? {
-            let group = &wish.group;
+        if let Some(primary) = self.there_already(&order.wish).await? {
+            let group = &order.wish.group;
             self.session
                 .remark(&format!("regent: {primary} is primary of {group} already; nothing to do"))?;
             let assignment = self.client.primary(group, Consistency::Linearizable).await?;
             return self.moved(&assignment, &primary, None);
         }
-        let mut plan = self.client.plan_switchover(&wish).await?;
+        let mut plan = self.client.plan_order(&order).await?;
         if !self.confirm(&words_of(&plan), &PlanView::from(&plan), confirmation)? {
             return Ok(Exit::Ok);
         }
         if let Some(at) = at {
             self.wait_until(at).await?;
-            plan = self.client.plan_switchover(&wish).await?;
+            plan = self.client.plan_order(&order).await?;
         }
         // The new primary is named even if it is the heir. So a second request after a broken connection
         // cannot move the primary twice.
-        let wish = Switchover { to: Some(plan.to.clone()), ..wish };
-        let assignment = self.show_steps_until(&wish.group, self.patient.switchover(&wish)).await?;
+        order.wish.to = Some(plan.to.clone());
+        let assignment =
+            self.show_steps_until(&order.wish.group, self.patient.order_switchover(&order)).await?;
         let waited = self.writable(&plan).await?;
         self.moved(&assignment, &plan.to, waited)
     }
@@ -112,8 +113,8 @@ impl PlannedChange<'_, '_> {
 }
 
 /// Describes what a switchover would do.
-fn words_of(plan: &SwitchoverPlan) -> String {
-    let SwitchoverPlan { group, from, to, lag_bytes, pause, archive } = plan;
+pub fn words_of(plan: &SwitchoverPlan) -> String {
+    let SwitchoverPlan { group, from, to, lag_bytes, pause, archive, remarks } = plan;
     let behind = match lag_bytes {
         Some(lag) => format!("{} behind", words::bytes(*lag)),
         None => "its lag is not known".to_owned(),
@@ -122,8 +123,9 @@ fn words_of(plan: &SwitchoverPlan) -> String {
     let refused = if long { ", and those that wait for longer than a second are refused" } else { "" };
     let pause = pause.map(|pause| format!(" for about {}", words::span(pause))).unwrap_or_default();
     let archive = if archive.is_empty() { String::new() } else { format!(" {}.", words::clean(archive)) };
+    let remarks: String = remarks.iter().map(|remark| format!("\n  {}.", words::clean(remark))).collect();
     format!(
         "{group}: the primary moves from {from} to {to} ({behind}). Commits wait{pause} meanwhile{refused}; \
-         none is lost.{archive}"
+         none is lost.{archive}{remarks}"
     )
 }

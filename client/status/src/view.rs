@@ -235,6 +235,8 @@ pub struct PlanView {
     lag_bytes: Option<u64>,
     commits_wait_ms: Option<u64>,
     archive: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    remarks: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -555,6 +557,7 @@ impl From<&SwitchoverPlan> for PlanView {
             lag_bytes: plan.lag_bytes,
             commits_wait_ms: plan.pause.map(millis),
             archive: some(&plan.archive),
+            remarks: plan.remarks.clone(),
         }
     }
 }

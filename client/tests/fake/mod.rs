@@ -264,7 +264,8 @@ impl Admin for Service {
     ) -> Result<Response<v1::Assignment>, Status> {
         let wish = request.into_inner();
         let to = wish.to.unwrap_or_default();
-        self.called(&format!("switchover to {to}, wait {:?}", wish.wait_ms)).await?;
+        let force = if wish.force { ", by force" } else { "" };
+        self.called(&format!("switchover to {to}, wait {:?}{force}", wish.wait_ms)).await?;
         self.0.lock().unwrap().switching = true;
         self.until_shown().await;
         let decided = self.0.lock().unwrap().decided.clone();
@@ -310,6 +311,7 @@ impl Admin for Service {
             lag_bytes: to.lag_bytes,
             pause_ms: Some(265),
             archive: inner.archive.clone(),
+            remarks: if wish.force { vec!["The archive may keep a gap".into()] } else { Vec::new() },
         }))
     }
 

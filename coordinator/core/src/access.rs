@@ -1,9 +1,8 @@
 //! The rules by which PostgreSQL lets clients in, compared between two instances.
 //!
 //! Clients that the primary lets in must get in after a failover as well. The files of two instances may
-//! differ and still let in the same clients. So rules are compared by the clients that they concern. Two
-//! things are not compared: the options of a rule, and rules that an earlier one replaces for some of their
-//! clients only.
+//! differ and still let in the same clients. So rules are compared by the clients that they concern. The options of
+//! a rule are not compared.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -19,10 +18,16 @@ const REPLICATION: &str = "replication";
 /// What an instance's rules allow to other machines.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
 pub struct Access {
-    /// The rules for clients, in the order of the file. None of them is without effect.
+    /// The rules for clients, in the order of the file, also those that reject. None of them is without effect.
     pub clients: Vec<Rule>,
     /// Whether other instances may stream from this one.
     pub standbys: bool,
+    /// Whether an operator has written all rules.
+    pub is_adopted: bool,
+    /// The rules that the agent has made for its `networks`.
+    pub made: Vec<Rule>,
+    /// Clients that were connected lately, each as a rule without a method.
+    pub seen: Vec<Rule>,
 }
 
 /// A line of `pg_hba.conf` for connections over TCP, for one database and one user.
@@ -52,34 +57,93 @@ pub enum Address {
 impl Access {
     /// Evaluates all rules of an instance. `user` is the role that instances connect to each other as.
     pub fn of(rules: &[Rule], user: &str) -> Access {
-        let effective = || {
-            let reached =
-                move |(at, rule): &(usize, &Rule)| !rules[..*at].iter().any(|earlier| earlier.covers(rule));
-            let all = rules.iter().enumerate().filter(reached).map(|(_, rule)| rule);
-            all.filter(|rule| rule.method != REJECT && !rule.address.is_this_machine())
-        };
-        Access {
-            clients: effective()
-                .filter(|rule| rule.database != REPLICATION && rule.user != user)
-                .cloned()
-                .collect(),
-            standbys: effective()
-                .any(|rule| rule.database == REPLICATION && [ALL, user].contains(&&*rule.user)),
+        let mut access = Access::default();
+        for (place, rule) in rules.iter().enumerate() {
+            let is_replaced = rules[..place].iter().any(|earlier| earlier.covers(rule));
+            if is_replaced || rule.address.is_this_machine() {
+                continue;
+            }
+            if rule.database == REPLICATION {
+                access.standbys |= rule.lets_in() && [ALL, user].contains(&&*rule.user);
+            } else if rule.user != user {
+                access.clients.push(rule.clone());
+            }
         }
+        access
+    }
+
+    pub fn has_clients(&self) -> bool {
+        self.clients.iter().any(Rule::lets_in)
     }
 
     /// The rules for clients that get in here, and would not get in `there` in the same way.
     pub fn missing_in(&self, there: &Access) -> Vec<Rule> {
+        let mut missing: Vec<Rule> = Vec::new();
         if self.clients == there.clients {
-            return Vec::new();
+            return missing;
         }
-        let same =
-            |rule: &Rule| there.clients.iter().any(|own| own.covers(rule) && own.accepts(&rule.method));
-        self.clients.iter().filter(|rule| !same(rule)).cloned().collect()
+        for clients in self.clients_to_try(there) {
+            let Some(rule) = self.deciding(&clients).filter(|rule| rule.lets_in()) else { continue };
+            let is_served = there.deciding(&clients).is_some_and(|other| other.accepts(&rule.method));
+            if !is_served && !missing.iter().any(|known| known.covers(&clients)) {
+                missing.push(Rule { method: rule.method.clone(), ..clients });
+            }
+        }
+        missing
+    }
+
+    /// The clients of each rule, and those parts of them for which `there` has a rule of its own.
+    ///
+    /// The agent lets all of its `networks` in, which does not say that they have clients. An operator's own rules need
+    /// not do the same. They are compared with the clients that were seen instead.
+    fn clients_to_try(&self, there: &Access) -> Vec<Rule> {
+        let mut all = Vec::new();
+        for rule in self.clients.iter().filter(|rule| !there.is_adopted || !self.made.contains(rule)) {
+            all.push(rule.clone());
+            all.extend(there.clients.iter().filter_map(|other| rule.shared_with(other)));
+        }
+        if there.is_adopted && there.clients.iter().all(Rule::is_literal) {
+            all.extend(self.seen.iter().filter(|client| !client.address.is_this_machine()).cloned());
+        }
+        all
+    }
+
+    /// The first rule that matches all of these clients.
+    fn deciding(&self, clients: &Rule) -> Option<&Rule> {
+        self.clients.iter().find(|rule| rule.covers(clients))
     }
 }
 
 impl Rule {
+    pub fn lets_in(&self) -> bool {
+        self.method != REJECT
+    }
+
+    /// Whether it concerns every database and every user.
+    pub fn is_for_all(&self) -> bool {
+        self.database == ALL && self.user == ALL
+    }
+
+    /// Whether the clients of this rule are known without the server. Groups, patterns and host names are not.
+    fn is_literal(&self) -> bool {
+        let names = [&self.database, &self.user];
+        let has_pattern = names.iter().any(|name| name.starts_with(['+', '/']) || name.starts_with("same"));
+        let has_word = matches!(&self.address, Address::Word(word) if word != ALL);
+        !has_pattern && !has_word && !self.kind.contains("gss")
+    }
+
+    /// The clients that both rules match, if there are any.
+    fn shared_with(&self, other: &Rule) -> Option<Rule> {
+        let shared = Rule {
+            kind: narrower(&self.kind, &other.kind, "host"),
+            database: narrower(&self.database, &other.database, ALL),
+            user: narrower(&self.user, &other.user, ALL),
+            address: if self.address.covers(&other.address) { &other.address } else { &self.address }.clone(),
+            method: self.method.clone(),
+        };
+        other.covers(&shared).then_some(shared)
+    }
+
     /// Whether this rule matches every client that the other one matches.
     fn covers(&self, other: &Rule) -> bool {
         let database =
@@ -96,9 +160,15 @@ impl Rule {
             "trust" => true,
             // With these, the server goes by the way in which it has stored the password.
             "md5" | "password" => matches!(method, "scram-sha-256" | "md5" | "password"),
+            REJECT => false,
             own => own == method,
         }
     }
+}
+
+/// The second word if the first one stands for all.
+fn narrower(first: &str, second: &str, all: &str) -> String {
+    if first == all { second } else { first }.to_owned()
 }
 
 impl Address {
@@ -203,6 +273,13 @@ mod tests {
             (&["host shop app 10.1.0.0/16 cert"], &["host all all 0.0.0.0/0 trust"], 0),
             (&["host shop app 10.1.0.0/16 cert"], &["hostssl all all 10.1.0.0/16 cert"], 1),
             (&["host all all samenet md5"], &["host all all samenet md5"], 0),
+            // An earlier rule for some of its clients replaces it for these.
+            (&made, &["host all app 0.0.0.0/0 reject", made[1]], 1),
+            (&made, &["hostssl shop all 10.1.0.0/16 cert", made[1]], 1),
+            (&made, &["hostnossl all all all reject", made[1]], 1),
+            (&made, &["host all app 11.0.0.0/8 reject", made[1]], 0),
+            (&["host all app all reject", made[1]], &["host all app 10.1.0.0/16 reject", made[1]], 0),
+            (&["host shop app all md5"], &["host shop app all md5", "host all app all reject", made[1]], 0),
             // Only this machine, and only other instances.
             (
                 &[
@@ -216,6 +293,37 @@ mod tests {
             (&["host postgres regent_replication 10.2.0.1/32 md5", "host replication all all md5"], &[], 0),
         ] {
             assert_eq!(access(there).missing_in(&access(here)).len(), missing, "{there:?}, {here:?}");
+        }
+    }
+
+    #[test]
+    fn a_rule_that_the_agent_has_made_counts_against_an_operator_only_by_its_clients() {
+        let made = access(&["host all all 10.0.0.0/8 scram-sha-256"]);
+        for (seen, own, is_adopted, expected) in [
+            (&[][..], "host shop app 10.1.0.0/16 scram-sha-256", true, &[][..]),
+            (
+                &[],
+                "host shop app 10.1.0.0/16 scram-sha-256",
+                false,
+                &["host all all 10.0.0.0/8 scram-sha-256"],
+            ),
+            (&["hostssl shop app 10.1.0.7/32 "], "host shop app 10.1.0.0/16 scram-sha-256", true, &[]),
+            (
+                &["hostssl shop app 10.1.0.7/32 ", "hostnossl books app 10.1.0.7/32 "],
+                "host shop app 10.1.0.0/16 scram-sha-256",
+                true,
+                &["hostnossl books app 10.1.0.7/32 scram-sha-256"],
+            ),
+            // Only the server knows the members of a group.
+            (&["hostssl shop app 10.1.0.7/32 "], "host shop +staff 10.1.0.0/16 scram-sha-256", true, &[]),
+        ] {
+            let primary = Access { made: made.clients.clone(), seen: access(seen).clients, ..made.clone() };
+            let missing = primary.missing_in(&Access { is_adopted, ..access(&[own]) });
+            assert_eq!(
+                missing.iter().map(ToString::to_string).collect::<Vec<_>>(),
+                expected,
+                "{seen:?}, {own}"
+            );
         }
     }
 

@@ -3,7 +3,7 @@
 //! Before PostgreSQL ends in a clean stop, it archives the WAL files that wait, and then the last one. The files cannot
 //! be left out: no other instance archives them, and the archive would have a gap. The successor of a switchover does
 //! not wait for that. But commits wait if the primary restarts in place, or if the successor needs the old primary as a
-//! standby. So no planned change begins while the archive would take long.
+//! standby. So no planned change begins while the archive would take long, unless it is forced.
 
 use crate::ids::InstanceName;
 use crate::mutant::{self, Mutant};
@@ -45,6 +45,12 @@ impl Archive {
 pub fn pause(view: &GroupView, instance: &InstanceName) -> Duration {
     // A longer stop is not begun.
     of(view, instance).map_or(Duration::ZERO, |archive| archive.in_a_stop().min(MOST))
+}
+
+/// The same in a forced switchover. PostgreSQL tries a failing command three times, and waits a second after each.
+pub fn forced_pause(view: &GroupView, instance: &InstanceName) -> Duration {
+    of(view, instance)
+        .map_or(Duration::ZERO, |archive| if archive.fails { MOST } else { archive.in_a_stop() })
 }
 
 /// The archive of an instance, if an operator should know of it before a planned change.

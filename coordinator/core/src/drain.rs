@@ -58,7 +58,7 @@ fn wanted(state: &State, group: &Group, view: &View, now: Time) -> Option<HandOv
     let outside = switchover::candidates(group).filter(|name| !is_drained(group, name, &state.drained));
     let region_of = |id| state.nodes.get(&id).map(|node| node.region.clone());
     let planned = outside.filter_map(|to| {
-        let wish = Wish { to: Some(to), wait: WAIT, drained: &state.drained };
+        let wish = Wish { to: Some(to), wait: WAIT, drained: &state.drained, is_forced: false };
         switchover::check(group, seen, wish, region_of, now).ok()
     });
     planned.map(|plan| plan.wish).next()

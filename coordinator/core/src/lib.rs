@@ -24,9 +24,11 @@
 //! | how promises become a lease with a deadline | [`lease`], [`time`] |
 //! | how an agent acts on all this | [`agent`] |
 //! | what the Raft leader does | [`plan`], [`succession`], [`view`] |
-//! | which instance may take over | [`fitness`], [`setup`], [`access`] |
+//! | which instance may take over | [`fitness`], [`setup`], [`stall`] |
+//! | whether an heir serves the clients of the primary | [`access`], [`service`] |
 //! | the PostgreSQL parameters of a group | [`parameters`] |
-//! | planned changes | [`switchover`], [`restart`], [`drain`], [`removal`], [`archive`] |
+//! | planned changes | [`switchover`], [`restart`], [`drain`], [`removal`], [`remark`] |
+//! | what the stop of a primary waits for | [`archive`], [`subscriber`] |
 //! | a change of the password that instances connect with | [`password`] |
 //! | processes of different releases | [`level`] |
 //! | an instance, and copies of it | [`life`] |
@@ -84,14 +86,18 @@ pub mod password;
 pub mod plan;
 pub mod quorum;
 pub mod read;
+pub mod remark;
 pub mod removal;
 pub mod replication;
 pub mod restart;
 pub mod schedule;
+pub mod service;
 pub mod setup;
 pub mod shared_map;
+pub mod stall;
 pub mod state;
 pub mod status;
+pub mod subscriber;
 pub mod succession;
 pub mod switchover;
 pub mod tags;

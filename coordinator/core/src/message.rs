@@ -170,6 +170,9 @@ pub struct HandOver {
     /// The primary does not change: `to` stops its PostgreSQL and starts it again in the same role.
     #[serde(default)]
     pub restart: bool,
+    /// The switchover waits neither for the archive nor for subscribers.
+    #[serde(default)]
+    pub is_forced: bool,
 }
 
 /// The progress of a switchover or restart, as reported by the instance that was asked for it.

@@ -1,12 +1,13 @@
 //! Plans the restart of an instance: how it is done, about how long commits wait, and why it is refused.
 
 use crate::archive;
-use crate::fitness::{let_go, outgrown};
+use crate::fitness::{Doubt, let_go, outgrown};
 use crate::forecast;
 use crate::ids::{InstanceName, NodeId, RegionName};
 use crate::message::{HandOver, Report, Role};
 use crate::replication::Mode;
 use crate::state::Group;
+use crate::subscriber::stay_behind;
 use crate::switchover::{self, Refused, refuse_second};
 use crate::time::Time;
 use crate::view::GroupView;
@@ -70,8 +71,18 @@ pub fn check(
         });
         return Err(Refused::NotRunning { instance: instance.clone(), why });
     };
+    if let Some(doubt) = view.setup(instance).and_then(Doubt::of_start) {
+        return Err(Refused::NotRunning { instance: instance.clone(), why: doubt.to_string() });
+    }
     let pending = report.pending_restart.clone();
-    let restart = HandOver { epoch, to: instance.clone(), ticket: now.0, wait: wish.wait, restart: true };
+    let restart = HandOver {
+        epoch,
+        to: instance.clone(),
+        ticket: now.0,
+        wait: wish.wait,
+        restart: true,
+        is_forced: false,
+    };
     let mut pause = forecast::restart(group, view, instance, region_of, now);
     if primary != Some(instance) {
         let confirms = group.terms.mode != Mode::Async && group.succession.contains(instance);
@@ -82,8 +93,11 @@ pub fn check(
         return Err(Refused::NotRunning { instance: instance.clone(), why });
     }
     pause += archive::pause(view, instance);
-    let away =
-        (pause > IN_PLACE).then(|| switchover::check(group, view, wish, region_of, now).ok()).flatten();
+    // A switchover would cost subscribers their slots, which is worse than a longer pause.
+    let has_slots = view.setup(instance).is_some_and(|setup| stay_behind(&setup.subscribers));
+    let away = (pause > IN_PLACE && !has_slots)
+        .then(|| switchover::check(group, view, wish, region_of, now).ok())
+        .flatten();
     match away {
         Some(plan) => Ok(Plan {
             how: How::AfterSwitchover(plan.wish.to.clone()),

@@ -3,6 +3,8 @@
 
 use crate::access::Access;
 use crate::ids::Revision;
+use crate::service::Service;
+use crate::subscriber::Subscriber;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,6 +24,12 @@ pub struct Setup {
     pub missing_rights: Vec<String>,
     /// What became of the parameters of the group here. `None` before the agent has tried them.
     pub shared: Option<SharedParameters>,
+    /// `None` if it is not known. Most reports do not repeat it.
+    pub service: Option<Service>,
+    /// Why PostgreSQL would not start again with its present files, one clause each.
+    pub start_obstacles: Vec<String>,
+    /// The subscribers of a primary.
+    pub subscribers: Vec<Subscriber>,
 }
 
 /// What became of the PostgreSQL parameters of a group on one instance.

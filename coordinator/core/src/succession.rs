@@ -12,7 +12,7 @@ use crate::switchover::candidates;
 use crate::tags::priority;
 use crate::time::Time;
 use crate::view::GroupView;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long a member of the succession may be silent before it is dropped. A short interruption does not cost
@@ -93,15 +93,15 @@ pub fn desired(group: &Group, view: &GroupView, now: Time) -> Option<(Vec<Instan
 }
 
 fn able(group: &Group, view: &GroupView, now: Time) -> Vec<InstanceName> {
-    let (mut able, mut turning, mut last) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let (mut able, mut turning, mut ranks) = (Vec::new(), Vec::new(), BTreeMap::new());
     for name in candidates(group) {
-        match fitness(group, view, name, now, Purpose::Succession) {
+        let rank = match fitness(group, view, name, now, Purpose::Succession) {
             Fitness::Unfit(_) => continue,
-            Fitness::Last if !mutant::on(Mutant::DoubtfulHeirFirst) => {
-                last.insert(name);
-            }
-            Fitness::Last | Fitness::Fit => {}
-        }
+            Fitness::Fit => 0,
+            Fitness::Later => 1,
+            Fitness::Last => 2,
+        };
+        ranks.insert(name, if mutant::on(Mutant::DoubtfulHeirFirst) { 0 } else { rank });
         // An instance that joins has turned already.
         if group.succession.contains(name) && !has_turned_to_primary(group, view, name) {
             turning.push(name);
@@ -109,9 +109,9 @@ fn able(group: &Group, view: &GroupView, now: Time) -> Vec<InstanceName> {
             able.push(name);
         }
     }
-    let placed = by_priority(group, view, able.into_iter(), now);
-    let (doubtful, certain): (Vec<_>, Vec<_>) = placed.into_iter().partition(|name| last.contains(name));
-    certain.into_iter().chain(doubtful).chain(turning).cloned().collect()
+    let mut placed = by_priority(group, view, able.into_iter(), now);
+    placed.sort_by_key(|name| ranks.get(name));
+    placed.into_iter().chain(turning).cloned().collect()
 }
 
 fn has_turned_to_primary(group: &Group, view: &GroupView, name: &InstanceName) -> bool {

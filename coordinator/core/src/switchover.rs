@@ -2,11 +2,12 @@
 //! switchover.
 
 use crate::archive::{self, Archive};
-use crate::fitness::{Purpose, fitness};
+use crate::fitness::{Doubt, Purpose, fitness};
 use crate::forecast::{needs_old_primary, pause};
 use crate::ids::{InstanceName, NodeId, RegionName};
 use crate::message::{HandOver, Progress, Report, Role, Step};
 use crate::plan::HAND_OVER_PATIENCE;
+use crate::remark::{Remark, remarks};
 use crate::state::{Group, Rejected};
 use crate::succession::lag_bytes;
 use crate::time::Time;
@@ -72,13 +73,18 @@ pub enum Refused {
         /// Each standby with the parameters and values that it needs.
         raise: String,
     },
-    /// The instance to restart does not run, or it is the primary and holds no lease.
+    /// The instance to restart does not run or would not start, or it is the primary and holds no lease.
     #[error("{instance} cannot be restarted now: {why}")]
     NotRunning {
         instance: InstanceName,
         /// A clause, such as `it does not report`.
         why: String,
     },
+    #[error("commits would wait for {instance} as a standby after the switchover, and {why}")]
+    NeededAgain { instance: InstanceName, why: Doubt },
+    /// A refusal that a forced switchover does not get.
+    #[error("{0}. `regent switchover --force` goes on all the same")]
+    Unforced(Box<Refused>),
     #[error("{instance} of group {group} is being restarted; see `regent status`")]
     Restarting {
         group: String,
@@ -99,6 +105,7 @@ pub struct Plan {
     pub pause: Option<Duration>,
     /// The WAL archive of the old primary, if it makes the pause longer or has to be mended first.
     pub archive: Option<Archive>,
+    pub remarks: Vec<Remark>,
 }
 
 /// A request for a switchover.
@@ -111,6 +118,8 @@ pub struct Wish<'a> {
     pub wait: Duration,
     /// The regions that shall have no primary.
     pub drained: &'a BTreeSet<RegionName>,
+    /// The operator accepts what would not work afterwards. No commit is lost by that.
+    pub is_forced: bool,
 }
 
 /// Checks a request and plans the switchover. `region_of` gives the region of each witness.
@@ -129,18 +138,55 @@ pub fn check(
     if !view.well(group, now) {
         return Err(no_primary());
     }
-    let to = target(group, view, primary, wish, now)?;
+    let forced = Wish { is_forced: true, ..wish };
+    let to = match successor(group, view, primary, Wish { is_forced: false, ..wish }, now) {
+        Ok(to) => to,
+        Err(_) if wish.is_forced => successor(group, view, primary, forced, now)?,
+        Err(refused) if successor(group, view, primary, forced, now).is_ok() => {
+            return Err(Refused::Unforced(Box::new(refused)));
+        }
+        Err(refused) => return Err(refused),
+    };
     let report = view.last_report(&to).map(|(report, _)| report);
     // The successor does not wait for the archive, but it may need the old primary as a standby.
-    let waits = needs_old_primary(group, view, primary, &to, now);
-    let archives = if waits { archive::pause(view, primary) } else { Duration::ZERO };
+    let archives = match needs_old_primary(group, view, primary, &to, now) {
+        false => Duration::ZERO,
+        true if wish.is_forced => archive::forced_pause(view, primary),
+        true => archive::pause(view, primary),
+    };
     Ok(Plan {
         from: primary.clone(),
         lag_bytes: report.and_then(|report| lag_bytes(group, view, report)),
         pause: pause(group, view, primary, &to, region_of, now).map(|pause| pause + archives),
-        archive: archive::noticed(view, primary),
-        wish: HandOver { epoch, to, ticket: now.0, wait: wish.wait, restart: false },
+        archive: archive::noticed(view, primary)
+            .filter(|archive| !wish.is_forced || !archive.is_in_the_way()),
+        remarks: remarks(group, view, (primary, &to), wish.is_forced),
+        wish: HandOver {
+            epoch,
+            to,
+            ticket: now.0,
+            wait: wish.wait,
+            restart: false,
+            is_forced: wish.is_forced,
+        },
     })
+}
+
+/// The instance that is to take over, unless its commits would wait for an old primary that cannot start.
+fn successor(
+    group: &Group,
+    view: &GroupView,
+    primary: &InstanceName,
+    wish: Wish<'_>,
+    now: Time,
+) -> Result<InstanceName, Refused> {
+    let to = target(group, view, primary, wish, now)?;
+    match view.setup(primary).and_then(Doubt::of_start) {
+        Some(why) if !wish.is_forced && needs_old_primary(group, view, primary, &to, now) => {
+            Err(Refused::NeededAgain { instance: primary.clone(), why })
+        }
+        _ => Ok(to),
+    }
 }
 
 /// The successor in a switchover that is under way: requested and not yet confirmed, or begun and not ended.
@@ -173,7 +219,10 @@ fn target(
     wish: Wish<'_>,
     now: Time,
 ) -> Result<InstanceName, Refused> {
-    let purpose = Purpose::PlannedChange { drained: wish.drained };
+    let purpose = match wish.is_forced {
+        true => Purpose::ForcedChange { drained: wish.drained },
+        false => Purpose::PlannedChange { drained: wish.drained },
+    };
     let Some(to) = wish.to else {
         let others = group.instances.keys().filter(|name| *name != primary);
         let heir = first_fit(group, view, group.succession.iter(), purpose, now);

@@ -3,13 +3,14 @@
 //! with it, and every node shows it.
 
 use crate::command::{Instance, Node};
-use crate::ids::{Epoch, GroupName, InstanceName, Life, NodeId, Revision};
+use crate::ids::{Epoch, GroupName, InstanceName, Life, Lsn, NodeId, Revision};
 use crate::level::Level;
 use crate::life::STAYS_COPY;
 use crate::message::{HandOver, Progress, Report, Role, Solicit, Standing, Step};
 use crate::plan::HAND_OVER_PATIENCE;
 use crate::quorum::majority;
 use crate::setup::Setup;
+use crate::stall::{Flow, Stall};
 use crate::state::{Group, MAX_INSTANCES, Rejected, State};
 use crate::succession::FORGET_AFTER;
 use crate::switchover::Switching;
@@ -63,6 +64,7 @@ pub struct GroupView {
     /// The last setup that each instance has reported.
     setups: BTreeMap<InstanceName, Setup>,
     streamed: BTreeMap<InstanceName, Time>,
+    flows: BTreeMap<InstanceName, Flow>,
     /// Since when each instance has reported without a break that it streams and is ready.
     fit_since: BTreeMap<InstanceName, Time>,
     standings: BTreeMap<NodeId, (Standing, Time)>,
@@ -203,6 +205,7 @@ impl View {
         }
         view.note_fit(report, now);
         view.note_setup(report);
+        view.note_flow(report, now);
         view.switching = Switching::after(view.switching.take(), report, now);
         let is_new = match &report.setup {
             Some(_) => view.keep(&Report { setup: None, ..report.clone() }, now),
@@ -410,8 +413,32 @@ impl GroupView {
             self.setups.remove(&report.instance);
         }
         if let Some(setup) = &report.setup {
-            self.setups.insert(report.instance.clone(), Setup::clone(setup));
+            let earlier = self.setups.remove(&report.instance).and_then(|earlier| earlier.service);
+            let mut setup = Setup::clone(setup);
+            setup.service = setup.service.or(earlier);
+            self.setups.insert(report.instance.clone(), setup);
         }
+    }
+
+    fn note_flow(&mut self, report: &Report, now: Time) {
+        let primary = self.flushed_by_primary(now);
+        match self.flows.get_mut(&report.instance) {
+            Some(flow) => flow.note(report, primary, now),
+            None => drop(self.flows.insert(report.instance.clone(), Flow::default())),
+        }
+    }
+
+    /// How far the newest primary that is heard has flushed.
+    fn flushed_by_primary(&self, now: Time) -> Option<Lsn> {
+        let heard =
+            self.reports.values().filter(|(report, at)| report.role == Role::Primary && now < *at + BACK);
+        let (newest, _) = heard.max_by_key(|(report, _)| report.claims)?;
+        newest.claims.and(Some(newest.position.flushed))
+    }
+
+    /// What has stood still on a standby, by its last reports.
+    pub fn stall(&self, instance: &InstanceName) -> Option<Stall> {
+        self.flows.get(instance)?.stall()
     }
 
     /// Since when the log has named its present primary, as far as this node has watched.

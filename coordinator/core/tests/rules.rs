@@ -61,12 +61,16 @@ mod probe;
 mod removal;
 #[path = "rules/restart.rs"]
 mod restart;
+#[path = "rules/service.rs"]
+mod service;
 #[path = "rules/solicit.rs"]
 mod solicit;
 #[path = "rules/status.rs"]
 mod status;
 #[path = "rules/stray.rs"]
 mod stray;
+#[path = "rules/subscriber.rs"]
+mod subscriber;
 #[path = "rules/switchover.rs"]
 mod switchover;
 #[path = "rules/tags.rs"]

@@ -11,7 +11,7 @@ use regent_core::restart;
 use regent_core::state::Rejected;
 use regent_core::switchover::{Plan, Refused};
 use regent_core::time::Time;
-use regent_proto::api::{Protection, Restart, Switchover};
+use regent_proto::api::{Protection, Restart, SwitchoverOrder};
 use regent_proto::convert::FromNode;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub(super) enum Input {
     /// Replaces the outboxes of the other nodes.
     Outboxes(BTreeMap<NodeId, Arc<Outbox>>),
     /// A request for a switchover.
-    HandOver { wish: Switchover, reply: oneshot::Sender<Result<Plan, Refused>> },
+    HandOver { wish: SwitchoverOrder, reply: oneshot::Sender<Result<Plan, Refused>> },
     /// A request for a restart.
     Restart { wish: Restart, reply: oneshot::Sender<Result<restart::Plan, Refused>> },
     /// A proposal to the log has ended.
@@ -126,7 +126,7 @@ impl Handle {
 
     /// Requests a switchover. The main loop of the Raft leader checks the request and begins to ask the
     /// primary.
-    pub async fn hand_over(&self, wish: Switchover) -> Result<Result<Plan, Refused>, Stopping> {
+    pub async fn hand_over(&self, wish: SwitchoverOrder) -> Result<Result<Plan, Refused>, Stopping> {
         let (reply, answer) = oneshot::channel();
         self.send(Input::HandOver { wish, reply }).await?;
         answer.await.map_err(|_| Stopping)

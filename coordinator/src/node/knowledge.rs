@@ -14,7 +14,7 @@ use regent_core::switchover::{self, Plan, Refused, Wish};
 use regent_core::time::Time;
 use regent_core::view::View;
 use regent_core::witness::Witness;
-use regent_proto::api::{Protection, Restart, Switchover};
+use regent_proto::api::{Protection, Restart, SwitchoverOrder};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::watch;
@@ -60,13 +60,15 @@ impl Knowledge {
     }
 
     /// What a switchover would do, as this node sees it.
-    pub fn plan_switchover(&self, wish: &Switchover, now: Time) -> Result<Plan, Refused> {
+    pub fn plan_switchover(&self, order: &SwitchoverOrder, now: Time) -> Result<Plan, Refused> {
+        let wish = &order.wish;
         let state = self.state();
         let group = state.group(&wish.group)?;
         let wanted = Wish {
             to: wish.to.as_ref(),
             wait: wish.wait.unwrap_or(switchover::WAIT),
             drained: &state.drained,
+            is_forced: order.is_forced,
         };
         let region_of = |id| state.nodes.get(&id).map(|node| node.region.clone());
         switchover::check(group, self.view.group(&wish.group), wanted, region_of, now)
@@ -76,7 +78,12 @@ impl Knowledge {
     pub fn plan_restart(&self, wish: &Restart, now: Time) -> Result<restart::Plan, Refused> {
         let state = self.state();
         let group = state.group(&wish.group)?;
-        let wanted = Wish { to: None, wait: wish.wait.unwrap_or(switchover::WAIT), drained: &state.drained };
+        let wanted = Wish {
+            to: None,
+            wait: wish.wait.unwrap_or(switchover::WAIT),
+            drained: &state.drained,
+            is_forced: false,
+        };
         let region_of = |id| state.nodes.get(&id).map(|node| node.region.clone());
         restart::check(group, self.view.group(&wish.group), &wish.instance, wanted, region_of, now)
     }

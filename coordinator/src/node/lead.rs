@@ -15,7 +15,7 @@ use regent_core::state::{Group, Rejected, State};
 use regent_core::switchover::{Plan, Refused};
 use regent_core::time::Time;
 use regent_core::vote::{Certificate, Vote};
-use regent_proto::api::{Restart, Switchover};
+use regent_proto::api::{Restart, SwitchoverOrder};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -166,9 +166,9 @@ impl Node {
         self.step(Event::Node(ToNode::Solicit(solicit)));
     }
 
-    pub(super) fn hand_over(&mut self, wish: &Switchover, now: Time) -> Result<Plan, Refused> {
-        let plan = self.knowledge.plan_switchover(wish, now)?;
-        self.begin_hand_over(&wish.group, &plan.wish, now);
+    pub(super) fn hand_over(&mut self, order: &SwitchoverOrder, now: Time) -> Result<Plan, Refused> {
+        let plan = self.knowledge.plan_switchover(order, now)?;
+        self.begin_hand_over(&order.wish.group, &plan.wish, now);
         Ok(plan)
     }
 

@@ -19,7 +19,7 @@ use regent_core::replication::{Policy, check_change};
 use regent_core::state::{Group, Rejected};
 use regent_proto::api::{
     self, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms, Removal, Restart,
-    Switchover,
+    SwitchoverOrder,
 };
 use regent_proto::convert::{name, node_id, outdated, rejection};
 use regent_proto::transport::{is_of_transport, is_unsent, reason};
@@ -135,7 +135,7 @@ impl Admin for Service {
         &self,
         request: Request<v1::SwitchoverRequest>,
     ) -> Result<Response<v1::Assignment>, Status> {
-        match self.turn(request, Switchover::try_from).await? {
+        match self.turn(request, SwitchoverOrder::try_from).await? {
             Turn::Pass(mut leader, request) => self.heard(leader.switchover(request).await),
             Turn::Here(wish, deadline) => Ok(Response::new(self.switch(wish, deadline).await?.into())),
         }
@@ -145,7 +145,7 @@ impl Admin for Service {
         &self,
         request: Request<v1::SwitchoverRequest>,
     ) -> Result<Response<v1::SwitchoverPlan>, Status> {
-        match self.turn(request, Switchover::try_from).await? {
+        match self.turn(request, SwitchoverOrder::try_from).await? {
             Turn::Pass(mut leader, request) => self.heard(leader.plan_switchover(request).await),
             Turn::Here(wish, _) => Ok(Response::new(self.plan(wish).await?.into())),
         }

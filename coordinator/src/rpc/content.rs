@@ -57,7 +57,7 @@ macro_rules! without_secrets {
 without_secrets! {
     CreateGroupRequest { group, ttl_ms, suspicion_ms, mode, max_promotion_lag, first, electorate, policy }
     DeleteGroupRequest { group }
-    SwitchoverRequest { group, to, wait_ms }
+    SwitchoverRequest { group, to, wait_ms, force }
     RestartRequest { group, instance, wait_ms }
     SetDrainedRequest { region, drained }
     SetElectorateRequest { group, electorate }

@@ -39,7 +39,7 @@ impl Service {
         let plan = self.node.restart(wish.clone()).await.map_err(stopping)?.map_err(refused)?;
         if let How::AfterSwitchover(to) = &plan.how {
             let away = Switchover { group: wish.group.clone(), to: Some(to.clone()), wait: wish.wait };
-            let moved = self.switch(away, deadline).await?;
+            let moved = self.switch(away.into(), deadline).await?;
             self.streams(&wish, moved.epoch, deadline).await?;
         } else {
             self.restarted(&wish, &plan.wish, deadline).await?;

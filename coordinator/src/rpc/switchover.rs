@@ -5,7 +5,7 @@ use super::stopping;
 use crate::node::{Knowledge, Stopping};
 use regent_core::message::HandOver;
 use regent_core::switchover::{Plan, Refused};
-use regent_proto::api::{Assignment, Switchover, SwitchoverPlan, Told, WatchQuery};
+use regent_proto::api::{Assignment, Switchover, SwitchoverOrder, SwitchoverPlan, Told, WatchQuery};
 use regent_proto::convert::rejection;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,21 +18,27 @@ use tonic::Status;
 const LOOK: Duration = Duration::from_millis(20);
 
 impl Service {
-    pub(super) async fn plan(&self, wish: Switchover) -> Result<SwitchoverPlan, Status> {
-        let group = wish.group.clone();
-        let look = move |knowledge: &Knowledge, now| knowledge.plan_switchover(&wish, now);
+    pub(super) async fn plan(&self, order: SwitchoverOrder) -> Result<SwitchoverPlan, Status> {
+        let group = order.wish.group.clone();
+        let look = move |knowledge: &Knowledge, now| knowledge.plan_switchover(&order, now);
         let plan = self.node.ask(look).await.map_err(stopping)?.map_err(refused)?;
-        let Plan { from, wish, lag_bytes, pause, archive } = plan;
+        let Plan { from, wish, lag_bytes, pause, archive, remarks } = plan;
+        let remarks = remarks.iter().map(ToString::to_string).collect();
         let archive = archive.map(|archive| archive.to_string()).unwrap_or_default();
-        Ok(SwitchoverPlan { group, from, to: wish.to, lag_bytes, pause, archive })
+        Ok(SwitchoverPlan { group, from, to: wish.to, lag_bytes, pause, archive, remarks })
     }
 
-    pub(super) async fn switch(&self, wish: Switchover, deadline: Instant) -> Result<Assignment, Status> {
+    pub(super) async fn switch(
+        &self,
+        order: SwitchoverOrder,
+        deadline: Instant,
+    ) -> Result<Assignment, Status> {
+        let wish = order.wish.clone();
         self.group(&wish.group)?;
         // The watch begins before the request, so that the decision cannot be missed.
         let query = WatchQuery { groups: [wish.group.clone()].into(), ..WatchQuery::default() };
         let mut watch = self.hub.watch(&query).map_err(|error| Status::unavailable(error.to_string()))?;
-        let plan = self.node.hand_over(wish.clone()).await.map_err(stopping)?.map_err(refused)?;
+        let plan = self.node.hand_over(order).await.map_err(stopping)?.map_err(refused)?;
         let ended = async {
             tokio::select! {
                 moved = moved(&mut watch.news, &wish, &plan.wish) => moved,

@@ -40,6 +40,8 @@ pub struct SwitchoverPlan {
     /// What the WAL archive of the old primary adds to that, or why it has to be mended first. Empty if
     /// there is nothing to say.
     pub archive: String,
+    /// What would not work afterwards, and what else is waited for. Each is a sentence without its full stop.
+    pub remarks: Vec<String>,
 }
 
 /// What a restart would do, or did.

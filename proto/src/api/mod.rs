@@ -9,6 +9,6 @@ pub use answer::{Assignment, Primary, Told};
 pub use answer::{RestartPlan, SwitchoverPlan};
 pub use request::{
     Consistency, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms,
-    PrimaryQuery, Removal, Restart, Switchover, WatchQuery,
+    PrimaryQuery, Removal, Restart, Switchover, SwitchoverOrder, WatchQuery,
 };
 pub use status::{Forecast, GroupStatus, InstanceStatus, NodeStatus, Protection, Status, Switching};

@@ -103,6 +103,20 @@ impl Switchover {
     }
 }
 
+/// A switchover as a node is asked for it. Programs build a [`Switchover`] by its fields, so it cannot get another one.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SwitchoverOrder {
+    pub wish: Switchover,
+    /// It goes on although the archive fails, a subscriber is behind, or something would not work on the new primary.
+    pub is_forced: bool,
+}
+
+impl From<Switchover> for SwitchoverOrder {
+    fn from(wish: Switchover) -> SwitchoverOrder {
+        SwitchoverOrder { wish, is_forced: false }
+    }
+}
+
 /// A restart of an instance's PostgreSQL.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Restart {

@@ -178,6 +178,16 @@ pub(super) fn text(field: &str, text: String) -> Result<String, ConvertError> {
     ))
 }
 
+/// A limited number of such texts.
+pub(super) fn texts<T: FromIterator<String>>(
+    field: &str,
+    all: Vec<String>,
+    most: usize,
+) -> Result<T, ConvertError> {
+    at_most(field, all.len(), most)?;
+    all.into_iter().map(|one| text(field, one)).collect()
+}
+
 /// A text that must not be empty.
 pub(super) fn filled(field: &str, value: String) -> Result<String, ConvertError> {
     if value.is_empty() {

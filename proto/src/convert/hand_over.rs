@@ -19,6 +19,7 @@ pub(super) fn asked_of(group: GroupName, wish: HandOver) -> v1::HandOver {
         ticket: wish.ticket,
         wait_us: micros(wish.wait),
         restart: wish.restart,
+        is_forced: wish.is_forced,
     }
 }
 
@@ -30,6 +31,7 @@ pub(super) fn hand_over(asked: v1::HandOver) -> Result<ToAgent, ConvertError> {
         // An older leader does not send this field.
         wait: if asked.wait_us == 0 { WAIT } else { span("wait_us", asked.wait_us)? },
         restart: asked.restart,
+        is_forced: asked.is_forced,
     };
     Ok(ToAgent::HandOver { group: name("group", asked.group)?, wish })
 }
@@ -124,6 +126,7 @@ impl From<SwitchoverPlan> for v1::SwitchoverPlan {
             lag_bytes: plan.lag_bytes,
             pause_ms: plan.pause.map(millis),
             archive: plan.archive,
+            remarks: plan.remarks,
         }
     }
 }
@@ -138,6 +141,7 @@ impl TryFrom<v1::SwitchoverPlan> for SwitchoverPlan {
             lag_bytes: wire.lag_bytes,
             pause: wire.pause_ms.map(Duration::from_millis),
             archive: wire.archive,
+            remarks: wire.remarks,
         })
     }
 }

@@ -13,6 +13,7 @@ mod node;
 mod problem;
 mod rejected;
 mod request;
+mod service;
 mod setup;
 mod short_report;
 mod status;

@@ -9,7 +9,7 @@ use super::group::{mode, pause_length, policy};
 use super::vote::ids;
 use crate::api::{
     Consistency, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms,
-    PrimaryQuery, Removal, Restart, Switchover, WatchQuery,
+    PrimaryQuery, Removal, Restart, Switchover, SwitchoverOrder, WatchQuery,
 };
 use crate::v1;
 use regent_core::switchover::MOST_WAIT;
@@ -101,21 +101,27 @@ fn span(field: &str, got: Option<u64>) -> Result<Option<Duration>, ConvertError>
     got.map(span).transpose()
 }
 
-impl From<Switchover> for v1::SwitchoverRequest {
-    fn from(wish: Switchover) -> v1::SwitchoverRequest {
+impl From<SwitchoverOrder> for v1::SwitchoverRequest {
+    fn from(SwitchoverOrder { wish, is_forced }: SwitchoverOrder) -> v1::SwitchoverRequest {
         let wait_ms = wish.wait.map(millis);
-        v1::SwitchoverRequest { group: wish.group.into(), to: wish.to.map(Into::into), wait_ms }
+        v1::SwitchoverRequest {
+            group: wish.group.into(),
+            to: wish.to.map(Into::into),
+            wait_ms,
+            force: is_forced,
+        }
     }
 }
 
-impl TryFrom<v1::SwitchoverRequest> for Switchover {
+impl TryFrom<v1::SwitchoverRequest> for SwitchoverOrder {
     type Error = ConvertError;
-    fn try_from(wish: v1::SwitchoverRequest) -> Result<Switchover, ConvertError> {
-        Ok(Switchover {
-            group: name("group", wish.group)?,
-            to: optional_name("to", wish.to)?,
-            wait: wait(wish.wait_ms)?,
-        })
+    fn try_from(wire: v1::SwitchoverRequest) -> Result<SwitchoverOrder, ConvertError> {
+        let wish = Switchover {
+            group: name("group", wire.group)?,
+            to: optional_name("to", wire.to)?,
+            wait: wait(wire.wait_ms)?,
+        };
+        Ok(SwitchoverOrder { wish, is_forced: wire.force })
     }
 }
 

@@ -1,17 +1,21 @@
 //! Conversion of what agents report of the setup of their PostgreSQL.
 
-use super::field::{ConvertError, at_most, fitting, fitting_micros, revision, span, text};
+use super::field::{ConvertError, at_most, fitting, fitting_micros, revision, span, text, texts};
 use crate::v1;
 use regent_core::access::{Access, Rule};
+use regent_core::ids::Lsn;
 use regent_core::setup::{Capacity, Replay, Setup, SharedParameters};
+use regent_core::subscriber::Subscriber;
 
 /// The most access rules in a report.
 const MAX_RULES: usize = 100;
-/// The most refused parameters in a report, because each has a text. One is enough to know that something is
+/// The most refused parameters, and the most obstacles to a start, in a report, because each has a text. One is enough to know that something is
 /// wrong.
 const MAX_REFUSED: usize = 10;
 /// The most parameters in a report with a value of the instance's own.
 const MAX_OWN: usize = 100;
+/// The most subscribers in a report.
+const MAX_SUBSCRIBERS: usize = 1_000;
 
 impl From<Setup> for v1::Setup {
     fn from(setup: Setup) -> v1::Setup {
@@ -33,6 +37,9 @@ impl From<Setup> for v1::Setup {
             archive_parameters: setup.archive_parameters.to_vec(),
             missing_rights: setup.missing_rights.into_iter().map(fitting).collect(),
             shared: setup.shared.map(Into::into),
+            service: setup.service.filter(super::service::fits).map(Into::into),
+            start_obstacles: setup.start_obstacles.into_iter().take(MAX_REFUSED).map(fitting).collect(),
+            subscribers: setup.subscribers.into_iter().take(MAX_SUBSCRIBERS).map(Into::into).collect(),
         }
     }
 }
@@ -40,6 +47,7 @@ impl From<Setup> for v1::Setup {
 impl TryFrom<v1::Setup> for Setup {
     type Error = ConvertError;
     fn try_from(setup: v1::Setup) -> Result<Setup, ConvertError> {
+        at_most("subscribers", setup.subscribers.len(), MAX_SUBSCRIBERS)?;
         let replay = match setup.held_up {
             _ if !setup.needed_capacity.is_empty() => {
                 Replay::Stuck { needs: capacity("needed_capacity", &setup.needed_capacity)? }
@@ -62,6 +70,28 @@ impl TryFrom<v1::Setup> for Setup {
                 .map(|statement| text("missing_rights", statement))
                 .collect::<Result<_, _>>()?,
             shared: setup.shared.map(SharedParameters::try_from).transpose()?,
+            service: setup.service.map(TryInto::try_into).transpose()?,
+            start_obstacles: texts("start_obstacles", setup.start_obstacles, MAX_REFUSED)?,
+            subscribers: setup.subscribers.into_iter().map(Subscriber::try_from).collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+impl From<Subscriber> for v1::Subscriber {
+    fn from(Subscriber { slot, unsent, confirmed, has_failover_slot }: Subscriber) -> v1::Subscriber {
+        v1::Subscriber { slot: fitting(slot), unsent, confirmed: confirmed.0, has_failover_slot }
+    }
+}
+
+impl TryFrom<v1::Subscriber> for Subscriber {
+    type Error = ConvertError;
+    fn try_from(wire: v1::Subscriber) -> Result<Subscriber, ConvertError> {
+        let v1::Subscriber { slot, unsent, confirmed, has_failover_slot } = wire;
+        Ok(Subscriber {
+            slot: text("subscribers.slot", slot)?,
+            unsent,
+            confirmed: Lsn(confirmed),
+            has_failover_slot,
         })
     }
 }
@@ -81,14 +111,13 @@ impl TryFrom<v1::SharedParameters> for SharedParameters {
     type Error = ConvertError;
     fn try_from(shared: v1::SharedParameters) -> Result<SharedParameters, ConvertError> {
         at_most("shared.refused", shared.refused.len(), MAX_REFUSED)?;
-        at_most("shared.own", shared.own.len(), MAX_OWN)?;
         let refused = shared.refused.into_iter();
         let refused =
             refused.map(|(name, why)| Ok((text("shared.refused", name)?, text("shared.refused", why)?)));
         Ok(SharedParameters {
             since: revision("shared.since", shared.since)?,
             refused: refused.collect::<Result<_, ConvertError>>()?,
-            own: shared.own.into_iter().map(|name| text("shared.own", name)).collect::<Result<_, _>>()?,
+            own: texts("shared.own", shared.own, MAX_OWN)?,
         })
     }
 }
@@ -104,9 +133,16 @@ fn values<T: Copy, const N: usize>(field: &str, got: &[T]) -> Result<[T; N], Con
 
 impl From<Access> for v1::Access {
     fn from(access: Access) -> v1::Access {
+        // An earlier release would take a rule that rejects for one that lets in.
+        let clients = access.clients.iter().filter(|rule| rule.lets_in()).cloned().collect();
+        let has_rejections = !access.clients.iter().all(Rule::lets_in);
         v1::Access {
-            clients: access.clients.into_iter().map(Into::into).collect(),
+            clients: written(clients),
+            with_rejections: if has_rejections { written(access.clients) } else { Vec::new() },
             standbys: access.standbys,
+            is_adopted: access.is_adopted,
+            made: written(access.made),
+            seen: written(access.seen),
         }
     }
 }
@@ -114,10 +150,24 @@ impl From<Access> for v1::Access {
 impl TryFrom<v1::Access> for Access {
     type Error = ConvertError;
     fn try_from(access: v1::Access) -> Result<Access, ConvertError> {
-        at_most("access.clients", access.clients.len(), MAX_RULES)?;
-        let clients = access.clients.into_iter().map(Rule::try_from).collect::<Result<_, _>>()?;
-        Ok(Access { clients, standbys: access.standbys })
+        let clients = if access.with_rejections.is_empty() { access.clients } else { access.with_rejections };
+        Ok(Access {
+            clients: read("access.clients", clients)?,
+            standbys: access.standbys,
+            is_adopted: access.is_adopted,
+            made: read("access.made", access.made)?,
+            seen: read("access.seen", access.seen)?,
+        })
     }
+}
+
+fn written(rules: Vec<Rule>) -> Vec<v1::AccessRule> {
+    rules.into_iter().take(MAX_RULES).map(Into::into).collect()
+}
+
+fn read(field: &str, rules: Vec<v1::AccessRule>) -> Result<Vec<Rule>, ConvertError> {
+    at_most(field, rules.len(), MAX_RULES)?;
+    rules.into_iter().map(Rule::try_from).collect()
 }
 
 impl From<Rule> for v1::AccessRule {

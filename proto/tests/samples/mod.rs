@@ -17,9 +17,12 @@ use regent_core::message::{
 };
 use regent_core::quorum::Electorate;
 use regent_core::replication::{Configuration, Mode, Offer, Policy};
+use regent_core::service::parameter::{Concern, Parameter, Value};
+use regent_core::service::{Service, Tls};
 use regent_core::setup::{Capacity, Replay, Setup, SharedParameters};
 use regent_core::state::{Change, Group, Pause};
 use regent_core::status::ProblemKind;
+use regent_core::subscriber::Subscriber;
 use regent_core::tags::Tags;
 use regent_core::tail::Tail;
 use regent_core::vote::{Certificate, Reason, Vote};
@@ -232,10 +235,55 @@ fn archive() -> impl Strategy<Value = Archive> {
 fn setup() -> impl Strategy<Value = Setup> {
     let capacity = || any::<[u32; 5]>().prop_map(Capacity);
     let values = (capacity(), capacity(), any::<[u64; 4]>(), vec(".{0,200}", 0..3));
-    let parts = (values, replay(), option::of(access()), option::of(shared_parameters()));
-    parts.prop_map(|(values, replay, access, shared)| {
-        let (capacity, next_capacity, archive_parameters, missing_rights) = values;
-        Setup { capacity, next_capacity, replay, access, archive_parameters, missing_rights, shared }
+    let subscriber = (".{0,20}", any::<u64>(), any::<u64>().prop_map(Lsn), any::<bool>());
+    let subscriber = subscriber.prop_map(|(slot, unsent, confirmed, has_failover_slot)| Subscriber {
+        slot,
+        unsent,
+        confirmed,
+        has_failover_slot,
+    });
+    let served = (option::of(service()), vec(".{0,200}", 0..3), vec(subscriber, 0..3));
+    let parts = (values, replay(), option::of(access()), option::of(shared_parameters()), served);
+    parts
+        .prop_map(|(values, replay, access, shared, (service, start_obstacles, subscribers))| {
+            let (capacity, next_capacity, archive_parameters, missing_rights) = values;
+            Setup {
+                capacity,
+                next_capacity,
+                replay,
+                access,
+                archive_parameters,
+                missing_rights,
+                shared,
+                service,
+                start_obstacles,
+                subscribers,
+            }
+        })
+        .boxed()
+}
+
+fn service() -> impl Strategy<Value = Service> {
+    let value = prop_oneof![".{0,20}".prop_map(Value::Shown), any::<u64>().prop_map(Value::Hidden)];
+    let concern = prop::sample::select(vec![Concern::Clients, Concern::Speed, Concern::Instance]);
+    let parameter = (value, concern).prop_map(|(value, concern)| Parameter { value, concern });
+    let tls = prop::sample::select(vec![Tls::Unknown, Tls::Off, Tls::On, Tls::Invalid]);
+    let names = || btree_set(".{0,20}", 0..3);
+    let parts = (
+        btree_map(".{0,20}", parameter, 0..4),
+        names(),
+        names(),
+        tls,
+        btree_map(".{0,20}", ".{0,9}", 0..2),
+        names(),
+    );
+    parts.prop_map(|(parameters, libraries, extensions, tls, missorted, missing_locales)| Service {
+        parameters,
+        libraries,
+        extensions,
+        tls,
+        missorted,
+        missing_locales,
     })
 }
 
@@ -256,7 +304,8 @@ fn replay() -> impl Strategy<Value = Replay> {
 
 fn access() -> impl Strategy<Value = Access> {
     let address = prop_oneof!["[a-z.]{0,20}", "[0-9]{1,2}\\.0\\.0\\.0/[0-9]{1,2}", "fd00::/[0-9]{1,3}"];
-    let rule = ("host[a-z]{0,6}", ".{0,20}", ".{0,20}", address.prop_map(Address::from), "[a-z0-9-]{0,20}");
+    let rule =
+        ("host[a-z]{0,6}", ".{0,20}", ".{0,20}", address.prop_map(Address::from), "reject|[a-z0-9-]{0,20}");
     let rule = rule.prop_map(|(kind, database, user, address, method)| Rule {
         kind,
         database,
@@ -264,7 +313,15 @@ fn access() -> impl Strategy<Value = Access> {
         address,
         method,
     });
-    (vec(rule, 0..5), any::<bool>()).prop_map(|(clients, standbys)| Access { clients, standbys })
+    let rules = vec(rule, 0..5).boxed();
+    let parts = (rules.clone(), any::<bool>(), any::<bool>(), rules.clone(), rules);
+    parts.prop_map(|(clients, standbys, is_adopted, made, seen)| Access {
+        clients,
+        standbys,
+        is_adopted,
+        made,
+        seen,
+    })
 }
 
 fn kernel_fence() -> impl Strategy<Value = KernelFence> {
@@ -273,8 +330,15 @@ fn kernel_fence() -> impl Strategy<Value = KernelFence> {
 }
 
 fn hand_over() -> impl Strategy<Value = HandOver> {
-    let wish = (epoch(), instance_name(), any::<u64>(), span(), any::<bool>());
-    wish.prop_map(|(epoch, to, ticket, wait, restart)| HandOver { epoch, to, ticket, wait, restart })
+    let wish = (epoch(), instance_name(), any::<u64>(), span(), any::<bool>(), any::<bool>());
+    wish.prop_map(|(epoch, to, ticket, wait, restart, is_forced)| HandOver {
+        epoch,
+        to,
+        ticket,
+        wait,
+        restart,
+        is_forced,
+    })
 }
 
 fn progress() -> impl Strategy<Value = Progress> {

@@ -24,6 +24,7 @@ mod error;
 mod files;
 pub(crate) mod fuzz;
 mod server;
+mod service;
 mod settings;
 mod wal;
 
@@ -70,6 +71,8 @@ pub use refresh::Refreshed;
 pub use rewind::Rewind;
 pub use role::ReplicationRole;
 pub use run::{Adopted, Exit, Mode, Role, Stopped};
+pub use server::setup::SetupMemory;
+pub use service::{Inspection, Inspector};
 pub use settings::{ConnectionParameters, Gate, RunAs, Secret, Settings, Upstream};
 pub use slots::{Owner, Slot, Slots, slot_name};
 pub use survey::{Change, Live, Survey};
@@ -103,8 +106,8 @@ pub struct Server {
     takes_histories: AtomicBool,
     /// True while `postmaster.pid` is read: on a disk that hangs, one thread waits for it and not more.
     reads_lock: Arc<AtomicBool>,
-    /// The physical streams from this server at the last observation, and how far it had written WAL.
-    streams: std::sync::Mutex<(Option<Lsn>, Vec<stop::Stream>)>,
+    /// The streams from this server at the last observation.
+    streams: std::sync::Mutex<stop::Streams>,
     /// Keeps other agents away from the data directory.
     claim: claim::Claim,
     /// The replication password from before a change of the configuration. It is used until the other

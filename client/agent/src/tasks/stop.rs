@@ -5,6 +5,7 @@ use crate::postgres::{self, Mode, PostgresError, Stopped};
 use crate::with_causes;
 use regent_core::agent::Event;
 use regent_core::ids::{InstanceName, Lsn};
+use regent_core::subscriber::SlowSubscribers;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ impl Runner {
     pub(super) async fn stop_for(
         &self,
         without: &BTreeSet<InstanceName>,
+        subscribers: SlowSubscribers,
         instances: &[InstanceName],
     ) -> Result<(), PostgresError> {
         if !*self.monitor.primary().borrow() {
@@ -38,7 +40,7 @@ impl Runner {
         let wal_ended = async |end: postgres::Lsn| {
             let _ = self.events.send(Event::WalEnded(Lsn(end.0))).await; // this fails only when the agent has ended
         };
-        clean(self.server.stop_primary(&heirs, CLEAN_STOP, wal_ended).await?, CLEAN_STOP)
+        clean(self.server.stop_primary(&heirs, subscribers, CLEAN_STOP, wal_ended).await?, CLEAN_STOP)
     }
 
     async fn end_streams(&self, to: &[InstanceName]) {

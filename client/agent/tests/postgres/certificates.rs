@@ -16,7 +16,7 @@ use super::rejoin::diverged;
 const ADDRESS: &str = "127.0.0.1";
 
 /// Makes a certificate that PostgreSQL's user can read.
-fn issue(authority: &Authority, holder: &str, host: Option<&str>) -> (PathBuf, PathBuf) {
+pub fn issue(authority: &Authority, holder: &str, host: Option<&str>) -> (PathBuf, PathBuf) {
     let identity: Identity = format!("spiffe://shop/{holder}").parse().unwrap();
     let names = Names { hosts: host.map(str::to_owned).into_iter().collect(), common_name: None };
     let made = authority.issue(identity.holder, &names, time::Duration::days(30)).unwrap();

@@ -9,13 +9,13 @@ use regent_core::setup::{Replay, Setup};
 use super::fixture::*;
 
 /// Waits until the server is set up like this. Returns the whole setup.
-async fn seen(server: &Server, what: &str, expected: impl Fn(&Setup) -> bool) -> Setup {
-    let found = tokio::sync::Mutex::new((None, None));
+pub async fn seen(server: &Server, what: &str, expected: impl Fn(&Setup) -> bool) -> Setup {
+    let found = tokio::sync::Mutex::new((SetupMemory::default(), None));
     until(what, || async {
         server.observe().await; // opens the connection
         let mut found = found.lock().await;
-        let (held_up, last) = &mut *found;
-        *last = server.setup(held_up).await.map(|(_, setup)| setup);
+        let (memory, last) = &mut *found;
+        *last = server.setup(memory).await.map(|(_, setup)| setup);
         last.as_ref().is_some_and(&expected)
     })
     .await;
@@ -140,7 +140,7 @@ async fn the_rules_for_clients_are_those_of_the_file() {
             format!("set password_encryption = '{password}'; alter role reports password 'secret'");
         sql(&a, &statement).await;
         let setup = seen(&a, "it answers", |_| true).await;
-        let Access { clients, standbys } = setup.access.unwrap_or_default();
+        let Access { clients, standbys, .. } = setup.access.unwrap_or_default();
         let found: Vec<String> = clients.iter().map(ToString::to_string).collect();
         assert_eq!(found, expected);
         assert_eq!(standbys, !expected.is_empty());

@@ -149,3 +149,22 @@ async fn a_drain_waits_until_the_region_is_free_and_says_what_is_left() {
     let value: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
     assert_eq!(value, serde_json::json!({"drained": ["us-west"], "left": []}));
 }
+
+#[tokio::test]
+async fn force_says_what_it_costs_and_reaches_the_node() {
+    for (args, call) in [
+        (
+            &["switchover", "orders", "--yes", "--force"][..],
+            "switchover to orders-us-west, wait Some(5000), by force",
+        ),
+        (
+            &["drain", "us-east", "--wait", "1s", "--force"],
+            "switchover to orders-us-west, wait None, by force",
+        ),
+    ] {
+        let node = node_with(healthy()).await;
+        let ran = regent(&node, args).await;
+        assert!(ran.err.contains("none is lost.\n  The archive may keep a gap.\n"), "{}", ran.err);
+        assert!(node.calls().iter().any(|made| made == call), "{:?}", node.calls());
+    }
+}

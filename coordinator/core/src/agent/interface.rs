@@ -11,6 +11,7 @@ use crate::ids::{Epoch, GroupName, InstanceName, Lsn, NodeId, Position};
 use crate::message::{Role, ToAgent, ToWitness};
 use crate::mutant::{self, Mutant};
 use crate::setup::{Replay, Setup};
+use crate::subscriber::{SlowSubscribers, Subscriber};
 use crate::tail::Tail;
 use crate::time::Time;
 use crate::vote::{Certificate, Reason};
@@ -252,6 +253,10 @@ impl Default for Observation {
 }
 
 impl Observation {
+    pub(super) fn subscribers(&self) -> &[Subscriber] {
+        self.setup.as_ref().map_or(&[], |setup| &setup.subscribers)
+    }
+
     /// Whether PostgreSQL refuses the agent's login. Then what is not seen may still be there.
     /// Rule "A locked-out agent changes nothing" in `docs/protocol.md`.
     pub(super) fn is_locked_out(&self) -> bool {
@@ -330,10 +335,16 @@ pub enum Task {
     StopFor {
         /// The instances that lose their streams.
         without: BTreeSet<InstanceName>,
+        subscribers: SlowSubscribers,
     },
 }
 
 impl Task {
+    /// The clean stop of a standby, which has no successor to wait for.
+    pub fn stop_of_standby() -> Task {
+        Task::StopFor { without: BTreeSet::new(), subscribers: SlowSubscribers::Ended }
+    }
+
     /// Whether it neither restarts nor rewinds anything. A promotion was decided before the pause, and the
     /// group would have no primary without it.
     pub(super) fn may_begin_in_pause(&self) -> bool {

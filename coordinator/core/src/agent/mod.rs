@@ -600,7 +600,7 @@ impl Agent {
         let (Leaving::Shutdown, Some(epoch), Some(to)) = (why, self.decisions.own_epoch(), heir) else {
             return;
         };
-        let wish = HandOver { epoch, to, ticket: now.0, wait: WAIT, restart: false };
+        let wish = HandOver { epoch, to, ticket: now.0, wait: WAIT, restart: false, is_forced: false };
         self.planned_stop.request(wish, &self.decisions, &self.postgres, now, out);
     }
 
@@ -672,7 +672,8 @@ impl Agent {
                 // wait.
                 let holds = self.planned_stop.holds_commits();
                 let confirming = self.confirmation.next_task(seen, decisions).filter(|_| !holds);
-                confirming.or_else(|| self.planned_stop.next_task(decisions, now))
+                let ends_anyway = self.departure.is_shutdown();
+                confirming.or_else(|| self.planned_stop.next_task(decisions, seen, ends_anyway, now))
             }
             Role::Standby if leased => self.gathering.next_task(epoch, decisions, seen, now),
             Role::Stopped if self.planned_stop.awaits_answer() => None,

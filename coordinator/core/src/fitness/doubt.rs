@@ -7,9 +7,12 @@ use crate::ids::InstanceName;
 use crate::level::Level;
 use crate::message::Role;
 use crate::mutant::{self, Mutant};
+use crate::service::parameter::Concern;
+use crate::service::{Comparison, Difference, Lack, READ_ONLY, listed};
 use crate::setup::{ARCHIVE_PARAMETERS, Replay, Setup, TooLow};
+use crate::stall::Stall;
 use crate::state::Group;
-use crate::status::ProblemKind;
+use crate::status::{Degree, ProblemKind};
 use crate::tags::never_promoted;
 use crate::time::Time;
 use crate::view::GroupView;
@@ -37,6 +40,18 @@ pub enum Doubt {
         /// The rules of the primary for these clients.
         rules: Vec<Rule>,
     },
+    /// Clients of the primary would get errors or wrong results.
+    Lacks(Lack),
+    /// Its machine lacks extensions that the databases may use.
+    FewerExtensions { primary: InstanceName, extensions: Vec<String> },
+    /// Clients would get other settings. Whether that harms them is not known.
+    OtherSettings { primary: InstanceName, differences: Vec<Difference> },
+    /// It may be quicker or slower than the primary.
+    OtherTuning { primary: InstanceName, differences: Vec<Difference> },
+    /// It streams, and gets no further.
+    Stalled(Stall),
+    /// It runs, but would not start again with its present files.
+    WouldNotStart { why: String },
     /// Its agent is of an earlier release. As the primary, it would not let go of an instance that is being
     /// removed or stopped.
     OldAgent,
@@ -64,8 +79,23 @@ impl Doubt {
         weight(&Obstacle::Doubtful(self.clone()), Purpose::Succession, true) != Weight::Ignored
     }
 
+    pub(crate) fn of_start(setup: &Setup) -> Option<Doubt> {
+        (!setup.start_obstacles.is_empty())
+            .then(|| Doubt::WouldNotStart { why: setup.start_obstacles.join("; ") })
+    }
+
+    pub fn degree(&self) -> Degree {
+        if matches!(self, Doubt::OtherTuning { .. }) { Degree::Note } else { Degree::Problem }
+    }
+
     pub fn kind(&self) -> ProblemKind {
         match self {
+            Doubt::Lacks(lack) => lack.kind(),
+            Doubt::FewerExtensions { .. } => ProblemKind::SoftwareMissing,
+            Doubt::OtherSettings { .. } => ProblemKind::OtherSettings,
+            Doubt::OtherTuning { .. } => ProblemKind::OtherTuning,
+            Doubt::Stalled(_) => ProblemKind::StandbyStalled,
+            Doubt::WouldNotStart { .. } => ProblemKind::WouldNotStart,
             Doubt::Paused => ProblemKind::ReplayPaused,
             Doubt::NoClients | Doubt::FewerClients { .. } => ProblemKind::ClientsKeptOut,
             Doubt::NoStandbys => ProblemKind::StandbysKeptOut,
@@ -95,6 +125,25 @@ impl fmt::Display for Doubt {
                     more => write!(f, ", and {more} more"),
                 }
             }
+            Doubt::Lacks(lack) => fmt::Display::fmt(lack, f),
+            Doubt::FewerExtensions { primary, extensions } => write!(
+                f,
+                "its machine lacks extensions that the machine of {primary} has: {}. Install the same packages on both",
+                listed(extensions)
+            ),
+            Doubt::OtherSettings { primary, differences } => write!(
+                f,
+                "clients would get other settings than on {primary}: {}. Give both the same, or tag it no_promote",
+                listed(differences)
+            ),
+            Doubt::OtherTuning { primary, differences } => {
+                let names: Vec<&String> = differences.iter().map(|difference| &difference.name).collect();
+                write!(f, "it is tuned differently than {primary}: {}", listed(&names))
+            }
+            Doubt::Stalled(stall) => fmt::Display::fmt(stall, f),
+            Doubt::WouldNotStart { why } => {
+                write!(f, "its PostgreSQL runs, but would not start again: {why}")
+            }
             Doubt::OldAgent => f.write_str(
                 "its agent is too old to let go of a removed or stopped instance: upgrade regent-agent there",
             ),
@@ -123,19 +172,67 @@ impl fmt::Display for Doubt {
 /// What speaks against an instance as the next primary. On the primary: what speaks against it now.
 pub fn doubts(group: &Group, view: &GroupView, name: &InstanceName) -> Vec<Doubt> {
     let Some(primary) = view.current(group).1 else { return Vec::new() };
-    let agent = agent_doubt(group, view, name).into_iter();
+    let mut doubts = Vec::new();
     if primary == name {
-        return agent.chain(primary_doubts(view, name)).collect();
+        doubts.extend(agent_doubt(group, view, name));
+        doubts.extend(primary_doubts(view, name));
+        doubts.extend(primary_lacks(group, view, name).into_iter().map(Doubt::Lacks));
+    } else if !never_promoted(group, name) {
+        doubts.extend(agent_doubt(group, view, name));
+        doubts.extend(stall_doubt(view, name));
+        doubts.extend(view.setup(name).and_then(replay_doubt));
+        if let (Some(there), Some(here)) = (view.setup(primary), view.setup(name)) {
+            let pending = view.last_report(primary).map_or(&[][..], |(report, _)| &report.pending_restart);
+            doubts.extend(access_doubts(primary, there, here));
+            doubts.extend(service_doubts(primary, there, here, pending));
+            doubts.extend(archive_doubt(primary, there, here));
+        }
     }
-    if never_promoted(group, name) {
-        return Vec::new();
+    doubts.extend(view.setup(name).and_then(Doubt::of_start));
+    doubts
+}
+
+/// A replay that is paused or held up has a doubt that says more.
+fn stall_doubt(view: &GroupView, name: &InstanceName) -> Option<Doubt> {
+    let stall = view.stall(name)?;
+    let is_explained = matches!(stall, Stall::Replaying(_))
+        && view.setup(name).is_none_or(|setup| setup.replay != Replay::Runs);
+    (!is_explained).then_some(Doubt::Stalled(stall))
+}
+
+/// What a standby would be warned of stays wrong when it has taken over.
+fn primary_lacks(group: &Group, view: &GroupView, primary: &InstanceName) -> Vec<Lack> {
+    let mut lacks = Vec::new();
+    let Some(service) = view.setup(primary).and_then(|setup| setup.service.as_ref()) else { return lacks };
+    if service.is_read_only() && !group.parameters.contains_key(READ_ONLY) {
+        lacks.push(Lack::Writes);
     }
-    let Some(setup) = view.setup(name) else { return agent.collect() };
-    let compared = view.setup(primary).into_iter().flat_map(|there| {
-        let access = access_doubts(primary, there, setup);
-        access.into_iter().chain(archive_doubt(primary, there, setup))
-    });
-    agent.chain(replay_doubt(setup)).chain(compared).collect()
+    if !service.missing_locales.is_empty() {
+        lacks.push(Lack::Locales(service.missing_locales.iter().cloned().collect()));
+    }
+    if !service.missorted.is_empty() {
+        lacks.push(Lack::Order(service.missorted.keys().cloned().collect()));
+    }
+    lacks
+}
+
+fn service_doubts(primary: &InstanceName, there: &Setup, here: &Setup, pending: &[String]) -> Vec<Doubt> {
+    let (Some(there), Some(here)) = (&there.service, &here.service) else { return Vec::new() };
+    let comparison = Comparison { primary: there, standby: here, pending };
+    let mut doubts: Vec<Doubt> = comparison.lacks().into_iter().map(Doubt::Lacks).collect();
+    let extensions = comparison.missing_extensions();
+    if !extensions.is_empty() {
+        doubts.push(Doubt::FewerExtensions { primary: primary.clone(), extensions });
+    }
+    let differences = comparison.differences(Concern::Clients);
+    if !differences.is_empty() {
+        doubts.push(Doubt::OtherSettings { primary: primary.clone(), differences });
+    }
+    let differences = comparison.differences(Concern::Speed);
+    if !differences.is_empty() {
+        doubts.push(Doubt::OtherTuning { primary: primary.clone(), differences });
+    }
+    doubts
 }
 
 fn agent_doubt(group: &Group, view: &GroupView, name: &InstanceName) -> Option<Doubt> {
@@ -171,7 +268,7 @@ fn access_doubts(primary: &InstanceName, there: &Setup, here: &Setup) -> Vec<Dou
     let rules = there.missing_in(here);
     let clients = match rules.is_empty() {
         true => None,
-        false if here.clients.is_empty() => Some(Doubt::NoClients),
+        false if !here.has_clients() => Some(Doubt::NoClients),
         false => Some(Doubt::FewerClients { primary: primary.clone(), rules }),
     };
     let standbys = (there.standbys && !here.standbys).then_some(Doubt::NoStandbys);

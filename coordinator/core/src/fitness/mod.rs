@@ -36,6 +36,8 @@ pub enum Purpose<'a> {
     Failover,
     /// An operator moves the primary, or the leader moves it out of one of these regions.
     PlannedChange { drained: &'a BTreeSet<RegionName> },
+    /// The same, by an operator that accepts what would not work afterwards.
+    ForcedChange { drained: &'a BTreeSet<RegionName> },
     /// The status says why it is not in the succession, or could not take over now.
     Status { drained: &'a BTreeSet<RegionName> },
     /// A witness names it. See [`fitness_for_vote`].
@@ -45,7 +47,9 @@ pub enum Purpose<'a> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Fitness {
     Fit,
-    /// It comes after all that are fit.
+    /// It comes after all that are fit: it may serve clients differently.
+    Later,
+    /// It comes after all others: something would surely not work.
     Last,
     Unfit(Obstacle),
 }
@@ -55,7 +59,7 @@ impl Fitness {
     pub fn obstacle(self) -> Option<Obstacle> {
         match self {
             Fitness::Unfit(obstacle) => Some(obstacle),
-            Fitness::Fit | Fitness::Last => None,
+            Fitness::Fit | Fitness::Later | Fitness::Last => None,
         }
     }
 
@@ -68,7 +72,7 @@ impl Fitness {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Weight {
     Ignored,
-    /// The instance comes last.
+    Later,
     Last,
     Excludes,
     /// The same. Any other obstacle says more, so this one is given only if there is no other.
@@ -81,7 +85,9 @@ enum Weight {
 fn weight(reason: &Obstacle, purpose: Purpose<'_>, is_member: bool) -> Weight {
     const NO: Weight = Weight::Ignored;
     const YES: Weight = Weight::Excludes;
+    const LATER: Weight = Weight::Later;
     const LAST: Weight = Weight::Last;
+    let unforced = if matches!(purpose, Purpose::ForcedChange { .. }) { NO } else { YES };
     // Members keep their place until another standby has taken it.
     let outside = if is_member { NO } else { YES };
     let at_least = if is_member { NO } else { Weight::ExcludesAtLeast };
@@ -118,16 +124,25 @@ fn weight(reason: &Obstacle, purpose: Purpose<'_>, is_member: bool) -> Weight {
         Obstacle::NotInSuccession
         | Obstacle::Unseen { .. }
         | Obstacle::ReplaysLong { .. }             => [NO,      NO,      NO,      YES, NO,       NO],
+        Obstacle::Doubtful(Doubt::Stalled(_))      => [LAST,    NO,      NO,      YES, NO,       NO],
         Obstacle::Doubtful(
             Doubt::Paused
             | Doubt::NoClients
             | Doubt::NoStandbys
             | Doubt::FewerClients { .. }
+            | Doubt::Lacks(_)
             | Doubt::OldAgent
-        )                                          => [LAST,    NO,      NO,      YES, NO,       NO],
+        )                                          => [LAST,    NO,      NO,      unforced, NO,  NO],
+        // The plan of a switchover names them. They may be meant, or harm no client.
+        Obstacle::Doubtful(
+            Doubt::FewerExtensions { .. }
+            | Doubt::OtherSettings { .. }
+        )                                          => [LATER,   NO,      NO,      NO,  NO,       NO],
         Obstacle::Doubtful(
             Doubt::HeldUp { .. }
             | Doubt::OtherArchive { .. }
+            | Doubt::OtherTuning { .. }
+            | Doubt::WouldNotStart { .. }
             | Doubt::ArchiveFails
             | Doubt::MissingRights { .. }
         )                                          => [NO,      NO,      NO,      NO,  NO,       NO],
@@ -136,7 +151,7 @@ fn weight(reason: &Obstacle, purpose: Purpose<'_>, is_member: bool) -> Weight {
         Purpose::Succession => succession,
         Purpose::Confirmation => confirmation,
         Purpose::Failover => failover,
-        Purpose::PlannedChange { .. } => planned_change,
+        Purpose::PlannedChange { .. } | Purpose::ForcedChange { .. } => planned_change,
         Purpose::Status { .. } => status,
         Purpose::Vote => vote,
     }
@@ -167,6 +182,8 @@ fn judge(reasons: impl Iterator<Item = Obstacle>, purpose: Purpose<'_>, is_membe
     for reason in reasons {
         match weight(&reason, purpose, is_member) {
             Weight::Ignored => {}
+            Weight::Later if fitness == Fitness::Last => {}
+            Weight::Later => fitness = Fitness::Later,
             Weight::Last => fitness = Fitness::Last,
             Weight::Excludes => return Fitness::Unfit(reason),
             Weight::ExcludesAtLeast => at_least = at_least.or(Some(reason)),

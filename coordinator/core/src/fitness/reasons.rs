@@ -71,7 +71,9 @@ impl<'a> Case<'a> {
         // A short interruption costs no instance its place.
         let may_lapse = matches!(purpose, Purpose::Succession) && group.succession.contains(name);
         let drained = match purpose {
-            Purpose::PlannedChange { drained } | Purpose::Status { drained } => Some(drained),
+            Purpose::PlannedChange { drained }
+            | Purpose::ForcedChange { drained }
+            | Purpose::Status { drained } => Some(drained),
             Purpose::Succession | Purpose::Confirmation | Purpose::Failover | Purpose::Vote => None,
         };
         Case {

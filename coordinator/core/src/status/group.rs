@@ -176,10 +176,10 @@ impl<'a> Look<'a> {
             found.extend(reported(&report.instance, &report.warnings));
         }
         for Report { instance, .. } in fresh {
-            let doubts = doubts(self.group, self.view, instance);
-            found.extend(
-                doubts.iter().map(|doubt| Problem::of_instance(instance, doubt.kind(), doubt.to_string())),
-            );
+            for doubt in doubts(self.group, self.view, instance) {
+                let problem = Problem::of_instance(instance, doubt.kind(), doubt.to_string());
+                found.push(Problem { degree: doubt.degree(), ..problem });
+            }
         }
     }
 

@@ -76,6 +76,15 @@ kinds! {
     OtherArchive = "other_archive",
     ArchiveFails = "archive_fails",
     MissingRights = "missing_rights",
+    StandbyStalled = "standby_stalled",
+    TlsMissing = "tls_missing",
+    ReadOnly = "read_only",
+    /// A library, an extension or a locale.
+    SoftwareMissing = "software_missing",
+    OtherSorting = "other_sorting",
+    OtherSettings = "other_settings",
+    OtherTuning = "other_tuning",
+    WouldNotStart = "would_not_start",
 
     // Reported by an agent: what keeps its instance from its work.
     OtherDatabase = "other_database",
@@ -106,6 +115,7 @@ kinds! {
     StandbyUnreachable = "standby_unreachable",
     CopyStreams = "copy_streams",
     CommitsHang = "commits_hang",
+    PostgresCertificateExpires = "postgres_certificate_expires",
 }
 
 impl From<&str> for ProblemKind {

@@ -13,7 +13,7 @@ use regent_core::switchover::{self, WAIT, Wish};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const NOW: Time = Time(60_000_000_000);
+pub const NOW: Time = Time(60_000_000_000);
 const LOW: Capacity = Capacity([100, 8, 16, 0, 64]);
 const HIGH: Capacity = Capacity([300, 8, 16, 0, 64]);
 
@@ -24,17 +24,17 @@ fn rule(line: &str) -> Rule {
 }
 
 fn access(clients: &[&str], standbys: bool) -> Option<Access> {
-    Some(Access { clients: clients.iter().map(|line| rule(line)).collect(), standbys })
+    Some(Access { clients: clients.iter().map(|line| rule(line)).collect(), standbys, ..Access::default() })
 }
 
 /// A setup like that of every other instance.
-fn usual() -> Setup {
+pub fn usual() -> Setup {
     let access = access(&["host all all 10.0.0.0/8 scram-sha-256"], true);
     Setup { capacity: LOW, next_capacity: LOW, access, archive_parameters: [1; 4], ..Setup::default() }
 }
 
 /// All instances report. a is the primary.
-fn view(state: &State, setups: [Setup; 3]) -> View {
+pub fn view(state: &State, setups: [Setup; 3]) -> View {
     let mut view = View::default();
     view.look(state, Time::ZERO);
     for (name, setup) in ["a", "b", "c"].into_iter().zip(setups) {
@@ -43,7 +43,7 @@ fn view(state: &State, setups: [Setup; 3]) -> View {
     view
 }
 
-fn said(name: &str, setup: Option<Setup>) -> Report {
+pub fn said(name: &str, setup: Option<Setup>) -> Report {
     let primary = name == "a";
     let position = Position { timeline: 1, ..Position::default() };
     Report {
@@ -56,7 +56,7 @@ fn said(name: &str, setup: Option<Setup>) -> Report {
     }
 }
 
-fn order(state: &State, view: &View) -> Vec<String> {
+pub fn order(state: &State, view: &View) -> Vec<String> {
     let (names, _) = desired(&state.groups[&group()], view.group(&group()), NOW).expect("no offer is needed");
     names.iter().map(ToString::to_string).collect()
 }
@@ -67,7 +67,7 @@ fn what_speaks_against_a_standby_is_named_and_the_best_one_stays_the_heir() {
     let state = begun();
     let known = &state.groups[&group()];
     let held_up = |secs| Replay::HeldUp { by: Some(77), lasts: Duration::from_secs(secs) };
-    let app = ["host all all 10.0.0.0/8 scram-sha-256", "host shop app 10.1.0.0/16 md5"];
+    let app = ["host shop app 10.1.0.0/16 md5", "host all all 10.0.0.0/8 scram-sha-256"];
     for (primary, standby, doubt, last) in [
         (usual(), usual(), None, false),
         (usual(), Setup { replay: Replay::Paused, ..usual() }, Some("its replay is paused"), true),
@@ -108,7 +108,7 @@ fn what_speaks_against_a_standby_is_named_and_the_best_one_stays_the_heir() {
         assert_eq!(order(&state, &seen), if last { ["c", "b"] } else { ["b", "c"] }, "{texts:?}");
         assert_eq!(why_not(known, seen.group(&group()), &instance("b"), NOW), None, "it may take over");
         let to = instance("b");
-        let wish = Wish { to: Some(&to), wait: WAIT, drained: &BTreeSet::new() };
+        let wish = Wish { to: Some(&to), wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
         let planned = switchover::check(known, seen.group(&group()), wish, |_| None, NOW);
         assert_eq!(planned.err().map(|why| why.to_string().contains(&texts.concat())), last.then_some(true));
     }
@@ -200,6 +200,7 @@ fn a_reason_counts_for_its_purposes_alone() {
         for (purpose, expected) in purposes.into_iter().zip(expected) {
             let found = match fitness(&known, seen.group(&group()), &instance("b"), later, purpose) {
                 Fitness::Fit => "-".to_owned(),
+                Fitness::Later => "later".to_owned(),
                 Fitness::Last => "last".to_owned(),
                 Fitness::Unfit(obstacle) => obstacle.to_string(),
             };
@@ -270,7 +271,7 @@ fn a_parameter_is_raised_on_the_standbys_first() {
     let raised = || Setup { next_capacity: HIGH, ..usual() };
     let has = |capacity| Setup { capacity, ..usual() };
     let plan = |view: &View, of: &str| {
-        let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new() };
+        let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
         let plan =
             regent_core::restart::check(known, view.group(&group()), &instance(of), wish, |_| None, NOW);
         plan.map(|plan| plan.wish.to).map_err(|why| why.to_string())
@@ -323,7 +324,7 @@ fn a_standby_that_is_stuck_is_restarted_and_no_heir_until_then() {
     {
         let stuck = replay == stuck;
         let (mut agent, effects) = standby(replay, busy);
-        let stop = (stuck && !busy).then(|| Task::StopFor { without: BTreeSet::new() });
+        let stop = (stuck && !busy).then(Task::stop_of_standby);
         assert_eq!(starts(&effects), stop, "{effects:?}");
         let mut reports = effects.iter().filter_map(|effect| match effect {
             Effect::Send(_, ToWitness::Report(report)) => Some((**report).clone()),

@@ -178,7 +178,7 @@ fn a_paused_group_refuses_planned_changes() {
     let mut state = begun();
     state.apply(&stay_stopped("c", true)).expect("c is a standby");
     state.apply(&pause(None)).expect("a group that runs");
-    let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new() };
+    let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
     let known = &state.groups[&group()];
     let refused = check(known, &Default::default(), wish, |_| None, Time::ZERO);
     assert_eq!(refused, Err(Refused::Rejected(Rejected::Paused(group()))));
@@ -238,7 +238,7 @@ fn a_standby_stops_when_nothing_depends_on_it_and_its_agent_does_not_start_it() 
     let mut b = Member::new("b");
     b.step(agent::Event::Observed(streams), 0);
     assert_eq!(starts(&b.learn(stopped, 0)), None, "it is still the heir");
-    let stop = Task::StopFor { without: BTreeSet::new() };
+    let stop = Task::stop_of_standby();
     assert_eq!(starts(&b.learn(|known| known.succession = names(&["c"]), 0)), Some(stop));
 
     let mut restarted = Member::new("b");

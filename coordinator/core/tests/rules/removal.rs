@@ -83,7 +83,7 @@ fn an_instance_that_leaves_stays_an_heir_for_a_while_but_no_switchover_goes_to_i
         let (known, seen, b) = (&state.groups[&group()], heard(&state), instance("b"));
         let view = seen.group(&group());
         assert_eq!(why_not(known, view, &b, NOW).as_deref(), why);
-        let wish = Wish { to: Some(&b), wait: WAIT, drained: &BTreeSet::new() };
+        let wish = Wish { to: Some(&b), wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
         let refused = check(known, view, wish, |_| None, NOW).expect_err(leaves).to_string();
         assert_eq!(refused, format!("b cannot take over now: {leaves}"));
     }

@@ -6,6 +6,7 @@ use regent_core::fitness::Trouble;
 use regent_core::ids::Lsn;
 use regent_core::message::{HandOver, Progress, Step};
 use regent_core::restart::{How, check};
+use regent_core::subscriber::SlowSubscribers;
 use regent_core::switchover::{Refused, WAIT, Wish};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +14,14 @@ use std::time::Duration;
 const MS: u64 = 1_000_000;
 
 fn ask(of: &str, epoch: u64, ticket: u64) -> agent::Event {
-    let wish = HandOver { epoch: Epoch(epoch), to: instance(of), ticket, wait: WAIT, restart: true };
+    let wish = HandOver {
+        epoch: Epoch(epoch),
+        to: instance(of),
+        ticket,
+        wait: WAIT,
+        restart: true,
+        is_forced: false,
+    };
     agent::Event::Heard(NodeId(1), ToAgent::HandOver { group: group(), wish })
 }
 
@@ -26,7 +34,7 @@ pub fn starts(effects: &[agent::Effect]) -> Option<Task> {
 
 /// The stop of a. It waits only for b, the heir.
 fn stop() -> Task {
-    Task::StopFor { without: [instance("c")].into() }
+    Task::StopFor { without: [instance("c")].into(), subscribers: SlowSubscribers::Ended }
 }
 
 fn done(task: Task, result: Result<(), &str>) -> agent::Event {
@@ -180,7 +188,7 @@ fn a_standby_is_restarted_as_one() {
     agent.step(seen(Role::Standby, true), Time::ZERO);
     assert_eq!(starts(&agent.step(ask("a", 1, 6), Time::ZERO)), None, "another was meant");
     let task = starts(&agent.step(ask("b", 1, 7), Time::ZERO));
-    assert_eq!(task, Some(Task::StopFor { without: BTreeSet::new() }));
+    assert_eq!(task, Some(Task::stop_of_standby()));
     agent.step(agent::Event::Exited, Time::ZERO);
     agent.step(seen(Role::Stopped, false), Time::ZERO);
     let effects = agent.step(done(task.expect("just seen"), Ok(())), Time::ZERO);
@@ -218,7 +226,7 @@ fn a_primary_that_would_keep_commits_waiting_for_too_long_is_moved_first() {
         view
     };
     let plan = |state: &State, view: &View, of: &str| {
-        let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new() };
+        let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
         check(&state.groups[&group()], view.group(&group()), &instance(of), wish, |_| None, now)
     };
     let how = |view: &View, of: &str| plan(&state, view, of).expect("as it should be").how;
@@ -257,7 +265,14 @@ fn a_primary_that_would_keep_commits_waiting_for_too_long_is_moved_first() {
 fn an_agent_that_restarts_is_not_asked_to_restart_its_postgres_again() {
     let state = begun();
     let now = Time(60_000 * MS);
-    let wish = HandOver { epoch: Epoch(1), to: instance("b"), ticket: 7, wait: WAIT, restart: true };
+    let wish = HandOver {
+        epoch: Epoch(1),
+        to: instance("b"),
+        ticket: 7,
+        wait: WAIT,
+        restart: true,
+        is_forced: false,
+    };
     let mut view = View::default();
     view.ask_hand_over(&group(), wish.clone(), now);
     let asked = |view: &View| {
@@ -270,7 +285,7 @@ fn an_agent_that_restarts_is_not_asked_to_restart_its_postgres_again() {
         view.report(&Report { hand_over: step.map(progress), ..report("b", 1) }, now);
         assert!(!asked(&view), "{step:?}");
     }
-    let plan = Wish { to: None, wait: WAIT, drained: &BTreeSet::new() };
+    let plan = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
     let another = check(&state.groups[&group()], view.group(&group()), &instance("b"), plan, |_| None, now);
     assert!(another.is_ok(), "{another:?}");
 }

@@ -7,37 +7,39 @@ use regent_core::fitness::Trouble;
 use regent_core::ids::Lsn;
 use regent_core::message::{HandOver, Progress, Step};
 use regent_core::plan::HAND_OVER_PATIENCE;
+use regent_core::subscriber::SlowSubscribers;
 use regent_core::switchover::{Refused, WAIT, Wish, check};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const MIB: u64 = 1 << 20;
+pub const MIB: u64 = 1 << 20;
 const MS: u64 = 1_000_000;
 
 fn wish(ticket: u64) -> ToAgent {
-    let wish = HandOver { epoch: Epoch(1), to: instance("b"), ticket, wait: WAIT, restart: false };
+    let wish =
+        HandOver { epoch: Epoch(1), to: instance("b"), ticket, wait: WAIT, restart: false, is_forced: false };
     ToAgent::HandOver { group: group(), wish }
 }
 
 /// The primary with the end of its WAL, and how far b has flushed, if it streams.
-fn seen(end: u64, b: Option<u64>) -> agent::Event {
+pub fn seen(end: u64, b: Option<u64>) -> agent::Event {
     let position = Position { received: Lsn(end), flushed: Lsn(end), replayed: Lsn(end), timeline: 1 };
     let standbys = b.map(|at| (instance("b"), Lsn(at))).into_iter().collect();
     agent::Event::Observed(Observation { position, standbys, ..primary() })
 }
 
-fn done(task: Task, result: Result<(), &str>) -> agent::Event {
+pub fn done(task: Task, result: Result<(), &str>) -> agent::Event {
     agent::Event::Done(task, result.map_err(str::to_owned))
 }
 
 /// The answer of b itself on how far it has flushed.
-fn reached(end: u64) -> agent::Event {
+pub fn reached(end: u64) -> agent::Event {
     agent::Event::Reached { instance: instance("b"), flushed: Lsn(end) }
 }
 
 /// The stop for b, which does not wait for c.
 fn stop() -> Task {
-    Task::StopFor { without: [instance("c")].into() }
+    Task::StopFor { without: [instance("c")].into(), subscribers: SlowSubscribers::Awaited }
 }
 
 /// PostgreSQL after a clean stop, with the end of its WAL.
@@ -46,18 +48,18 @@ fn at_rest(end: u64) -> agent::Event {
     agent::Event::Observed(Observation { role: Role::Stopped, position, ..primary() })
 }
 
-fn starts(effects: &[agent::Effect]) -> Option<Task> {
+pub fn starts(effects: &[agent::Effect]) -> Option<Task> {
     effects.iter().find_map(|effect| match effect {
         agent::Effect::Start(task) => Some(task.clone()),
         _ => None,
     })
 }
 
-fn closes(effects: &[agent::Effect]) -> bool {
+pub fn closes(effects: &[agent::Effect]) -> bool {
     effects.contains(&agent::Effect::Close)
 }
 
-fn called_off(effects: &[agent::Effect]) -> Option<&str> {
+pub fn called_off(effects: &[agent::Effect]) -> Option<&str> {
     effects.iter().find_map(|effect| match effect {
         agent::Effect::Note(agent::Note::CalledOff(_, why)) => Some(why.as_str()),
         _ => None,
@@ -209,7 +211,7 @@ fn no_commit_waits_for_an_archive_that_is_slow_or_fails() {
         assert_eq!(closes(&agent.step(reached(MIB), Time::ZERO)), holds, "{archive:?}");
         if !holds {
             let effects = agent.step(look(), Time(5_000 * MS));
-            let why = format!("after 5000 ms, {archive}");
+            let why = format!("after 5000 ms, {archive}. `regent switchover --force` does not wait for that");
             assert_eq!((called_off(&effects), closes(&effects)), (Some(why.as_str()), false), "{effects:?}");
         }
         // The machine shuts down, whatever the archive has left to do.
@@ -370,7 +372,7 @@ fn an_instance_that_cannot_take_over_is_refused_with_the_reason() {
         check(
             of,
             view.group(&group()),
-            Wish { to: to.as_ref(), wait: WAIT, drained: &BTreeSet::new() },
+            Wish { to: to.as_ref(), wait: WAIT, drained: &BTreeSet::new(), is_forced: false },
             |_| None,
             now,
         )
@@ -456,7 +458,14 @@ fn what_a_restarted_agent_does_not_know_is_called_off() {
 #[test]
 fn a_request_that_no_agent_takes_up_is_called_off() {
     let (mut view, asked) = (View::default(), Time(60_000 * MS));
-    let wish = HandOver { epoch: Epoch(1), to: instance("b"), ticket: 7, wait: WAIT, restart: false };
+    let wish = HandOver {
+        epoch: Epoch(1),
+        to: instance("b"),
+        ticket: 7,
+        wait: WAIT,
+        restart: false,
+        is_forced: false,
+    };
     view.ask_hand_over(&group(), wish, asked);
     for (later, off) in [(HAND_OVER_PATIENCE - Duration::from_nanos(1), false), (HAND_OVER_PATIENCE, true)] {
         let why = view.group(&group()).called_off(&instance("a"), 7, asked + later);
@@ -504,7 +513,7 @@ fn a_region_stands_for_its_first_standby() {
         check(
             of,
             view.group(&group()),
-            Wish { to: Some(to), wait: WAIT, drained: &BTreeSet::new() },
+            Wish { to: Some(to), wait: WAIT, drained: &BTreeSet::new(), is_forced: false },
             |_| None,
             now,
         )

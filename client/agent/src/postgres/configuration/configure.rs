@@ -103,7 +103,7 @@ pub(crate) fn write_released(settings: &Settings, data_dir: &Path) -> Result<(),
 /// What `initdb` sets if WAL files are larger than usual. PostgreSQL's own defaults are too low for files of
 /// 64 MiB and more, and it would not start. This is only for a copy without the file: the original has its
 /// own elsewhere.
-fn wal_sizes(data_dir: &Path) -> String {
+pub(super) fn wal_sizes(data_dir: &Path) -> String {
     match tail::listed(&data_dir.join("pg_wal")) {
         Ok((_, segment)) if segment > WAL_SEGMENT => {
             let mib = segment >> 20;

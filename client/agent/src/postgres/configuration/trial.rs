@@ -84,6 +84,17 @@ impl Server {
         }
     }
 
+    /// Why PostgreSQL would not read the configuration files of this data directory.
+    pub(crate) async fn configuration_mistake(&self) -> Option<String> {
+        let file = format!("config_file={}", self.settings.main_file(self.data_dir()).display());
+        let tool = self.tool("postgres").args(["-C", "port", "-D"]).arg(self.data_dir()).arg("-c").arg(file);
+        match tool.timeout(PATIENCE).run().await {
+            // Without a message of PostgreSQL it was ended, which says nothing about the files.
+            Err(PostgresError::Tool { output, .. }) if output.contains("FATAL") => Some(reason(&output)),
+            _ => None,
+        }
+    }
+
     /// What the operator has set in vain, because the agent sets it: a sentence for each.
     pub fn overruled(&self) -> Vec<String> {
         self.settings.overruled(self.data_dir())

@@ -53,6 +53,10 @@ impl Server {
         copied: Result<(), PostgresError>,
         upstream: &Upstream,
     ) -> Result<Cloned, PostgresError> {
+        let copied = match copied {
+            Ok(()) => self.inherit_defaults(upstream, &scratch).await,
+            failed => failed,
+        };
         let (settings, upstream) = (self.settings_for_upstream(), upstream.clone());
         files::off_thread(move || {
             let placed = copied.and_then(|()| settle(&settings, &upstream, &scratch));

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use super::configuration::inherit::OwnFiles;
 use super::error::PostgresError;
 use super::lineage::{fork, shared};
 use super::lsn::Lsn;
@@ -98,8 +99,9 @@ impl Server {
             self.recover(file).await?;
         }
         let settings = self.settings.clone();
-        files::off_thread(move || {
-            files::write_whole(&files::rewind_mark(&settings.data_dir), "", settings.run_as)
+        let own_files = files::off_thread(move || {
+            files::write_whole(&files::rewind_mark(&settings.data_dir), "", settings.run_as)?;
+            Ok(OwnFiles::read(&settings.data_dir))
         })
         .await?;
         let mut tool = self.upstream_tool("pg_rewind").arg("-D").arg(self.data_dir());
@@ -119,6 +121,7 @@ impl Server {
                 let rewound = files::off_thread(move || {
                     // `pg_rewind` makes this file if there was anything to rewind.
                     let rewound = settings.data_dir.join("backup_label").exists();
+                    own_files.restore(settings.run_as)?;
                     // The upstream's configuration came with its files.
                     super::clone::as_standby_of(&settings, &again, &settings.data_dir)?;
                     files::remove_if_there(&files::rewind_mark(&settings.data_dir))?;

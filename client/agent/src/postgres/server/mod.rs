@@ -2,6 +2,7 @@
 
 pub(super) mod binaries;
 mod blockers;
+mod clients;
 pub(super) mod command_line;
 pub(super) mod control;
 pub(super) mod locked_out;
@@ -15,7 +16,7 @@ pub(super) mod role;
 pub(super) mod run;
 mod scram;
 pub(super) mod session;
-mod setup;
+pub(super) mod setup;
 pub(super) mod stop;
 pub(super) mod tool;
 pub mod unit;

@@ -14,7 +14,7 @@ use super::lsn::Lsn;
 use super::own::Kept;
 use super::session::Session;
 use super::settings::Settings;
-use super::stop::Stream;
+use super::stop::{Stream, Streams};
 use super::{Server, config, restore, session};
 
 /// The state of the server at one moment.
@@ -150,6 +150,8 @@ select r.recovering,
       'sent', s.sent_lsn, 'written', s.write_lsn, 'flushed', s.flush_lsn, 'replayed', s.replay_lsn)), '[]')
     from pg_stat_replication s
     where not exists(select from pg_stat_get_activity(s.pid) a where a.datid is not null))::text as standbys,
+  array(select pid from pg_stat_get_activity(null) where backend_type = 'walsender' and datid is not null)
+    as subscribers,
   current_setting('synchronous_standby_names') as synchronous,
   extract(epoch from pg_conf_load_time())::float8 as loaded
 from (select pg_is_in_recovery() as recovering offset 0) r
@@ -220,7 +222,8 @@ impl Server {
         seen.standbys = serde_json::from_str(row.get("standbys"))
             .map_err(|error| session::sql(&self.settings, format!("pg_stat_replication: {error}")))?;
         let stream = |to: &Standby| Stream { pid: to.pid, name: to.application_name.clone() };
-        let streams = (seen.written, seen.standbys.iter().map(stream).collect());
+        let physical = seen.standbys.iter().map(stream).collect();
+        let streams = Streams { written: seen.written, physical, logical: row.get("subscribers") };
         *self.streams.lock().unwrap_or_else(PoisonError::into_inner) = streams;
         seen.synchronous = Some(row.get("synchronous"));
         seen.gate_armed = gate_armed(&self.settings, &checked);

@@ -218,7 +218,7 @@ pub(crate) async fn end_senders(data_dir: &Path, among: &[i32], written: Option<
 }
 
 /// How far a process has sent WAL, by its title: `postgres: a: walsender barman 10.0.0.7(43210) streaming 0/3000148`.
-/// Zero for one that has sent nothing. `None` for any other process, and for the stream of a subscriber.
+/// Zero for one that has sent nothing, and for the stream of a subscriber. `None` for any other process.
 fn sent(title: &str) -> Option<Lsn> {
     let (_, does) = title.strip_prefix("postgres: ")?.split_once("walsender ")?;
     let at = does.split_once(") streaming ").or_else(|| does.split_once("[local] streaming "));

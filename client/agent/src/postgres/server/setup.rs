@@ -7,13 +7,16 @@ use std::time::Instant;
 
 use regent_core::access::{Access, Address, Rule};
 use regent_core::setup::{ARCHIVE_PARAMETERS, CAPACITY_PARAMETERS, Capacity, Replay, Setup};
+use regent_core::subscriber::Subscriber;
 use tokio_postgres::types::PgLsn;
 use tokio_postgres::{Client, Row};
 
 use super::blockers::{self, HoldUp};
+use super::clients::{self, Seen};
 use super::files::off_thread;
 use super::lsn::Lsn;
-use super::{Directory, Server, capacity, role};
+use super::service::digest;
+use super::{Directory, Server, Settings, capacity, role};
 
 /// The functions for the replay fail if a promotion ends in the same moment. Then there is no answer.
 ///
@@ -24,7 +27,7 @@ select r.recovering,
     from unnest($1::text[]) with ordinality wanted(name, place) order by place) as capacity,
   case when r.recovering then pg_is_wal_replay_paused() else false end as paused,
   pg_last_wal_replay_lsn() as replayed,
-  (select case when bool_or(h.error is not null) then null else coalesce(
+  (select case when bool_or(h.error is not null and h.type is null) then null else coalesce(
       json_agg(json_build_array(h.type, h.database, h.user_name, h.address, h.netmask, h.auth_method))
         filter (where h.type <> 'local'), '[]') end from pg_hba_file_rules h)::text as rules,
   exists(select from pg_authid where rolcanlogin and rolpassword like 'md5%') as md5,
@@ -36,26 +39,32 @@ from (select pg_is_in_recovery() as recovering offset 0) r";
 type Line = (String, Vec<String>, Vec<String>, Option<String>, Option<String>, String);
 
 /// Where the replay stood when something was first seen to hold it up, and when that was.
-pub type HeldUp = Option<(Lsn, Instant)>;
+type HeldUp = Option<(Lsn, Instant)>;
+
+/// What one look at the setup leaves to the next.
+#[derive(Debug, Default)]
+pub struct SetupMemory {
+    held_up: HeldUp,
+    clients: Seen,
+}
 
 impl Server {
-    /// How the running server is set up, and its process. `None` if it does not answer now. `held_up` is kept
-    /// from one call to the next.
-    pub async fn setup(&self, held_up: &mut HeldUp) -> Option<(i32, Setup)> {
+    /// How the running server is set up, and its process. `None` if it does not answer now.
+    pub async fn setup(&self, memory: &mut SetupMemory) -> Option<(i32, Setup)> {
         let pid = self.postmaster_pid()?;
         // Only over the connection that is there. Where the agent's login is refused, each further attempt
         // costs the server a process and a line in its log.
         let session = self.session.lock().await.clone().filter(|session| !session.client.is_closed())?;
-        let user = &self.settings.replication_user;
-        let asked = tokio::time::timeout(self.settings.sql_timeout, ask(&session.client, user)).await;
-        let Answer { row, hold_up, missing_rights } = asked.ok()?.ok()?;
+        let asked =
+            tokio::time::timeout(self.settings.sql_timeout, ask(&session.client, &self.settings)).await;
+        let Answer { row, hold_up, missing_rights, connected, subscribers } = asked.ok()?.ok()?;
         let capacity = read_capacity(&row)?;
         let replay = if row.get("paused") {
             self.pause(&capacity).await
         } else if row.get("recovering") {
             let at = row.get::<_, Option<PgLsn>>("replayed").map_or(Lsn(0), |lsn| Lsn(lsn.into()));
             let by = hold_up.as_ref().and_then(|found| found.by?.try_into().ok());
-            match held_since(held_up, hold_up.is_some(), at) {
+            match held_since(&mut memory.held_up, hold_up.is_some(), at) {
                 Some(since) => Replay::HeldUp { by, lasts: since.elapsed() },
                 None => Replay::Runs,
             }
@@ -65,7 +74,8 @@ impl Server {
         let settings = self.settings.clone();
         let filed = off_thread(move || settings.filed(&settings.data_dir)).await.ok();
         let next = filed.as_ref().map(|filed| capacity::configured(filed, &capacity));
-        let access = read_rules(&row).map(|rules| Access::of(&rules, user));
+        let seen = memory.clients.with(connected, Instant::now());
+        let access = read_rules(&row).map(|rules| access(&rules, seen, &self.settings));
         let setup = Setup {
             capacity,
             next_capacity: next.unwrap_or(capacity),
@@ -73,7 +83,8 @@ impl Server {
             access,
             archive_parameters: archive_parameters(&row, filed.as_ref()),
             missing_rights,
-            shared: None, // another part of the agent knows it
+            subscribers,
+            ..Setup::default() // other parts of the agent know the rest
         };
         Some((pid, setup))
     }
@@ -94,14 +105,33 @@ struct Answer {
     row: Row,
     hold_up: Option<HoldUp>,
     missing_rights: Vec<String>,
+    connected: Vec<Rule>,
+    subscribers: Vec<Subscriber>,
 }
 
-async fn ask(client: &Client, user: &str) -> Result<Answer, tokio_postgres::Error> {
+async fn ask(client: &Client, settings: &Settings) -> Result<Answer, tokio_postgres::Error> {
+    let user = &settings.replication_user;
     let row = client.query_one(QUESTION, &[&CAPACITY_PARAMETERS.as_slice()]).await?;
     let hold_up = blockers::hold_up(client).await?;
     // The agent of the primary makes a role that is missing.
     let missing_rights = role::ask(client, user).await?.map(|(role, _)| role.lacks).unwrap_or_default();
-    Ok(Answer { row, hold_up, missing_rights })
+    let (mut connected, mut subscribers) = (Vec::new(), Vec::new());
+    if !row.get::<_, bool>("recovering") {
+        connected = clients::connected(client, user).await?;
+        subscribers = clients::subscribers(client, settings.failover_slots).await?;
+    }
+    Ok(Answer { row, hold_up, missing_rights, connected, subscribers })
+}
+
+/// The clients that were seen say something only about rules that the agent has made.
+fn access(rules: &[Rule], seen: Vec<Rule>, settings: &Settings) -> Access {
+    let access = Access::of(rules, &settings.replication_user);
+    if settings.own.is_some() {
+        return Access { is_adopted: true, ..access };
+    }
+    let networks: Vec<Address> = settings.networks.iter().cloned().map(Address::from).collect();
+    let made = access.clients.iter().filter(|rule| rule.is_for_all() && networks.contains(&rule.address));
+    Access { made: made.cloned().collect(), seen, ..access }
 }
 
 fn read_capacity(row: &Row) -> Option<Capacity> {
@@ -156,12 +186,6 @@ fn archive_parameters(row: &Row, filed: Option<&BTreeMap<String, String>>) -> [u
     let running: Vec<String> = row.get("archive");
     let mut values = running.into_iter().map(Some).chain([restore]);
     ARCHIVE_PARAMETERS.map(|_| values.next().flatten().map_or(0, |value| digest(&value)))
-}
-
-/// FNV-1a: agents of every release have to agree on it.
-fn digest(text: &str) -> u64 {
-    text.bytes()
-        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 #[cfg(test)]

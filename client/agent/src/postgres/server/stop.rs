@@ -3,7 +3,7 @@
 //! After a request for a fast stop, PostgreSQL
 //!
 //! 1. ends all sessions, and waits until each receiver was sent what is there. A receiver that takes nothing holds this
-//!    up until `wal_sender_timeout`;
+//!    up until `wal_sender_timeout`. A subscriber also has to confirm everything;
 //! 2. writes the checkpoint of the stop. This is its last WAL, and the control file then says "shut down";
 //! 3. archives the files that wait, and waits until each receiver has confirmed everything.
 //!
@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use regent_core::ids::InstanceName;
+use regent_core::subscriber::SlowSubscribers;
 
 use super::directory::CONTROL_FILE;
 use super::error::PostgresError;
@@ -32,6 +33,8 @@ use crate::work;
 const LOOK: Duration = Duration::from_millis(3);
 /// How long a receiver may take for the WAL that is there when the stop begins. One that keeps up has it already.
 const KEEPS_UP: Duration = Duration::from_millis(100);
+/// The same for a subscriber, which has to confirm the changes. It may be on another continent.
+const SUBSCRIBER_KEEPS_UP: Duration = Duration::from_millis(400);
 /// How long a receiver may take to confirm the last WAL.
 const CONFIRMS: Duration = Duration::from_secs(1);
 /// How long the archive may take for one file in a stop.
@@ -45,6 +48,16 @@ const DISK_ANSWERS: Duration = Duration::from_secs(1);
 const SHUT_DOWN: i32 = 1;
 /// The place of the state in that file.
 const STATE_AT: usize = 16;
+
+/// The streams from a server at one observation.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Streams {
+    /// How far WAL was written then.
+    pub(crate) written: Option<Lsn>,
+    pub(crate) physical: Vec<Stream>,
+    /// The processes that send to subscribers.
+    pub(crate) logical: Vec<i32>,
+}
 
 /// A physical stream to a receiver.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,33 +89,34 @@ impl Server {
     /// Ends the streams to receivers that do not keep up, except to these instances. A stop would wait for them, and no
     /// commit waits yet.
     pub async fn end_slow_streams(&self, instances: &[InstanceName]) {
-        let (written, others) = self.streams_except(instances);
+        let Streams { written, physical: others, .. } = self.streams_except(instances);
         if !others.is_empty() {
             tokio::time::sleep(KEEPS_UP).await;
             self.end_streams_behind(&others, written).await;
         }
     }
 
-    /// The streams at the last observation, except to these instances, and how far WAL was written then.
-    fn streams_except(&self, instances: &[InstanceName]) -> (Option<Lsn>, Vec<Stream>) {
+    /// The streams at the last observation, except to these instances.
+    fn streams_except(&self, instances: &[InstanceName]) -> Streams {
         let names = self.stream_names(instances);
-        let (written, mut streams) = self.streams.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        streams.retain(|stream| !names.contains(&stream.name));
-        (written, streams)
+        let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        streams.physical.retain(|stream| !names.contains(&stream.name));
+        streams
     }
 
-    /// Stops a primary cleanly. `heirs` are the instances that must receive everything. The streams to other receivers
-    /// are ended if they do not keep up. `wal_ended` is called once the last WAL is written, with its end.
+    /// Stops a primary cleanly. `heirs` are the instances that must receive everything. The streams to other physical
+    /// receivers are ended if they do not keep up. `wal_ended` is called once the last WAL is written, with its end.
     ///
     /// If no last WAL is written within `patience`, this uses harder modes, like [`stop`](Self::stop).
     pub async fn stop_primary(
         &self,
         heirs: &[InstanceName],
+        subscribers: SlowSubscribers,
         patience: Duration,
         wal_ended: impl AsyncFnOnce(Lsn),
     ) -> Result<Stopped, PostgresError> {
         let Some(postmaster) = self.running() else { return self.stop(Mode::Fast, patience).await };
-        let (written, others) = self.streams_except(heirs);
+        let Streams { written, physical: others, logical } = self.streams_except(heirs);
         postmaster.ask();
         postmaster.signal(Signal::SIGINT);
         let (began, mut disk_answers) = (Instant::now(), true);
@@ -122,6 +136,9 @@ impl Server {
             }
             if began.elapsed() > KEEPS_UP {
                 self.end_streams_behind(&others, written).await;
+            }
+            if subscribers == SlowSubscribers::Ended && began.elapsed() > SUBSCRIBER_KEEPS_UP {
+                self.end_subscribers(&logical).await;
             }
         };
         wal_ended(end).await;
@@ -180,6 +197,17 @@ impl Server {
                 Some(cluster.last_wal())
             }
             _ => None,
+        }
+    }
+
+    async fn end_subscribers(&self, senders: &[i32]) {
+        let ended = end_senders(self.data_dir(), senders, None).await;
+        if !ended.is_empty() {
+            tracing::warn!(
+                "{} subscribers have not confirmed the last changes, and the stop of PostgreSQL would wait for them. \
+                 Their streams are ended, and their slots on this instance keep the rest",
+                ended.len()
+            );
         }
     }
 

@@ -40,10 +40,12 @@ use crate::archive::Archive;
 use crate::ids::{Epoch, InstanceName, Lsn};
 use crate::message::{HandOver, Progress, Step};
 use crate::mutant::{self, Mutant};
+use crate::subscriber::{SlowSubscribers, Subscriber, stay_behind};
 use crate::switchover::WAIT;
 use crate::time::Time;
 use crate::vote::Reason;
 use std::collections::BTreeSet;
+use std::fmt;
 use std::time::Duration;
 
 /// A checkpoint that took longer is followed by another, because many pages have become dirty meanwhile.
@@ -110,11 +112,49 @@ pub(super) struct Parts<'a> {
     pub ends_anyway: bool,
 }
 
-impl Parts<'_> {
-    /// The WAL archive, if a stop would wait for it for too long. Then no commit is held.
-    fn archive_in_the_way(&self) -> Option<&Archive> {
-        let archive = self.postgres.seen().archive.as_ref();
-        archive.filter(|archive| archive.is_in_the_way() && !self.ends_anyway)
+/// What a stop would wait for, beside the instances. While there is such a thing, no commit is held.
+enum Delay<'a> {
+    Archive(&'a Archive),
+    Subscriber(&'a Subscriber),
+}
+
+impl fmt::Display for Delay<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Delay::Archive(archive) => fmt::Display::fmt(archive, f),
+            Delay::Subscriber(Subscriber { slot, .. }) => write!(
+                f,
+                "the subscriber of slot {slot} has not confirmed the last changes, and the new primary would not have \
+                 its slot: let it catch up, or give it a longer `--wait`"
+            ),
+        }
+    }
+}
+
+impl Request {
+    /// Only a switchover that can still be called off waits for subscribers. Their slots keep the rest in a restart, and
+    /// so do slots that the successor has too.
+    fn slow_subscribers(&self, seen: &Observation, ends_anyway: bool) -> SlowSubscribers {
+        let is_kept =
+            self.wish.restart || (!seen.subscribers().is_empty() && !stay_behind(seen.subscribers()));
+        let cannot_wait = self.wish.is_forced || self.is_from_outside || ends_anyway;
+        if is_kept || cannot_wait { SlowSubscribers::Ended } else { SlowSubscribers::Awaited }
+    }
+
+    fn delay<'a>(&self, parts: &Parts<'a>) -> Option<Delay<'a>> {
+        let seen = parts.postgres.seen();
+        if self.wish.is_forced || parts.ends_anyway {
+            return None;
+        }
+        if let Some(archive) = seen.archive.as_ref().filter(|archive| archive.is_in_the_way()) {
+            return Some(Delay::Archive(archive));
+        }
+        if self.slow_subscribers(seen, parts.ends_anyway) == SlowSubscribers::Ended {
+            return None;
+        }
+        // A subscriber that hangs may lack little. Its confirmation of `proof` shows that it works.
+        let mut subscribers = seen.subscribers().iter();
+        subscribers.find(|one| one.confirmed < self.proof || one.unsent > LAG_TO_STOP).map(Delay::Subscriber)
     }
 }
 
@@ -133,6 +173,10 @@ impl PlannedStop {
 
     pub fn is_under_way(&self) -> bool {
         self.running().is_some()
+    }
+
+    fn delay<'a>(&self, parts: &Parts<'a>) -> Option<Delay<'a>> {
+        self.running()?.delay(parts)
     }
 
     pub fn holds_commits(&self) -> bool {
@@ -203,7 +247,14 @@ impl PlannedStop {
             return false;
         }
         if !self.is_under_way() {
-            let wish = HandOver { epoch, to: heir.clone(), ticket: now.0, wait: WAIT, restart: false };
+            let wish = HandOver {
+                epoch,
+                to: heir.clone(),
+                ticket: now.0,
+                wait: WAIT,
+                restart: false,
+                is_forced: false,
+            };
             self.begin(wish, Step::Stopping, now, out);
         }
         if let Some(request) = &mut self.request {
@@ -214,7 +265,13 @@ impl PlannedStop {
     }
 
     /// The next task on a running primary.
-    pub fn next_task(&self, decisions: &Decisions, now: Time) -> Option<(Task, &'static str)> {
+    pub fn next_task(
+        &self,
+        decisions: &Decisions,
+        seen: &Observation,
+        ends_anyway: bool,
+        now: Time,
+    ) -> Option<(Task, &'static str)> {
         let request = self.running()?;
         match request.step {
             Step::Checkpoint => {
@@ -226,7 +283,8 @@ impl PlannedStop {
                     true => "a restart was requested",
                     false => "a switchover was requested",
                 };
-                Some((Task::StopFor { without: self.cut_off(decisions) }, why))
+                let subscribers = request.slow_subscribers(seen, ends_anyway);
+                Some((Task::StopFor { without: self.cut_off(decisions), subscribers }, why))
             }
             _ => None,
         }
@@ -408,9 +466,10 @@ impl PlannedStop {
             Step::Stopping if end.is_some() => format!("{to} has not confirmed that it has all WAL"),
             Step::Stopping => format!("PostgreSQL could not begin to stop{obstacle}"),
             Step::Starting => format!("{} does not stream again{obstacle}", parts.decisions.me()),
-            Step::CatchUp => {
-                parts.archive_in_the_way().map_or_else(|| self.lacks(to, parts), Archive::to_string)
-            }
+            Step::CatchUp => match self.delay(parts) {
+                Some(delay) => format!("{delay}. `regent switchover --force` does not wait for that"),
+                None => self.lacks(to, parts),
+            },
             _ => self.lacks(to, parts),
         };
         self.call_off(format!("after {} ms{of}, {late}", after.as_millis()), out);

@@ -76,7 +76,7 @@ impl PlannedStop {
         }
         let mut next = Next::Nothing;
         let near = self.at(Step::CatchUp) && self.heir_is_near(LAG_TO_HOLD, parts);
-        if near && parts.archive_in_the_way().is_none() {
+        if near && self.delay(parts).is_none() {
             self.hold(parts.decisions, now, out);
             next = Next::CloseGate("PostgreSQL is to be restarted");
         }

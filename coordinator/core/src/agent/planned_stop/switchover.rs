@@ -29,7 +29,7 @@
 //! dies in between, a standby that was cut off lacks at most what was written since, as after any death.
 //! A receiver outside of the group gets the rest from this PostgreSQL if it keeps up. PostgreSQL does not write its
 //! last WAL before each receiver was sent the earlier WAL. So the streams of physical receivers that do not keep up
-//! are ended. They can get the same WAL from the new primary. Subscribers are waited for.
+//! are ended. They can get the same WAL from the new primary. [`crate::subscriber`] says what is done about subscribers.
 
 use super::{LAG_TO_HOLD, LAG_TO_STOP, Next, Parts, PlannedStop};
 use crate::agent::decisions::Decisions;
@@ -59,7 +59,7 @@ impl PlannedStop {
         }
         let mut next = Next::Nothing;
         let near = self.at(Step::CatchUp) && self.successor_is_near(LAG_TO_HOLD, parts);
-        if near && parts.archive_in_the_way().is_none() && self.may_step_down(parts) {
+        if near && self.delay(parts).is_none() && self.may_step_down(parts) {
             self.hold(parts.decisions, now, out);
             next = Next::CloseGate("another instance is to take over");
         }

@@ -18,6 +18,8 @@ use std::time::Duration;
 
 /// How often the setup of the server is repeated.
 const SETUP_EVERY: Duration = Duration::from_secs(1);
+/// The same for the service, which is the largest part of the setup and seldom changes.
+const SERVICE_EVERY: Duration = Duration::from_secs(5);
 /// How long a standby must receive without a break to count as able to follow. It seems to receive as soon as
 /// it is connected. Only two round trips later does it learn that it went too far on the old timeline.
 const SETTLED: Duration = Duration::from_secs(2);
@@ -30,6 +32,7 @@ pub(super) struct Postgres {
     /// The setup that the witnesses were told last, and when.
     told: Option<Box<Setup>>,
     told_at: Time,
+    service_told_at: Time,
     /// See [`Durable::followed`].
     followed: Epoch,
     on_rewind_failure: OnRewindFailure,
@@ -217,8 +220,15 @@ impl Postgres {
             return None;
         }
         self.told_at = now;
-        self.told.clone_from(&self.seen.setup);
-        self.told.clone()
+        let before = std::mem::replace(&mut self.told, self.seen.setup.clone());
+        let mut setup = self.told.clone()?;
+        let is_known = before.is_some_and(|before| before.service == setup.service);
+        if is_known && now < self.service_told_at + SERVICE_EVERY {
+            setup.service = None;
+        } else {
+            self.service_told_at = now;
+        }
+        Some(setup)
     }
 
     /// The role to report.

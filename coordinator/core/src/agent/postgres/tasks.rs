@@ -9,7 +9,6 @@ use crate::message::Role;
 use crate::mutant::{self, Mutant};
 use crate::replication::Configuration;
 use crate::time::Time;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long a standby may try in vain to receive from a new upstream before it counts as diverged and is
@@ -182,7 +181,7 @@ impl Postgres {
         let seen = &self.seen;
         if seen.is_stuck() && !mutant::on(Mutant::StuckForEver) {
             let why = "a parameter is lower than on the primary, and is raised at the next start";
-            return Some((Task::StopFor { without: BTreeSet::new() }, why));
+            return Some((Task::stop_of_standby(), why));
         }
         let Some(primary) = decisions.primary() else { return self.next_if_interrupted(decisions) };
         match seen.role {
@@ -211,9 +210,7 @@ impl Postgres {
                 Some((Task::StartStandby(Some(upstream)), "this instance is a standby"))
             }
             Role::Standby if seen.following != self.upstream(decisions) => self.follow(&primary, decisions),
-            Role::Standby if restarts => {
-                Some((Task::StopFor { without: BTreeSet::new() }, "a restart was requested"))
-            }
+            Role::Standby if restarts => Some((Task::stop_of_standby(), "a restart was requested")),
             Role::Standby if self.has_diverged(decisions, may_lack, now) => {
                 Some((Task::StopCleanly, "this instance cannot follow the primary and has to be rewound"))
             }
@@ -235,9 +232,7 @@ impl Postgres {
     pub fn next_to_stay_stopped(&self) -> Option<(Task, &'static str)> {
         match self.seen.role {
             Role::Primary => Some((Task::StopImmediately, "this instance is not the primary")),
-            Role::Standby => {
-                Some((Task::StopFor { without: BTreeSet::new() }, "this instance shall stay stopped"))
-            }
+            Role::Standby => Some((Task::stop_of_standby(), "this instance shall stay stopped")),
             _ => None,
         }
     }

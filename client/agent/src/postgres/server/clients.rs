@@ -1,0 +1,111 @@
+//! The clients of a primary, as far as a change of primary depends on them.
+
+use std::time::{Duration, Instant};
+
+use regent_core::access::Rule;
+use regent_core::ids::Lsn;
+use regent_core::subscriber::Subscriber;
+use tokio_postgres::types::PgLsn;
+use tokio_postgres::{Client, Error, Row};
+
+/// The clients that are connected over TCP, except for other instances.
+const CONNECTED: &str = "
+select distinct case when s.ssl then 'hostssl' else 'hostnossl' end, a.datname::text, a.usename::text,
+  a.client_addr::text
+from pg_stat_activity a join pg_stat_ssl s using (pid)
+where a.client_addr is not null and a.datname is not null and a.usename <> $1::text order by 2, 3, 4, 1";
+
+/// PostgreSQL's stop goes by what a subscriber has written, if it reports nothing as flushed.
+const SUBSCRIBERS: &str = "
+select slot.slot_name::text, greatest(pg_current_wal_flush_lsn() - coalesce(sender.sent_lsn, '0/0'), 0)::int8,
+  coalesce(sender.flush_lsn, sender.write_lsn, '0/0'), coalesce((to_jsonb(slot) ->> 'failover')::bool, false)
+from pg_replication_slots slot join pg_stat_replication sender on sender.pid = slot.active_pid
+where slot.slot_type = 'logical' order by 1";
+
+/// How long a client is remembered. Some connect only for a moment.
+const REMEMBERED: Duration = Duration::from_secs(3_600);
+/// How many clients are remembered. Those of one kind mostly have the same rule.
+const MOST: usize = 30;
+
+/// The clients that were connected lately, each with the time when it was seen last.
+#[derive(Debug, Default)]
+pub(super) struct Seen(Vec<(Rule, Instant)>);
+
+impl Seen {
+    /// Adds the present clients, and returns all.
+    pub(super) fn with(&mut self, present: Vec<Rule>, now: Instant) -> Vec<Rule> {
+        self.0.retain(|(_, last)| now < *last + REMEMBERED);
+        for client in present {
+            if let Some((_, last)) = self.0.iter_mut().find(|(known, _)| *known == client) {
+                *last = now;
+            } else {
+                self.0.push((client, now));
+            }
+        }
+        while self.0.len() > MOST {
+            let spare = self.most_common();
+            self.0.remove(spare);
+        }
+        self.0.iter().map(|(client, _)| client.clone()).collect()
+    }
+
+    /// The place of a client that has its database and user in common with most others. A pool on many machines must
+    /// not push out the one client of another application.
+    fn most_common(&self) -> usize {
+        let clients = self.0.iter().map(|(client, _)| (&client.database, &client.user));
+        let alike = clients.clone().map(|kind| clients.clone().filter(|other| *other == kind).count());
+        alike.enumerate().max_by_key(|(_, count)| *count).map_or(0, |(place, _)| place)
+    }
+}
+
+/// Each as a rule without a method. `user` is the role that instances connect to each other as.
+pub(super) async fn connected(client: &Client, user: &str) -> Result<Vec<Rule>, Error> {
+    Ok(client.query(CONNECTED, &[&user]).await?.iter().map(rule).collect())
+}
+
+fn rule(row: &Row) -> Rule {
+    let address = row.get::<_, String>(3).into();
+    Rule { kind: row.get(0), database: row.get(1), user: row.get(2), address, method: String::new() }
+}
+
+/// `are_slots_fetched`: the standbys fetch failover slots.
+pub(super) async fn subscribers(client: &Client, are_slots_fetched: bool) -> Result<Vec<Subscriber>, Error> {
+    let rows = client.query(SUBSCRIBERS, &[]).await?;
+    Ok(rows
+        .iter()
+        .map(|row| Subscriber {
+            slot: row.get(0),
+            unsent: row.get::<_, i64>(1).unsigned_abs(),
+            confirmed: Lsn(row.get::<_, PgLsn>(2).into()),
+            has_failover_slot: are_slots_fetched && row.get(3),
+        })
+        .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn client(user: &str, machine: usize) -> Rule {
+        let address = format!("10.0.0.{machine}/32").into();
+        Rule {
+            kind: "hostssl".into(),
+            database: "shop".into(),
+            user: user.into(),
+            address,
+            method: String::new(),
+        }
+    }
+
+    #[test]
+    fn a_rare_client_is_remembered_for_an_hour_beside_a_large_pool() {
+        let (mut seen, start) = (Seen::default(), Instant::now());
+        let pool: Vec<Rule> = (0..100).map(|machine| client("app", machine)).collect();
+        let rare = client("nightly", 200);
+        seen.with(pool.clone(), start);
+        assert!(seen.with(vec![rare.clone()], start).contains(&rare));
+        let all = seen.with(pool.clone(), start + REMEMBERED - Duration::from_secs(1));
+        assert_eq!((all.len(), all.contains(&rare)), (MOST, true));
+        assert!(!seen.with(pool, start + REMEMBERED).contains(&rare));
+    }
+}

@@ -1,0 +1,91 @@
+//! Inspects what the running server gives to its clients, and whether it would start again. This costs more than a
+//! look at its setup, so it is done after each start and reload, and every few seconds.
+
+mod catalogue;
+mod certificates;
+mod spelling;
+mod start;
+
+use std::sync::PoisonError;
+use std::time::{Duration, Instant};
+
+use regent_core::service::Service;
+
+use super::files::off_thread;
+use super::{Server, login};
+use certificates::Handshake;
+
+/// The time between two inspections of a server that was not reloaded. Files, packages and databases change without a
+/// reload.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// What an inspection has found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Inspection {
+    /// The postmaster that it is about.
+    pub pid: i32,
+    pub service: Service,
+    /// Why the server would not start again, one clause each.
+    pub start_obstacles: Vec<String>,
+    /// The certificates that have to be renewed, one clause each.
+    pub expiring: Vec<String>,
+}
+
+/// What one inspection leaves to the next.
+#[derive(Debug, Default)]
+pub struct Inspector {
+    last: Option<(Loaded, Instant)>,
+    /// A server changes its certificate only when it loads its configuration.
+    handshake: Option<(Loaded, Handshake)>,
+}
+
+/// A postmaster, and when it has loaded its configuration.
+type Loaded = (i32, f64);
+
+impl Server {
+    /// Inspects the running server if that is due. `None` if it is not, or if the server does not answer now.
+    pub async fn inspect(&self, inspector: &mut Inspector) -> Option<Inspection> {
+        let loaded = self.loaded().await?;
+        if inspector.last.is_some_and(|(before, when)| before == loaded && when.elapsed() < INTERVAL) {
+            return None;
+        }
+        inspector.last = Some((loaded, Instant::now()));
+        // A session of its own has the values that a client gets now. `pg_file_settings` also changes its session.
+        let asked = async {
+            let (client, _driver) = login::connect(&self.settings).await.ok()?;
+            let answer = catalogue::ask(&client).await;
+            answer.inspect_err(|error| tracing::debug!(%error, "what clients get is not known")).ok()
+        };
+        let answer = tokio::time::timeout(self.settings.sql_timeout.max(INTERVAL), asked).await.ok()??;
+        let settings = self.settings.clone();
+        let filed = off_thread(move || settings.filed(&settings.data_dir)).await.unwrap_or_default();
+        inspector.handshake.take_if(|(before, _)| *before != loaded);
+        if inspector.handshake.is_none() {
+            let handshake = if answer.has_ssl { self.handshake().await } else { Some(Handshake::Refused) };
+            inspector.handshake = handshake.map(|handshake| (loaded, handshake));
+        }
+        let handshake = inspector.handshake.map(|(_, handshake)| handshake);
+        let service = Service {
+            tls: handshake.map(Handshake::tls).unwrap_or_default(),
+            missing_locales: self.missing_locales(answer.locales).await,
+            ..answer.service
+        };
+        let mut start_obstacles = self.start_obstacles().await;
+        start_obstacles.extend(answer.wrong_rule);
+        let expiring = self.expiring(handshake, &filed).await;
+        Some(Inspection { pid: loaded.0, service, start_obstacles, expiring })
+    }
+
+    /// By the last observation. `None` while the agent has no session.
+    async fn loaded(&self) -> Option<Loaded> {
+        let session = self.session.lock().await.clone().filter(|session| !session.client.is_closed())?;
+        let when = session.settings.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.0;
+        Some((self.postmaster_pid()?, when))
+    }
+}
+
+/// FNV-1a: agents of every release have to agree on it.
+pub(super) fn digest(text: &str) -> u64 {
+    text.bytes()
+        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+}

@@ -1,0 +1,237 @@
+//! What the clients of a real server get, whether it would start again, and what its stop does about subscribers.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use regent_agent::postgres::*;
+use regent_core::service::parameter::Concern;
+use regent_core::service::{Comparison, Difference, Lack, Tls};
+use regent_core::subscriber::SlowSubscribers;
+use regent_pki::Authority;
+
+use super::certificates::issue;
+use super::fixture::*;
+use super::setup::seen;
+
+async fn inspected(server: &Server) -> Inspection {
+    server.observe().await; // opens the connection
+    server.inspect(&mut Inspector::default()).await.expect("the server answers")
+}
+
+/// Returns when new sessions have the values of the files.
+async fn reload(server: &Server) {
+    let loaded = async || -> std::time::SystemTime {
+        connect(server).await.query_one("select pg_conf_load_time()", &[]).await.unwrap().get(0)
+    };
+    let before = loaded().await;
+    sql(server, "select pg_reload_conf()").await;
+    until("it has read its files", || async { loaded().await > before }).await;
+}
+
+async fn configure(server: &Server, lines: &str) {
+    fs::write(server.settings().data_dir.join("postgresql.auto.conf"), format!("{lines}\n")).unwrap();
+    reload(server).await;
+}
+
+fn names(differences: Vec<Difference>) -> Vec<String> {
+    differences.into_iter().map(|difference| difference.name).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settings_are_compared_as_clients_get_them() {
+    let bench = Bench::new();
+    let a = bench.primary("a").await;
+    let b = bench.standby("b", &a).await;
+    // This hides the value of each machine from the agent's session, as its own options do.
+    sql(&a, "alter role postgres set lock_timeout = '1h'").await;
+    for (on_primary, on_standby, problems, notes, lacks) in [
+        ("", "", &[][..], &[][..], &[][..]),
+        ("statement_timeout = '30s'", "statement_timeout = 30000\njit = true", &[], &[], &[]),
+        (
+            "",
+            "statement_timeout = '1min'\nlock_timeout = '9s'",
+            &["lock_timeout", "statement_timeout"],
+            &[],
+            &[],
+        ),
+        (
+            "shop.tenant = 'eu'\nwork_mem = '8MB'",
+            "log_checkpoints = off",
+            &["shop.tenant"],
+            &["work_mem"],
+            &[],
+        ),
+        ("shop.tenant = 'eu'", "shop.tenant = 'us'", &["shop.tenant"], &[], &[]),
+        ("", "default_transaction_read_only = on", &[], &[], &[Lack::Writes]),
+    ] {
+        configure(&a, on_primary).await;
+        configure(&b, on_standby).await;
+        let (primary, standby) = (inspected(&a).await, inspected(&b).await);
+        assert_eq!((&primary.start_obstacles, primary.service.tls), (&Vec::new(), Tls::Off));
+        assert!(primary.service.extensions.contains("plpgsql"));
+        assert!(!format!("{primary:?}").contains("\"eu\""), "it may be a secret");
+        let comparison = Comparison { primary: &primary.service, standby: &standby.service, pending: &[] };
+        assert_eq!(
+            names(comparison.differences(Concern::Clients)),
+            problems,
+            "{on_primary} and {on_standby}"
+        );
+        assert_eq!(names(comparison.differences(Concern::Speed)), notes, "{on_primary} and {on_standby}");
+        assert_eq!(comparison.lacks(), lacks);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_that_was_sorted_elsewhere_or_lacks_its_locale_is_named() {
+    let bench = Bench::new();
+    let a = bench.primary("a").await;
+    sql(&a, "create database books").await;
+    sql(&a, "update pg_database set datctype = 'xx_XX.UTF-8' where datname = 'books'").await;
+    assert_eq!(inspected(&a).await.service.missing_locales, ["xx_XX.UTF-8".to_owned()].into());
+    sql(&a, "drop database books").await;
+    let create =
+        "create database shop template template0 locale_provider icu icu_locale 'de' encoding 'UTF8'";
+    if connect(&a).await.batch_execute(create).await.is_err() {
+        return println!("skipped: this PostgreSQL has no databases that ICU sorts");
+    }
+    let service = inspected(&a).await.service;
+    assert!(service.missorted.is_empty() && service.parameters.contains_key("version of ICU"), "{service:?}");
+    sql(&a, "update pg_database set datcollversion = '1.0' where datname = 'shop'").await;
+    assert_eq!(Vec::from_iter(inspected(&a).await.service.missorted.into_keys()), ["shop"]);
+}
+
+fn authority(dir: &Path) -> Authority {
+    let authority = Authority::init(dir, "shop").unwrap();
+    fs::set_permissions(dir, fs::Permissions::from_mode(0o755)).unwrap();
+    authority
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_certificate_counts_that_the_server_shows() {
+    let (bench, pki) = (Bench::new(), tempfile::tempdir().unwrap());
+    let (a, authority) = (bench.primary("a").await, authority(pki.path()));
+    let (certificate, key) = issue(&authority, "agent/east/orders/a", None);
+    let lines =
+        format!("ssl = on\nssl_cert_file = '{}'\nssl_key_file = '{}'", certificate.display(), key.display());
+    let state = async || {
+        let Inspection { service, expiring, .. } = inspected(&a).await;
+        (service.tls, expiring.concat().contains("PostgreSQL shows has expired"))
+    };
+    authority.renew("agent.orders.a", time::Duration::minutes(-1), false).unwrap();
+    configure(&a, &lines).await;
+    assert_eq!(state().await, (Tls::Invalid, true));
+    authority.renew("agent.orders.a", time::Duration::days(90), false).unwrap();
+    assert_eq!(state().await, (Tls::Invalid, true), "it was not reloaded");
+    reload(&a).await;
+    assert_eq!(state().await, (Tls::On, false));
+    let log = fs::read_to_string(&a.settings().log_file).unwrap();
+    assert!(!log.contains("SSL") && !log.contains("startup packet"), "{log}");
+}
+
+/// Each belief about a start is tried on the server itself.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_would_prevent_the_next_start_is_named_while_the_server_runs() {
+    let (bench, pki) = (Bench::new(), tempfile::tempdir().unwrap());
+    let (a, authority) = (bench.primary("a").await, authority(pki.path()));
+    let (certificate, key) = issue(&authority, "agent/east/orders/a", None);
+    let (_, other_key) = issue(&authority, "agent/east/orders/b", None);
+    let (_, open_key) = issue(&authority, "agent/east/orders/c", None);
+    fs::set_permissions(&open_key, fs::Permissions::from_mode(0o644)).unwrap();
+    let (_, closed_key) = issue(&authority, "agent/east/orders/d", None);
+    fs::set_permissions(&closed_key, fs::Permissions::from_mode(0o000)).unwrap();
+    let tls = |key: &Path| {
+        format!("ssl = on\nssl_cert_file = '{}'\nssl_key_file = '{}'\n", certificate.display(), key.display())
+    };
+    const AUTO: &str = "postgresql.auto.conf";
+    for (file, lines, expected) in [
+        (AUTO, tls(&key), None),
+        (AUTO, tls(&other_key), Some("is not the key of the certificate")),
+        (AUTO, tls(&open_key), Some("must belong to PostgreSQL's user with mode 0600")),
+        (AUTO, tls(&closed_key), Some("PostgreSQL's user cannot read")),
+        (AUTO, "ssl = on\n".to_owned(), Some("server.crt (ssl_cert_file)")),
+        (
+            AUTO,
+            "shared_buffers = 'much'\n".to_owned(),
+            Some("invalid value for parameter \"shared_buffers\""),
+        ),
+        ("pg_hba.conf", "host all\n".to_owned(), Some("of pg_hba.conf is wrong")),
+        ("pg_hba.conf", "hostssl all all 10.0.0.0/8 md5\n".to_owned(), None),
+    ] {
+        let path = a.settings().data_dir.join(file);
+        let before = fs::read_to_string(&path).unwrap();
+        fs::write(&path, format!("{before}{lines}")).unwrap();
+        let found = inspected(&a).await.start_obstacles.concat();
+        assert!(expected.map_or(found.is_empty(), |expected| found.contains(expected)), "{lines}: {found}");
+        a.stop(Mode::Fast, PATIENCE).await.unwrap();
+        let _ = a.start(&Role::Primary).await; // it may listen before it ends
+        until("it runs or has ended", || async {
+            a.postmaster_pid().is_none() || a.observe().await.accepting
+        })
+        .await;
+        assert_eq!(a.postmaster_pid().is_some(), expected.is_none(), "{lines}");
+        fs::write(&path, before).unwrap();
+        if expected.is_some() {
+            a.start(&Role::Primary).await.unwrap();
+            until("it accepts", || async { a.observe().await.accepting }).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscriber_that_hangs_is_seen_and_holds_up_no_stop_that_may_end_it() {
+    let bench = Bench::with(|mut settings| {
+        settings.parameters.insert("wal_level".into(), "logical".into());
+        settings.parameters.insert("wal_sender_timeout".into(), "0".into());
+        settings
+    });
+    let a = bench.primary("a").await;
+    sql(&a, "select pg_create_logical_replication_slot('shop', 'test_decoding')").await;
+    let mut consumer = Command::new(program(&a, "pg_recvlogical"));
+    consumer.arg("-h").arg(&a.settings().socket_dir).args(["-p", &a.settings().port.to_string()]);
+    consumer.args(["-U", "postgres", "-d", "postgres", "--slot=shop", "--start", "--no-loop", "--file=-"]);
+    let mut consumer = consumer.current_dir(bench.path("")).stdout(Stdio::null()).spawn().unwrap();
+    seen(&a, "it receives", |setup| setup.subscribers.iter().any(|one| one.unsent == 0)).await;
+    kill(Pid::from_raw(consumer.id() as i32), Signal::SIGSTOP).unwrap();
+    sql(&a, "insert into t values (1)").await;
+    let (end, setup) = (a.observe().await.flushed.unwrap(), seen(&a, "it answers", |_| true).await);
+    let subscriber = &setup.subscribers[0];
+    assert_eq!((subscriber.slot.as_str(), subscriber.confirmed.0 < end.0), ("shop", true));
+    let stopped = a.stop_primary(&[], SlowSubscribers::Ended, PATIENCE, async |_| ()).await;
+    assert_eq!(stopped.unwrap(), Stopped::By(Mode::Fast));
+    consumer.kill().unwrap();
+    consumer.wait().unwrap();
+    a.start(&Role::Primary).await.unwrap();
+    until("it accepts", || async { a.observe().await.accepting }).await;
+    let kept =
+        "select count(*) from pg_logical_slot_peek_changes('shop', null, null) where data like '%INSERT%'";
+    assert_eq!(connect(&a).await.query_one(kept, &[]).await.unwrap().get::<_, i64>(0), 1);
+}
+
+/// A server with its configuration elsewhere has no `postgresql.conf` in its data directory.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_and_a_rewind_of_a_server_without_its_configuration_keep_the_defaults_of_clients() {
+    let bench = Bench::new();
+    let a = bench.primary("a").await;
+    let main = |server: &Server| server.settings().data_dir.join("postgresql.conf");
+    let text = fs::read_to_string(main(&a)).unwrap();
+    fs::write(main(&a), format!("{text}timezone = 'Asia/Tokyo'\nsearch_path = '\"it''s\", public'\n"))
+        .unwrap();
+    reload(&a).await;
+    fs::remove_file(main(&a)).unwrap();
+    let b = bench.standby("b", &a).await;
+    let defaults = "select current_setting('timezone') || current_setting('search_path')";
+    let shown: String = connect(&b).await.query_one(defaults, &[]).await.unwrap().get(0);
+    assert_eq!(shown, "Asia/Tokyo\"it's\", public");
+
+    b.promote().await.unwrap();
+    until("it is primary", || async { matches!(b.in_recovery().await, Ok(false)) }).await;
+    sql(&b, "insert into t values (1)").await;
+    b.stop(Mode::Fast, PATIENCE).await.unwrap();
+    let before = fs::read_to_string(main(&b)).unwrap();
+    assert!(matches!(b.rewind_from(&at(&a)).await.unwrap(), Rewind::Rewound { .. }));
+    assert_eq!(fs::read_to_string(main(&b)).unwrap(), before);
+}

@@ -1,0 +1,137 @@
+//! What planned changes do about subscribers and about a failing archive, with and without force.
+
+use super::fitness::{NOW, said, usual, view};
+use super::switchover::{MIB, called_off, closes, done, reached, seen, starts};
+use super::*;
+use regent_core::archive::Archive;
+use regent_core::ids::Lsn;
+use regent_core::message::HandOver;
+use regent_core::restart::How;
+use regent_core::setup::Setup;
+use regent_core::subscriber::{SlowSubscribers, Subscriber};
+use regent_core::switchover::{WAIT, Wish, check};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const END: u64 = 100 * MIB;
+const FAILS: Archive = Archive { waiting: 4, fails: true, takes: None };
+
+fn subscriber(unsent: u64, confirmed: u64) -> Subscriber {
+    Subscriber { slot: "shop".into(), unsent, confirmed: Lsn(confirmed), has_failover_slot: false }
+}
+
+fn look(subscriber: &Subscriber, archive: Option<Archive>) -> agent::Event {
+    let agent::Event::Observed(observed) = seen(END, Some(END)) else { unreachable!("it is an observation") };
+    let setup = Setup { subscribers: vec![subscriber.clone()], ..Setup::default() };
+    agent::Event::Observed(Observation { setup: Some(Box::new(setup)), archive, ..observed })
+}
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Change {
+    Switchover,
+    Forced,
+    Restart,
+    Shutdown,
+}
+
+/// The agent after its checkpoint, with b up to date, and the effects since the checkpoint.
+fn prepared(change: Change, look: &agent::Event) -> (Agent, Vec<agent::Effect>) {
+    let (mut agent, _) = in_office(primary());
+    let restart = change == Change::Restart;
+    let to = instance(if restart { "a" } else { "b" });
+    let wish =
+        HandOver { epoch: Epoch(1), to, ticket: 7, wait: WAIT, restart, is_forced: change == Change::Forced };
+    let request = agent::Event::Heard(NodeId(1), ToAgent::HandOver { group: group(), wish });
+    let checkpoint = starts(&agent.step(request, Time::ZERO)).expect("a checkpoint begins");
+    if change == Change::Shutdown {
+        agent.step(agent::Event::Leaving(agent::Leaving::Shutdown), Time::ZERO);
+    }
+    agent.step(look.clone(), Time::ZERO);
+    let mut effects = agent.step(done(checkpoint, Ok(())), Time::ZERO);
+    effects.extend(agent.step(reached(END), Time::ZERO));
+    (agent, effects)
+}
+
+fn stop(subscribers: SlowSubscribers) -> Option<Task> {
+    Some(Task::StopFor { without: [instance("c")].into(), subscribers })
+}
+
+#[test]
+fn no_commit_waits_for_a_subscriber_that_is_behind() {
+    let (awaited, ended) = (stop(SlowSubscribers::Awaited), stop(SlowSubscribers::Ended));
+    let hangs = subscriber(0, END - 1);
+    for (change, subscriber, archive, expected) in [
+        (Change::Switchover, subscriber(MIB, END), None, &awaited),
+        (Change::Switchover, subscriber(MIB + 1, END), None, &None),
+        (Change::Switchover, hangs.clone(), None, &None),
+        (Change::Switchover, Subscriber { has_failover_slot: true, ..hangs.clone() }, None, &ended),
+        (Change::Restart, hangs.clone(), None, &ended),
+        (Change::Shutdown, hangs.clone(), None, &ended),
+        (Change::Forced, hangs.clone(), Some(FAILS), &ended),
+        (Change::Restart, hangs.clone(), Some(FAILS), &None),
+    ] {
+        let (_, effects) = prepared(change, &look(&subscriber, archive));
+        assert_eq!(
+            (&starts(&effects), closes(&effects)),
+            (expected, expected.is_some()),
+            "{change:?}, {subscriber:?}"
+        );
+    }
+}
+
+#[test]
+fn a_switchover_goes_on_when_its_subscriber_has_caught_up_and_names_one_that_has_not() {
+    let behind = look(&subscriber(3 * MIB, END - 3 * MIB), None);
+    let (mut agent, _) = prepared(Change::Switchover, &behind);
+    let effects = agent.clone().step(look(&subscriber(0, END), None), Time::ZERO);
+    assert_eq!(starts(&effects), stop(SlowSubscribers::Awaited));
+    let effects = agent.step(behind, Time::ZERO + WAIT);
+    let why = called_off(&effects).expect("its time is over");
+    assert!(why.starts_with("after 5000 ms, the subscriber of slot shop has not confirmed"), "{why}");
+}
+
+#[test]
+fn the_plan_says_what_force_costs() {
+    let state = begun();
+    let subscribed = Setup { subscribers: vec![subscriber(0, 100)], ..usual() };
+    let mut seen = view(&state, [subscribed, usual(), usual()]);
+    let position = Position { flushed: Lsn(400), ..said("a", None).position };
+    seen.report(&Report { archive: Some(FAILS), position, ..said("a", None) }, NOW);
+    for (is_forced, expected) in [
+        (
+            false,
+            &["The subscriber of slot shop is 300 bytes behind, and is waited for while commits pass"][..],
+        ),
+        (
+            true,
+            &[
+                "The archive may keep a gap of 5 WAL files",
+                "The subscriber of slot shop is 300 bytes behind, and does not",
+            ],
+        ),
+    ] {
+        let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced };
+        let plan =
+            check(&state.groups[&group()], seen.group(&group()), wish, |_| None, NOW).expect("b is fit");
+        assert_eq!((plan.wish.is_forced, plan.archive.is_some()), (is_forced, !is_forced));
+        let remarks: Vec<String> = plan.remarks.iter().map(ToString::to_string).collect();
+        assert_eq!(remarks.len(), expected.len(), "{remarks:?}");
+        assert!(remarks.iter().zip(expected).all(|(remark, start)| remark.starts_with(start)), "{remarks:?}");
+    }
+}
+
+#[test]
+fn a_slow_restart_costs_no_subscriber_its_slot() {
+    let state = begun();
+    for (has_failover_slot, expected) in [(false, How::InPlace), (true, How::AfterSwitchover(instance("b")))]
+    {
+        let subscribers = vec![Subscriber { has_failover_slot, ..subscriber(0, 0) }];
+        let mut seen = view(&state, [Setup { subscribers, ..usual() }, usual(), usual()]);
+        seen.report(&Report { started_in: Some(Duration::from_secs(1)), ..said("a", None) }, NOW);
+        let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
+        let known = &state.groups[&group()];
+        let plan =
+            regent_core::restart::check(known, seen.group(&group()), &instance("a"), wish, |_| None, NOW);
+        assert_eq!(plan.map(|plan| plan.how), Ok(expected));
+    }
+}
