@@ -49,6 +49,20 @@ pub struct Inner {
     pub archive: String,
     /// The primary after a switchover, if it is not the requested one.
     pub decided: Option<String>,
+    /// Whether the restart of a primary is a switchover to the first other instance.
+    pub restarts_slowly: bool,
+}
+
+impl Inner {
+    fn plan_restart(&self, wish: v1::RestartRequest) -> v1::RestartPlan {
+        let mut plan = restart(wish);
+        if self.restarts_slowly && self.status.groups[0].primary == plan.instance {
+            let mut names = self.status.groups[0].instances.iter().map(|one| one.name.clone());
+            plan.to = names.find(|name| *name != plan.instance);
+            plan.how = v1::RestartHow::AfterSwitchover.into();
+        }
+        plan
+    }
 }
 
 pub struct Node {
@@ -279,7 +293,12 @@ impl Admin for Service {
         self.called(&format!("restart {}, wait {:?}", wish.instance, wish.wait_ms)).await?;
         self.0.lock().unwrap().switching = true;
         self.until_shown().await;
-        Ok(Response::new(restart(wish)))
+        let mut inner = self.0.lock().unwrap();
+        let plan = inner.plan_restart(wish);
+        if let Some(heir) = &plan.to {
+            inner.status.groups[0].primary.clone_from(heir);
+        }
+        Ok(Response::new(plan))
     }
 
     async fn plan_restart(
@@ -288,7 +307,7 @@ impl Admin for Service {
     ) -> Result<Response<v1::RestartPlan>, Status> {
         let wish = request.into_inner();
         self.called(&format!("plan restart {}", wish.instance)).await?;
-        Ok(Response::new(restart(wish)))
+        Ok(Response::new(self.0.lock().unwrap().plan_restart(wish)))
     }
 
     async fn plan_switchover(

@@ -97,6 +97,8 @@ pub struct Server {
     postmaster: watch::Sender<Option<Arc<Postmaster>>>,
     /// The one local connection, opened at first need.
     session: Mutex<Option<Arc<Session>>>,
+    /// The login for that connection, while it takes longer than its time limit.
+    opening: session::Opening,
     /// Held while the directory is changed or a server is started on it. Stopping does not need it.
     changing: Mutex<()>,
     /// True while histories are fetched from an upstream.
@@ -133,6 +135,7 @@ impl Server {
             binaries,
             postmaster: watch::Sender::new(None),
             session: Mutex::new(None),
+            opening: session::Opening::default(),
             changing: Mutex::new(()),
             takes_histories: AtomicBool::new(false),
             reads_lock: Arc::default(),

@@ -136,6 +136,8 @@ fn remove_above(pg_wal: &Path, there: &BTreeMap<u32, bool>, newest: u32) -> Resu
 /// Removes the agent's files for WAL and its archive, for a server that is released.
 pub(crate) fn leave(data_dir: &Path) -> Result<(), PostgresError> {
     files::remove_if_there(&data_dir.join(super::archive::ARCHIVED_FILE))?;
+    // The gate's note of the instance's place.
+    files::remove_if_there(&data_dir.join("regent.origin"))?;
     restore::leave(data_dir)?;
     forget_held(&data_dir.join("pg_wal"))
 }
