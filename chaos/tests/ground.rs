@@ -13,6 +13,8 @@ mod lost;
 mod slow;
 #[path = "ground/stage.rs"]
 mod stage;
+#[path = "ground/stall.rs"]
+mod stall;
 
 use std::sync::{Mutex, MutexGuard};
 

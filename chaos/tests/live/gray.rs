@@ -70,11 +70,13 @@ async fn is_replaced(
     stage.whole().await?;
     bring_home(&stage.cluster, region, LONG).await?;
     let before = stage.until("calm", |view| view.is_whole() && view.primary == Some(region)).await?;
-    let loss = stage.before_loss()?.noticed_after(PROBE_TIMEOUT);
+    let is_frozen = matches!(kind, Kind::DiskFrozen | Kind::AllFrozen);
+    // A server that answers gets twice the time: its disk may continue.
+    let loss = stage.before_loss()?.noticed_after(if is_frozen { 2 * PROBE_TIMEOUT } else { PROBE_TIMEOUT });
     let injected = half_dead::inject(kind, &stage.cluster, region, disk)?;
     // A frozen disk is noticed this soon only if clients commit. It acknowledges nothing, so no row is lost.
     // Other servers may still acknowledge rows that their standbys never get.
-    if !matches!(kind, Kind::DiskFrozen | Kind::AllFrozen) {
+    if !is_frozen {
         stage
             .until(kind.words(), |view| view.leased && view.primary.is_some_and(|primary| primary != region))
             .await?;

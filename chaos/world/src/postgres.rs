@@ -103,6 +103,10 @@ pub struct Postgres {
     pub hung: bool,
     /// Its disk accepts no writes.
     pub disk_stuck: bool,
+    /// It refuses the logins of its agent's probes, and serves its clients.
+    pub locks_out: bool,
+    /// It refuses its agent's test commits, and serves its clients.
+    pub denies_tests: bool,
     /// What its disk does with a new file.
     pub files: Filed,
     /// What its agent reports of its setup. None before anything holds its replay up.
@@ -150,6 +154,8 @@ impl Postgres {
             source_dies: false,
             hung: false,
             disk_stuck: false,
+            locks_out: false,
+            denies_tests: false,
             files: Filed::Written,
             setup: None,
             deaf: false,

@@ -2,7 +2,7 @@
 //! one test commit at a time under way. It also reads what the gate reports of clients' commits.
 //!
 //! A test commit takes as long as any commit. It waits while PostgreSQL hangs or its disk is stuck, and a
-//! closed gate refuses it.
+//! closed gate refuses it. A server that serves its clients may still refuse the agent's login or its test commit.
 
 use crate::clock::MS;
 use crate::invariants::HostId;
@@ -37,14 +37,21 @@ impl World {
         }
         let host = &mut self.hosts[who];
         if now.is_multiple_of(EVERY) && !host.postgres.hung && !host.postgres.stops() {
-            let answered = Event::Answered { began: host.clock.read(now), answer: Answer::Answered };
+            let answer = if host.postgres.locks_out {
+                Answer::LockedOut("password missing".to_owned())
+            } else {
+                Answer::Answered
+            };
+            let answered = Event::Answered { began: host.clock.read(now), answer };
             self.mail_host(who, Mail::Served(answered));
         }
         let host = &mut self.hosts[who];
         if let Some(began) = host.probing.filter(|began| now > *began + host.postgres.commit_takes) {
             let open = host.open(now).is_some();
             let probe = match (host.postgres.hung || host.postgres.stops(), open, host.postgres.disk_stuck) {
-                (true, ..) | (_, true, true) => return,
+                (true, ..) => return,
+                _ if host.postgres.denies_tests => Probe::Denied("permission denied".to_owned()),
+                (_, true, true) => return,
                 (_, false, _) => Probe::Barred,
                 _ => Probe::Committed(host.postgres.files.clone()),
             };
@@ -53,7 +60,7 @@ impl World {
             self.mail_host(who, Mail::Served(Event::Probed { began, probe }));
         }
         let host = &mut self.hosts[who];
-        if host.probing.is_none() && now >= host.probe_due {
+        if host.probing.is_none() && now >= host.probe_due && !host.postgres.locks_out {
             (host.probing, host.probe_due) = (Some(now), now + EVERY);
         }
     }
@@ -62,12 +69,16 @@ impl World {
     /// works, and another instance can take over.
     pub(crate) fn judge_pulse(&mut self, who: HostId) {
         let host = &self.hosts[who];
-        let stuck = host.postgres.hung || (host.postgres.disk_stuck && host.postgres.committing > 0);
+        let (is_hung, is_stalled) =
+            (host.postgres.hung, host.postgres.disk_stuck && host.postgres.committing > 0);
         let works = host.process.up && !host.process.frozen && !host.process.disk_stuck;
         let heirs = host.agent.group().is_some_and(|group| !group.succession.is_empty());
         let open = host.postgres.role == Role::Primary && host.open(self.now).is_some();
         let allowed = u64::try_from(PROBE_TIMEOUT.as_nanos()).expect("a short time");
         let (judged, found) = self.invariants.of(host.group);
-        judged.hung.looked_at(who, stuck && works && heirs && open, allowed, found);
+        let could_commit = works && heirs && open;
+        judged.hung.looked_at(who, is_hung && could_commit, allowed, found);
+        // A server that answers gets twice the time: its disk may continue.
+        judged.hung.looked_at(who, is_stalled && could_commit, 2 * allowed, found);
     }
 }

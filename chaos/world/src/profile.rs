@@ -183,7 +183,7 @@ const LEADERLESS: Profile = Profile {
 
 const CALM: Profile = Profile {
     name: "calm",
-    about: "nothing happens to a primary: no promotion may follow",
+    about: "nothing happens to a primary but a short stall of its disk: no promotion may follow",
     groups: (1, 3),
     instances: (2, 4),
     faults: (0, 4),

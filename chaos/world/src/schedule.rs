@@ -322,17 +322,20 @@ impl Sketch<'_> {
         let (mut faults, mut at_ms) = (Vec::new(), 1_000);
         for _ in 0..many {
             let jitter = self.chance.between(1, 20) * MS;
-            let fault = match self.chance.below(4) {
+            let fault = match self.chance.below(5) {
                 0 => Fault::BystanderLost(self.region()),
                 1 => Fault::LeaderLost,
                 2 => Fault::NodeKilled(self.region()),
+                3 => Fault::PostgresDiskStuck(self.host()),
                 _ => Fault::Weather(
                     self.region(),
                     self.region(),
                     Weather { jitter, twice: 20_000, ..Weather::default() },
                 ),
             };
-            faults.push(Planned { at_ms, lasts_ms: self.chance.between(100, 5_000), fault });
+            // A stall of 3 s is waited out, also on a primary.
+            let longest_ms = if matches!(fault, Fault::PostgresDiskStuck(_)) { 3_000 } else { 5_000 };
+            faults.push(Planned { at_ms, lasts_ms: self.chance.between(100, longest_ms), fault });
             at_ms += 12_000;
         }
         Schedule { faults, lasts_ms: at_ms + 5_000 }

@@ -152,6 +152,12 @@ impl World {
             ["postgres", who, "breaks"] => self.script_postgres(who, |postgres| postgres.broken = true),
             ["postgres", who, "hangs"] => self.script_postgres(who, |postgres| postgres.hung = true),
             ["postgres", who, "goes", "on"] => self.script_postgres(who, |postgres| postgres.hung = false),
+            ["postgres", who, verb @ ("refuses" | "accepts"), "logins"] => {
+                self.script_postgres(who, |postgres| postgres.locks_out = verb == "refuses");
+            }
+            ["postgres", who, verb @ ("refuses" | "accepts"), "tests"] => {
+                self.script_postgres(who, |postgres| postgres.denies_tests = verb == "refuses");
+            }
             ["postgres", who, "commits", "in", time] => {
                 self.script_postgres(who, |postgres| postgres.commit_takes = span(time));
             }

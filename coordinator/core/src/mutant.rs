@@ -104,6 +104,8 @@ mutants! {
     LockedOutIsDead: "A primary steps down because PostgreSQL refuses the login of the agent, although clients may be served.",
     UnseenIsGone: "An agent that PostgreSQL locks out lets go of standbys that it cannot see, and promotes or moves a standby.",
     SlowTestIsDead: "A primary steps down because the test commit of its agent is slow, although no client waits.",
+    StallIsDead: "A primary whose PostgreSQL answers steps down because its disk stalls for 3 s.",
+    DeniedTestIsDead: "A primary without clients' commits steps down because PostgreSQL refuses only the tests of its agent.",
     WaitingIsDead: "A commit that waits for a standby counts as a commit that does not reach the disk.",
     FullDiskIsFine: "A primary with a full disk does not step down while commits still pass.",
     SlowFileCounts: "A temporary file that is only slow to write counts as a full disk.",

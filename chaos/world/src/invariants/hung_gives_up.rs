@@ -8,20 +8,20 @@ use std::collections::BTreeMap;
 /// Allowed beyond the patience: the drift of a clock, and the time of two reports.
 const SLACK: u64 = 200 * MS;
 
-/// Since when each gate has been open before a hanging PostgreSQL.
+/// Since when each gate has been open before a hanging PostgreSQL, for each kind of hang by its allowed time.
 #[derive(Default)]
 pub struct Hung {
-    since: BTreeMap<HostId, u64>,
+    since: BTreeMap<(HostId, u64), u64>,
 }
 
 impl Hung {
     /// Called at every look.
     pub fn looked_at(&mut self, who: HostId, open_and_hung: bool, allowed: u64, found: &mut Found) {
         if !open_and_hung {
-            self.since.remove(&who);
+            self.since.remove(&(who, allowed));
             return;
         }
-        let lasts = found.now - *self.since.entry(who).or_insert(found.now);
+        let lasts = found.now - *self.since.entry((who, allowed)).or_insert(found.now);
         found.demand(Theorem::HungGivesUp, lasts <= allowed + SLACK, |names| {
             format!("{}'s gate is open and its PostgreSQL has hung for {} ms", names[who], lasts / MS)
         });

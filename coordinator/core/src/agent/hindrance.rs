@@ -50,7 +50,7 @@ pub(super) enum Hindrance {
     DiskFull { left: u64, needed: u64 },
     /// The primary stepped down because its PostgreSQL hangs, and PostgreSQL has not stopped yet.
     Hung { patience: Duration },
-    /// PostgreSQL refuses the agent's login.
+    /// PostgreSQL refuses the agent's login, or a statement that it needs. `why` has the remedy, if one is known.
     LockedOut { why: String },
     /// PostgreSQL breaks the agent's connection, or refuses it for another reason.
     Unanswered { why: String },
@@ -95,12 +95,9 @@ impl fmt::Display for Hindrance {
                 "PostgreSQL did not serve its clients for {} ms, and is being stopped",
                 patience.as_millis()
             ),
-            Hindrance::LockedOut { why } => write!(
-                f,
-                "PostgreSQL refuses the agent's login ({why}): let the agent's user in over the Unix \
-                 socket, in pg_hba.conf, create the database if it is missing, or end sessions if they take all \
-                 connections"
-            ),
+            Hindrance::LockedOut { why } => {
+                write!(f, "PostgreSQL refuses the agent's login or a statement: {why}")
+            }
             Hindrance::Unanswered { why } => write!(f, "PostgreSQL does not answer: {why}"),
             Hindrance::ProbeFailed { why } => write!(f, "a write probe failed: {why}"),
         }
@@ -179,10 +176,7 @@ mod tests {
                 Hindrance::Hung { patience: Duration::from_millis(1750) },
                 "PostgreSQL did not serve its clients for 1750 ms, and is being stopped",
             ),
-            (
-                Hindrance::LockedOut { why: why() },
-                "in pg_hba.conf, create the database if it is missing, or end sessions if they take all connections",
-            ),
+            (Hindrance::LockedOut { why: why() }, "refuses the agent's login or a statement: no space left"),
             (Hindrance::Unanswered { why: why() }, "PostgreSQL does not answer: no space left"),
             (Hindrance::ProbeFailed { why: why() }, "a write probe failed: no space left"),
         ] {

@@ -1,16 +1,18 @@
 //! Whether the primary's PostgreSQL still serves its clients.
 //!
 //! A server can be dead and look alive: its postmaster stopped, its sessions hung, its disk frozen or full.
-//! The agent steps down when, for most of `timeout`,
+//! The agent steps down when
 //!
-//! - the server answers no new connection, or an open session answers nothing; or
-//! - clients' commits are under way, and none has reached the disk.
+//! - for most of `timeout`, the server answers no new connection, or an open session answers nothing; or
+//! - for twice as long, clients' commits are under way, and none has reached the disk.
 //!
 //! Then the server is stopped, and cannot be primary again before it is. The rest of `timeout` is for the
 //! heir, which is promoted when that is over.
 //!
 //! These servers are *not* dead:
 //!
+//! - **Stalled.** Disks stall for some seconds and continue. A failover would be no quicker than such a stall, but
+//!   it ends all sessions and may lose commits. A server that answers therefore gets twice the time.
 //! - **Slow.** The agent commits something itself now and then. On a busy disk this test commit takes
 //!   seconds, while clients do not commit or are served. So the gate tells what became of clients' commits,
 //!   and a test commit counts by itself only after 10 s. An older gate tells nothing: then the test commit
@@ -18,6 +20,8 @@
 //! - **Locked out.** A server that refuses the agent's login answers, and may serve every client. A wrong
 //!   line in `pg_hba.conf` must not end their sessions, and neither must clients that have taken every
 //!   connection. An agent that starts like that reads the server's files (`docs/protocol.md`).
+//! - **Refusing the tests.** A setting, a privilege or a lock can fail the agent's statements and no others. Time
+//!   without a possible test commit does not count, also after the cause has ended.
 //! - **Waiting.** A commit that waits for a standby is on the disk of the primary already.
 //!
 //! A commit proves that the disk worked after the commit *began*. So the time since its beginning counts, and
@@ -46,6 +50,8 @@ pub const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A disk that takes this long for a file or a test commit counts as one that takes none.
 const DISK_HANGS: Duration = Duration::from_secs(10);
+/// A disk may stall for this many times the patience. With the default timeout, that covers a stall of 3 s.
+const STALL: u32 = 2;
 /// For how long after the standbys have caught up a commit may still be on its way out of its wait for them.
 const CONFIRMED: Duration = Duration::from_millis(500);
 
@@ -67,7 +73,9 @@ pub enum Probe {
     Committed(Filed),
     /// The gate refused it. PostgreSQL answers, and more cannot be said.
     Barred,
-    /// Any other failure, in words.
+    /// It failed for a reason that concerns only the agent, in the server's words. That says nothing about the disk.
+    Denied(String),
+    /// It failed as every commit would, in the server's words.
     Failed(String),
 }
 
@@ -78,6 +86,8 @@ pub enum Filed {
     Written,
     /// The disk did not take it, in the server's words.
     Refused(String),
+    /// It failed although the disk is not full, in the server's words. That says nothing against the commits.
+    Denied(String),
     /// It has been written since then, and is not done.
     Since(Time),
     /// It could not be tried. That says nothing about the disk, and nothing against a PostgreSQL that
@@ -97,8 +107,8 @@ pub(super) struct Probes {
     idle: Option<Time>,
     /// The last moment at which standbys that commits wait for had less than the primary.
     unconfirmed: Option<Time>,
-    /// The agent's login is refused, so that no test commit can be made.
-    locked_out: bool,
+    /// The last moment at which the server refused the agent's login or its test commit.
+    denied: Time,
     /// Why the server does not answer, or does not let the agent in.
     unanswered: Option<Hindrance>,
     /// Why the last test commit failed.
@@ -117,7 +127,7 @@ impl Probes {
             flushed: now,
             idle: None,
             unconfirmed: None,
-            locked_out: false,
+            denied: now,
             unanswered: None,
             complaint: None,
             refused: None,
@@ -142,7 +152,6 @@ impl Probes {
 
     /// The result of an attempt that began at `began`.
     pub fn answered(&mut self, began: Time, answer: Answer) {
-        self.locked_out = matches!(answer, Answer::LockedOut(_));
         let answers = match answer {
             Answer::Answered => {
                 self.unanswered = None;
@@ -150,6 +159,7 @@ impl Probes {
             }
             Answer::LockedOut(why) => {
                 self.unanswered = Some(Hindrance::LockedOut { why });
+                self.note_denial(began);
                 !mutant::on(Mutant::LockedOutIsDead)
             }
             Answer::Failed(why) => {
@@ -185,15 +195,26 @@ impl Probes {
     pub fn probed(&mut self, began: Time, probe: Probe, now: Time) {
         match probe {
             Probe::Committed(filed) => {
+                let denial = if let Filed::Denied(why) = &filed { Some(why.clone()) } else { None };
                 let refusal = self.refusal(filed, now).filter(|_| !mutant::on(Mutant::FullDiskIsFine));
                 self.full = refusal.is_some();
                 if refusal.is_none() {
                     self.flushed = self.flushed.max(began);
                 }
-                self.complaint = refusal.map(|why| Hindrance::ProbeFailed { why });
+                self.complaint = refusal.or(denial).map(|why| Hindrance::ProbeFailed { why });
             }
             Probe::Barred => self.flushed = now,
+            Probe::Denied(why) => {
+                (self.complaint, self.full) = (Some(Hindrance::ProbeFailed { why }), false);
+                self.note_denial(now);
+            }
             Probe::Failed(why) => self.complaint = Some(Hindrance::ProbeFailed { why }),
+        }
+    }
+
+    fn note_denial(&mut self, time: Time) {
+        if !mutant::on(Mutant::DeniedTestIsDead) {
+            self.denied = self.denied.max(time);
         }
     }
 
@@ -237,14 +258,18 @@ impl Probes {
         !bounded && waits && (!lately(seen.at) || self.unconfirmed.is_some_and(lately))
     }
 
-    /// Whether commits have not reached the disk for `patience`, as far as clients notice. `excused`: they
+    /// Whether commits have not reached the disk for too long, as far as clients notice. `excused`: they
     /// may wait for standbys.
     fn commits_hang(&self, patience: Duration, excused: bool, now: Time) -> bool {
-        let lasts = |since: Time| now >= since + patience;
-        let waits = self.idle.is_some_and(lasts) && (!excused || mutant::on(Mutant::WaitingIsDead));
-        let alone =
-            if self.idle.is_none() || mutant::on(Mutant::SlowTestIsDead) { patience } else { DISK_HANGS };
-        lasts(self.flushed) && (waits || self.full || (!self.locked_out && now >= self.flushed + alone))
+        let stall = if mutant::on(Mutant::StallIsDead) { patience } else { patience * STALL };
+        let clients_wait = self.idle.is_some_and(|idle| now >= idle.max(self.flushed) + stall)
+            && (!excused || mutant::on(Mutant::WaitingIsDead));
+        let has_only_tests = self.idle.is_none() || mutant::on(Mutant::SlowTestIsDead);
+        let test_limit = if has_only_tests { stall } else { stall.max(DISK_HANGS) };
+        let tests_fail = now >= self.flushed.max(self.denied) + test_limit;
+        // A full disk does not continue by itself.
+        let is_full = self.full && now >= self.flushed + patience;
+        clients_wait || tests_fail || is_full
     }
 
     /// For how long the probes may fail: an eighth less than the timeout. In the rest, the release has to
@@ -263,7 +288,7 @@ impl Probes {
                 return Some(format!("a temporary file is not written after {} s", DISK_HANGS.as_secs()));
             }
             Filed::Since(_) => {}
-            Filed::Untried => return None,
+            Filed::Denied(_) | Filed::Untried => return None,
         }
         self.refused.clone()
     }

@@ -18,6 +18,7 @@ fn a_refused_file_counts_until_one_is_written_or_none_can_be_tried() {
         (refused(), slow.clone(), true),
         (refused(), Filed::Written, false),
         (refused(), Filed::Untried, false),
+        (refused(), Filed::Denied("permission denied".to_owned()), false),
         (Filed::Written, slow, false),
     ] {
         let (mut agent, _) = in_office(primary());
@@ -89,7 +90,7 @@ fn a_commit_that_may_wait_for_unseen_standbys_is_not_dead() {
         office.learn(|known| (known.terms.mode, known.succession) = (mode, names(&["b"])));
         let revision = office.known.revision;
         office.look(&[("b", 100)], [revision; 2]);
-        office.pass(PROBE_TIMEOUT, |now| {
+        office.pass(2 * PROBE_TIMEOUT, |now| {
             let locked_out = Answer::LockedOut("no pg_hba.conf entry".to_owned());
             let answered = agent::Event::Answered { began: now, answer: locked_out };
             vec![answered, agent::Event::Commits { flushed: Time::ZERO, waiting: true }]
@@ -114,7 +115,7 @@ fn a_commit_waits_only_for_the_standbys_that_still_confirm() {
         }
         let waits = office.waits();
         assert_eq!(waits.places, [None, Some(instance("c"))]);
-        office.pass(PROBE_TIMEOUT, |now| {
+        office.pass(2 * PROBE_TIMEOUT, |now| {
             let seen = Observation {
                 at: now,
                 position: Position { flushed: Lsn(100), ..Position::default() },
@@ -131,11 +132,83 @@ fn a_commit_waits_only_for_the_standbys_that_still_confirm() {
     }
 }
 
-/// Lasts longer than the timeout, while the gate is open. Returns why the agent steps down, if it does, and
+/// When the agent steps down, in milliseconds, if it has these events every 50 ms for 30 s.
+fn steps_down_at(events: impl Fn(u64, Time) -> Vec<agent::Event>) -> Option<u64> {
+    let mut office = Office::new();
+    office.learn(|known| (known.terms.mode, known.succession) = (Mode::Async, names(&["b"])));
+    let revision = office.known.revision;
+    office.look(&[("b", 100)], [revision; 2]);
+    (0..30_000).step_by(50).find(|ms| {
+        office.pass(Duration::from_millis(50), |now| events(*ms, now));
+        office.agent.durable().release.is_some()
+    })
+}
+
+#[test]
+fn a_stall_is_waited_out_while_postgres_answers() {
+    // How long the disk stalls, whether PostgreSQL answers, whether the gate tells, and when the agent steps down.
+    for (stall_ms, answers, gate_tells, expected) in [
+        (3_000, true, true, None),
+        (3_000, true, false, None),
+        (3_000, false, true, Some(1_500..2_000)),
+        (30_000, true, true, Some(3_250..4_000)),
+        (30_000, true, false, Some(3_250..4_000)),
+    ] {
+        let end = steps_down_at(|ms, now| {
+            let is_stalled = ms < stall_ms;
+            let mut events = vec![agent::Event::Observed(Observation { at: now, ..primary() })];
+            if answers || !is_stalled {
+                events.push(agent::Event::Answered { began: now, answer: Answer::Answered });
+            }
+            if gate_tells {
+                let flushed = if is_stalled { Time::ZERO } else { now };
+                events.push(agent::Event::Commits { flushed, waiting: true });
+            }
+            if !is_stalled {
+                events.push(agent::Event::Probed { began: now, probe: Probe::Committed(Filed::Written) });
+            }
+            events
+        });
+        let is_expected = expected.map_or(end.is_none(), |range| end.is_some_and(|ms| range.contains(&ms)));
+        assert!(is_expected, "{stall_ms} ms, answers: {answers}, gate tells: {gate_tells}: {end:?}");
+    }
+}
+
+/// No client commits. The cause ends after 15 s, and the next test commit takes half a second.
+#[test]
+fn only_a_test_that_fails_as_every_commit_would_counts() {
+    let why = || "it says why".to_owned();
+    for (answer, probe, is_dead) in [
+        (Answer::LockedOut(why()), None, false),
+        (Answer::Answered, Some(Probe::Denied(why())), false),
+        (Answer::Answered, Some(Probe::Committed(Filed::Denied(why()))), false),
+        (Answer::Answered, Some(Probe::Failed(why())), true),
+        (Answer::Answered, None, true),
+    ] {
+        for gate_tells in [true, false] {
+            let end = steps_down_at(|ms, now| {
+                let (answer, probe) = match ms {
+                    ..15_000 => (answer.clone(), probe.clone()),
+                    15_000..15_500 => (Answer::Answered, None),
+                    _ => (Answer::Answered, Some(Probe::Committed(Filed::Written))),
+                };
+                let mut events = vec![agent::Event::Answered { began: now, answer }];
+                events.extend(probe.map(|probe| agent::Event::Probed { began: now, probe }));
+                if gate_tells {
+                    events.push(agent::Event::Commits { flushed: Time::ZERO, waiting: false });
+                }
+                events
+            });
+            assert_eq!(end.is_some(), is_dead, "{answer:?}, {probe:?}, gate tells: {gate_tells}: {end:?}");
+        }
+    }
+}
+
+/// Lasts longer than twice the timeout, while the gate is open. Returns why the agent steps down, if it does, and
 /// what it reports.
 fn play(looks: &Looks) -> (Option<Reason>, Vec<String>) {
     let (mut agent, _) = in_office(primary());
-    agent.set_probe_timeout(Duration::from_millis(80));
+    agent.set_probe_timeout(Duration::from_millis(60));
     agent.step(agent::Event::Linked(NodeId(1)), Time::ZERO);
     let mut troubles = Vec::new();
     let gave_up = (1..=12).find_map(|n: u64| {
