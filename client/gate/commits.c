@@ -44,21 +44,44 @@ static uint64 began_ns = 0;
 /* Is that commit in the counts? */
 static bool counted = false;
 
-/*
- * Runs in the postmaster, at each start and after each crash of a backend.  It
- * resets the counts, because commits that were under way then never end.
- */
-void
-commits_startup(void)
+static Commits *
+map_commits(bool writable)
 {
 	char		path[MAXPGPATH];
 	struct stat st;
 
-	if (commits == NULL && lease_file != NULL && lease_file[0] != '\0')
-	{
-		snprintf(path, sizeof(path), "%s.commits", lease_file);
-		commits = map_page(path, true, &st);
-	}
+	if (lease_file == NULL || lease_file[0] == '\0')
+		return NULL;
+	snprintf(path, sizeof(path), "%s.commits", lease_file);
+	return map_page(path, writable, &st);
+}
+
+/* The last postmaster that has counted its commits in the file; 0 if there is none. */
+int
+commits_postmaster(void)
+{
+	Commits    *page = map_commits(false);
+	int			postmaster;
+
+	if (page == NULL)
+		return 0;
+	postmaster = (int) __atomic_load_n(&page->postmaster, __ATOMIC_SEQ_CST);
+	munmap(page, sizeof(Commits));
+	return postmaster;
+}
+
+/*
+ * Runs in the postmaster, at each start and after each crash of a backend.  It
+ * resets the counts, because commits that were under way then never end.
+ *
+ * The file belongs to the instance.  A restored database is none, and neither is
+ * a backend in single-user mode, which may run on a copy.
+ */
+void
+commits_startup(void)
+{
+	if (commits == NULL && IsPostmasterEnvironment && !restored)
+		commits = map_commits(true);
 	if (commits == NULL)
 		return;
 	__atomic_store_n(&commits->begun, 0, __ATOMIC_SEQ_CST);

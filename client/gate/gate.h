@@ -5,6 +5,7 @@
  *	callers.c		the name of the standby behind each WAL sender
  *	confirm.c		up to where those standbys have flushed
  *	bound.c			acknowledgements in the mode "bounded"
+ *	origin.c		tells an instance from a copy of its data directory
  *	restored.c		a database that was restored from a backup
  *	commits.c		tells the agent whether clients' commits succeed
  *	subscription.c	what an apply worker reports to its publisher
@@ -80,6 +81,18 @@ extern void bound_startup(void);
 extern bool acknowledge_within_bound(XLogRecPtr end);
 extern void acknowledge_unnoted(void);
 
+/* ---------- origin.c ---------- */
+
+typedef enum Origin
+{
+	ORIGIN_INSTANCE,			/* an agent has started this directory on this machine, now or earlier */
+	ORIGIN_BESIDE_INSTANCE,		/* a copy on the machine of an instance */
+	ORIGIN_UNKNOWN				/* a copy elsewhere, or an instance that was moved and started by hand */
+} Origin;
+
+extern Origin origin;
+extern void look_for_origin(void);
+
 /* ---------- restored.c ---------- */
 
 extern bool restored;
@@ -87,6 +100,7 @@ extern void look_for_restore(void);
 
 /* ---------- commits.c ---------- */
 
+extern int	commits_postmaster(void);
 extern void commits_startup(void);
 extern void commit_begins(void);
 extern void commit_ends(XLogRecPtr end);
@@ -123,6 +137,7 @@ extern void look_hooks(void);
 
 /* ---------- read_only.c ---------- */
 
+extern struct config_generic *find_setting(const char *name);
 extern void show_hooks(void);
 
 #pragma GCC visibility pop

@@ -93,9 +93,9 @@ show_read_only_or_unleased(void)
 
 /* ---------- start ---------- */
 
-/* One of PostgreSQL's own boolean settings, or NULL if this version does not have it. */
-static struct config_bool *
-built_in(const char *name)
+/* A setting, or NULL if this version does not have it. */
+struct config_generic *
+find_setting(const char *name)
 {
 	struct config_generic *found = NULL;
 
@@ -108,6 +108,15 @@ built_in(const char *name)
 		if (strcmp(all[i]->name, name) == 0)
 			found = all[i];
 #endif
+	return found;
+}
+
+/* The same for one of PostgreSQL's own boolean settings. */
+static struct config_bool *
+built_in(const char *name)
+{
+	struct config_generic *found = find_setting(name);
+
 #if PG_VERSION_NUM >= 190000
 	return found == NULL ? NULL : &found->_bool;
 #else

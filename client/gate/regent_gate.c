@@ -156,11 +156,13 @@ _PG_init(void)
 	EmitWarningsOnPlaceholders("regent");
 #endif
 
+	look_for_origin();
 	look_for_restore();
 	DefineCustomBoolVariable("regent.restored",
 							 "This database was restored from a backup and is in no group: its commits need no lease.",
 							 NULL, &restored, restored, PGC_INTERNAL, 0, NULL, NULL, NULL);
-	if (IsPostmasterEnvironment && !IsUnderPostmaster && !restored && lease_file[0] == '\0')
+	if (IsPostmasterEnvironment && !IsUnderPostmaster && !restored && origin != ORIGIN_BESIDE_INSTANCE &&
+		lease_file[0] == '\0')
 		ereport(WARNING,
 				(errmsg("regent gate: regent.lease_file is empty: every commit of a write will be refused"),
 				 errhint("Set regent.lease_file to the file that Regent's agent writes, and restart.")));

@@ -118,6 +118,8 @@ errdetail_no_lease(bool confirmed)
 	uint64		deadline = lease_deadline();
 	uint64		now = boottime_ns();
 
+	if (origin == ORIGIN_BESIDE_INSTANCE)
+		return errdetail("This server is a copy of an instance, and no agent gives it a lease.");
 	if (lease_file == NULL || lease_file[0] == '\0')
 		return errdetail("The setting regent.lease_file is empty, so no lease can ever be seen.");
 	if (!lease_is_mapped())
@@ -199,6 +201,20 @@ wait_for_lease(const char *what, bool durable, XLogRecPtr end, bool *confirmed)
 	}
 }
 
+/*
+ * What to do after a refusal.  The file regent.restored opens the gate permanently,
+ * so an instance never names it: the group would have two writable servers.
+ */
+static int
+errhint_no_lease(void)
+{
+	if (origin == ORIGIN_INSTANCE || lease_is_mapped())
+		return errhint("The transaction was not committed here. Connect to the current primary and run it again.");
+	return errhint("The transaction was not committed. If this server is a copy that shall be a database of its own, "
+				   "create the file \"regent.restored\" in its data directory and restart it. "
+				   "If it is an instance of a group, start its agent instead.");
+}
+
 /* The first check: a lease, or an error. */
 void
 require_lease(const char *what)
@@ -212,7 +228,7 @@ require_lease(const char *what)
 			(errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
 			 errmsg("%s refused: this server holds no lease to be primary", what),
 			 errdetail_no_lease(confirmed),
-			 errhint("The transaction was not committed here. Connect to the current primary and run it again.")));
+			 errhint_no_lease()));
 }
 
 /*

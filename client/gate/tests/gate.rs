@@ -31,6 +31,8 @@ use tokio_postgres::{Client, Error, NoTls};
 mod bound;
 #[path = "gate/commits.rs"]
 mod commits;
+#[path = "gate/copies.rs"]
+mod copies;
 #[path = "gate/first_look.rs"]
 mod first_look;
 #[path = "gate/lease_file.rs"]
@@ -172,6 +174,12 @@ fn template() -> &'static Path {
     })
 }
 
+/// Leaves the note in a data directory that a start by an agent would leave.
+fn make_instance(data: &Path) {
+    let machine = fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
+    fs::write(data.join("regent.origin"), format!("{machine}{}\n", data.display())).unwrap();
+}
+
 /// A PostgreSQL with the gate. Dropping it stops it.
 struct Server {
     dir: TempDir,
@@ -242,6 +250,7 @@ impl Server {
             wait = COMMIT_WAIT.as_millis(),
         )
         .unwrap();
+        make_instance(&data);
         Server::run(dir, shm)
     }
 
@@ -260,6 +269,7 @@ impl Server {
             lease.display()
         )
         .unwrap();
+        make_instance(&data);
         (dir, shm)
     }
 
@@ -276,10 +286,16 @@ impl Server {
     }
 
     fn spawn(dir: &TempDir) -> Child {
+        Server::spawn_with(dir, &[])
+    }
+
+    /// `given` are settings for the command line.
+    fn spawn_with(dir: &TempDir, given: &[String]) -> Child {
         let data = dir.path().join("data");
         let log = fs::File::create(dir.path().join("log")).unwrap();
         let mut postmaster = as_server_user(pg_bin("postgres"));
         postmaster.arg("-D").arg(&data).stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
+        postmaster.args(given.iter().flat_map(|setting| ["-c", setting]));
         ends_with_its_test(&mut postmaster, Signal::SIGQUIT);
         postmaster.spawn().unwrap()
     }
@@ -394,7 +410,7 @@ fn assert_refused<T>(result: Result<T, Error>, what: &str) {
     let Err(error) = result else { panic!("passed a closed gate: {what}") };
     assert_eq!(error.code(), Some(&SqlState::READ_ONLY_SQL_TRANSACTION), "{what}: {error:?}");
     let hint = error.as_db_error().unwrap().hint().unwrap();
-    assert!(hint.contains("Connect to the current primary"), "{hint}");
+    assert!(hint.contains("Connect to the current primary") && !hint.contains("regent.restored"), "{hint}");
 }
 
 /// The session ended without any answer. The client must find out whether the commit took effect.
