@@ -9,6 +9,7 @@ use super::print::{Failure, Format, Session};
 use super::restart::words_of;
 use regent_client::{Client, Error};
 use regent_core::ids::{GroupName, InstanceName};
+use regent_core::restart::How;
 use regent_core::setup::CAPACITY_PARAMETERS;
 use regent_core::state::Group;
 use regent_proto::api::{GroupStatus, InstanceStatus, NewParameters, Restart};
@@ -65,12 +66,15 @@ impl PlannedChange<'_, '_> {
         Ok(exit)
     }
 
-    /// Restarts the instances that wait for it. Ends at the first that cannot be restarted.
+    /// Restarts the instances that wait for it. Ends at the first that cannot be restarted, or whose restart would
+    /// move the primary a second time.
     async fn restart_waiting(&mut self, status: &mut GroupStatus) -> Outcome {
         let group = status.group.name.clone();
         let mut done: Vec<InstanceName> = Vec::new();
+        let first_primary = status.primary.clone();
         while let Some(instance) = next_restart(status, &done) {
-            let restarted = self.restart_one(&group, &instance).await;
+            let has_moved = status.primary != first_primary;
+            let restarted = self.restart_one(&group, &instance, has_moved).await;
             *status = self.known(&group).await?;
             match restarted {
                 Ok(()) => self.session.remark(&format!("{instance} is restarted"))?,
@@ -87,9 +91,20 @@ impl PlannedChange<'_, '_> {
         Ok(Exit::Ok)
     }
 
-    async fn restart_one(&mut self, group: &GroupName, instance: &InstanceName) -> Result<(), Failure> {
+    async fn restart_one(
+        &mut self,
+        group: &GroupName,
+        instance: &InstanceName,
+        has_moved: bool,
+    ) -> Result<(), Failure> {
         let wish = Restart { group: group.clone(), instance: instance.clone(), wait: None };
         let plan = self.client.plan_restart(&wish).await?;
+        if has_moved && matches!(plan.how, How::AfterSwitchover(_)) {
+            return Err(Failure::Refused(format!(
+                "that would move the primary a second time. Run `regent restart {instance} --group {group}` when \
+                 the machine is less busy"
+            )));
+        }
         self.session.remark(&words_of(&plan))?;
         self.carry_out(&wish).await.map(drop)
     }
@@ -175,23 +190,23 @@ fn differences(group: &Group, changes: &Changes) -> Vec<String> {
 
 /// The instances that wait for a restart, in an order that works. One that stays stopped needs none.
 ///
-/// A standby needs at least as much as its primary of some parameters. If it waits for one of them, that one
-/// rises, and all standbys come before the primary. Otherwise the primary comes first: a standby that starts
-/// before it would keep what falls.
+/// The primary comes last. Its restart may be a switchover, and an heir that still waits would move it again.
+///
+/// The exception are parameters of which a standby needs at least as much as its primary. If only the primary waits
+/// for one of them, that one falls, and the primary comes first: a standby that starts before it would keep the value.
 fn restarts(status: &GroupStatus) -> Vec<&InstanceStatus> {
     let stopped = &status.group.stopped;
     let waits = |one: &&InstanceStatus| !one.pending_restart.is_empty() && !stopped.contains(&one.name);
     let waiting = status.instances.iter().filter(waits);
-    let (mut first, mut last): (Vec<_>, Vec<_>) =
+    let (primary, standbys): (Vec<_>, Vec<_>) =
         waiting.partition(|one| status.primary.as_ref() == Some(&one.name));
-    let rises = |one: &&InstanceStatus| {
-        one.pending_restart.iter().any(|name| CAPACITY_PARAMETERS.contains(&name.as_str()))
-    };
-    if last.iter().any(rises) {
-        std::mem::swap(&mut first, &mut last);
-    }
-    first.append(&mut last);
-    first
+    let is_falling = waits_for_capacity(&primary) && !waits_for_capacity(&standbys);
+    if is_falling { [primary, standbys].concat() } else { [standbys, primary].concat() }
+}
+
+fn waits_for_capacity(instances: &[&InstanceStatus]) -> bool {
+    let mut pending = instances.iter().flat_map(|one| &one.pending_restart);
+    pending.any(|name| CAPACITY_PARAMETERS.contains(&name.as_str()))
 }
 
 /// A restart may move the primary, so the order can change.

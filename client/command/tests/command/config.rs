@@ -76,6 +76,7 @@ async fn restarts_are_named_in_an_order_that_works() {
         ([RAISED, OTHER, OTHER], NONE, "us-east us-west eu-west"),
         ([RAISED, RAISED, OTHER], NONE, "us-west eu-west us-east"),
         ([RAISED, RAISED, OTHER], WEST, "us-east eu-west"),
+        ([OTHER, OTHER, OTHER], NONE, "us-west eu-west us-east"),
         ([OTHER, NONE, RAISED], NONE, "eu-west us-east"),
         ([NONE, NONE, NONE], NONE, ""),
     ] {
@@ -89,6 +90,38 @@ async fn restarts_are_named_in_an_order_that_works() {
         let restarts = value["restarts_needed"].as_array().unwrap().iter();
         let names = restarts.map(|one| one["instance"].as_str().unwrap().trim_start_matches("orders-"));
         assert_eq!(names.collect::<Vec<_>>().join(" "), expected, "{waiting:?}");
+    }
+}
+
+/// On a busy machine each restart of a primary is a switchover.
+#[tokio::test]
+async fn restarts_move_the_primary_once_at_most() {
+    for (of_primary, expected, exit) in [
+        ("shared_buffers", "us-west eu-west us-east", Exit::Ok),
+        // It falls, so the primary comes first. Its heir then stays as it is.
+        ("max_connections", "us-east eu-west", Exit::Unwell),
+    ] {
+        let mut status = healthy();
+        for (one, waiting) in
+            status.groups[0].instances.iter_mut().zip([of_primary, "shared_buffers", "shared_buffers"])
+        {
+            one.pending_restart = vec![waiting.to_owned()];
+        }
+        let node = node_with(status).await;
+        node.inner.lock().unwrap().restarts_slowly = true;
+        let ran =
+            regent(&node, &["config", "orders", "set", "shared_buffers=1GB", "--restart", "--yes"]).await;
+        let calls = node.calls();
+        let restarted =
+            calls.iter().filter_map(|call| call.strip_prefix("restart orders-")?.split(',').next());
+        assert_eq!(
+            (restarted.collect::<Vec<_>>().join(" "), ran.exit),
+            (expected.to_owned(), exit),
+            "{}",
+            ran.err
+        );
+        assert_eq!(ran.err.matches("the primary moves to").count(), 1, "{}", ran.err);
+        assert_eq!(ran.err.contains("a second time"), exit == Exit::Unwell, "{}", ran.err);
     }
 }
 
