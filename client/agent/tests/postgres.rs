@@ -24,6 +24,8 @@ mod fence;
 mod fixture;
 #[path = "postgres/life.rs"]
 mod life;
+#[path = "postgres/locked_out.rs"]
+mod locked_out;
 #[path = "postgres/measure.rs"]
 mod measure;
 #[path = "postgres/probe.rs"]

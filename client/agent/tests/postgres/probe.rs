@@ -1,6 +1,5 @@
 //! Write probes: which troubles they notice, and which conditions are no trouble.
 
-use std::fs;
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -139,64 +138,74 @@ async fn a_locked_database_is_no_dead_server() {
     well(&look(&server, &mut kept).await);
 }
 
-/// This is like a full disk, on which commits go on until the WAL needs its next file.
+/// Fails test commits and temporary files with the SQLSTATE in the table `failure`.
+const FAILING: &str = "create table failure (code text);
+create function fail() returns void language plpgsql as
+  $$ begin raise exception 'on purpose' using errcode = (select code from failure); end $$;
+create schema commits; create schema files;
+create function commits.pg_logical_emit_message(boolean, text, text) returns void language sql as 'select fail()';
+create function files.generate_series(int, int) returns void language sql as 'select fail()'";
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_probe_says_whether_files_are_refused() {
+async fn a_failed_test_counts_only_if_the_commits_of_clients_would_fail_too() {
     let bench = Bench::new();
     let server = bench.primary("a").await;
-    let mut kept = ProbeSessions::default();
-    // The first probe has no connection over which it could write a file.
-    server.keep_session(&mut kept).await;
+    let operator = connect(&server).await;
+    operator.batch_execute(FAILING).await.unwrap();
+    let fails = |schema: &str, code: &str| {
+        format!(
+            "insert into failure values ('{code}'); alter role postgres set search_path = {schema}, public, pg_catalog"
+        )
+    };
+    let set = |setting: &str| format!("alter role postgres set {setting}");
     let place = server.settings().data_dir.join("base/pgsql_tmp");
-    let _ = fs::remove_dir_all(&place);
-    fs::write(&place, "no directory").unwrap();
-    let refused = filed(&server, &mut kept).await;
-    let words = "could not create temporary file";
-    assert!(matches!(&refused, Filed::Refused(why) if why.contains(words)), "{refused:?}");
-    fs::remove_file(&place).unwrap();
-    assert_eq!(filed(&server, &mut kept).await, Filed::Written);
+    let no_directory = format!("copy (select) to program 'rm -rf {0}; touch {0}'", place.display());
+    for (act, expected) in [
+        ("create role app; alter role postgres set role = app".to_owned(), "Committed(Written)"),
+        (set("temp_file_limit = 0"), "Committed(Written)"),
+        (set("lock_timeout = 1"), "Committed(Written)"),
+        (set("default_transaction_read_only = on"), "Committed(Written)"),
+        (fails("commits", "42501"), "Denied("),
+        (fails("commits", "P0001"), "Denied("),
+        (fails("commits", "53400"), "Denied("),
+        (fails("commits", "53200"), "Failed("),
+        (fails("commits", "58030"), "Failed("),
+        ("begin; lock table pg_proc".to_owned(), "Denied(\"canceling statement due to lock timeout"),
+        (fails("files", "42501"), "Committed(Denied("),
+        (fails("files", "53100"), "Committed(Refused("),
+        (no_directory, "Committed(Denied(\"could not create temporary file"),
+    ] {
+        operator.batch_execute(&act).await.unwrap();
+        let (answer, probe) = settled(&server).await;
+        assert!(answer == Answer::Answered && format!("{probe:?}").starts_with(expected), "{act}: {probe:?}");
+        operator.batch_execute("rollback; truncate failure; alter role postgres reset all").await.unwrap();
+    }
 }
 
-/// The result for the next file. A busy disk may take longer than a probe waits.
-async fn filed(server: &Server, kept: &mut ProbeSessions) -> Filed {
+/// The first result of new sessions that is complete. A busy machine may take longer than a probe waits.
+async fn settled(server: &Server) -> (Answer, Probe) {
+    let (mut kept, deadline) = (ProbeSessions::default(), Instant::now() + PATIENCE);
     loop {
-        match look(server, kept).await {
-            (_, Some(Probe::Committed(Filed::Since(_)))) => {}
-            (_, Some(Probe::Committed(filed))) => return filed,
-            found => panic!("{found:?}"),
+        match look(server, &mut kept).await {
+            (Answer::Answered, Some(Probe::Committed(Filed::Since(_) | Filed::Untried)))
+            | (Answer::LockedOut(_), _)
+                if Instant::now() < deadline => {}
+            (answer, probe) => return (answer, probe.expect("a test commit was made")),
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_login_is_told_apart_from_silence() {
+async fn a_test_commit_is_made_although_idle_sessions_are_ended() {
     let bench = Bench::new();
     let server = bench.primary("a").await;
-    let mut kept = ProbeSessions::default();
-    server.keep_session(&mut kept).await;
-    fs::write(server.settings().data_dir.join("pg_hba.conf"), "local all all reject\n").unwrap();
-    kill(Pid::from_raw(server.observe().await.pid.unwrap()), Signal::SIGHUP).unwrap();
-    let kept = tokio::sync::Mutex::new(kept);
-    let locked_out = || async {
-        matches!(server.answers(&mut *kept.lock().await).await, Answer::LockedOut(why) if why.contains("reject"))
-    };
-    until("it is locked out", locked_out).await;
-    // The same holds without the earlier connection.
-    *kept.lock().await = ProbeSessions::default();
-    assert!(locked_out().await);
-}
-
-/// `ALTER DATABASE` can close the database that the agent connects to. Those of the applications are served.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_closed_database_refuses_a_login() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
-    let settings = server.settings();
-    let mut config = tokio_postgres::Config::new();
-    config.host_path(&settings.socket_dir).port(settings.port).user(&settings.superuser).dbname("template1");
-    let (client, connection) = config.connect(tokio_postgres::NoTls).await.unwrap();
-    tokio::spawn(connection);
-    client.batch_execute("alter database postgres allow_connections false").await.unwrap();
-    let answer = server.answers(&mut ProbeSessions::default()).await;
-    assert!(matches!(&answer, Answer::LockedOut(why) if why.contains("accepting")), "{answer:?}");
+    let (operator, mut kept) = (connect(&server).await, ProbeSessions::default());
+    let end = "select count(pg_terminate_backend(pid)) from pg_stat_activity where application_name = 'regent-agent'";
+    for _ in 0..3 {
+        well(&look(&server, &mut kept).await);
+        until("they have ended", || async {
+            operator.query_one(end, &[]).await.unwrap().get::<_, i64>(0) == 0
+        })
+        .await;
+    }
 }

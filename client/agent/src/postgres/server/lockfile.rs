@@ -46,8 +46,10 @@ pub(crate) fn read(data_dir: &Path) -> Option<LockFile> {
     Some(LockFile { pid, listening, stopping: status == "stopping" })
 }
 
-/// An address of this machine at which the server listens over TCP.
+/// An address of this machine at which the server listens over TCP. `None` if it does not run: its port may belong to
+/// another server by now.
 pub(crate) fn address(data_dir: &Path) -> Option<String> {
+    let Ok(Holder::Server(_)) = holder(data_dir) else { return None };
     let text = fs::read_to_string(data_dir.join("postmaster.pid")).ok()?;
     let address = match text.lines().nth(5)?.trim() {
         "" => return None,

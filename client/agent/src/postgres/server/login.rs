@@ -1,4 +1,7 @@
 //! How the agent logs in at its own server, and what a refusal means.
+//!
+//! Whatever the server answers is a sign of life, and concerns only the agent. The exception is what it tells every
+//! client.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -11,47 +14,84 @@ use nix::unistd::Uid;
 use std::os::fd::AsRawFd;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
-use tokio_postgres::error::{Severity, SqlState};
-use tokio_postgres::{Client, Connection, Error, NoTls};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::{Client, Config, Connection, Error, NoTls};
 
 use super::error::PostgresError;
-use super::lockfile;
-use super::session::{failed, words};
+use super::files::off_thread;
+use super::session::{sql, words};
 use super::settings::{RunAs, Settings};
+use super::{hba, lockfile};
 
 type Driven = (Client, JoinHandle<()>);
 
-/// Connects over the socket.
-pub(crate) async fn connect(settings: &Settings) -> Result<Driven, PostgresError> {
-    dial(settings).await.map_err(|error| failed(settings, &error))
+/// A login that has failed.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    error: Error,
+    /// Why the socket cannot be used. The error is then the answer over TCP.
+    socket: Option<io::ErrorKind>,
 }
 
-/// Like [`connect`], but returns the server's own error. Without its socket, which programs that clean `/tmp` remove,
-/// the server is asked over TCP: it may refuse the login there, but it answers.
-pub(crate) async fn dial(settings: &Settings) -> Result<Driven, Error> {
-    match over_socket(settings).await {
-        Err(error) if broken(&error).is_some_and(|source| source.kind() == io::ErrorKind::NotFound) => {
-            let Some(address) = lockfile::address(&settings.data_dir) else { return Err(error) };
-            driven(login(settings).host(address).connect(NoTls).await)
-        }
-        done => done,
+/// Connects to the server. The error is [`PostgresError::LockedOut`] if the server may serve its clients.
+pub(crate) async fn connect(settings: &Settings) -> Result<Driven, PostgresError> {
+    match attempt(settings).await {
+        Ok(driven) => Ok(driven),
+        Err(refusal) => Err(refusal.explain(settings).await),
     }
+}
+
+/// Like [`connect`], but returns the server's own error.
+pub(crate) async fn dial(settings: &Settings) -> Result<Driven, Error> {
+    attempt(settings).await.map_err(|refusal| refusal.error)
+}
+
+/// Like [`connect`], but leaves the failure to the caller.
+pub(crate) async fn attempt(settings: &Settings) -> Result<Driven, Refusal> {
+    Box::pin(reach(settings, login(settings))).await
+}
+
+/// Without its socket, which programs that clean `/tmp` remove, the server is asked over TCP. It may refuse the login
+/// there, but it answers.
+async fn reach(settings: &Settings, mut config: Config) -> Result<Driven, Refusal> {
+    let error = match over_socket(settings, &config).await {
+        Ok(driven) => return Ok(driven),
+        Err(error) => error,
+    };
+    let socket = broken(&error).filter(|source| is_unreachable(source)).map(io::Error::kind);
+    if socket.is_some() {
+        let data_dir = settings.data_dir.clone();
+        if let Ok(Some(address)) = off_thread(move || Ok(lockfile::address(&data_dir))).await {
+            match driven(config.host(address).connect(NoTls).await) {
+                Ok(driven) => return Ok(driven),
+                Err(error) if broken(&error).is_none() => return Err(Refusal { error, socket }),
+                Err(_) => {}
+            }
+        }
+    }
+    Err(Refusal { error, socket: None })
+}
+
+/// Whether the system has refused a connection. One that broke had reached the server.
+fn is_unreachable(error: &io::Error) -> bool {
+    let has_broken = matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe);
+    error.raw_os_error().is_some() && !has_broken
 }
 
 /// `local all postgres peer` lets in only the user of PostgreSQL. An agent that runs as root logs in as that user, and
 /// as root where it has a line of its own.
-async fn over_socket(settings: &Settings) -> Result<Driven, Error> {
+async fn over_socket(settings: &Settings, config: &Config) -> Result<Driven, Error> {
     let refused = match settings.run_as.filter(|_| Uid::effective().is_root()) {
         Some(owner) => match socket_of(owner, &socket_path(settings)) {
-            Ok(stream) => match driven(login(settings).connect_raw(stream, NoTls).await) {
-                Err(error) if locks_out(&error) => Some(error),
+            Ok(stream) => match driven(config.connect_raw(stream, NoTls).await) {
+                Err(error) if is_sign_of_life(&error) => Some(error),
                 done => return done,
             },
             Err(_) => None, // the other attempt says why
         },
         None => None,
     };
-    let done = driven(login(settings).host_path(&settings.socket_dir).connect(NoTls).await);
+    let done = driven(config.clone().host_path(&settings.socket_dir).connect(NoTls).await);
     done.map_err(|error| refused.unwrap_or(error))
 }
 
@@ -77,12 +117,38 @@ fn socket_path(settings: &Settings) -> PathBuf {
 
 /// Whether new sessions of other databases get an answer. One that the database does not exist is enough.
 pub(crate) async fn answers_elsewhere(settings: &Settings) -> bool {
-    let settings = Settings { database: "regent-agent".to_owned(), ..settings.clone() };
-    dial(&settings).await.map_or_else(|error| locks_out(&error), |_| true)
+    answers_in(settings, "regent-agent").await
 }
 
-fn login(settings: &Settings) -> tokio_postgres::Config {
-    let mut config = tokio_postgres::Config::new();
+async fn answers_in(settings: &Settings, database: &str) -> bool {
+    let mut config = login(settings);
+    config.dbname(database);
+    Box::pin(reach(settings, config)).await.map_or_else(|refusal| is_sign_of_life(&refusal.error), |_| true)
+}
+
+/// Whether the agent's role has libraries of its own to load. One that is missing fails its logins in all databases.
+async fn has_own_libraries(settings: &Settings) -> bool {
+    const QUESTION: &str =
+        "select exists(select from pg_db_role_setting s join pg_roles r on r.oid = s.setrole
+      where r.rolname = session_user and s.setconfig::text ~ '_preload_libraries=')";
+    let mut config = login(settings);
+    let options = config.get_options().unwrap_or_default();
+    let options = format!("{options} -c session_preload_libraries= -c local_preload_libraries=");
+    config.options(options);
+    let Ok((client, _)) = Box::pin(reach(settings, config)).await else { return false };
+    client.query_one(QUESTION, &[]).await.is_ok_and(|row| row.get(0))
+}
+
+/// Why a server that answers elsewhere lets the agent wait.
+pub(crate) fn waits_for_lock(settings: &Settings) -> String {
+    format!(
+        "new sessions of database {} wait, probably for a lock: end the transaction that holds it (see pg_locks)",
+        settings.database
+    )
+}
+
+fn login(settings: &Settings) -> Config {
+    let mut config = Config::new();
     config
         .port(settings.port)
         .user(&settings.superuser)
@@ -91,10 +157,11 @@ fn login(settings: &Settings) -> tokio_postgres::Config {
         // The agent sends twenty statements a second, which would flood the log. Its reads must not need a
         // lease: it has to see that the server is a primary before it opens the gate. The defaults that
         // operators set for applications must not concern it either: a standby refuses all reads that are
-        // serializable, and a checkpoint may take longer than any query of an application.
+        // serializable, a checkpoint may take longer than any query of an application, and another role
+        // lacks privileges.
         .options(
             "-c log_statement=none -c log_min_duration_statement=-1 -c log_duration=off -c jit=off \
-             -c regent.gate_reads=off -c statement_timeout=0 \
+             -c regent.gate_reads=off -c statement_timeout=0 -c role=none \
              -c default_transaction_isolation=read\\ committed",
         );
     config
@@ -114,41 +181,82 @@ where
     Ok((client, driver))
 }
 
-/// Why the server does not let the agent in.
-pub(crate) fn refusal(settings: &Settings, error: &Error) -> String {
-    let socket = socket_path(settings);
-    if socket.exists() {
-        return words(error);
+impl Refusal {
+    /// Whether clients have taken all connections.
+    pub(crate) fn is_full(&self) -> bool {
+        self.error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS)
     }
-    format!("its socket {} is gone, and a new start of PostgreSQL makes it again", socket.display())
+
+    /// [`PostgresError::LockedOut`] with the remedy, unless the server refuses every client.
+    pub(crate) async fn explain(&self, settings: &Settings) -> PostgresError {
+        // The damage may be in the agent's database or role only.
+        let is_own = is_sign_of_life(&self.error)
+            || (self.error.code().is_some_and(is_damage)
+                && (answers_in(settings, "template1").await || has_own_libraries(settings).await));
+        if !is_own {
+            return sql(settings, words(&self.error));
+        }
+        PostgresError::LockedOut { socket: settings.socket_dir.clone(), what: self.describe(settings).await }
+    }
+
+    async fn describe(&self, settings: &Settings) -> String {
+        const AUTHORIZATION: &str = "28";
+        if let Some(kind) = self.socket {
+            let state = if kind == io::ErrorKind::NotFound {
+                "is gone".to_owned()
+            } else {
+                format!("fails ({kind})")
+            };
+            return format!(
+                "its socket {} {state}. A restart makes it again: run `pg_ctl stop -m fast -D {}`, and the agent \
+                 starts PostgreSQL",
+                socket_path(settings).display(),
+                settings.data_dir.display()
+            );
+        }
+        let Settings { superuser, database, .. } = settings;
+        let remedy = match self.error.code() {
+            Some(&SqlState::TOO_MANY_CONNECTIONS) => "End some sessions".to_owned(),
+            Some(&SqlState::INVALID_CATALOG_NAME) => format!("Create the database {database}"),
+            Some(code) if !code.code().starts_with(AUTHORIZATION) => {
+                format!("Check the role {superuser}, the database {database}, and their settings")
+            }
+            _ => {
+                let settings = settings.clone();
+                let line = off_thread(move || Ok(hba::describe_line(&settings))).await.ok().flatten();
+                format!(
+                    "Let {superuser} in over the socket without a password: correct {}, and reload PostgreSQL",
+                    line.as_deref().unwrap_or("pg_hba.conf")
+                )
+            }
+        };
+        format!("{}. {remedy}", words(&self.error))
+    }
 }
 
-/// Whether the server refuses only this login or statement, so that it may serve every client. Whatever it answers to
-/// a login says that, except for what it tells everybody.
-pub(crate) fn locks_out(error: &Error) -> bool {
-    let Some(said) = error.as_db_error() else {
+/// Whether a server that fails a login or a statement in this way may serve every client.
+pub(crate) fn is_sign_of_life(error: &Error) -> bool {
+    match error.code() {
+        Some(code) => !is_damage(code) && !is_down(code),
         // The driver has no answer to a question of the server, such as that for a password.
-        return broken(error).is_none() && !error.is_closed();
-    };
-    // A statement can fail with any code, and its session goes on.
-    let is_login = said.parsed_severity() == Some(Severity::Fatal);
-    if is_login { !tells_everybody(said.code()) } else { STATEMENT_REFUSED.contains(said.code()) }
+        None => broken(error).is_none() && !error.is_closed(),
+    }
 }
 
-const STATEMENT_REFUSED: [SqlState; 2] =
-    [SqlState::INSUFFICIENT_PRIVILEGE, SqlState::INVALID_AUTHORIZATION_SPECIFICATION];
-
-/// Whether a server refuses every login with this code: it starts, stops, has crashed, or lacks memory or files.
-fn tells_everybody(code: &SqlState) -> bool {
+/// Whether the server lacks memory, disk space, files or transaction ids, or has met an error of its own.
+fn is_damage(code: &SqlState) -> bool {
     const RESOURCES: &str = "53";
     const SYSTEM: &str = "58";
     const INTERNAL: &str = "XX";
-    // A superuser gets connections that others do not get, so only clients are without one.
-    let is_lacking = code.code().starts_with(RESOURCES) && *code != SqlState::TOO_MANY_CONNECTIONS;
-    let is_broken = [SYSTEM, INTERNAL].iter().any(|class| code.code().starts_with(class));
-    let is_down =
-        [SqlState::CANNOT_CONNECT_NOW, SqlState::ADMIN_SHUTDOWN, SqlState::CRASH_SHUTDOWN].contains(code);
-    is_lacking || is_broken || is_down
+    // These limits are settings. They are reached while other sessions work.
+    let is_limit = [SqlState::TOO_MANY_CONNECTIONS, SqlState::CONFIGURATION_LIMIT_EXCEEDED].contains(code);
+    let is_in_class = [RESOURCES, SYSTEM, INTERNAL].iter().any(|class| code.code().starts_with(class));
+    (is_in_class && !is_limit) || *code == SqlState::PROGRAM_LIMIT_EXCEEDED
+}
+
+/// Whether the server starts, stops or has crashed.
+fn is_down(code: &SqlState) -> bool {
+    [SqlState::CANNOT_CONNECT_NOW, SqlState::ADMIN_SHUTDOWN, SqlState::CRASH_SHUTDOWN].contains(code)
 }
 
 /// Why there is no connection to any server.

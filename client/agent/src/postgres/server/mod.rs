@@ -4,6 +4,7 @@ pub(super) mod binaries;
 mod blockers;
 pub(super) mod command_line;
 pub(super) mod control;
+mod hba;
 pub(super) mod locked_out;
 pub(super) mod lockfile;
 pub(super) mod log;

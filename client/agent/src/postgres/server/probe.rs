@@ -9,11 +9,15 @@
 //! small temporary file. A full disk refuses that at once, but refuses a commit only when WAL needs its next
 //! segment.
 //!
+//! A statement that fails counts against the server only if clients' commits would fail alike (`login`).
+//!
 //! These connections have no time limit. Waiting for a connection that hangs leaves one hung backend.
 //! Giving up and trying again would leave one more each time.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
+use nix::sys::statvfs::statvfs;
 use regent_core::agent::{Answer, Filed, Probe};
 use regent_core::time::Time;
 use tokio::task::JoinHandle;
@@ -21,23 +25,28 @@ use tokio::time::{Instant, timeout_at};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Error};
 
+use super::error::PostgresError;
+use super::files::off_thread;
 use super::{Server, Settings, login, session};
 use regent_gate::boottime_ns;
 
 /// An empty query: it needs no disk, no lock and no time.
 const ANSWER: &str = "";
+/// It gives up a wait for a lock on the catalogue, which would look like a wait for the disk.
 const COMMIT: &str = "begin read write;
-set local synchronous_commit = 'local'; set local statement_timeout = 0;
+set local synchronous_commit = 'local'; set local statement_timeout = 0; set local lock_timeout = '500ms';
 select pg_logical_emit_message(true, 'regent', '');
 commit";
 /// Its rows do not fit into `work_mem`, so PostgreSQL writes a temporary file.
 const FILE: &str = "begin read only;
 set local work_mem = '64kB'; set local temp_tablespaces = ''; set local temp_file_limit = -1; set local log_temp_files = -1;
-set local statement_timeout = 0;
+set local statement_timeout = 0; set local lock_timeout = '500ms';
 select count(*) from generate_series(1, 4000);
 commit";
 /// How long a probe waits for the temporary file, and for a new connection before it tries another database.
 const WAITS: Duration = Duration::from_millis(250);
+/// A disk with fewer free bytes than this is full.
+const FULL: u64 = 1 << 20;
 /// Waits that are longer than this are logged.
 const LONG: Duration = Duration::from_millis(500);
 
@@ -48,7 +57,7 @@ pub struct ProbeSessions {
     /// The newest connection, which will replace the open session.
     next: Option<Session>,
     /// A connection that is being made since an earlier probe.
-    connecting: Option<JoinHandle<Result<Session, Error>>>,
+    connecting: Option<JoinHandle<Connected>>,
     /// The test commit that runs over the open session, and when it began.
     committing: Option<(Time, JoinHandle<Committed>)>,
     /// The temporary file that is being written, and when that began. It has no time limit: a second write
@@ -59,6 +68,15 @@ pub struct ProbeSessions {
 /// The result of a commit, and its session. `None` if the session was ended from outside, which says nothing
 /// about the server.
 type Committed = Option<(Session, Result<(), Error>)>;
+
+/// The result of a login.
+#[derive(Debug)]
+enum Connected {
+    Session(Session),
+    /// Clients have taken every connection.
+    Full(Answer),
+    Refused(Answer),
+}
 
 #[derive(Debug)]
 struct Session {
@@ -73,19 +91,10 @@ impl Drop for Session {
 }
 
 impl Session {
-    async fn new(settings: &Settings) -> Result<Session, Error> {
-        let (client, driver) = login::dial(settings).await?;
-        Ok(Session { client, driver })
-    }
-
-    async fn run(&self, what: &str, statements: &str) -> Result<(), Error> {
-        timed(what, self.client.batch_execute(statements)).await
-    }
-
     /// Returns `None` if the session was ended from outside: that says nothing about the server.
     async fn unless_ended(&self, what: &str, statements: &str) -> Option<Result<(), Error>> {
-        let done = self.run(what, statements).await;
-        (done.is_ok() || !self.client.is_closed()).then_some(done)
+        let done = timed(what, self.client.batch_execute(statements)).await;
+        (!done.as_ref().is_err_and(session::has_ended)).then_some(done)
     }
 }
 
@@ -96,42 +105,45 @@ impl Server {
     pub async fn keep_session(&self, kept: &mut ProbeSessions) {
         (kept.filing, kept.committing, kept.connecting) = (None, None, None);
         if kept.open.as_ref().is_none_or(|session| session.client.is_closed()) {
-            kept.open = self.new_session().await.ok();
+            let login = login::attempt(&self.settings).await;
+            kept.open = login.ok().map(|(client, driver)| Session { client, driver });
         }
     }
 
     /// Begins a test commit over the open session, unless one is running. Asks that session and a new
     /// connection for an answer, and waits until the server answers.
     pub async fn answers(&self, kept: &mut ProbeSessions) -> Answer {
-        let session = kept.open.take();
-        let connected = session.is_some() || kept.committing.is_some();
+        let open = kept.open.take();
+        // A session that is busy with a commit is not asked: the commit is its answer.
         let answered = async {
-            match &session {
-                Some(session) => session.unless_ended("an answer", ANSWER).await,
-                None => Some(Ok(())), // the session is busy with a commit, which is its answer
-            }
+            let session = open?;
+            session.unless_ended("an answer", ANSWER).await?.ok().map(|()| session)
         };
-        let (answered, new) = tokio::join!(answered, self.connects(&mut kept.connecting));
-        if let (Some(session), Some(Ok(()))) = (session, &answered) {
+        let (mut session, connected) = tokio::join!(answered, self.connects(&mut kept.connecting));
+        let can_commit = session.is_some() || kept.committing.is_some();
+        kept.next = None;
+        let answer = match connected {
+            // A limit for idle sessions may end each one before the next probe.
+            Connected::Session(new) if !can_commit => {
+                session = Some(new);
+                Answer::Answered
+            }
+            Connected::Session(new) => {
+                kept.next = Some(new);
+                Answer::Answered
+            }
+            // That says nothing about the server, as long as the agent has a connection for its test commits.
+            Connected::Full(_) if can_commit => Answer::Answered,
+            Connected::Full(answer) | Connected::Refused(answer) => answer,
+        };
+        if let Some(session) = session {
             let commit = async {
                 let done = session.unless_ended("a commit", COMMIT).await?;
                 Some((session, done))
             };
             kept.committing = Some((Time(boottime_ns()), tokio::spawn(commit)));
         }
-        let refused = match (answered.and_then(Result::err), new) {
-            (Some(error), _) | (None, Err(error)) => Some(error),
-            (None, Ok(None)) => {
-                kept.next = None;
-                let database = &self.settings.database;
-                return Answer::LockedOut(format!("new sessions of database {database} wait for a lock"));
-            }
-            (None, Ok(new)) => {
-                kept.next = new;
-                None
-            }
-        };
-        self.means(refused, connected)
+        answer
     }
 
     /// The result of the running test commit, and when it began. `None` if it has not ended at `until`.
@@ -152,7 +164,10 @@ impl Server {
         let probe = match (done, next) {
             (Ok(()), Some(next)) => {
                 kept.open = Some(next);
-                Probe::Committed(kept.filed(write_file(session), Instant::now() + WAITS).await)
+                Probe::Committed(
+                    kept.filed(write_file(session, self.data_dir().join("base")), Instant::now() + WAITS)
+                        .await,
+                )
             }
             (Ok(()), None) => {
                 kept.open = Some(session);
@@ -166,62 +181,43 @@ impl Server {
             // After another error a session would need a rollback first, so it is not used again.
             (Err(error), next) => {
                 kept.open = next;
-                Probe::Failed(self.in_words(&error))
+                let why = session::words(&error);
+                if login::is_sign_of_life(&error) { Probe::Denied(why) } else { Probe::Failed(why) }
             }
         };
         Some((began, probe))
     }
 
-    async fn new_session(&self) -> Result<Session, Error> {
-        Session::new(&self.settings).await
-    }
-
-    /// Makes a new connection, or goes on with the one that is being made. `None` if only new sessions of the agent's
-    /// database wait. `DROP DATABASE`, `CREATE DATABASE` and `VACUUM FULL` of the catalogue take locks that every
-    /// new session needs, and then wait for other sessions to end. Applications have databases of their own.
-    async fn connects(
-        &self,
-        connecting: &mut Option<JoinHandle<Result<Session, Error>>>,
-    ) -> Result<Option<Session>, Error> {
-        let settings = (*self.settings).clone();
-        let new =
-            connecting.get_or_insert_with(|| tokio::spawn(async move { Session::new(&settings).await }));
+    /// Makes a new connection, or goes on with the one that is being made. It counts as refused if only new sessions
+    /// of the agent's database wait. `DROP DATABASE`, `CREATE DATABASE` and `VACUUM FULL` of the catalogue take locks
+    /// that every new session needs, and then wait for other sessions to end. Applications have databases of their own.
+    async fn connects(&self, connecting: &mut Option<JoinHandle<Connected>>) -> Connected {
+        let login = connecting.get_or_insert_with(|| tokio::spawn(log_in(self.settings().clone())));
         let elsewhere = async {
             tokio::time::sleep(WAITS).await;
             login::answers_elsewhere(&self.settings).await
         };
-        let made = timed("a new connection", async {
-            tokio::select! {
-                made = new => {
-                    made.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic())).map(Some)
-                }
-                true = elsewhere => Ok(None),
-            }
-        })
-        .await;
-        if !matches!(made, Ok(None)) {
-            *connecting = None;
-        }
-        made
+        let begun = Instant::now();
+        let ended = tokio::select! {
+            ended = login => ended,
+            true = elsewhere => return Connected::Refused(Answer::LockedOut(login::waits_for_lock(&self.settings))),
+        };
+        log_wait("a new connection", begun);
+        *connecting = None;
+        ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))
     }
+}
 
-    /// If clients have taken every connection but the agent's own, that says nothing about the server: it
-    /// counts as an answer. An agent without a connection is locked out, because it cannot make test commits.
-    fn means(&self, refused: Option<Error>, connected: bool) -> Answer {
-        let full = |error: &Error| error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS);
-        match refused {
-            None => Answer::Answered,
-            Some(error) if connected && full(&error) => Answer::Answered,
-            Some(error) if login::locks_out(&error) => {
-                Answer::LockedOut(login::refusal(&self.settings, &error))
-            }
-            Some(error) => Answer::Failed(self.in_words(&error)),
-        }
-    }
-
-    fn in_words(&self, error: &Error) -> String {
-        session::failed(&self.settings, error).to_string()
-    }
+async fn log_in(settings: Settings) -> Connected {
+    let refusal = match login::attempt(&settings).await {
+        Ok((client, driver)) => return Connected::Session(Session { client, driver }),
+        Err(refusal) => refusal,
+    };
+    let answer = match refusal.explain(&settings).await {
+        PostgresError::LockedOut { what, .. } => Answer::LockedOut(what),
+        error => Answer::Failed(error.to_string()),
+    };
+    if refusal.is_full() { Connected::Full(answer) } else { Connected::Refused(answer) }
 }
 
 impl ProbeSessions {
@@ -245,23 +241,39 @@ fn is_barred(error: &Error) -> bool {
 async fn timed<T>(what: &str, done: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let begun = Instant::now();
     let done = done.await;
-    let took = begun.elapsed();
-    if took > LONG && !done.as_ref().is_err_and(is_barred) {
-        tracing::warn!("a write probe waited {} ms for {what}", took.as_millis());
+    if !done.as_ref().is_err_and(is_barred) {
+        log_wait(what, begun);
     }
     done
 }
 
-/// Writes a temporary file over that connection. A session that was ended or cancelled from outside says
-/// nothing.
-async fn write_file(session: Session) -> Filed {
-    match session.unless_ended("a temporary file", FILE).await {
-        Some(Ok(())) => Filed::Written,
-        Some(Err(error)) if error.code() != Some(&SqlState::QUERY_CANCELED) => {
-            Filed::Refused(session::words(&error))
-        }
-        _ => Filed::Untried,
+fn log_wait(what: &str, begun: Instant) {
+    let took = begun.elapsed();
+    if took > LONG {
+        tracing::warn!("a write probe waited {} ms for {what}", took.as_millis());
     }
+}
+
+/// Writes a temporary file over that connection, on the disk of `directory`. Only a full disk makes a failure count:
+/// commits fail next.
+async fn write_file(session: Session, directory: PathBuf) -> Filed {
+    let error = match session.unless_ended("a temporary file", FILE).await {
+        Some(Ok(())) => return Filed::Written,
+        Some(Err(error)) => error,
+        None => return Filed::Untried,
+    };
+    // PostgreSQL has no code of its own for a file that cannot even be created.
+    if error.code() == Some(&SqlState::DISK_FULL) || is_full(directory).await {
+        return Filed::Refused(session::words(&error));
+    }
+    Filed::Denied(session::words(&error))
+}
+
+async fn is_full(directory: PathBuf) -> bool {
+    let Ok(Ok(disk)) = off_thread(move || Ok(statvfs(&directory))).await else { return false };
+    // Some file systems do not count their files.
+    let lacks_files = disk.files() > 0 && disk.files_available() == 0;
+    lacks_files || disk.blocks_available().saturating_mul(disk.fragment_size()) < FULL
 }
 
 #[cfg(test)]

@@ -5,11 +5,12 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
 use tokio::task::JoinHandle;
+use tokio_postgres::error::Severity;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Statement};
 
 use super::error::PostgresError;
-use super::login::{connect, locks_out, refusal};
+use super::login::{self, connect};
 use super::settings::Settings;
 use super::{Server, observe};
 
@@ -33,6 +34,10 @@ impl Drop for Session {
     }
 }
 
+/// A login that outlasts its time limit is waited for again. A new one each time would leave one more backend behind a
+/// lock, until clients get no connection.
+pub(crate) type Opening = tokio::sync::Mutex<Option<JoinHandle<Result<Session, PostgresError>>>>;
+
 impl Server {
     /// Returns the connection, and opens it if there is none.
     pub(crate) async fn session(&self) -> Result<Arc<Session>, PostgresError> {
@@ -40,9 +45,41 @@ impl Server {
         if let Some(session) = kept.as_ref().filter(|session| !session.client.is_closed()) {
             return Ok(session.clone());
         }
-        let opened = Arc::new(self.in_time(open(&self.settings)).await?);
+        let opened = Arc::new(self.open_in_time().await?);
         *kept = Some(opened.clone());
         Ok(opened)
+    }
+
+    /// A login that waits while other databases answer counts as refused: the server may serve its clients.
+    async fn open_in_time(&self) -> Result<Session, PostgresError> {
+        let mut opening = self.opening.lock().await;
+        // Its result may be one of an earlier server.
+        opening.take_if(|login| login.is_finished());
+        let login = opening.get_or_insert_with(|| {
+            let settings = self.settings().clone();
+            tokio::spawn(async move { open(&settings).await })
+        });
+        let mut answers_elsewhere = false;
+        let ask_elsewhere = async {
+            tokio::time::sleep(self.settings.sql_timeout / 2).await;
+            answers_elsewhere = login::answers_elsewhere(&self.settings).await;
+            std::future::pending().await
+        };
+        let ended = self.in_time(async {
+            tokio::select! {
+                ended = login => Ok(ended),
+                never = ask_elsewhere => never,
+            }
+        });
+        match ended.await {
+            Ok(Ok(opened)) => opened,
+            Ok(Err(failed)) if failed.is_panic() => std::panic::resume_unwind(failed.into_panic()),
+            Ok(Err(cancelled)) => Err(sql(&self.settings, cancelled.to_string())),
+            Err(_) if answers_elsewhere => {
+                Err(locked_out(&self.settings, login::waits_for_lock(&self.settings)))
+            }
+            Err(silent) => Err(silent),
+        }
     }
 
     /// Runs a query on the connection. If it fails or takes too long, the connection is closed.
@@ -115,14 +152,31 @@ pub(crate) fn sql(settings: &Settings, what: String) -> PostgresError {
     PostgresError::Sql { socket: settings.socket_dir.clone(), what }
 }
 
+fn locked_out(settings: &Settings, what: String) -> PostgresError {
+    PostgresError::LockedOut { socket: settings.socket_dir.clone(), what }
+}
+
+/// The error for a statement that has failed. The agent is locked out if the server may serve its clients, unless the
+/// next attempt will work.
 pub(crate) fn failed(settings: &Settings, error: &tokio_postgres::Error) -> PostgresError {
-    if locks_out(error) {
-        return PostgresError::LockedOut {
-            socket: settings.socket_dir.clone(),
-            what: refusal(settings, error),
-        };
+    if login::is_sign_of_life(error) && !is_interruption(error) {
+        return locked_out(settings, words(error));
     }
     sql(settings, words(error))
+}
+
+/// Whether a person, a time limit or a conflict has ended a statement or its session.
+fn is_interruption(error: &tokio_postgres::Error) -> bool {
+    const ROLLBACK: &str = "40";
+    const INTERVENTION: &str = "57";
+    error
+        .code()
+        .is_some_and(|code| [ROLLBACK, INTERVENTION].iter().any(|class| code.code().starts_with(class)))
+}
+
+/// Whether a session is over after this error.
+pub(crate) fn has_ended(error: &tokio_postgres::Error) -> bool {
+    error.as_db_error().is_none_or(|answer| answer.parsed_severity() != Some(Severity::Error))
 }
 
 /// The server's own message, if there is one: the driver's `Display` leaves it out.
