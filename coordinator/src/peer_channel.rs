@@ -29,6 +29,8 @@ impl PeerChannel {
         let (connect, ping) = (settings.connect_timeout(dialer.round_trips()), Duration::from_secs(1));
         let limits = Limits { connect, ping, silence: ping.max(settings.max_round_trip * 3) };
         let target = dialer.to(address, limits, node)?;
+        // A follower may first need this connection when the leader is lost, and a name server with it.
+        target.prepare();
         // Before the first connection, so that no change of the certificate is missed.
         let mut renewals = target.renewals();
         let channel = Arc::new(watch::Sender::new(target.connect_lazily()));

@@ -3,6 +3,8 @@
 
 #[path = "transport/failures.rs"]
 mod failures;
+#[path = "transport/hosts.rs"]
+mod hosts;
 #[path = "transport/memory.rs"]
 mod memory;
 #[path = "transport/own_authority.rs"]

@@ -1,12 +1,12 @@
 //! Opens connections to nodes.
 
 use super::cause::root_cause;
+use super::host::Host;
 use super::identity::Process;
 use super::stream::{Connection, Impostor, NotAccepted, describe, tls_error};
 use super::tls::{BETWEEN_NODES, Tls};
 use super::trust::identity_of;
 use super::{TlsMode, log};
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use regent_core::ids::NodeId;
 use rustls::crypto::aws_lc_rs;
@@ -24,7 +24,7 @@ use tokio_rustls::{TlsConnector, TlsStream};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint, Error};
-use tower::{ServiceExt, service_fn};
+use tower::service_fn;
 
 /// Opens the connections of a process. Clones share its certificate.
 #[derive(Debug, Clone, Default)]
@@ -37,6 +37,7 @@ pub struct Dialer {
 pub struct Target {
     dialer: Dialer,
     endpoint: Endpoint,
+    host: Host,
     limits: Limits,
     /// Any node, if none is named.
     node: Option<NodeId>,
@@ -57,8 +58,8 @@ pub struct Limits {
 
 type Opening = Pin<Box<dyn Future<Output = io::Result<TokioIo<Connection>>> + Send>>;
 
-/// Bytes that are not acknowledged for at least this long mean a dead connection.
-const UNACKNOWLEDGED: Duration = Duration::from_secs(1);
+/// The port of an address without one.
+const HTTP: u16 = 80;
 /// The pause after a node could not be called with a new certificate.
 const AGAIN: Duration = Duration::from_secs(5);
 
@@ -93,17 +94,18 @@ impl Dialer {
             .http2_keep_alive_interval(limits.ping)
             .keep_alive_timeout(limits.silence)
             .keep_alive_while_idle(true);
-        Ok(Target { dialer: self.clone(), endpoint, limits, node, accepted: false })
+        let host = Host::new(endpoint.uri().host().unwrap_or_default());
+        Ok(Target { dialer: self.clone(), endpoint, host, limits, node, accepted: false })
     }
 
-    async fn dial(&self, tcp: &HttpConnector, uri: &Uri, node: Option<NodeId>) -> io::Result<Connection> {
-        let stream = open(tcp, uri).await?;
+    async fn dial(&self, target: &Target) -> io::Result<Connection> {
+        let (stream, node) = (target.open_tcp().await?, target.node);
         let Some(tls) = &self.tls else { return Ok(Connection::dialed(stream)) };
         match encrypt(tls, stream, node).await {
             Err(error) if tls.mode() == TlsMode::Optional && speaks_no_tls(&error) => {
                 match node.map(Process::Node).filter(|node| tls.remembers(node)) {
                     Some(node) => Err(io::Error::other(Impostor::WithoutTls { claimed: node.to_string() })),
-                    None => Ok(Connection::dialed(open(tcp, uri).await?)),
+                    None => Ok(Connection::dialed(target.open_tcp().await?)),
                 }
             }
             done => done.map_err(describe),
@@ -127,21 +129,36 @@ impl Target {
         self
     }
 
+    /// Begins to look up the name of the node, so that a later connection needs no name server. This never waits.
+    pub fn prepare(&self) {
+        self.host.prepare();
+    }
+
     /// Opens a connection, and sends nothing on it.
     pub async fn open(&self) -> io::Result<Connection> {
         // Beyond a limit of the endpoint, a call would fail with an error that does not say that it was never sent.
         let opened = timeout(self.limits.connect, self.open_without_limit()).await;
-        opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        match opened {
+            Ok(opened) => opened,
+            Err(_) if self.host.known().is_empty() => {
+                Err(io::Error::other(format!("no name server has answered for {} yet", self.host)))
+            }
+            Err(_) => Err(io::ErrorKind::TimedOut.into()),
+        }
+    }
+
+    async fn open_tcp(&self) -> io::Result<TcpStream> {
+        // On the heap: it is large, and a connection has it up to three times.
+        Box::pin(self.host.connect(self.endpoint.uri().port_u16().unwrap_or(HTTP), self.limits.silence)).await
     }
 
     async fn open_without_limit(&self) -> io::Result<Connection> {
-        let (tcp, uri) = (tcp(&self.limits), self.endpoint.uri());
-        let mut connection = self.dialer.dial(&tcp, uri, self.node).await?;
+        let mut connection = self.dialer.dial(self).await?;
         if self.accepted
             && let Err(error) = connection.hear().await
         {
             // A node that stops also closes a connection before any answer, but does not greet the next one.
-            let needs_tls = self.dialer.tls.is_none() && greets_in_tls(&tcp, uri).await.unwrap_or(false);
+            let needs_tls = self.dialer.tls.is_none() && greets_in_tls(self).await.unwrap_or(false);
             let refusal = NotAccepted("may accept only TLS, which needs a certificate here");
             return Err(if needs_tls { io::Error::other(refusal) } else { error });
         }
@@ -221,21 +238,6 @@ impl Target {
     }
 }
 
-fn tcp(limits: &Limits) -> HttpConnector {
-    let mut tcp = HttpConnector::new();
-    tcp.set_nodelay(true);
-    tcp.set_connect_timeout(Some(limits.connect));
-    tcp.set_keepalive(Some(UNACKNOWLEDGED));
-    // TCP itself would wait much longer.
-    tcp.set_tcp_user_timeout(Some(limits.silence.max(UNACKNOWLEDGED)));
-    tcp
-}
-
-async fn open(tcp: &HttpConnector, uri: &Uri) -> io::Result<TcpStream> {
-    let opened = tcp.clone().oneshot(uri.clone()).await;
-    opened.map(TokioIo::into_inner).map_err(|error| io::Error::other(root_cause(&error)))
-}
-
 async fn encrypt(tls: &Tls, stream: TcpStream, node: Option<NodeId>) -> io::Result<Connection> {
     tls.keep_looking();
     let credentials = tls.credentials();
@@ -262,8 +264,8 @@ async fn encrypt(tls: &Tls, stream: TcpStream, node: Option<NodeId>) -> io::Resu
 
 /// Whether the node answers a greeting in TLS. This process trusts no authority, so the handshake ends with the
 /// certificate of the node.
-async fn greets_in_tls(tcp: &HttpConnector, uri: &Uri) -> io::Result<bool> {
-    let stream = open(tcp, uri).await?;
+async fn greets_in_tls(target: &Target) -> io::Result<bool> {
+    let stream = target.open_tcp().await?;
     let name = ServerName::IpAddress(IpAddr::from(stream.peer_addr()?.ip()));
     let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_protocol_versions(&[&TLS13])

@@ -9,6 +9,7 @@ mod credentials;
 mod dial;
 #[doc(hidden)]
 pub mod fuzz;
+mod host;
 mod identity;
 mod keys;
 mod log;
@@ -17,6 +18,7 @@ mod passed_on;
 mod plain;
 mod revocations;
 mod stream;
+mod tcp;
 mod tls;
 mod trust;
 
@@ -24,6 +26,7 @@ pub use accept::{Handshakes, accept};
 pub use cause::{is_of_transport, is_unsent, reason, root_cause};
 pub use credentials::{TlsError, TlsFiles};
 pub use dial::{Dialer, Limits, Target, is_address};
+pub use host::Host;
 pub use identity::{BadName, Holder, Identity, NoIdentity, PersonName, Process};
 pub use keys::{MissingKey, TlsKeys};
 pub use log::rarely as warn_rarely;
