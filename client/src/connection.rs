@@ -1,26 +1,36 @@
-//! The connections to the nodes: several endpoints, connected when needed, and tried one after the other.
-//! Every call has a deadline.
+//! The connections to the nodes: several endpoints, connected when needed. Every call has a deadline.
 //!
-//! Any node answers any call. So the client stays with the node that answered last, and moves on only when
-//! that node fails. Reads are repeated freely. A call that changes something is sent again only when it was
-//! certainly not carried out. This is certain when no connection was made, or when the node itself said that
-//! it cannot.
+//! Any node answers any call. The client begins with the node that answered last. It turns to the next one when that
+//! node fails, and to all others when it is slow. Each node has the whole time that is left.
+//!
+//! Reads are repeated freely, and the first answer counts. A call that changes something goes to one node at a time,
+//! and is sent again only when it was certainly not carried out. This is certain when no connection was made, or when
+//! the node itself said that it cannot.
 
 use crate::backoff::Backoff;
 use crate::error::{Error, Tried};
 use crate::fault::{Verdict, judge, judge_connection};
 use crate::wire::{Attempt, Fault};
+use async_stream::stream;
+use futures::stream::SelectAll;
+use futures::{Stream, StreamExt};
 use regent_core::address::{NotAnAddress, address};
 use regent_core::ids::NodeId;
 use regent_core::time::in_words;
 use regent_proto::transport::{Dialer, Limits, Target};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::transport::Channel;
+
+/// The preferred node is asked alone for one of this many parts of a call's time. If all were asked at once, every
+/// call would be work for every node.
+const HEAD_START_PARTS: u32 = 10;
+/// Longer than a healthy node in another region needs.
+const LONGEST_HEAD_START: Duration = Duration::from_millis(500);
 
 /// The time limits of a client.
 #[derive(Debug, Clone)]
@@ -66,6 +76,14 @@ pub(crate) struct Connection {
     options: Options,
 }
 
+/// The result of [`Connection::open`].
+pub(crate) struct Opening<T> {
+    /// The stream and its endpoint, if a node has opened one.
+    pub stream: Option<(T, String)>,
+    /// The last failure at each endpoint that had one.
+    pub failures: Vec<(Verdict, String)>,
+}
+
 impl Connection {
     /// Each endpoint may have the id of its node. Then no other node is accepted there.
     pub fn new(
@@ -86,28 +104,26 @@ impl Connection {
         self.links.len()
     }
 
-    /// How much of a call's time one node may take. A node that hangs must leave enough for the others.
-    pub fn share(&self) -> Duration {
-        self.options.timeout / u32::try_from(self.links.len()).unwrap_or(u32::MAX)
+    /// The limit of a call.
+    pub fn timeout(&self) -> Duration {
+        self.options.timeout
     }
 
-    /// A call that changes nothing. Each node gets its share of the time, round after round until the
-    /// deadline.
+    /// A call that changes nothing. The nodes are asked again and again until the deadline.
     pub async fn read<T, F>(&self, call: impl Fn(Attempt) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Fault>>,
     {
-        let share = self.share();
-        let mut round = Round::new(self);
-        loop {
-            let limit = round.left()?.min(share);
-            let link = round.link();
-            match link.attempt(limit, &call).await {
-                Ok(answer) => return Ok(self.stay(round.index, answer)),
-                Err(Verdict::Final(error)) => return Err(error),
-                Err(verdict) => round.failed(verdict, limit).await?,
+        let mut failures = Failures::new(self);
+        let attempt = |index: usize, limit: Duration| self.links[index].attempt(limit, &call);
+        let mut attempts = self.attempts(Instant::now() + self.timeout(), &attempt);
+        while let Some((index, result)) = attempts.next().await {
+            match result {
+                Ok(answer) => return Ok(self.stay(index, answer)),
+                Err(verdict) => failures.add(index, verdict)?,
             }
         }
+        Err(failures.into_error())
     }
 
     /// A call that changes something. It is carried out at most once.
@@ -116,24 +132,28 @@ impl Connection {
         F: Future<Output = Result<T, Fault>>,
     {
         let begun = Instant::now();
-        let mut round = Round::new(self);
-        loop {
-            let limit = round.left()?;
-            let link = round.link();
-            let endpoint = link.name.clone();
-            // The connection is new and accepted. On any other, a failure would not tell whether the request was
-            // carried out.
-            let channel = match link.connect_anew(limit).await {
+        let deadline = begun + self.timeout();
+        let mut failures = Failures::new(self);
+        // The connection is new and accepted. On any other, a failure would not tell whether the request was
+        // carried out. Only the connections are made side by side.
+        let connect = |index: usize, limit: Duration| self.links[index].connect_anew(limit);
+        let mut connections = self.attempts(deadline, &connect);
+        while let Some((index, result)) = connections.next().await {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let channel = match result {
+                Ok(_) if left.is_zero() => break,
                 Ok(channel) => channel,
                 Err(verdict) => {
-                    round.failed(verdict, limit).await?;
+                    failures.add(index, verdict)?;
                     continue;
                 }
             };
-            match link.call(channel, round.left()?, &call).await {
-                Ok(answer) => return Ok(self.stay(round.index, answer)),
+            let link = &self.links[index];
+            let endpoint = link.name.clone();
+            match link.call(channel, left, &call).await {
+                Ok(answer) => return Ok(self.stay(index, answer)),
                 Err(verdict @ (Verdict::Unable(_) | Verdict::NotAccepted(_))) => {
-                    round.failed(verdict, limit).await?;
+                    failures.add(index, verdict)?
                 }
                 Err(Verdict::Final(error)) => return Err(error),
                 Err(Verdict::InTransition(message)) => return Err(Error::InTransition { message }),
@@ -147,23 +167,67 @@ impl Connection {
                 }
             }
         }
+        Err(failures.into_error())
     }
 
-    /// One attempt at the preferred node, for a stream that lasts longer than a call. After a failure, the
-    /// next node is preferred.
-    pub async fn open<T, F>(&self, call: impl Fn(Attempt) -> F) -> Result<(T, String), (Verdict, String)>
+    /// Opens a stream that lasts longer than a call. Gives up when every node has failed, or when the answer of one
+    /// holds for all.
+    pub async fn open<T, F>(&self, call: impl Fn(Attempt) -> F) -> Opening<T>
     where
         F: Future<Output = Result<T, Fault>>,
     {
-        let index = self.preferred.load(Ordering::Relaxed);
-        let link = &self.links[index];
-        match link.attempt(self.share(), &call).await {
-            Ok(answer) => Ok((answer, link.name.clone())),
-            Err(verdict) => {
-                self.move_on(index);
-                Err((verdict, link.name.clone()))
+        let mut failures = BTreeMap::new();
+        let mut stream = None;
+        let attempt = |index: usize, limit: Duration| self.links[index].attempt(limit, &call);
+        let mut attempts = self.attempts(Instant::now() + self.timeout(), &attempt);
+        while let Some((index, result)) = attempts.next().await {
+            let endpoint = self.links[index].name.clone();
+            match result {
+                Ok(opened) => {
+                    stream = Some((self.stay(index, opened), endpoint));
+                    break;
+                }
+                Err(verdict) => {
+                    let holds_for_all = matches!(verdict, Verdict::Final(_) | Verdict::Compacted);
+                    failures.insert(index, (verdict, endpoint));
+                    if holds_for_all || failures.len() == self.width() {
+                        break;
+                    }
+                }
             }
         }
+        Opening { stream, failures: failures.into_values().collect() }
+    }
+
+    /// The results of attempts at all nodes until the deadline, each with the index of its node. `attempt` gets that
+    /// index, and the time that is left. A node has one attempt at a time.
+    fn attempts<T, A, G>(&self, deadline: Instant, attempt: &A) -> impl Stream<Item = (usize, T)> + Unpin
+    where
+        A: Fn(usize, Duration) -> G,
+        G: Future<Output = T>,
+    {
+        let preferred = self.preferred.load(Ordering::Relaxed);
+        let all_begin = Instant::now() + (self.timeout() / HEAD_START_PARTS).min(LONGEST_HEAD_START);
+        // The last place whose node may begin before that time.
+        let turn = watch::Sender::new(0);
+        let mut attempts = SelectAll::new();
+        for place in 0..self.width() {
+            let (index, turn) = ((preferred + place) % self.width(), turn.clone());
+            // This node may first be needed when a name server is lost.
+            self.links[index].target.prepare();
+            attempts.push(Box::pin(stream! {
+                let _ = timeout_at(all_begin, until_turn(&turn, place)).await;
+                let mut backoff = Backoff::new();
+                while Instant::now() < deadline {
+                    let result = attempt(index, deadline.saturating_duration_since(Instant::now())).await;
+                    yield (index, result);
+                    // The caller wants another result, so this one has not helped.
+                    turn.send_modify(|turn| *turn = (place + 1).max(*turn));
+                    sleep_until(deadline.min(Instant::now() + backoff.wait())).await;
+                }
+            }));
+        }
+        attempts
     }
 
     /// Prefers the next node, if this one is still preferred.
@@ -267,88 +331,54 @@ impl Link {
     }
 }
 
-/// The attempts of one call.
-struct Round<'a> {
-    connection: &'a Connection,
-    index: usize,
-    /// The number of failed attempts.
-    failures: usize,
-    backoff: Backoff,
-    deadline: Instant,
-    tried: Vec<Tried>,
-    /// Why each node does not accept this client, if it has said so in its last attempt.
-    refusals: Vec<Option<&'static str>>,
-    /// The message of the last node, if it said that the group is between two primaries.
-    in_transition: Option<String>,
+async fn until_turn(turn: &watch::Sender<usize>, place: usize) {
+    // The sender is here, so this cannot fail.
+    let _ = turn.subscribe().wait_for(|turn| *turn >= place).await;
 }
 
-impl<'a> Round<'a> {
-    fn new(connection: &'a Connection) -> Round<'a> {
-        Round {
-            connection,
-            index: connection.preferred.load(Ordering::Relaxed),
-            failures: 0,
-            backoff: Backoff::new(),
-            deadline: Instant::now() + connection.options.timeout,
-            tried: Vec::new(),
-            refusals: vec![None; connection.links.len()],
-            in_transition: None,
-        }
+/// The last failure of each node in one call.
+struct Failures<'a> {
+    connection: &'a Connection,
+    verdicts: BTreeMap<usize, Verdict>,
+}
+
+impl<'a> Failures<'a> {
+    fn new(connection: &'a Connection) -> Failures<'a> {
+        Failures { connection, verdicts: BTreeMap::new() }
     }
 
-    fn link(&self) -> &'a Link {
-        &self.connection.links[self.index]
-    }
-
-    /// The time left, or the error for the caller.
-    fn left(&mut self) -> Result<Duration, Error> {
-        let left = self.deadline.saturating_duration_since(Instant::now());
-        if !left.is_zero() {
-            return Ok(left);
-        }
-        Err(match self.in_transition.take() {
-            Some(message) => Error::InTransition { message },
-            None => Error::Unavailable {
-                after: self.connection.options.timeout,
-                tried: std::mem::take(&mut self.tried),
-            },
-        })
-    }
-
-    /// Moves on to the next node. After each round in which all nodes failed, it waits.
-    async fn failed(&mut self, verdict: Verdict, limit: Duration) -> Result<(), Error> {
-        // The deadline cut this attempt short, so its silence says less than the last answer.
-        let cut_short = matches!(verdict, Verdict::Late) && limit < self.connection.share();
-        if cut_short && !self.tried.is_empty() {
-            return Ok(());
-        }
-        self.in_transition = None;
-        self.refusals[self.index] = None;
-        let problem = match verdict {
+    /// Returns the error for the caller, if no further attempt can help.
+    fn add(&mut self, index: usize, verdict: Verdict) -> Result<(), Error> {
+        match verdict {
             Verdict::Final(error) => return Err(error),
-            Verdict::InTransition(message) => self.in_transition.insert(message).clone(),
-            Verdict::Unable(problem) | Verdict::Broken(problem) => problem,
-            Verdict::NotAccepted(refusal) => {
-                self.refusals[self.index] = Some(refusal.0);
-                refusal.to_string()
-            }
-            Verdict::Late => format!("no answer within {}", in_words(limit)),
-            Verdict::Compacted => "nothing to resume".to_owned(),
+            // The deadline cut this attempt short, so its silence says less than the last answer.
+            Verdict::Late if self.verdicts.contains_key(&index) => return Ok(()),
+            verdict => self.verdicts.insert(index, verdict),
         };
-        let endpoint = self.link().name.clone();
-        self.tried.retain(|tried| tried.endpoint != endpoint);
-        self.tried.push(Tried { endpoint, problem });
-        // Any other node may still answer, also one that cannot be reached now.
-        if let Some(refusals) = self.refusals.iter().copied().collect::<Option<BTreeSet<_>>>() {
-            let refusals: Vec<&str> = refusals.into_iter().collect();
-            return Err(Error::NotAccepted { message: format!("every node {}", refusals.join(", or ")) });
+        let mut refusals = BTreeSet::new();
+        for index in 0..self.connection.width() {
+            // Any other node may still answer, also one that cannot be reached now.
+            let Some(Verdict::NotAccepted(refusal)) = self.verdicts.get(&index) else { return Ok(()) };
+            refusals.insert(refusal.0);
         }
-        self.index = (self.index + 1) % self.connection.links.len();
-        self.failures += 1;
-        if self.failures.is_multiple_of(self.connection.links.len()) {
-            let wake = Instant::now() + self.backoff.wait();
-            sleep_until(wake.min(self.deadline)).await;
+        Err(Error::NotAccepted { message: format!("every node {}", Vec::from_iter(refusals).join(", or ")) })
+    }
+
+    /// The error at the deadline.
+    fn into_error(self) -> Error {
+        let after = self.connection.timeout();
+        let mut tried = Vec::new();
+        for (index, verdict) in self.verdicts {
+            let problem = match verdict {
+                Verdict::Final(error) => return error,
+                Verdict::InTransition(message) => return Error::InTransition { message },
+                Verdict::Unable(problem) | Verdict::Broken(problem) => problem,
+                Verdict::NotAccepted(refusal) => refusal.to_string(),
+                Verdict::Late => format!("no answer within {}", in_words(after)),
+                Verdict::Compacted => "nothing to resume".to_owned(),
+            };
+            tried.push(Tried { endpoint: self.connection.links[index].name.clone(), problem });
         }
-        Ok(())
+        Error::Unavailable { after, tried }
     }
 }

@@ -1,7 +1,7 @@
 //! The primary of a group: asked for once, or watched.
 
 use crate::backoff::Backoff;
-use crate::connection::{Connection, Options};
+use crate::connection::{Connection, Opening, Options};
 use crate::error::{Error, Tried};
 use crate::fault::{Verdict, judge};
 use crate::wire;
@@ -140,41 +140,45 @@ fn watch(
 ) -> impl Stream<Item = Result<Event, Error>> + Send {
     stream! {
         let mut outage = Outage::new(connection.width());
-        loop {
+        'watch: loop {
             let query = progress.query.clone();
-            let (verdict, endpoint) = match connection.open(|attempt| wire::watch(attempt, query.clone())).await {
-                Err(failure) => failure,
-                Ok((mut events, endpoint)) => loop {
+            let Opening { stream, mut failures } = connection.open(|attempt| wire::watch(attempt, query.clone())).await;
+            if let Some((mut events, endpoint)) = stream {
+                let verdict = loop {
                     match events.next().await {
                         Some(Ok(told)) => {
+                            failures.clear();
                             outage.over();
                             if let Some(event) = progress.take(told) {
                                 outage.backoff.reset();
                                 yield Ok(event);
                             }
                         }
-                        Some(Err(fault)) => break (judge(&endpoint, fault), endpoint),
-                        None => break (Verdict::Unable("the node ended the watch".to_owned()), endpoint),
+                        Some(Err(fault)) => break judge(&endpoint, fault),
+                        None => break Verdict::Unable("the node ended the watch".to_owned()),
                     }
-                },
-            };
-            let problem = match verdict {
-                Verdict::Final(error) => {
-                    yield Err(error);
-                    return;
+                };
+                failures.push((verdict, endpoint));
+            }
+            for (verdict, endpoint) in failures {
+                let problem = match verdict {
+                    Verdict::Final(error) => {
+                        yield Err(error);
+                        return;
+                    }
+                    Verdict::Compacted if progress.forget() => {
+                        yield Ok(Event::Compacted);
+                        continue 'watch;
+                    }
+                    Verdict::Compacted => "it reports missed changes to a watch that begins anew".to_owned(),
+                    Verdict::Unable(problem) | Verdict::Broken(problem) | Verdict::InTransition(problem) => problem,
+                    Verdict::NotAccepted(refusal) => refusal.to_string(),
+                    Verdict::Late => format!("no answer within {}", in_words(connection.timeout())),
+                };
+                connection.leave(&endpoint);
+                if let Some(tried) = outage.failed(Tried { endpoint, problem }) {
+                    yield Ok(Event::Lost { tried });
                 }
-                Verdict::Compacted if progress.forget() => {
-                    yield Ok(Event::Compacted);
-                    continue;
-                }
-                Verdict::Compacted => "it reports missed changes to a watch that begins anew".to_owned(),
-                Verdict::Unable(problem) | Verdict::Broken(problem) | Verdict::InTransition(problem) => problem,
-                Verdict::NotAccepted(refusal) => refusal.to_string(),
-                Verdict::Late => format!("no answer within {}", in_words(connection.share())),
-            };
-            connection.leave(&endpoint);
-            if let Some(tried) = outage.failed(Tried { endpoint, problem }) {
-                yield Ok(Event::Lost { tried });
             }
             sleep(outage.backoff.wait()).await;
         }

@@ -1,6 +1,7 @@
 //! The client library tells which server of a group of PostgreSQL servers is the primary. Give it the addresses of
-//! some nodes. It connects when needed, stays with the node that answers, and moves on when that node fails.
-//! Every call has a deadline.
+//! some nodes. It connects when needed, stays with the node that answers, and turns to the others when that node fails
+//! or is slow. Every call has a deadline. The names of all nodes are looked up from the first call on, in the
+//! background, so later calls need no name server.
 //!
 //! ```no_run
 //! use futures::StreamExt;

@@ -9,6 +9,9 @@ use futures::StreamExt;
 use regent_client::{Client, Consistency, Error, Event, GroupName, NewGroup, NodeId, Options, Switchover};
 use regent_core::level::Outdated;
 use regent_proto::convert::outdated;
+use regent_proto::transport::Host;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio::net::TcpSocket;
 use tonic::Status;
@@ -78,12 +81,60 @@ async fn a_node_that_cannot_is_passed_over() {
     );
 }
 
+/// Ten endpoints. The first ones hang, and the last needs more than a tenth of the time.
+async fn hanging_and_slow() -> (Client, [Node; 2]) {
+    let hanging = Node::start(scripted((0..100).map(|_| Script::Hang))).await;
+    let slow = scripted((0..100).map(|_| Script::Delay(Duration::from_millis(600))));
+    let slow = Node::start(Inner { greeting: vec![event(7, "east", true)], ..slow }).await;
+    let mut nodes = vec![&hanging; 9];
+    nodes.push(&slow);
+    let endpoints = nodes.iter().map(|node| node.endpoint());
+    (Client::with_options(endpoints, within(Duration::from_secs(5))).unwrap(), [hanging, slow])
+}
+
 #[tokio::test]
-async fn a_node_that_hangs_leaves_time_for_the_others() {
-    let (one, two) = (Node::start(scripted([Script::Hang])).await, Node::start(scripted([])).await);
-    // The first gets a fifth of 5 s. The others have the rest, which is enough even if the machine stalls.
-    let client = client(&[&one, &two, &two, &two, &two]);
+async fn each_node_has_the_whole_time_of_a_read() {
+    let (client, _nodes) = hanging_and_slow().await;
     assert_eq!(client.primary(&orders(), Consistency::Linearizable).await.unwrap().epoch.0, 7);
+}
+
+#[tokio::test]
+async fn each_node_has_the_whole_time_to_open_a_watch() {
+    let (client, _nodes) = hanging_and_slow().await;
+    assert_eq!(present(&next(&mut client.watch([orders()])).await), (7, true));
+}
+
+#[tokio::test]
+async fn a_change_goes_to_the_first_node_that_accepts_a_connection() {
+    // Its kernel opens connections, and nothing answers on them.
+    let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let node = Node::start(scripted([])).await;
+    let options = Options { connect_timeout: Duration::from_secs(60), ..within(Duration::from_secs(5)) };
+    let endpoints = [frozen.local_addr().unwrap().to_string(), node.endpoint(), node.endpoint()];
+    Client::with_options(endpoints, options).unwrap().create_group(NewGroup::new(orders())).await.unwrap();
+    assert_eq!(node.calls().len(), 1);
+}
+
+#[tokio::test]
+async fn a_node_that_was_never_called_needs_no_name_server() {
+    let (one, two) = (Node::start(scripted([])).await, Node::start(scripted([])).await);
+    let (address, is_lost) = (two.address, Arc::new(AtomicBool::new(false)));
+    let name_server_is_lost = is_lost.clone();
+    let host = Host::with_resolver("two.test", move |_| {
+        if name_server_is_lost.load(Ordering::SeqCst) {
+            return Err(std::io::Error::other("no name server"));
+        }
+        Ok(vec![address])
+    });
+    let client = Client::new([one.endpoint(), format!("two.test:{}", address.port())]).unwrap();
+    client.primary(&orders(), Consistency::Linearizable).await.unwrap();
+    until("the name is known", || !host.known().is_empty()).await;
+    is_lost.store(true, Ordering::SeqCst);
+    let first = one.address;
+    drop(one);
+    until("the first node is gone", || std::net::TcpStream::connect(first).is_err()).await;
+    client.primary(&orders(), Consistency::Linearizable).await.unwrap();
+    assert!(!two.calls().is_empty());
 }
 
 #[tokio::test]
@@ -174,16 +225,16 @@ async fn a_change_is_asked_for_again_only_when_it_was_certainly_not_made() {
     assert_eq!(group.name, orders());
     assert_eq!(node.calls().len(), 2);
 
-    let (one, two) = (Node::start(scripted([Script::Hang])).await, Node::start(scripted([])).await);
+    let (one, two) =
+        (Node::start(scripted([Script::Hang])).await, Node::start(scripted([Script::Hang])).await);
     let endpoints = [one.endpoint(), two.endpoint()];
     // The request has to be sent before the deadline, also on a busy machine.
     let client = Client::with_options(endpoints, within(Duration::from_secs(2))).unwrap();
     let error = client.switchover(&Switchover::new(orders(), None)).await.unwrap_err();
-    assert!(
-        matches!(&error, Error::DeadlineExceeded { endpoint, .. } if *endpoint == one.endpoint()),
-        "{error:?}"
-    );
-    assert!(two.calls().is_empty(), "the request may be carried out by the first: {:?}", two.calls());
+    let Error::DeadlineExceeded { endpoint, .. } = &error else { panic!("{error:?}") };
+    let (asked, other) = if *endpoint == one.endpoint() { (one, two) } else { (two, one) };
+    assert_eq!(asked.calls().len(), 1);
+    assert!(other.calls().is_empty(), "the request may be carried out by the first: {:?}", other.calls());
 }
 
 #[tokio::test]

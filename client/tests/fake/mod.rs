@@ -22,6 +22,8 @@ pub enum Script {
     Say(Status),
     /// None, ever.
     Hang,
+    /// The usual one, after this time.
+    Delay(Duration),
 }
 
 #[derive(Default)]
@@ -155,6 +157,10 @@ impl Service {
             None => Ok(()),
             Some(Script::Say(status)) => Err(status),
             Some(Script::Hang) => std::future::pending().await,
+            Some(Script::Delay(time)) => {
+                tokio::time::sleep(time).await;
+                Ok(())
+            }
         }
     }
 
