@@ -5,6 +5,7 @@ use crate::Config;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use regent_core::address::address;
+use regent_proto::transport::Host;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
@@ -28,7 +29,9 @@ pub(super) async fn complete(config: &mut Config) -> bool {
 
 /// The source address of packets to a node. None is sent: connecting a UDP socket only looks up the route.
 async fn own_address(node: &str) -> Option<IpAddr> {
-    let node = tokio::net::lookup_host(node).await.ok()?.next()?;
+    let (host, port) = Host::with_port(node)?;
+    let mut node = host.address().await.ok()?;
+    node.set_port(port);
     let any: SocketAddr = if node.is_ipv4() { ([0_u8; 4], 0).into() } else { ([0_u16; 8], 0).into() };
     let socket = UdpSocket::bind(any).ok()?;
     socket.connect(node).ok()?;

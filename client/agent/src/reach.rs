@@ -6,10 +6,10 @@ use super::monitor::{About, Monitor};
 use futures::future::join_all;
 use regent_core::ids::{InstanceName, NodeId};
 use regent_proto::api::{GroupStatus, InstanceStatus};
+use regent_proto::transport::Host;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
@@ -86,7 +86,10 @@ impl ReachWatcher {
 
 /// Why no connection can be made to this address, if that is so.
 async fn obstacle(address: &str) -> Option<String> {
-    match timeout(PATIENCE, TcpStream::connect(address)).await {
+    let Some((host, port)) = Host::with_port(address) else {
+        return Some(format!("{address}: expected host:port"));
+    };
+    match timeout(PATIENCE, host.connect(port, PATIENCE)).await {
         Ok(Ok(_)) => None,
         Ok(Err(error)) => Some(format!("{address}: {error}")),
         Err(_) => Some(format!("{address}: no answer within {} s", PATIENCE.as_secs())),

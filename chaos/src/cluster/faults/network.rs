@@ -31,19 +31,19 @@ impl Cluster {
         self.network.reset(region)
     }
 
-    /// Leaves every lookup of a node's name in a region without an answer. Open connections stay. The cluster
+    /// Leaves every lookup of a name in a region without an answer. Open connections stay. The cluster
     /// must have been started under the shim, with network namespaces.
     pub fn silence_names(&self, region: usize) -> anyhow::Result<()> {
         self.shim(region)?.mislead(Names::Silent)
     }
 
-    /// Makes every node's name lead to the region's own node, for processes in this region.
+    /// Makes every name lead to the region's own host, for processes in this region.
     pub fn mislead_names(&self, region: usize) -> anyhow::Result<()> {
         let IpAddr::V4(there) = self.node(region).ip() else { bail!("an address of IPv4 is wanted") };
         self.shim(region)?.mislead(Names::To(there))
     }
 
-    /// Makes names lead to the right nodes again.
+    /// Makes names lead to the right hosts again.
     pub fn correct_names(&self, region: usize) -> anyhow::Result<()> {
         self.shim(region)?.mislead(Names::Right)
     }

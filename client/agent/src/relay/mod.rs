@@ -23,7 +23,7 @@ pub(crate) mod stream;
 
 pub use process::run;
 
-use crate::postgres::{Observation, RunAs, Settings, Upstream, make_directory, run_as};
+use crate::postgres::{Observation, RunAs, Settings, Upstream, hostaddr, make_directory, run_as};
 use crate::{LogFormat, with_causes};
 use regent_core::ids::InstanceName;
 use serde::{Deserialize, Serialize};
@@ -47,7 +47,8 @@ enum Request {
     /// Keep this number of pairs of connections to each of these, by their connection strings, and no others.
     /// The answer has those that are connected.
     Keep { to: BTreeMap<InstanceName, String>, pairs: usize },
-    /// Prepare a stream from one of them, over connections that were made by this connection string.
+    /// Prepare a stream from one of them, over connections that were made by this connection string, with any
+    /// addresses of its host.
     Prepare { from: InstanceName, conninfo: String, stream: Wanted },
 }
 
@@ -171,6 +172,7 @@ impl Relay {
             *process = self.start().map_err(|error| self.fails(&with_causes(&error))).ok();
             process.as_ref()?;
         }
+        let to = to.into_iter().map(|(name, conninfo)| (name, hostaddr::add(&conninfo))).collect();
         let kept = self.ask(&mut process, &Request::Keep { to, pairs }).await;
         match &kept {
             Ok(_) => self.failed.store(false, Ordering::Relaxed),

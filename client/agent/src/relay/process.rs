@@ -4,6 +4,7 @@
 use super::keeper::Keeper;
 use super::libpq::Library;
 use super::{Answer, Request, Wanted, stream};
+use crate::postgres::hostaddr;
 use regent_core::ids::InstanceName;
 use std::collections::BTreeMap;
 use std::fs;
@@ -57,7 +58,8 @@ impl Process {
                 Ok(ready.map(|(name, _)| name.clone()).collect())
             }
             Request::Prepare { from, conninfo, stream } => {
-                let keeper = self.keepers.get(&from).filter(|keeper| keeper.conninfo == conninfo);
+                let keeper =
+                    self.keepers.get(&from).filter(|keeper| hostaddr::remove(&keeper.conninfo) == conninfo);
                 prepare(keeper, stream, &self.streams)?;
                 Ok(vec![from])
             }

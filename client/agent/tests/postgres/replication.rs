@@ -1,12 +1,17 @@
 //! A primary and its standbys: streaming, promotion, following.
 
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use regent_agent::postgres::*;
 use regent_core::ids::InstanceName;
+use regent_pki::{Authority, Names};
+use regent_proto::transport::{Host, Identity};
 
 use super::fixture::*;
 
@@ -14,7 +19,7 @@ use super::fixture::*;
 async fn a_clone_streams_and_both_sides_show_it() {
     let bench = Bench::new();
     let primary = bench.primary("a").await;
-    let lines = std::sync::Mutex::new(Vec::new());
+    let lines = Mutex::new(Vec::new());
     let standby = bench.server("b");
     let cloned = standby
         .clone_from(&at(&primary), &mut |line| lines.lock().unwrap().push(line.to_owned()))
@@ -289,4 +294,57 @@ async fn waiting_commits_go_on_when_another_standby_confirms_them() {
     shows_rows(&b, 1).await;
     a.set_synchronous_names(&first("b")).await.unwrap();
     tokio::time::timeout(PATIENCE, commit).await.expect("it goes on").unwrap().unwrap();
+}
+
+/// Only this process can resolve the name, so PostgreSQL and its programs depend on the addresses that they get.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_needs_no_name_server_and_follows_a_name_that_moves() {
+    const NAME: &str = "primary.test";
+    let pki = tempfile::tempdir().unwrap();
+    let authority = Authority::init(pki.path(), "shop").unwrap();
+    std::fs::set_permissions(pki.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
+    let identity: Identity = "spiffe://shop/agent/east/orders/a".parse().unwrap();
+    let names = Names { hosts: vec![NAME.to_owned()], common_name: None };
+    let issued = authority.issue(identity.holder, &names, time::Duration::days(30)).unwrap();
+    let ((cert, key), ca) = (authority.files(&issued.name), authority.ca());
+    if let Some(user) = ordinary_user() {
+        chown(&key, Some(user.uid), Some(user.gid)).unwrap();
+    }
+    let bench = Bench::with(move |mut settings| {
+        settings.parameters.insert("ssl".into(), "on".into());
+        settings.parameters.insert("ssl_cert_file".into(), cert.display().to_string());
+        settings.parameters.insert("ssl_key_file".into(), key.display().to_string());
+        settings.upstream_parameters.0.insert("sslmode".into(), "verify-full".into());
+        settings.upstream_parameters.0.insert("sslrootcert".into(), ca.display().to_string());
+        settings
+    });
+    let (a, b) = (bench.primary("a").await, bench.server("b"));
+    // The primary listens only on the second address.
+    let [wrong, right] = [2, 1].map(|last| SocketAddr::from((Ipv4Addr::new(127, 0, 0, last), 0)));
+    let addresses = Arc::new(Mutex::new(vec![wrong, right]));
+    let answer = addresses.clone();
+    let host = Host::with_resolver(NAME, move |_| Ok(answer.lock().unwrap().clone()));
+    host.address().await.unwrap();
+    let upstream = Upstream { host: NAME.into(), ..at(&a) };
+
+    b.clone_from(&upstream, &mut |_| ()).await.unwrap();
+    b.start(&Role::Standby { upstream: Some(upstream.clone()) }).await.unwrap();
+    streams_from(&b, &a).await;
+    assert!(!b.ask(&upstream).await.unwrap().in_recovery);
+    assert_eq!(b.observe().await.streaming_from.unwrap().host, NAME);
+
+    *addresses.lock().unwrap() = vec![wrong];
+    host.refresh();
+    until("the name has moved", || async { host.known() == [wrong] }).await;
+    assert!(!b.has_outdated_addresses(&upstream).await, "a stream that works stays");
+    b.detach().await.unwrap();
+    b.follow(&upstream).await.unwrap();
+    assert!(!b.has_outdated_addresses(&upstream).await);
+
+    *addresses.lock().unwrap() = vec![right];
+    until("the move is noticed", || b.has_outdated_addresses(&upstream)).await;
+    b.follow(&upstream).await.unwrap();
+    sql(&a, "insert into t values (1)").await;
+    shows_rows(&b, 1).await;
+    assert!(!b.filed_upstream().unwrap().unwrap().contains("hostaddr"), "a released server gets the name");
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use super::config::Streams;
 use super::error::PostgresError;
 use super::settings::{Settings, Upstream};
-use super::{Server, Synchronous, config, configure, elsewhere, files, lockfile, place};
+use super::{Server, Synchronous, config, configure, elsewhere, files, hostaddr, lockfile, place};
 
 /// A finished clone.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,7 +80,7 @@ impl Server {
             .arg("-D")
             .arg(scratch)
             .arg("-d")
-            .arg(config::copy_conninfo(&self.settings, upstream, None))
+            .arg(hostaddr::add(&config::copy_conninfo(&self.settings, upstream, None)))
             .args(["--wal-method=stream", "--checkpoint=fast", "--progress", "--no-password"]);
         for tablespace in tablespaces {
             tool = tool.arg(tablespace);

@@ -7,7 +7,7 @@ use super::error::PostgresError;
 use super::lineage::{fork, shared};
 use super::lsn::Lsn;
 use super::settings::Upstream;
-use super::{Cluster, Mode, Role, Server, config, files, lockfile};
+use super::{Cluster, Mode, Role, Server, config, files, hostaddr, lockfile};
 
 /// Time limit for the first checkpoint of a new primary, and for a killed standby to become consistent.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -110,7 +110,7 @@ impl Server {
         }
         let ran = tool
             .arg("--source-server")
-            .arg(config::copy_conninfo(&self.settings, upstream, Some("postgres")))
+            .arg(hostaddr::add(&config::copy_conninfo(&self.settings, upstream, Some("postgres"))))
             .run()
             .await;
         let (settings, again) = (self.settings_for_upstream(), upstream.clone());

@@ -128,7 +128,8 @@ impl Server {
     pub fn filed_upstream(&self) -> Result<Option<String>, PostgresError> {
         let found = super::conf::read_if_there(&self.data_dir().join(config::UPSTREAM_FILE))?;
         let conninfo = found.get("primary_conninfo").map(|setting| setting.value.clone());
-        // No agent starts a relay for it any more.
+        // No agent starts a relay for it any more, or keeps its addresses current.
+        let conninfo = conninfo.map(|conninfo| super::hostaddr::remove(&conninfo));
         Ok(conninfo.filter(|conninfo| !conninfo.is_empty()).map(|conninfo| config::direct(&conninfo).0))
     }
 }

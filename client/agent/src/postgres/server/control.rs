@@ -3,19 +3,22 @@
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
+use regent_proto::transport::Host;
 
 use super::command_line::CommandLine;
 use super::error::PostgresError;
 use super::process::end_receiver;
 use super::settings::{Settings, Upstream};
 use super::synchronous::Synchronous;
-use super::{Server, config, files, login, session};
+use super::{Server, config, files, hostaddr, login, session};
 use crate::relay::Shortcut;
 
 /// The parameter with the upstream of a standby.
 const CONNINFO: &str = "primary_conninfo";
 /// How long a reload may take to show; normally it takes a millisecond.
 const RELOAD_PATIENCE: Duration = Duration::from_secs(2);
+/// How long a standby waits for the first address of its upstream. If that comes later, it has to connect again.
+const LOOKUP_PATIENCE: Duration = Duration::from_millis(200);
 
 impl Server {
     /// Does the same as `pg_promote(false)`, without a connection.
@@ -46,6 +49,7 @@ impl Server {
         upstream: &Upstream,
         relay: Option<Shortcut<'_>>,
     ) -> Result<Option<Upstream>, PostgresError> {
+        let _ = tokio::time::timeout(LOOKUP_PATIENCE, Host::new(&upstream.host).address()).await;
         if self.uses_former_password() {
             // This finds the password that the upstream accepts. An upstream that does not answer is
             // followed too.
@@ -57,6 +61,23 @@ impl Server {
         let conninfo = config::standby_conninfo(&settings, upstream, streams);
         let relay = relay.zip(self.relay_conninfo(upstream));
         self.turn_to(conninfo, relay).await
+    }
+
+    /// Whether this standby has to follow its upstream again, to get the present addresses of its name.
+    pub async fn has_outdated_addresses(&self, upstream: &Upstream) -> bool {
+        let host = Host::new(&upstream.host);
+        if !host.is_name() {
+            return false;
+        }
+        let is_streaming = self.is_streaming().await;
+        if !is_streaming {
+            host.refresh();
+        }
+        self.shown(CONNINFO).await.is_ok_and(|(shown, _)| hostaddr::is_outdated(&shown, is_streaming))
+    }
+
+    async fn is_streaming(&self) -> bool {
+        self.observe().await.streaming_from.is_some_and(|from| from.status == "streaming")
     }
 
     /// Makes a running standby stop streaming. Its upstream gets no more acknowledgements from it.
@@ -76,8 +97,14 @@ impl Server {
         relay: Option<(Shortcut<'_>, String)>,
     ) -> Result<Option<Upstream>, PostgresError> {
         let shown = self.shown(CONNINFO).await.map(|(shown, _)| shown);
-        let former = shown.as_ref().ok().map(|shown| config::direct(shown));
-        let told = former.as_ref().is_some_and(|(direct, _)| *direct == conninfo);
+        let former = shown.as_ref().ok().map(|shown| config::direct(&hostaddr::remove(shown)));
+        let mut told = former.as_ref().is_some_and(|(direct, _)| *direct == conninfo);
+        if told
+            && let Ok(shown) = &shown
+            && hostaddr::is_outdated(shown, false)
+        {
+            told = !hostaddr::is_outdated(shown, self.is_streaming().await);
+        }
         if let Some(shown) = shown.ok().filter(|_| told) {
             conninfo = shown;
         } else {
@@ -90,6 +117,7 @@ impl Server {
             {
                 conninfo = config::relayed(&conninfo, &socket);
             }
+            conninfo = hostaddr::add(&conninfo);
         }
         // Not earlier: another process may reload the configuration at any time.
         self.write_conninfo(&conninfo).await?;
@@ -103,7 +131,7 @@ impl Server {
             let copy = files::copy_mark(self.data_dir());
             files::off_thread(move || files::remove_if_there(&copy)).await?;
         }
-        Ok(config::direct(&conninfo).1)
+        Ok(config::direct(&hostaddr::remove(&conninfo)).1)
     }
 
     /// Sets the standbys that commits wait for. On a stopped server it takes effect at the next start.

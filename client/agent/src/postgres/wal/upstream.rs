@@ -1,5 +1,7 @@
 //! Queries another instance through libpq, which knows every way to authenticate.
 
+pub(crate) mod hostaddr;
+
 use std::sync::PoisonError;
 use std::time::Duration;
 
@@ -96,7 +98,7 @@ impl Server {
             .upstream_tool("psql")
             .env("PGOPTIONS", OPTIONS)
             .args(["--no-psqlrc", "--no-align", "--tuples-only", "--no-password", "--dbname"])
-            .arg(config::conninfo(&self.settings, upstream, Some("postgres")))
+            .arg(hostaddr::add(&config::conninfo(&self.settings, upstream, Some("postgres"))))
             .args(["--command"])
             .arg(question)
             .timeout(Duration::from_secs(10))
@@ -123,7 +125,7 @@ impl Server {
         let tool = self
             .upstream_tool("psql")
             .args(["--no-psqlrc", "--no-password", "--quiet", "--set=ON_ERROR_STOP=1", "--dbname"])
-            .arg(config::conninfo(&self.settings, of, Some("postgres")))
+            .arg(hostaddr::add(&config::conninfo(&self.settings, of, Some("postgres"))))
             .args(["--command", SEND_NOTICES, "--command"])
             .arg(flushed_query);
         tool.run_with_progress(&mut line).await.map(drop)
