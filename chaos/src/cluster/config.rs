@@ -22,7 +22,7 @@ pub struct RegionConfig<'a> {
     pub postgres_bin: &'a Path,
     /// Each node's address, as seen from this region.
     pub nodes: Vec<SocketAddr>,
-    /// Whether nodes are called by their host names, which the shim resolves.
+    /// Whether nodes and instances are called by their host names, which the shim resolves.
     pub by_name: bool,
     /// Each node's own address. The membership has these addresses, and they are the same on all nodes.
     pub advertised: Vec<SocketAddr>,
@@ -45,7 +45,10 @@ pub const CLUSTER: &str = "demo";
 impl RegionConfig<'_> {
     /// The address at which this region reaches a node.
     fn node_address(&self, index: usize) -> String {
-        let address = self.nodes[index];
+        self.named(self.nodes[index])
+    }
+
+    fn named(&self, address: SocketAddr) -> String {
         match address.ip() {
             IpAddr::V4(ip) if self.by_name => format!("{}:{}", shim::host(ip), address.port()),
             _ => address.to_string(),
@@ -113,7 +116,7 @@ impl RegionConfig<'_> {
             networks = self.networks,
         );
         for (index, address) in self.postgres.iter().enumerate().filter(|(index, _)| *index != here) {
-            let _ = writeln!(text, "\"{}\" = \"{address}\"", instance(index));
+            let _ = writeln!(text, "\"{}\" = \"{}\"", instance(index), self.named(*address));
         }
         text
     }

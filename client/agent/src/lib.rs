@@ -15,6 +15,7 @@
 //!
 //! `lease_place` keeps the lease file where PostgreSQL looks for it.
 
+mod addresses;
 pub mod adoption;
 mod advertised;
 mod archive;
@@ -52,6 +53,7 @@ pub use config::{CloneConfig, Config, ConfigError, FenceConfig, LogFormat};
 pub use hooks::{HookError, HooksConfig};
 
 use crate::postgres::{Adopted, PostgresError, Server, StreamNames};
+use addresses::AddressKeeper;
 use audit::Audit;
 use fence::Fence;
 use group_parameters::GroupParameters;
@@ -322,6 +324,7 @@ where
         Err(error) => tracing::warn!("the agent cannot be reloaded, only restarted: {error}"),
     }
     let hooks = Hooks::new(&config);
+    let addresses = AddressKeeper::start(server.clone(), monitor.clone(), configs.clone());
     let tasks = Tasks::new(server.clone(), &config, hooks.clone(), events.clone(), monitor);
     let fence = fenced(&config)?;
     let (unanswered, notifier) = (Unanswered::default(), Notifier::new(hooks));
@@ -336,6 +339,7 @@ where
         place,
         fence,
         tasks,
+        addresses,
         links,
         unanswered,
         notifier,
@@ -355,6 +359,7 @@ struct Shell {
     place: LeasePlace,
     fence: Option<Fence>,
     tasks: Tasks,
+    addresses: AddressKeeper,
     links: BTreeMap<NodeId, Link>,
     unanswered: Unanswered,
     notifier: Notifier,
@@ -390,6 +395,7 @@ impl Shell {
             self.place.watch(&mut self.lease);
             let effects = self.agent.step(event, now());
             self.follow_lives();
+            self.addresses.set_group(self.agent.group());
             let leaves = self.carry_out(effects).await?;
             self.tasks.keep_connections(self.agent.spares());
             self.describe_certificate();

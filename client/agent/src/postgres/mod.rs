@@ -78,6 +78,7 @@ pub use tail::KeptTail;
 pub use takeover::Back;
 pub(crate) use timelines::history_name;
 pub use upstream::UpstreamFacts;
+pub(crate) use upstream::hostaddr;
 pub(crate) use user::run_as;
 
 use binaries::Binaries;

@@ -12,7 +12,7 @@ use super::encoding::read_text;
 use super::error::PostgresError;
 use super::settings::{Settings, Upstream};
 use super::synchronous::Synchronous;
-use super::{Server, config, files, own, tail};
+use super::{Server, config, files, hostaddr, own, tail};
 
 /// Writes all configuration that does not depend on the role.
 pub(crate) fn write_fixed(settings: &Settings, data_dir: &Path) -> Result<(), PostgresError> {
@@ -150,9 +150,9 @@ impl Server {
         upstream: Option<&Upstream>,
         streams: Streams,
     ) -> Result<(), PostgresError> {
-        let text = config::upstream(&self.settings_for_upstream(), upstream, streams);
-        self.write_password().await?;
-        self.write_config(config::UPSTREAM_FILE, text).await
+        let settings = self.settings_for_upstream();
+        let conninfo = upstream.map(|upstream| config::standby_conninfo(&settings, upstream, streams));
+        self.write_conninfo(&hostaddr::add(&conninfo.unwrap_or_default())).await
     }
 
     /// The same for a connection string.
