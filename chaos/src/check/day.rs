@@ -3,11 +3,11 @@
 //! A client is *served* while each of its commits takes less than a second.
 
 use regent_core::state::Change;
+use regent_core::vote::Reason;
 
 use super::{Finding, excuse_for_excess};
 use crate::clock::ms_between;
 use crate::cluster::topology::instance;
-use crate::invariants::promotions;
 use crate::record::{Caller, DayRecord, End, Record};
 use crate::scenario::day::{BACK_WITHIN, DayEvent};
 use crate::timeline::Event;
@@ -25,10 +25,17 @@ struct Client {
     name: String,
     /// `None` for writers with open connections. All others open one for each row.
     caller: Option<Caller>,
-    /// Whether it is in the region of the event.
-    is_at_event: bool,
+    /// Whether the event has ended its region.
+    is_lost: bool,
     /// When each row was acknowledged, in order.
     times: Vec<u64>,
+}
+
+/// A change of primary.
+struct Move<'a> {
+    change: &'a Change,
+    /// When the gate of the former primary closed.
+    closed_ns: u64,
 }
 
 /// A time without a row of a client.
@@ -88,7 +95,13 @@ pub(super) fn judge(record: &Record, day: &DayRecord) -> Vec<Finding> {
 /// A warning about the heir that was not necessary: every client was served again in time. `None` if there was no
 /// warning, or if the day does not show that.
 pub(super) fn false_alarm(record: &Record, day: &DayRecord) -> Option<String> {
-    if day.event.event != DayEvent::RegionLost || !late_clients(day, &clients(record, day)).is_empty() {
+    let (heir, clients) = (day.forecast.heir.as_deref()?, clients(record, day));
+    let took_over = moves(record).iter().any(|one| one.change.primary.as_str() == heir);
+    let mut pauses = pauses(&clients, day.event.from_ns, day.event.to_ns).into_iter();
+    if !took_over
+        || day.event.event == DayEvent::None
+        || pauses.any(|(_, pause)| pause.ms() > allowed_ms(day))
+    {
         return None;
     }
     warning(day)
@@ -100,8 +113,8 @@ fn clients(record: &Record, day: &DayRecord) -> Vec<Client> {
         let of_region = record.writes.iter().filter(|write| write.client == name);
         let mut times: Vec<u64> = of_region.filter_map(|write| Some(write.receipt()?.at_ns)).collect();
         times.sort_unstable();
-        let is_at_event = region == day.event.region;
-        clients.push(Client { name: format!("the writers of {name}"), caller: None, is_at_event, times });
+        let is_lost = region == day.event.region && day.event.event.ends_region();
+        clients.push(Client { name: format!("the writers of {name}"), caller: None, is_lost, times });
     }
     for (caller, name) in [
         (Caller::Plain, "the client with new connections"),
@@ -109,7 +122,7 @@ fn clients(record: &Record, day: &DayRecord) -> Vec<Client> {
         (Caller::OwnDatabase, "the client with its own role and database"),
     ] {
         let times = times_of(day, caller);
-        clients.push(Client { name: name.to_owned(), caller: Some(caller), is_at_event: false, times });
+        clients.push(Client { name: name.to_owned(), caller: Some(caller), is_lost: false, times });
     }
     clients
 }
@@ -119,29 +132,60 @@ fn times_of(day: &DayRecord, caller: Caller) -> Vec<u64> {
     rows.map(|call| call.to_ns).collect()
 }
 
+/// The changes of primary, without the switchover with which the harness ends a day.
+fn moves(record: &Record) -> Vec<Move<'_>> {
+    let (mut primary, mut moves) = (instance(record.run.start.primary), Vec::new());
+    for change in record.end.log.iter().filter(|change| change.epoch.0 > record.run.start.epoch) {
+        let closed_ns = closed_ns(record, change);
+        let is_last = change.reason == Reason::Switchover && closed_ns > record.run.off_ns;
+        if change.primary.as_str() != primary && !is_last {
+            moves.push(Move { change, closed_ns });
+        }
+        primary = change.primary.to_string();
+    }
+    moves
+}
+
 fn no_needless_change(record: &Record, day: &DayRecord, clients: &[Client]) -> Finding {
     const NAME: &str = "no needless change";
-    let moves = promotions::unasked(&record.end.log, record.run.start.epoch, record.run.start.primary);
-    let (mut broken, mut excuse, mut is_event_over) = (Vec::new(), None, day.event.event == DayEvent::None);
-    for change in &moves {
-        let closed_ns = closed_ns(record, change);
-        if !is_event_over && closed_ns >= day.event.from_ns {
-            is_event_over = true; // the event has moved it, and can do that once
+    let moves = moves(record);
+    let (mut broken, mut excuses, mut may_move) = (Vec::new(), Vec::new(), day.event.event != DayEvent::None);
+    for &Move { change, closed_ns } in &moves {
+        let is_in_event = (day.event.from_ns..=day.event.to_ns).contains(&closed_ns);
+        if is_in_event && may_move {
+            may_move = false; // an event moves it once
             continue;
         }
-        let served = clients.iter().filter(|client| client.is_served_until(closed_ns));
-        let (new, open): (Vec<&Client>, Vec<&Client>) = served.partition(|client| client.caller.is_some());
-        if !open.is_empty() && !new.is_empty() {
+        if !is_in_event && change.reason == Reason::Switchover {
+            continue; // an action has asked for it
+        }
+        let served: Vec<&Client> =
+            clients.iter().filter(|client| client.is_served_until(closed_ns)).collect();
+        let new = served.iter().filter(|client| client.caller.is_some()).count();
+        if 0 < new && new < served.len() {
             broken.push(format!(
                 "{} replaced a primary that served its clients, in open and in new connections: {}",
                 change.primary, change.reason
             ));
-            excuse =
-                excuse_for_excess(&record.end, closed_ns.saturating_sub(BEFORE_NS), closed_ns, TEST_LATE_MS);
+            excuses.push(excuse_for_change(&record.end, &served, closed_ns));
         }
     }
-    let words = format!("{} changes of primary that nobody asked for, all with a reason", moves.len());
-    Finding::in_time(NAME, words, broken, excuse)
+    let words = format!("changes of primary: {}, none without a reason", moves.len());
+    Finding::in_time(NAME, words, broken, excuse_for_all(excuses))
+}
+
+/// A machine that is too slow for the test of an agent holds up a client, too.
+fn excuse_for_change(end: &End, served: &[&Client], closed_ns: u64) -> Option<String> {
+    let from_ns = closed_ns.saturating_sub(BEFORE_NS);
+    if served.iter().all(|client| client.longest_pause(from_ns, closed_ns).ms() < HELD_UP_MS) {
+        return None;
+    }
+    excuse_for_excess(end, from_ns, closed_ns, TEST_LATE_MS)
+}
+
+/// The first excuse, if each violation has one.
+fn excuse_for_all(excuses: impl IntoIterator<Item = Option<String>>) -> Option<String> {
+    excuses.into_iter().collect::<Option<Vec<String>>>()?.into_iter().next()
 }
 
 /// When the gate of the former primary closed. Without a record of that: when the first witness voted.
@@ -151,8 +195,10 @@ fn closed_ns(record: &Record, change: &Change) -> u64 {
     let opened =
         events(record, "gate_open").filter(|event| event.epoch == epoch).map(|event| event.t_ns).min();
     let until = opened.or(voted).unwrap_or(record.end.ended_ns);
-    let closed = events(record, "gate_closed").filter(|event| event.epoch < epoch && event.t_ns <= until);
-    closed.map(|event| event.t_ns).max().or(voted).unwrap_or(until)
+    let gates = events(record, "gate_open").chain(events(record, "gate_closed"));
+    let last =
+        gates.filter(|event| event.epoch < epoch && event.t_ns <= until).max_by_key(|event| event.t_ns);
+    last.filter(|event| event.event == "gate_closed").map(|event| event.t_ns).or(voted).unwrap_or(until)
 }
 
 fn events<'a>(record: &'a Record, name: &'a str) -> impl Iterator<Item = &'a Event> {
@@ -166,34 +212,44 @@ fn warning(day: &DayRecord) -> Option<String> {
     named.map(|problem| problem.text.clone())
 }
 
-/// The clients that were served before the loss of the region, and then waited for longer than the forecast says
-/// and a second. Each with this time.
-fn late_clients<'a>(day: &DayRecord, clients: &'a [Client]) -> Vec<(&'a Client, Pause)> {
-    let (from_ns, to_ns) = (day.event.from_ns, day.event.to_ns);
-    let served = clients.iter().filter(|client| !client.is_at_event && client.is_served_until(from_ns));
-    let pauses = served.map(|client| (client, client.longest_pause(from_ns, to_ns)));
-    pauses.filter(|(_, pause)| pause.ms() > day.forecast.outage_ms + 1000.0).collect()
+/// The clients that were served until the first moment, each with its longest pause until the second one.
+fn pauses(clients: &[Client], from_ns: u64, to_ns: u64) -> Vec<(&Client, Pause)> {
+    let served = clients.iter().filter(|client| !client.is_lost && client.is_served_until(from_ns));
+    served.map(|client| (client, client.longest_pause(from_ns, to_ns))).collect()
 }
 
+fn allowed_ms(day: &DayRecord) -> f64 {
+    day.forecast.outage_ms + 1000.0
+}
+
+/// The forecast has a time only for the loss of a region. That the heir serves every client holds for each change.
 fn forecast_comes_true(record: &Record, day: &DayRecord, clients: &[Client]) -> Finding {
     const NAME: &str = "the forecast comes true";
-    if day.event.event != DayEvent::RegionLost {
-        return Finding::always(NAME, "no region was lost".to_owned(), Vec::new());
-    }
-    let (late, allowed) = (late_clients(day, clients), day.forecast.outage_ms + 1000.0);
+    let (event, allowed) = (&day.event, allowed_ms(day));
+    let event_ns = (event.event != DayEvent::None).then_some(event.from_ns);
+    let moved_ns = moves(record).into_iter().map(|one| one.closed_ns).filter(|at_ns| *at_ns < event.to_ns);
+    let Some(from_ns) = moved_ns.chain(event_ns).min() else {
+        return Finding::always(NAME, "the primary stayed".to_owned(), Vec::new());
+    };
+    let is_timed = event.event == DayEvent::RegionLost;
+    let mut late = pauses(clients, if is_timed { event.from_ns } else { from_ns }, event.to_ns);
+    late.retain(|(_, pause)| pause.ms() > allowed && (is_timed || pause.to_ns == event.to_ns));
     if let Some(warning) = warning(day).filter(|_| !late.is_empty()) {
         return Finding::always(NAME, format!("the status had warned: {warning}"), Vec::new());
     }
-    let sentence = |(client, pause): &(&Client, Pause)| {
-        let (error, pause) = (last_error(day, client), pause.ms());
-        format!("{} waited for {pause:.0} ms, expected at most {allowed:.0}{error}", client.name)
-    };
-    let broken: Vec<String> = late.iter().map(sentence).collect();
-    let excuses: Option<Vec<String>> =
-        late.iter().map(|(_, pause)| pause.excuse(&record.end, allowed)).collect();
-    let excuse = excuses.and_then(|excuses| excuses.into_iter().next());
-    let words = format!("every client was served again within {allowed:.0} ms");
-    Finding::in_time(NAME, words, broken, excuse)
+    let broken = late.iter().map(|(client, pause)| waited(day, client, pause, allowed)).collect();
+    let excuse = excuse_for_all(late.iter().map(|(_, pause)| pause.excuse(&record.end, allowed)));
+    let limit = if is_timed { format!(" within {allowed:.0} ms") } else { String::new() };
+    Finding::in_time(NAME, format!("every client was served again{limit}"), broken, excuse)
+}
+
+/// The sentence for a client that waited too long.
+fn waited(day: &DayRecord, client: &Client, pause: &Pause, allowed_ms: f64) -> String {
+    let (name, ms, error) = (&client.name, pause.ms(), last_error(day, client));
+    match pause.to_ns == day.event.to_ns {
+        true => format!("{name}: not served again after {ms:.0} ms{error}"),
+        false => format!("{name}: no row for {ms:.0} ms, expected at most {allowed_ms:.0}{error}"),
+    }
 }
 
 /// The last error that a client got from the event on.
@@ -209,58 +265,63 @@ fn announced_is_done(record: &Record, day: &DayRecord, clients: &[Client]) -> Fi
     let Some(planned) = &day.event.planned else {
         return Finding::always(NAME, "no change was planned".to_owned(), Vec::new());
     };
-    let (from_ns, to_ns) = (day.event.from_ns, day.event.to_ns);
-    let served = clients.iter().filter(|client| client.is_served_until(from_ns));
-    let pauses = served.map(|client| client.longest_pause(from_ns, to_ns));
-    let shortest = pauses.min_by(|a, b| a.ms().total_cmp(&b.ms()));
-    let waited = shortest.map_or(0.0, |pause| pause.ms());
-    let announced = planned.announced_ms.unwrap_or_default();
-    let mut broken = Vec::new();
-    match &planned.refused {
-        Some(why) if waited > HELD_UP_MS => {
-            broken.push(format!("it was refused after commits had waited for {waited:.0} ms: {why}"));
+    let mut pauses = pauses(clients, day.event.from_ns, day.event.to_ns);
+    pauses.sort_by(|(_, a), (_, b)| a.ms().total_cmp(&b.ms()));
+    // The shortest pause is the time for which all commits waited.
+    let all_ms = pauses.first().map_or(0.0, |(_, pause)| pause.ms());
+    if let Some(why) = &planned.refused {
+        if !planned.has_cause {
+            return Finding::always(
+                NAME,
+                String::new(),
+                vec![format!("it was refused without a cause: {why}")],
+            );
         }
-        Some(why) if !planned.has_cause => broken.push(format!("it was refused without a cause: {why}")),
-        None if waited > announced + 1000.0 => {
-            broken.push(format!("commits waited for {waited:.0} ms, announced were {announced:.0} ms"));
+        let mut broken = Vec::new();
+        if all_ms > HELD_UP_MS {
+            broken.push(format!("it was refused after commits had waited for {all_ms:.0} ms: {why}"));
         }
-        _ => {}
+        let excuse = pauses.first().and_then(|(_, pause)| pause.excuse(&record.end, HELD_UP_MS));
+        return Finding::in_time(NAME, format!("refused while commits passed: {why}"), broken, excuse);
     }
-    let words = match &planned.refused {
-        Some(why) => format!("refused while commits passed: {why}"),
-        None => format!("commits waited for {waited:.0} ms, announced were {announced:.0} ms"),
-    };
-    let allowed = if planned.refused.is_some() { HELD_UP_MS } else { announced + 1000.0 };
-    let excuse = shortest.and_then(|pause| pause.excuse(&record.end, allowed));
+    if warning(day).is_some() {
+        pauses.truncate(1); // the heir may refuse some clients, but the change takes no longer for that
+    }
+    let announced = planned.announced_ms.unwrap_or_default();
+    let allowed = announced + 1000.0;
+    pauses.retain(|(_, pause)| pause.ms() > allowed);
+    let broken = pauses.iter().map(|(client, pause)| waited(day, client, pause, allowed)).collect();
+    let excuse = excuse_for_all(pauses.iter().map(|(_, pause)| pause.excuse(&record.end, allowed)));
+    let words = format!("commits waited for {all_ms:.0} ms, announced were {announced:.0} ms");
     Finding::in_time(NAME, words, broken, excuse)
 }
 
+/// The harness waits for the whole time, which is so long that a slow machine is no excuse.
 fn everything_comes_back(record: &Record, day: &DayRecord) -> Finding {
     const NAME: &str = "everything comes back";
     let (run, end) = (&record.run, &record.end);
+    let (allowed, trouble) = (BACK_WITHIN.as_secs(), end.trouble.as_deref().unwrap_or_default());
     let mut broken = Vec::new();
-    let took = end.whole_ns.map(|whole_ns| ms_between(run.off_ns, whole_ns) / 1e3);
-    let allowed = BACK_WITHIN.as_secs_f64();
-    if took.is_none_or(|took| took > allowed) {
-        let why = end.trouble.as_deref().unwrap_or_default();
+    if end.whole_ns.is_none() {
         broken
-            .push(format!("an instance was not ready to take over {allowed:.0} s after the actions. {why}"));
+            .push(format!("an instance was not ready to take over {allowed} s after the actions: {trouble}"));
+    } else if end.served_ns.is_none() {
+        broken.push(format!("all instances were ready, but not all clients were served: {trouble}"));
     } else if let Some(why) = &day.no_way_back {
         broken.push(format!("{} could not be the primary again: {why}", instance(run.start.primary)));
     }
-    let words = format!("all instances were ready {:.1} s after the actions", took.unwrap_or_default());
-    let excess_ms = ms_between(run.off_ns, end.ended_ns) / 4.0;
-    Finding::in_time(NAME, words, broken, excuse_for_excess(end, run.off_ns, end.ended_ns, excess_ms))
+    let took = end.whole_ns.map_or(0.0, |whole_ns| ms_between(run.off_ns, whole_ns) / 1e3);
+    Finding::always(NAME, format!("all instances were ready {took:.1} s after the actions"), broken)
 }
 
 fn nothing_else_is_touched(record: &Record, day: &DayRecord) -> Finding {
     const NAME: &str = "nothing else is touched";
     let mut broken = day.neighbour.clone();
     let times = times_of(day, Caller::Neighbour);
-    let neighbour =
-        Client { name: String::new(), caller: Some(Caller::Neighbour), is_at_event: false, times };
-    let (first, last) = (neighbour.times.first(), neighbour.times.last());
-    let pause = first.zip(last).map(|(from, to)| neighbour.longest_pause(*from, *to));
+    let neighbour = Client { name: String::new(), caller: Some(Caller::Neighbour), is_lost: false, times };
+    // The last call of any client is the end: this client may never be served again.
+    let last_ns = day.calls.iter().map(|call| call.to_ns).max();
+    let pause = neighbour.times.first().zip(last_ns).map(|(from, to)| neighbour.longest_pause(*from, to));
     match pause {
         None => broken.push("the client of another PostgreSQL wrote nothing".to_owned()),
         // All regions share the processors of this machine. Only here can one of them slow another one down.

@@ -79,6 +79,67 @@ fn a_client_that_waits_for_longer_than_the_forecast_breaks_it_unless_the_status_
     }
 }
 
+fn warn_of_heir(record: &mut Record) {
+    let instance = Some(WEST.to_owned());
+    day(record).forecast.problems = vec![ProblemRecord { instance, ..ProblemRecord::default() }];
+}
+
+#[test]
+fn a_client_that_no_new_primary_serves_breaks_the_forecast_after_every_event() {
+    const RULE: &str = "the forecast comes true";
+    for (event, _) in DayEvent::ALL {
+        let mut record = damaged(|record| day(record).event.event = event);
+        silence(&mut record, Some(Caller::Tls), 10 * S, 13 * S);
+        assert_eq!(broken(&record).contains(&RULE), event == DayEvent::RegionLost, "{event}, served late");
+        silence(&mut record, Some(Caller::Tls), 10 * S, 20 * S);
+        assert!(broken(&record).contains(&RULE), "{event}");
+        warn_of_heir(&mut record);
+        assert!(!broken(&record).contains(&RULE), "{event}, with a warning");
+    }
+}
+
+#[test]
+fn a_planned_change_is_late_if_it_is_late_for_one_client_unless_the_status_has_warned() {
+    let mut record = damaged(|record| {
+        day(record).event.event = DayEvent::Switchover;
+        day(record).event.planned =
+            Some(PlannedRecord { announced_ms: Some(200.0), ..PlannedRecord::default() });
+        silence(record, Some(Caller::Tls), 10 * S, 12 * S);
+    });
+    assert_eq!(broken(&record), ["announced is done"]);
+    warn_of_heir(&mut record);
+    assert_eq!(broken(&record), [""; 0]);
+}
+
+#[test]
+fn a_busy_machine_excuses_a_change_only_if_it_held_up_a_client() {
+    let mut record = damaged(|record| {
+        day(record).event.event = DayEvent::None;
+        record.end.busy = vec![Slow { from_ns: 0, to_ns: 20 * S }];
+        record.events.push(event(9_800 * MS, "regent-agent-a", "gate_closed", 1, EAST));
+    });
+    assert_eq!(verdict(&record).outcome, Outcome::Broken);
+    silence(&mut record, Some(Caller::Plain), 9 * S, 9_500 * MS);
+    assert_eq!(verdict(&record).outcome, Outcome::Safe);
+}
+
+#[test]
+fn a_gate_that_opened_again_before_the_event_is_not_the_end_of_its_primary() {
+    let record = damaged(|record| {
+        record.events.push(event(6 * S, "regent-agent-a", "gate_closed", 1, EAST));
+        record.events.push(event(6_100 * MS, "regent-agent-a", "gate_open", 1, EAST));
+    });
+    assert!(!broken(&record).contains(&"no needless change"));
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_by_the_promise_of_the_mode() {
+    let vanished = damaged(|record| assert!(record.end.rows.as_mut().unwrap().0.remove(&2000)));
+    assert!(broken(&vanished).contains(&"S4/S5 every row accounted for"), "{:?}", broken(&vanished));
+    let in_sync = damaged(|record| record.run.mode = regent_core::replication::Mode::Sync { count: 1 });
+    assert_eq!(broken(&in_sync), ["S4/S5 lost within the mode's bound"]);
+}
+
 #[test]
 fn a_warning_without_need_is_a_false_alarm() {
     let warn = |record: &mut Record| {
@@ -134,6 +195,10 @@ fn a_planned_change_keeps_what_was_announced() {
 fn all_instances_come_back_and_nothing_else_is_touched() {
     let never = damaged(|record| record.end.whole_ns = None);
     assert_eq!(broken(&never), ["everything comes back"]);
+    let unserved = damaged(|record| record.end.served_ns = None);
+    assert_eq!(broken(&unserved), ["everything comes back"]);
+    let ended = damaged(|record| silence(record, Some(Caller::Neighbour), 15 * S, 30 * S));
+    assert_eq!(broken(&ended), ["nothing else is touched"]);
     let no_way_back = damaged(|record| day(record).no_way_back = Some("it is refused".to_owned()));
     assert_eq!(broken(&no_way_back), ["everything comes back"]);
     let changed = damaged(|record| day(record).neighbour.push("pg_hba.conf has changed".to_owned()));

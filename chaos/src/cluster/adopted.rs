@@ -1,5 +1,6 @@
 //! A primary that was there before Regent, with Debian's defaults: TLS, and the superuser only on the socket.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
@@ -12,11 +13,16 @@ use super::Cluster;
 use super::certificates::Caller;
 use super::config::ARCHIVE;
 use super::running::Process;
+use super::superuser::psql;
 use super::topology::REGIONS;
 use crate::cluster::processes;
 
 const HBA: &str = "local all postgres peer\nlocal all all peer\nhost all all 127.0.0.1/32 scram-sha-256\n\
     local replication all peer\nhost replication all 127.0.0.1/32 scram-sha-256\n";
+
+/// All settings of a server, also those for roles and databases, each with a name.
+const SETTINGS: &str = "select name, setting from pg_settings union all \
+    select concat('for role ', setrole, ' in database ', setdatabase), setconfig::text from pg_db_role_setting";
 
 impl Cluster {
     /// Makes the server of a region, which its agent adopts later ([`Cluster::adopt`]).
@@ -128,18 +134,27 @@ impl Neighbour {
         Ok(Neighbour { region, address, dir })
     }
 
-    /// Its files of configuration, each with its text.
-    pub fn files(&self) -> anyhow::Result<Vec<(String, String)>> {
-        let mut files = Vec::new();
+    /// Its files of configuration and its settings, each by its name in words.
+    pub fn state(&self, cluster: &Cluster) -> anyhow::Result<BTreeMap<String, String>> {
+        let mut state = BTreeMap::new();
         for entry in fs::read_dir(&self.dir)? {
             let path = entry?.path();
-            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            if name.contains("postmaster") || !path.is_file() {
-                continue;
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            if !name.contains("postmaster") && path.is_file() {
+                let text = String::from_utf8_lossy(&fs::read(&path)?).into_owned();
+                state.insert(format!("the file {name}"), text);
             }
-            files.push((name, String::from_utf8_lossy(&fs::read(&path)?).into_owned()));
         }
-        files.sort();
-        Ok(files)
+        let mut psql = psql(cluster, self.region, SETTINGS);
+        // Of two options, the later one counts.
+        psql.arg("-h").arg(&self.dir).args(["-p", &self.address.port().to_string()]);
+        let output = psql.output().context("cannot run psql")?;
+        ensure!(output.status.success(), "psql: {}", String::from_utf8_lossy(&output.stderr).trim());
+        for (name, value) in
+            String::from_utf8_lossy(&output.stdout).lines().filter_map(|line| line.split_once('|'))
+        {
+            state.insert(format!("the setting {name}"), value.to_owned());
+        }
+        Ok(state)
     }
 }

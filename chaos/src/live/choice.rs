@@ -7,7 +7,8 @@ use anyhow::{Context, bail, ensure};
 use clap::ArgGroup;
 
 use crate::cluster::topology::RoundTrips;
-use crate::scenario::action::{self, Action};
+use crate::scenario::action::{self, GENERATED, NONE};
+use crate::scenario::day::{Choices, DayEvent};
 use crate::scenario::ordinary::{self, OrdinaryFile};
 use crate::scenario::{self, Scenario, Setting, day, random};
 use crate::terminal::shell_word;
@@ -33,19 +34,22 @@ pub struct Args {
     #[arg(long, conflicts_with = "trials")]
     pub random: bool,
     /// Ordinary days: people act on the servers, one event follows, and rules without expected results judge that
-    #[arg(long, conflicts_with = "trials")]
+    #[arg(long)]
     pub ordinary: bool,
     /// A file with more actions for ordinary days, or with scenarios of them
     #[arg(long, value_name = "FILE")]
     pub actions: Option<PathBuf>,
-    /// Only these actions on ordinary days; `none` for days with an event alone
+    /// Only these actions on ordinary days; `another-parameter` is the generated one, `none` means an event alone
     #[arg(long, requires = "ordinary", value_name = "ACTION,...", value_delimiter = ',')]
     pub only: Vec<String>,
+    /// Only these events on ordinary days
+    #[arg(long, requires = "ordinary", value_name = "EVENT,...", value_delimiter = ',')]
+    pub event: Vec<DayEvent>,
     /// When an ordinary day is broken, find out which of its actions are needed, and print them as a scenario
     #[arg(long)]
     pub shrink: bool,
     /// Continue with the next seeds for this many minutes
-    #[arg(long, requires = "drawn", value_name = "M", value_parser = clap::value_parser!(u64).range(1..=1440))]
+    #[arg(long, requires = "drawn", conflicts_with = "trials", value_name = "M", value_parser = clap::value_parser!(u64).range(1..=1440))]
     pub minutes: Option<u64>,
     /// The seed of everything random: the exact time of each fault, and what the links do
     #[arg(long, value_name = "S", default_value_t = 1)]
@@ -86,10 +90,10 @@ pub struct Run {
     pub wrong_build: Option<&'static WrongBuild>,
 }
 
-/// The requested scenarios, in the order of the lists. With `--random` and `--ordinary`, only the first of them.
+/// The requested scenarios, in the order of the lists. With `--minutes`, only the first of them.
 pub fn choose(args: &Args) -> anyhow::Result<Vec<Run>> {
     if args.random || args.ordinary {
-        return Ok(vec![drawn(args, args.seed)?]);
+        return (args.seed..args.seed + args.trials).map(|seed| drawn(args, seed)).collect();
     }
     let also = also(args);
     let mut runs = Vec::new();
@@ -106,7 +110,7 @@ pub fn choose(args: &Args) -> anyhow::Result<Vec<Run>> {
 /// The random scenario, or the ordinary day, of a seed.
 pub fn drawn(args: &Args, seed: u64) -> anyhow::Result<Run> {
     let (which, scenario) = match args.ordinary {
-        true => ("ordinary", day::draw(&possible_actions(args)?, seed)),
+        true => ("ordinary", day::draw(&choices(args)?, seed)),
         false => ("random", random::draw(seed)),
     };
     let again = format!("regent-chaos live --{which} --seed {seed}{}", also(args));
@@ -114,22 +118,32 @@ pub fn drawn(args: &Args, seed: u64) -> anyhow::Result<Run> {
     Ok(Run { scenario, seed, again, wrong_build: args.wrong_build })
 }
 
-/// The actions of this program and of the file that was named, without those that were not chosen.
-fn possible_actions(args: &Args) -> anyhow::Result<Vec<Action>> {
-    let mut actions = action::catalogue()?;
-    actions.extend(own_file(args)?.map(|file| file.actions).unwrap_or_default());
+/// The actions of the file that was named and of this program, and the events, as far as they were chosen.
+fn choices(args: &Args) -> anyhow::Result<Choices> {
+    // The last ones of the catalogue would hinder those of the file.
+    let mut actions = own_file(args)?.map(|file| file.actions).unwrap_or_default();
+    for action in action::catalogue()? {
+        if !actions.iter().any(|own| own.name == action.name) {
+            actions.push(action);
+        }
+    }
+    let mut choices = Choices::all(actions);
+    if !args.event.is_empty() {
+        choices.events.retain(|event| args.event.contains(event));
+    }
     if args.only.is_empty() {
-        return Ok(actions);
+        return Ok(choices);
     }
-    let is_none = args.only == ["none"];
-    if let Some(unknown) =
-        args.only.iter().find(|name| !is_none && !actions.iter().any(|action| action.name == **name))
+    let names: Vec<&str> =
+        choices.actions.iter().map(|action| action.name.as_str()).chain([GENERATED]).collect();
+    if args.only != [NONE]
+        && let Some(unknown) = args.only.iter().find(|name| !names.contains(&name.as_str()))
     {
-        let names: Vec<&str> = actions.iter().map(|action| action.name.as_str()).collect();
-        bail!("there is no action {unknown}: expected one of {}, or `none` alone", names.join(", "));
+        bail!("there is no action {unknown}: expected one of {}, or `{NONE}` alone", names.join(", "));
     }
-    actions.retain(|action| args.only.contains(&action.name));
-    Ok(actions)
+    choices.actions.retain(|action| args.only.contains(&action.name));
+    choices.has_generated = args.only.iter().any(|name| name == GENERATED);
+    Ok(choices)
 }
 
 fn own_file(args: &Args) -> anyhow::Result<Option<OrdinaryFile>> {
@@ -146,7 +160,9 @@ fn also(args: &Args) -> String {
     let actions =
         args.actions.as_ref().map(|path| format!(" --actions {}", shell_word(&path.display().to_string())));
     let only = (!args.only.is_empty()).then(|| format!(" --only {}", shell_word(&args.only.join(","))));
-    [rtt, stretch, wrong_build, actions, only].into_iter().flatten().collect()
+    let events: Vec<String> = args.event.iter().map(ToString::to_string).collect();
+    let events = (!events.is_empty()).then(|| format!(" --event {}", events.join(",")));
+    [rtt, stretch, wrong_build, actions, only, events].into_iter().flatten().collect()
 }
 
 fn wanted(args: &Args) -> anyhow::Result<Vec<Scenario>> {
@@ -245,6 +261,35 @@ mod tests {
     }
 
     #[test]
+    fn days_have_only_the_actions_and_events_that_were_named() {
+        for (only, words) in [
+            ("none", "no action; drain"),
+            ("archive-is-slow", "archive-is-slow; drain"),
+            ("another-parameter", "another-parameter; drain"),
+        ] {
+            let runs = chosen(&format!("--ordinary --only {only} --event drain --trials 20")).unwrap();
+            assert_eq!(runs.iter().filter(|run| run.scenario.what == words).count(), 20, "{only}");
+            assert_eq!(
+                runs[1].again,
+                format!("regent-chaos live --ordinary --seed 2 --only {only} --event drain")
+            );
+        }
+    }
+
+    #[test]
+    fn an_own_action_replaces_that_of_the_catalogue_with_its_name() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "[[action]]\nname = 'archive-is-slow'\nwhere = 'home'\nrun = 'own'").unwrap();
+        let line =
+            format!("--ordinary --only archive-is-slow --trials 20 --actions {}", file.path().display());
+        for run in chosen(&line).unwrap() {
+            let commands: Vec<String> =
+                run.scenario.day.unwrap().actions.into_iter().map(|one| one.run).collect();
+            assert_eq!(commands, ["own"]);
+        }
+    }
+
+    #[test]
     fn a_wrong_build_is_in_the_line_that_repeats_it() {
         let runs = chosen("calm --blunt flush-without-fdatasync").unwrap();
         assert_eq!(runs[0].again, "regent-chaos live calm --seed 1 --blunt flush-without-fdatasync");
@@ -261,6 +306,8 @@ mod tests {
             ("--minutes 3", "--random"),
             ("region", "there is no scenario region: expected region-lost"),
             ("mars", "there is no scenario mars: expected one that `regent-chaos list` shows"),
+            ("--ordinary --only none,archive-is-slow", "there is no action none: expected one of comment-in"),
+            ("--ordinary --event crash", "expected one of region-lost, switchover"),
             ("--class mars", "expected one of calm, process"),
         ] {
             let said = chosen(line).unwrap_err();

@@ -148,8 +148,11 @@ impl Session {
             let mut run = smallest.clone();
             run.scenario = day.scenario(run.scenario.setting.clone());
             println!("\n{}", dim(format!("without one action: {}", run.scenario.what)));
+            // The table at the end has the days of the seeds, and these attempts are none.
+            let tally = std::mem::take(&mut self.tally);
             drop(self.run_on(None, network, &mut run).await?);
-            if self.tally.last_broken().iter().any(|theorem| broken.contains(theorem)) {
+            let attempt = std::mem::replace(&mut self.tally, tally);
+            if attempt.last_broken().iter().any(|theorem| broken.contains(theorem)) {
                 smaller = run.scenario.day.as_ref().map(Day::smaller).unwrap_or_default();
                 smallest = run;
             }
@@ -202,7 +205,8 @@ impl Session {
                     testbed.keep_files();
                     testbed.mend_links()?;
                 }
-                Ok(whole.then_some(testbed))
+                // No `undo` removes every trace, and a seed has to show the same day after any other.
+                Ok((whole && run.scenario.day.is_none()).then_some(testbed))
             }
             Err(error) => {
                 testbed.keep_files();

@@ -10,7 +10,6 @@ use regent_core::replication::{Mode, Policy};
 use tokio::task::JoinHandle;
 
 use crate::cluster::admin::{Admin, View, retry, wait_for};
-use crate::cluster::adopted::Neighbour;
 use crate::cluster::emulated_network::EmulatedNetwork;
 use crate::cluster::superuser::as_superuser;
 use crate::cluster::ways::Ways;
@@ -38,8 +37,6 @@ pub struct Testbed {
     pub unanswered: BTreeSet<u64>,
     /// The last electorate that this run requested.
     pub electorate: Option<Electorate>,
-    /// A PostgreSQL that has nothing to do with Regent, if there is one.
-    pub neighbour: Option<Neighbour>,
     mode: (Mode, Option<Policy>),
     setting: Setting,
 }
@@ -103,7 +100,6 @@ impl Testbed {
             last_id: 0,
             unanswered,
             electorate: None,
-            neighbour: None,
             mode: (Mode::Async, None),
             setting: setting.clone(),
         })

@@ -18,12 +18,20 @@ use super::{NoScenarios, Wrong, ordinary};
 
 const CATALOGUE: &str = include_str!("../../scenarios/actions.toml");
 /// How long an action takes effect before the status is recorded.
-const TAKES: Duration = Duration::from_secs(10);
+pub const TAKES: Duration = Duration::from_secs(10);
+/// The name of the generated action, before its parameter is known.
+pub const GENERATED: &str = "another-parameter";
+/// The word for days without an action.
+pub const NONE: &str = "none";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Action {
     pub name: String,
     pub place: Place,
+    /// The command for what was done long before the day. No client writes yet, so it may restart servers.
+    pub prepare: Option<String>,
+    /// Where that happens, if not in `place`.
+    pub prepare_place: Option<Place>,
     /// The command that does it.
     pub run: String,
     /// The command that undoes what is left when the processes of the action have ended.
@@ -32,6 +40,10 @@ pub struct Action {
     pub takes: Duration,
     /// Whether the primary must be a server that Regent has adopted.
     pub adopted: bool,
+    /// How long the next flush of the WAL takes after the command.
+    pub stall: Option<Duration>,
+    /// How long each flush takes from then on.
+    pub flush_takes: Option<Duration>,
 }
 
 /// An action as it is in a file.
@@ -41,9 +53,13 @@ pub(super) struct ActionEntry {
     name: String,
     #[serde(rename = "where")]
     place: String,
+    prepare: Option<String>,
+    prepare_where: Option<String>,
     run: String,
     undo: Option<String>,
     takes: Option<String>,
+    stall: Option<String>,
+    flush_takes: Option<String>,
     #[serde(default)]
     adopted: bool,
 }
@@ -58,36 +74,74 @@ impl ActionEntry {
             let expected = "a name without commas and slashes";
             return Err(wrong("name")(Wrong::new(expected, self.name.as_str())));
         }
+        if [GENERATED, NONE].contains(&self.name.as_str()) {
+            let expected = "a name that has no other meaning for `--only`";
+            return Err(wrong("name")(Wrong::new(expected, self.name.as_str())));
+        }
         if self.run.trim().is_empty() {
             return Err(wrong("run")(Wrong::new("a command", "nothing")));
         }
-        let place: Place = self.place.parse().map_err(wrong("where"))?;
-        if !matches!(place, Place::Regions(_)) {
-            let expected = "regions, as in `home` or `heir, third`";
-            return Err(wrong("where")(Wrong::new(expected, self.place.as_str())));
+        if self.prepare_where.is_some() && self.prepare.is_none() {
+            return Err(wrong("prepare")(Wrong::new("a command for `prepare_where`", "nothing")));
         }
+        let place = regions(&self.place).map_err(wrong("where"))?;
+        let prepare_place =
+            self.prepare_where.as_deref().map(regions).transpose().map_err(wrong("prepare_where"))?;
         let takes = self.takes.as_deref().map_or(Ok(TAKES), duration).map_err(wrong("takes"))?;
-        let ActionEntry { name, run, undo, adopted, .. } = self;
-        Ok(Action { name, place, run, undo, takes, adopted })
+        let stall = self.stall.as_deref().map(duration).transpose().map_err(wrong("stall"))?;
+        let flush_takes =
+            self.flush_takes.as_deref().map(duration).transpose().map_err(wrong("flush_takes"))?;
+        let ActionEntry { name, prepare, run, undo, adopted, .. } = self;
+        Ok(Action { name, place, prepare, prepare_place, run, undo, takes, adopted, stall, flush_takes })
+    }
+}
+
+/// A place with servers. A link is none.
+pub(super) fn regions(text: &str) -> Result<Place, Wrong> {
+    match text.parse()? {
+        place @ Place::Regions(_) => Ok(place),
+        _ => Err(Wrong::new("regions, as in `home` or `heir, third`", text)),
     }
 }
 
 impl Action {
     /// An action without a name.
     pub fn new(place: Place, run: String) -> Action {
-        Action { name: String::new(), place, run, undo: None, takes: TAKES, adopted: false }
+        Action {
+            name: String::new(),
+            place,
+            prepare: None,
+            prepare_place: None,
+            run,
+            undo: None,
+            takes: TAKES,
+            adopted: false,
+            stall: None,
+            flush_takes: None,
+        }
+    }
+
+    pub fn slows_disk(&self) -> bool {
+        self.stall.is_some() || self.flush_takes.is_some()
     }
 
     /// The action as it would be in a file.
     pub fn toml(&self) -> String {
         let mut text = format!("[[action]]\nname = {}\nwhere = \"{}\"\n", quoted(&self.name), self.place);
-        if self.takes != TAKES {
-            let _ = writeln!(text, "takes = \"{}\"", humantime::format_duration(self.takes));
+        let takes = (self.takes != TAKES).then_some(self.takes);
+        for (key, time) in [("takes", takes), ("stall", self.stall), ("flush_takes", self.flush_takes)] {
+            if let Some(time) = time {
+                let _ = writeln!(text, "{key} = \"{}\"", humantime::format_duration(time));
+            }
+        }
+        if let Some(place) = &self.prepare_place {
+            let _ = writeln!(text, "prepare_where = \"{place}\"");
         }
         if self.adopted {
             text += "adopted = true\n";
         }
-        let commands = [("run", Some(&self.run)), ("undo", self.undo.as_ref())];
+        let commands =
+            [("prepare", self.prepare.as_ref()), ("run", Some(&self.run)), ("undo", self.undo.as_ref())];
         for (key, command) in commands {
             if let Some(command) = command {
                 let _ = writeln!(text, "{key} = {}", quoted(command));
@@ -119,8 +173,6 @@ pub fn catalogue() -> Result<Vec<Action>, NoScenarios> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     fn read(text: &str) -> Result<Vec<Action>, String> {
@@ -128,10 +180,13 @@ mod tests {
     }
 
     #[test]
-    fn the_catalogue_is_well_formed_and_each_name_is_there_once() {
-        let all = catalogue().unwrap_or_else(|wrong| panic!("{wrong}"));
-        let names: BTreeSet<&str> = all.iter().map(|action| action.name.as_str()).collect();
-        assert_eq!(names.len(), all.len());
+    fn the_catalogue_is_well_formed_and_the_shell_can_read_its_commands() {
+        for Action { name, prepare, run, undo, .. } in catalogue().unwrap_or_else(|wrong| panic!("{wrong}")) {
+            for script in [prepare, Some(run), undo].into_iter().flatten() {
+                let output = std::process::Command::new("bash").args(["-n", "-c", &script]).output().unwrap();
+                assert!(output.status.success(), "{name}: {}", String::from_utf8_lossy(&output.stderr));
+            }
+        }
     }
 
     #[test]
@@ -146,6 +201,10 @@ mod tests {
                 undo: Some(format!("{run}\n")),
                 takes: Duration::from_secs(15),
                 adopted: true,
+                prepare: Some(run.to_owned()),
+                prepare_place: Some("all".parse().unwrap()),
+                stall: Some(Duration::from_millis(2100)),
+                flush_takes: Some(Duration::from_secs(20)),
             };
             assert_eq!(read(&action.toml()).unwrap(), std::slice::from_ref(&action), "{}", action.toml());
         }
@@ -167,6 +226,17 @@ mod tests {
             ("\"true\"", "\" \"", "action a, run: expected a command, got `nothing`"),
             ("\"a\"", "\"a,b\"", "action a,b, name: expected a name without commas"),
             ("run", "takes = \"soon\"\nrun", "action a, takes: expected a time of at most 1h"),
+            ("\"a\"", "\"none\"", "action none, name: expected a name that has no other meaning"),
+            (
+                "[[action]]",
+                &format!("{GOOD}[[action]]"),
+                "action a, name: expected a name that the file has once",
+            ),
+            (
+                "run",
+                "prepare_where = \"all\"\nrun",
+                "action a, prepare: expected a command for `prepare_where`",
+            ),
             ("run", "runs", "unknown field `runs`"),
         ] {
             let refused = read(&GOOD.replace(from, to)).unwrap_err();

@@ -1,6 +1,8 @@
 //! Ordinary days: people act on the servers, and then one event happens.
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Display};
+use std::str::FromStr;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
@@ -8,15 +10,15 @@ use rand::{Rng, SeedableRng};
 use regent_core::replication::Mode;
 use serde::{Deserialize, Serialize};
 
-use super::action::{Action, quoted};
-use super::{Class, Promotions, Scenario, Setting};
+use super::action::{Action, GENERATED, quoted};
+use super::{Class, Promotions, Scenario, Setting, Wrong};
 use crate::cluster::topology::RoundTrips;
 
 /// How long it may take until everything is back.
 pub const BACK_WITHIN: Duration = Duration::from_secs(90);
 /// The most actions at a time.
 const AT_ONCE: usize = 3;
-/// Of so many successive seeds, the last ones have an adopted primary. Successive seeds can share a cluster.
+/// Of so many successive seeds, the last ones have an adopted primary.
 const BLOCK: u64 = 32;
 const ADOPTED: u64 = 8;
 /// A prime number. Successive seeds have actions and events that are this far from each other.
@@ -45,10 +47,12 @@ pub enum DayEvent {
     Restart,
     Drain,
     AgentRestarted,
+    /// A parameter of the group changes, with the restarts that it needs.
+    Reconfigure,
 }
 
 impl DayEvent {
-    pub const ALL: [(DayEvent, &str); 8] = [
+    pub const ALL: [(DayEvent, &str); 9] = [
         (DayEvent::RegionLost, "region-lost"),
         (DayEvent::Switchover, "switchover"),
         (DayEvent::None, "none"),
@@ -57,11 +61,22 @@ impl DayEvent {
         (DayEvent::PostgresKilled, "postgres-killed"),
         (DayEvent::Drain, "drain"),
         (DayEvent::AgentRestarted, "agent-restarted"),
+        (DayEvent::Reconfigure, "reconfigure"),
     ];
 
-    /// Whether it is a change that a person asks for.
-    pub fn is_planned(self) -> bool {
-        matches!(self, DayEvent::Switchover | DayEvent::Restart | DayEvent::Drain)
+    /// Whether its region is gone while the clients are observed.
+    pub fn ends_region(self) -> bool {
+        matches!(self, DayEvent::RegionLost | DayEvent::MachineRebooted)
+    }
+}
+
+impl FromStr for DayEvent {
+    type Err = Wrong;
+
+    fn from_str(text: &str) -> Result<DayEvent, Wrong> {
+        let found = DayEvent::ALL.iter().find(|(_, name)| *name == text);
+        let names = DayEvent::ALL.map(|(_, name)| name).join(", ");
+        found.map(|(event, _)| *event).ok_or_else(|| Wrong::new(format!("one of {names}"), text))
     }
 }
 
@@ -81,38 +96,57 @@ pub fn setting() -> Setting {
     Setting { round_trips, ..Setting::default() }
 }
 
-/// The day of a seed, with these actions. Successive seeds try every pair of an action and an event before they
-/// repeat one. Further actions are random.
-pub fn draw(catalogue: &[Action], seed: u64) -> Scenario {
-    let mut chance = StdRng::seed_from_u64(seed);
-    let (first, event) = pair(catalogue.len(), seed);
-    let mut chosen = vec![first];
-    for _ in 1..chance.random_range(1..=AT_ONCE) {
-        let further = chance.random_range(0..=catalogue.len());
-        if !chosen.contains(&further) {
-            chosen.push(further);
-        }
-    }
-    chosen.sort_unstable();
-    let actions: Vec<Action> = chosen.iter().filter_map(|index| catalogue.get(*index)).cloned().collect();
-    let is_parameter = chosen.contains(&catalogue.len()) && !catalogue.is_empty();
-    let mode = if chance.random() { Mode::Async } else { Mode::Sync { count: 1 } };
-    let adopted = seed % BLOCK >= BLOCK - ADOPTED || actions.iter().any(|action| action.adopted);
-    let day = Day { actions, parameter: is_parameter.then_some(seed), event };
-    day.scenario(Setting { mode, adopted, ..setting() })
+/// What days are drawn from.
+pub struct Choices {
+    pub actions: Vec<Action>,
+    /// Whether the generated action is one more.
+    pub has_generated: bool,
+    /// At least one.
+    pub events: Vec<DayEvent>,
 }
 
-/// The first action and the event of a seed. The number after the last action stands for another parameter.
-fn pair(actions: usize, seed: u64) -> (usize, DayEvent) {
-    let events = DayEvent::ALL.len() as u64;
-    let pairs = events * (actions as u64 + 1);
-    let pair = (seed % pairs) * STEP % pairs;
-    let (event, _) = DayEvent::ALL[(pair % events) as usize];
-    ((pair / events) as usize, event)
+impl Choices {
+    /// These actions with the generated one, and all events.
+    pub fn all(actions: Vec<Action>) -> Choices {
+        Choices { actions, has_generated: true, events: DayEvent::ALL.map(|(event, _)| event).to_vec() }
+    }
+
+    /// The number of actions. Without any, there is one that does nothing.
+    fn count(&self) -> usize {
+        (self.actions.len() + usize::from(self.has_generated)).max(1)
+    }
+
+    /// The first action, the event and the mode of a seed. When a pair is repeated, it has the other mode.
+    fn pair(&self, seed: u64) -> (usize, DayEvent, Mode) {
+        let events = self.events.len() as u64;
+        let pairs = events * self.count() as u64;
+        let (round, index) = (seed / pairs, seed % pairs);
+        let mode = if round % 2 == index % 2 { Mode::Async } else { Mode::Sync { count: 1 } };
+        let pair = index * STEP % pairs;
+        ((pair / events) as usize, self.events[(pair % events) as usize], mode)
+    }
+}
+
+/// The day of a seed. Successive seeds try every pair of an action and an event before they repeat one. Further
+/// actions are random.
+pub fn draw(choices: &Choices, seed: u64) -> Scenario {
+    let mut chance = StdRng::seed_from_u64(seed);
+    let (first, event, mode) = choices.pair(seed);
+    let mut chosen = BTreeSet::from([first]);
+    for _ in 1..chance.random_range(1..=AT_ONCE) {
+        chosen.insert(chance.random_range(0..choices.count()));
+    }
+    let actions = chosen.iter().filter_map(|index| choices.actions.get(*index)).cloned().collect();
+    let is_generated = choices.has_generated && chosen.contains(&choices.actions.len());
+    let day = Day { actions, parameter: is_generated.then_some(seed), event };
+    day.scenario(Setting { mode, adopted: seed % BLOCK >= BLOCK - ADOPTED, ..setting() })
 }
 
 impl Day {
-    pub fn scenario(self, setting: Setting) -> Scenario {
+    /// Adds to the setting what the actions need.
+    pub fn scenario(self, mut setting: Setting) -> Scenario {
+        setting.adopted |= self.actions.iter().any(|action| action.adopted);
+        setting.shim = self.actions.iter().any(Action::slows_disk);
         Scenario {
             name: "ordinary".to_owned(),
             class: Class::Ordinary,
@@ -134,7 +168,7 @@ impl Day {
     /// The actions and the event.
     pub fn words(&self) -> String {
         let names = self.actions.iter().map(|action| action.name.as_str());
-        let parameter = self.parameter.map(|_| "another-parameter");
+        let parameter = self.parameter.map(|_| GENERATED);
         let names: Vec<&str> = names.chain(parameter).collect();
         match names.is_empty() {
             true => format!("no action; {}", self.event),
@@ -177,19 +211,21 @@ impl Day {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
     use crate::scenario::{action, ordinary};
 
     #[test]
     fn successive_seeds_try_every_pair_before_one_is_repeated() {
-        for actions in [0, 1, 30, action::catalogue().unwrap().len()] {
+        let catalogue = action::catalogue().unwrap();
+        for actions in [0, 1, catalogue.len()] {
+            let choices = Choices::all(catalogue[..actions].to_vec());
             let pairs = ((actions + 1) * DayEvent::ALL.len()) as u64;
             for start in [0, 1000] {
                 let seeds = start..start + pairs;
-                let found: BTreeSet<String> =
-                    seeds.map(|seed| format!("{:?}", pair(actions, seed))).collect();
+                let pair = |seed| choices.pair(seed);
+                assert!(seeds.clone().all(|seed| pair(seed).2 != pair(seed + pairs).2), "the mode changes");
+                let found: BTreeSet<_> =
+                    seeds.map(pair).map(|(first, event, _)| (first, event as u8)).collect();
                 assert_eq!(found.len() as u64, pairs, "{actions} actions and a step of {STEP}");
             }
         }
@@ -197,10 +233,11 @@ mod tests {
 
     #[test]
     fn the_same_seed_draws_the_same_and_an_empty_catalogue_only_events() {
-        let catalogue = action::catalogue().unwrap();
-        assert_eq!(format!("{:?}", draw(&catalogue, 7)), format!("{:?}", draw(&catalogue, 7)));
+        let all = Choices::all(action::catalogue().unwrap());
+        assert_eq!(format!("{:?}", draw(&all, 7)), format!("{:?}", draw(&all, 7)));
+        let empty = Choices { has_generated: false, ..Choices::all(Vec::new()) };
         for seed in 0..20 {
-            let day = draw(&[], seed).day.unwrap();
+            let day = draw(&empty, seed).day.unwrap();
             assert_eq!((day.actions.len(), day.parameter), (0, None));
         }
     }

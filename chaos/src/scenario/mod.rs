@@ -230,7 +230,9 @@ impl Display for Class {
 impl Scenario {
     /// Whether one of its faults needs this.
     pub fn needs(&self, what: fault::Needs) -> bool {
+        let mut actions = self.day.iter().flat_map(|day| &day.actions);
         self.schedule.iter().any(|planned| planned.fault.row().needs == what)
+            || (what == fault::Needs::Shim && actions.any(action::Action::slows_disk))
     }
 
     /// Multiplies every planned time by `times`.

@@ -12,7 +12,7 @@
 use regent_core::replication::Mode;
 use serde::Deserialize;
 
-use super::action::{Action, ActionEntry, catalogue};
+use super::action::{Action, ActionEntry, catalogue, regions};
 use super::day::{Day, DayEvent, setting};
 use super::{Class, NoScenarios, Scenario, Setting, Wrong};
 
@@ -62,6 +62,12 @@ pub fn read(text: &str) -> Result<OrdinaryFile, NoScenarios> {
     let class = Class::Ordinary;
     let file: File = toml::from_str(&text).map_err(|source| NoScenarios::Text { class, source })?;
     let actions: Vec<Action> = file.action.into_iter().map(ActionEntry::action).collect::<Result<_, _>>()?;
+    for (index, Action { name, .. }) in actions.iter().enumerate() {
+        if actions[..index].iter().any(|earlier| earlier.name == *name) {
+            let wrong = Wrong::new("a name that the file has once", name.as_str());
+            return Err(NoScenarios::Action { name: name.clone(), key: "name", wrong });
+        }
+    }
     let known = if file.scenario.is_empty() { Vec::new() } else { catalogue()? };
     let known: Vec<Action> = actions.iter().chain(&known).cloned().collect();
     let scenarios = file.scenario.into_iter().map(|entry| entry.scenario(&known));
@@ -74,11 +80,7 @@ impl DayEntry {
             let (name, key) = (self.name.clone(), key.to_owned());
             move |wrong| NoScenarios::Value { name, key, wrong }
         };
-        let found = DayEvent::ALL.iter().find(|(_, name)| *name == self.event);
-        let (event, _) = *found.ok_or_else(|| {
-            let names = DayEvent::ALL.map(|(_, name)| name).join(", ");
-            wrong("event")(Wrong::new(format!("one of {names}"), &*self.event))
-        })?;
+        let event: DayEvent = self.event.parse().map_err(wrong("event"))?;
         let mode = self.mode.as_deref().unwrap_or("async");
         let mode: Mode = mode
             .parse()
@@ -88,13 +90,12 @@ impl DayEntry {
             let key = |key: &str| format!("action {number}, {key}");
             let mut action = named.find(known).map_err(wrong(&key("what")))?;
             if let Some(place) = &named.place {
-                action.place = place.parse().map_err(wrong(&key("where")))?;
+                action.place = regions(place).map_err(wrong(&key("where")))?;
             }
             actions.push(action);
         }
-        let adopted = self.adopted || actions.iter().any(|action| action.adopted);
         let day = Day { actions, parameter: None, event };
-        let DayEntry { name, what, ci, .. } = self;
+        let DayEntry { name, what, ci, adopted, .. } = self;
         Ok(Scenario { name, what, ci, ..day.scenario(Setting { mode, adopted, ..setting() }) })
     }
 }

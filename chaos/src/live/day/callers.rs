@@ -1,6 +1,7 @@
 //! Clients that open a new connection for each row. They notice what open sessions do not: rules of access,
 //! certificates, and settings that a session gets at its start.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -32,6 +33,9 @@ const PACE: Duration = Duration::from_millis(250);
 const PATIENCE: Duration = Duration::from_secs(1);
 /// How long only the last writable server is tried.
 const HEAD_START: Duration = Duration::from_millis(200);
+/// The time until a server that has refused is tried again, while another one has not answered.
+const AGAIN: Duration = Duration::from_millis(100);
+const SECOND_NS: u64 = 1_000_000_000;
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS regent_calls(at timestamptz DEFAULT clock_timestamp())";
 const ROW: &str = "INSERT INTO regent_calls DEFAULT VALUES";
 /// The role, its password and its database.
@@ -88,6 +92,18 @@ impl Callers {
         calls.iter().filter(|call| call.caller == caller && call.error.is_none()).count()
     }
 
+    /// Whether each client that had a row in the second before a moment has one in the last second.
+    pub fn are_served_as_at(&self, at_ns: u64) -> bool {
+        self.served_at(at_ns).is_subset(&self.served_at(now_ns()))
+    }
+
+    fn served_at(&self, at_ns: u64) -> BTreeSet<Caller> {
+        let calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let second = at_ns.saturating_sub(SECOND_NS)..=at_ns;
+        let rows = calls.iter().filter(|call| call.error.is_none() && second.contains(&call.to_ns));
+        rows.map(|call| call.caller).collect()
+    }
+
     /// Stops the clients, and returns their calls.
     pub async fn stop(mut self) -> Vec<Call> {
         self.stop.cancel();
@@ -133,25 +149,26 @@ impl Connector {
 
     /// Writes a row to the first server that accepts it, and returns the position of that server.
     async fn write(&self, last: usize) -> Result<usize, String> {
-        let attempt = async |server: usize| {
-            if server != last {
-                sleep(HEAD_START).await;
-            }
-            self.write_to(server).await.map(|()| server).map_err(|error| describe(&error))
-        };
-        let mut attempts: FuturesUnordered<_> = (0..self.servers.len()).map(attempt).collect();
-        let (mut errors, end) = (Vec::new(), Instant::now() + PATIENCE);
-        loop {
-            match timeout_at(end, attempts.next()).await {
-                Ok(Some(Ok(server))) => return Ok(server),
-                Ok(Some(Err(error))) => errors.push(error),
-                Ok(None) => return Err(errors.join("; ")),
-                Err(_) => {
-                    errors.push(format!("{} without an answer within {PATIENCE:?}", attempts.len()));
-                    return Err(errors.join("; "));
-                }
-            }
+        let mut attempts = FuturesUnordered::new();
+        for server in 0..self.servers.len() {
+            attempts.push(self.attempt(server, if server == last { Duration::ZERO } else { HEAD_START }));
         }
+        let (mut errors, end) = (BTreeMap::new(), Instant::now() + PATIENCE);
+        while errors.len() < self.servers.len() {
+            let Ok(Some((server, answer))) = timeout_at(end, attempts.next()).await else { break };
+            let Err(error) = answer else { return Ok(server) };
+            errors.insert(server, describe(&error));
+            // A lost server is silent, and its heir refuses until it has taken over.
+            attempts.push(self.attempt(server, AGAIN));
+        }
+        let answers =
+            (0..self.servers.len()).map(|server| errors.get(&server).map_or("no answer", String::as_str));
+        Err(answers.collect::<Vec<_>>().join("; "))
+    }
+
+    async fn attempt(&self, server: usize, delay: Duration) -> (usize, Result<(), tokio_postgres::Error>) {
+        sleep(delay).await;
+        (server, self.write_to(server).await)
     }
 
     async fn write_to(&self, server: usize) -> Result<(), tokio_postgres::Error> {

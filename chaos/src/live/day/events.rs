@@ -3,19 +3,27 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use regent_client::{Client, Error, InstanceName, RegionName, Restart, Switchover};
+use regent_client::{Error, InstanceName, RegionName, Restart, Switchover};
 
+use super::actions::COMMAND;
+use super::callers::Callers;
 use crate::clock::now_ns;
 use crate::cluster::Process;
 use crate::cluster::admin::{Admin, group};
 use crate::cluster::topology::{REGIONS, instance};
+use crate::live::report;
 use crate::live::testbed::Testbed;
 use crate::record::{EventRecord, PlannedRecord};
 use crate::scenario::day::DayEvent;
 
 /// How long clients are observed after an event, beside the time that the forecast allows.
 const OBSERVED: Duration = Duration::from_secs(3);
-/// How long an agent or a machine is away.
+/// How much longer they are observed while one of them is not served again.
+const SERVED_AGAIN: Duration = Duration::from_secs(7);
+/// The writers find a new primary no later than this after the other clients.
+const WRITERS: Duration = Duration::from_secs(1);
+const RECONFIGURE: &str = r#"regent config "$GROUP" set max_connections=120 --restart --yes"#;
+/// How long an agent is away.
 const AWAY: Duration = Duration::from_secs(1);
 /// How long a drained region may keep its primary.
 const DRAINING: Duration = Duration::from_secs(15);
@@ -24,21 +32,20 @@ const LOOK: Duration = Duration::from_millis(50);
 /// Makes the event in the region of the primary, and ends it. `allowed` is how long writes may stop.
 pub async fn play(
     testbed: &mut Testbed,
+    callers: &Callers,
     event: DayEvent,
     region: usize,
     allowed: Duration,
 ) -> anyhow::Result<EventRecord> {
-    let (from_ns, mut planned, mut to_ns) = (now_ns(), None, None);
+    let (from_ns, mut planned) = (now_ns(), None);
     match event {
         DayEvent::None => {}
         DayEvent::RegionLost => {
             testbed.cluster.kill_region(region)?;
-            tokio::time::sleep(allowed + OBSERVED).await;
-            to_ns = Some(now_ns());
-            testbed.cluster.restore_region(region)?;
+            tokio::time::sleep(allowed).await;
         }
         DayEvent::PostgresKilled => drop(testbed.cluster.kill_postgres(region)?),
-        DayEvent::MachineRebooted => reboot(testbed, region).await?,
+        DayEvent::MachineRebooted => shut_down(testbed, region)?,
         DayEvent::AgentRestarted => {
             testbed.cluster.terminate_process(region, Process::Agent)?;
             tokio::time::sleep(AWAY).await;
@@ -47,26 +54,45 @@ pub async fn play(
         DayEvent::Switchover => planned = Some(switch_over(testbed).await?),
         DayEvent::Restart => planned = Some(restart(testbed, region).await?),
         DayEvent::Drain => planned = Some(drain(testbed, region).await?),
+        DayEvent::Reconfigure => reconfigure(testbed, region).await?,
     }
-    if to_ns.is_none() {
-        tokio::time::sleep(OBSERVED).await;
+    observe(callers, from_ns).await;
+    let to_ns = now_ns();
+    if event.ends_region() {
+        testbed.cluster.restore_region(region)?;
     }
-    Ok(EventRecord { event, region, from_ns, to_ns: to_ns.unwrap_or_else(now_ns), planned })
+    Ok(EventRecord { event, region, from_ns, to_ns, planned })
 }
 
-/// The system asks all services to end, and starts them again.
-async fn reboot(testbed: &mut Testbed, region: usize) -> anyhow::Result<()> {
+/// Gives the clients that were served at `from_ns` the time to be served again.
+async fn observe(callers: &Callers, from_ns: u64) {
+    tokio::time::sleep(OBSERVED - WRITERS).await;
+    let start = Instant::now();
+    while start.elapsed() < SERVED_AGAIN && !callers.are_served_as_at(from_ns) {
+        tokio::time::sleep(LOOK).await;
+    }
+    tokio::time::sleep(WRITERS).await;
+}
+
+/// The system asks all services to end, and the machine stops.
+fn shut_down(testbed: &mut Testbed, region: usize) -> anyhow::Result<()> {
     let cluster = &mut testbed.cluster;
     cluster.run_dir().set_system_state(region, "stopping")?;
-    let mut ended = Ok(());
     for process in [Process::Agent, Process::Node] {
-        ended = ended.and(cluster.terminate_process(region, process).map(drop));
+        cluster.terminate_process(region, process)?;
     }
     cluster.kill_region(region)?;
-    cluster.run_dir().set_system_state(region, "running")?;
-    ended?;
-    tokio::time::sleep(AWAY).await;
-    cluster.restore_region(region)
+    cluster.run_dir().set_system_state(region, "running")
+}
+
+/// The command may refuse because of an action. Then the rules judge what the clients have noticed of it.
+async fn reconfigure(testbed: &Testbed, region: usize) -> anyhow::Result<()> {
+    let dir = testbed.cluster.run_dir().region(region).join("event");
+    testbed.cluster.run_dir().make(&dir)?;
+    if let Err(error) = testbed.cluster.run_shell(region, &dir, RECONFIGURE, COMMAND).await {
+        report::missed(&format!("{}: {error:#}", DayEvent::Reconfigure));
+    }
+    Ok(())
 }
 
 async fn switch_over(testbed: &Testbed) -> anyhow::Result<PlannedRecord> {
@@ -93,7 +119,6 @@ async fn drain(testbed: &Testbed, region: usize) -> anyhow::Result<PlannedRecord
     let mut record = announced(plan.map(|plan| plan.pause));
     admin.client().set_drained(&name, true).await?;
     let moved = has_left(&admin, region).await;
-    undrain(admin.client(), &name).await?;
     if !moved {
         let status = admin.client().status(&[group()?]).await?;
         let status = status.groups.first().context("the node does not know the group")?;
@@ -103,6 +128,7 @@ async fn drain(testbed: &Testbed, region: usize) -> anyhow::Result<PlannedRecord
         record.has_cause = !reasons.is_empty();
         record.refused = Some(format!("the primary stays: {}", reasons.join("; ")));
     }
+    admin.client().set_drained(&name, false).await?;
     Ok(record)
 }
 
@@ -118,11 +144,6 @@ async fn has_left(admin: &Admin, region: usize) -> bool {
         tokio::time::sleep(LOOK).await;
     }
     false
-}
-
-async fn undrain(client: &Client, region: &RegionName) -> anyhow::Result<()> {
-    client.set_drained(region, false).await?;
-    Ok(())
 }
 
 fn announced(plan: Result<Option<Duration>, Error>) -> PlannedRecord {

@@ -6,20 +6,24 @@ mod callers;
 mod events;
 pub mod parameter;
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use regent_client::GroupStatus;
 use regent_core::status::{Degree, Problem};
 
-use super::scenario_run::ScenarioRun;
+use super::report;
 use super::testbed::{HOME, LONG, Testbed};
 use crate::clock::{ms_between, now_ns};
 use crate::cluster::admin::{Admin, group, retry};
 use crate::cluster::adopted::Neighbour;
 use crate::cluster::topology::instance;
-use crate::record::{ActionRecord, Caller, DayRecord, ForecastRecord, ProblemRecord};
-use crate::scenario::day::{BACK_WITHIN, Day};
+use crate::record::{Caller, DayRecord, ForecastRecord, ProblemRecord};
+use crate::scenario::Setting;
+use crate::scenario::action::TAKES;
+use crate::scenario::day::{BACK_WITHIN, Day, DayEvent};
+use crate::scenario::place::Roles;
 use crate::terminal::Progress;
 use actions::Ongoing;
 use callers::Callers;
@@ -32,45 +36,73 @@ const ELSEWHERE: usize = 2;
 const WARM: usize = 14;
 /// The time that a client may wait beyond the forecast.
 const ALLOWANCE: Duration = Duration::from_secs(1);
+/// How long the nodes may take to name the problems.
+const STATUS: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(50);
 
 /// A day whose event is over.
 pub struct Today {
     record: DayRecord,
     callers: Callers,
-    files: Vec<(String, String)>,
+    neighbour: Neighbour,
+    /// Its files and settings before the first action.
+    before: BTreeMap<String, String>,
+}
+
+/// Gives the cluster what the actions of a day need, before any client writes.
+pub async fn prepare(testbed: &mut Testbed, day: &Day, setting: &Setting) -> anyhow::Result<()> {
+    for action in day.actions.iter().filter(|action| action.prepare.is_some()) {
+        let calm = testbed.calm(setting).await?;
+        let heir = calm.heir.context("a whole group has an heir")?;
+        let roles = Roles { regions: testbed.cluster.regions(), home: HOME, heir, leader: HOME };
+        actions::prepare(&testbed.cluster, action, &roles).await?;
+    }
+    Ok(())
 }
 
 /// Plays the actions and the event.
-pub async fn play(run: &mut ScenarioRun<'_>, day: &Day, progress: &mut Progress) -> anyhow::Result<Today> {
-    if run.testbed.neighbour.is_none() {
-        run.testbed.neighbour = Some(Neighbour::start(&run.testbed.cluster, BESIDE)?);
-    }
-    let Testbed { cluster, account, neighbour, .. } = &*run.testbed;
-    let neighbour = neighbour.as_ref().context("it was started")?;
-    let callers = Callers::start(cluster, HOME, ELSEWHERE, account, neighbour).await?;
+pub async fn play(
+    testbed: &mut Testbed,
+    day: &Day,
+    roles: &Roles,
+    progress: &mut Progress,
+) -> anyhow::Result<Today> {
+    let Testbed { cluster, account, .. } = &*testbed;
+    let neighbour = Neighbour::start(cluster, BESIDE)?;
+    let callers = Callers::start(cluster, HOME, ELSEWHERE, account, &neighbour).await?;
     is_warm(&callers).await?;
-    let files = neighbour.files()?;
+    let before = neighbour.state(cluster)?;
 
-    let mut ongoing: Vec<Ongoing> = Vec::new();
-    let roles = run.roles();
+    let mut ongoing = Vec::new();
     for (number, action) in day.actions.iter().enumerate() {
         progress.tell(&action.name);
-        ongoing.push(actions::begin(cluster, action, &roles, number).await?);
+        let action = Ongoing::new(cluster, action, roles, number)?;
+        match action.begin(cluster).await {
+            Ok(()) => {}
+            Err(error) if number == 0 => return Err(error),
+            // An earlier action may have made it impossible.
+            Err(error) => report::missed(&format!("{error:#}")),
+        }
+        ongoing.push(action);
     }
-    let takes = day.actions.iter().map(|action| action.takes).max().unwrap_or_default();
-    tokio::time::sleep(takes).await;
-    let forecast = forecast(cluster_admin(run.testbed)?).await.unwrap_or_default();
+    tokio::time::sleep(day.actions.iter().map(|action| action.takes).max().unwrap_or(TAKES)).await;
+    let admin = Admin::of(cluster)?;
+    let forecast = retry("the status before the event", STATUS, async || forecast(&admin).await).await?;
 
-    progress.tell(day.event);
-    let allowed = Duration::from_secs_f64(forecast.outage_ms / 1e3) + ALLOWANCE;
-    let event = events::play(run.testbed, day.event, HOME, allowed).await?;
-    let mut records: Vec<ActionRecord> = Vec::new();
-    for action in ongoing.into_iter().rev() {
-        records.push(action.end(&run.testbed.cluster).await?);
+    let mut event = day.event;
+    if event != DayEvent::None && admin.view().await?.primary != Some(HOME) {
+        // The other regions have the neighbour and the clients with new connections.
+        report::missed(&format!("{event}: the primary has moved already"));
+        event = DayEvent::None;
     }
-    let record = DayRecord { actions: records, forecast, event, ..DayRecord::default() };
-    Ok(Today { record, callers, files })
+    progress.tell(event);
+    let allowed = Duration::from_secs_f64(forecast.outage_ms / 1e3) + ALLOWANCE;
+    let event = events::play(testbed, &callers, event, HOME, allowed).await?;
+    let mut record = DayRecord { forecast, event, ..DayRecord::default() };
+    for action in ongoing.into_iter().rev() {
+        record.actions.push(action.end(&testbed.cluster).await?);
+    }
+    Ok(Today { record, callers, neighbour, before })
 }
 
 /// Waits until the clients are served. One that needs TLS is not, if the server has none.
@@ -85,12 +117,8 @@ async fn is_warm(callers: &Callers) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn cluster_admin(testbed: &Testbed) -> anyhow::Result<Admin> {
-    Admin::of(&testbed.cluster)
-}
-
 /// The forecast and the problems of the status.
-async fn forecast(admin: Admin) -> anyhow::Result<ForecastRecord> {
+async fn forecast(admin: &Admin) -> anyhow::Result<ForecastRecord> {
     let status = admin.client().status(&[group()?]).await?;
     let group = status.groups.first().context("the node does not know the group")?;
     let forecast = group.forecast.as_ref();
@@ -114,26 +142,61 @@ fn problems(status: &GroupStatus) -> Vec<ProblemRecord> {
 }
 
 impl Today {
-    /// When the cluster is whole again: makes the first primary the primary again, and stops the clients.
-    pub async fn end(mut self, run: &ScenarioRun<'_>, off_ns: u64) -> anyhow::Result<DayRecord> {
+    /// Makes the first primary the primary again. Returns whether that was a change.
+    pub async fn move_back(&mut self, testbed: &Testbed, off_ns: u64) -> anyhow::Result<bool> {
+        if testbed.view().await?.primary == Some(HOME) {
+            return Ok(false);
+        }
         let passed = Duration::from_secs_f64(ms_between(off_ns, now_ns()) / 1e3);
         let left = BACK_WITHIN.saturating_sub(passed).max(LONG / 6);
-        let admin = cluster_admin(run.testbed)?;
-        let move_back = async || {
+        let admin = Admin::of(&testbed.cluster)?;
+        let switch_over = async || {
             if admin.view().await?.primary != Some(HOME) {
                 admin.switchover(HOME).await?;
             }
             Ok(())
         };
-        let back = retry(&format!("{} becomes the primary again", instance(HOME)), left, move_back).await;
+        let back = retry(&format!("a switchover to {}", instance(HOME)), left, switch_over).await;
         self.record.no_way_back = back.err().map(|error| format!("{error:#}"));
+        Ok(self.record.no_way_back.is_none())
+    }
+
+    /// Stops the clients, and compares the neighbour with what it was.
+    pub async fn end(mut self, testbed: &Testbed) -> DayRecord {
         self.record.calls = self.callers.stop().await;
-        let neighbour = run.testbed.neighbour.as_ref().context("it was started")?;
-        for (name, text) in neighbour.files()? {
-            if !self.files.contains(&(name.clone(), text)) {
-                self.record.neighbour.push(format!("{name} has changed"));
-            }
+        self.record.neighbour = match self.neighbour.state(&testbed.cluster) {
+            Ok(after) => differences(&self.before, &after),
+            Err(error) => vec![format!("another PostgreSQL cannot be examined any more: {error:#}")],
+        };
+        self.record
+    }
+}
+
+fn differences(before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) -> Vec<String> {
+    let mut sentences = Vec::new();
+    for (name, value) in before {
+        match after.get(name) {
+            None => sentences.push(format!("{name} of another PostgreSQL is gone")),
+            Some(now) if now != value => sentences.push(format!("{name} of another PostgreSQL has changed")),
+            Some(_) => {}
         }
-        Ok(self.record)
+    }
+    let added = after.keys().filter(|name| !before.contains_key(*name));
+    sentences.extend(added.map(|name| format!("{name} of another PostgreSQL is new")));
+    sentences
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_gone_changed_or_new_is_a_difference() {
+        let state = |pairs: [(&str, &str); 3]| pairs.map(|(name, value)| (name.into(), value.into())).into();
+        let before = state([("a", "1"), ("b", "1"), ("c", "1")]);
+        let after = state([("b", "2"), ("c", "1"), ("d", "1")]);
+        let expected = [("a", "is gone"), ("b", "has changed"), ("d", "is new")];
+        let expected = expected.map(|(name, how)| format!("{name} of another PostgreSQL {how}"));
+        assert_eq!(differences(&before, &after), expected);
     }
 }

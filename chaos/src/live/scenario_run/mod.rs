@@ -31,6 +31,9 @@ const POLL: Duration = Duration::from_millis(5);
 /// Plays a run, and records it in `dir`.
 pub async fn run_scenario(testbed: &mut Testbed, run: &Run, dir: &Path) -> anyhow::Result<()> {
     let scenario = &run.scenario;
+    if let Some(day) = &scenario.day {
+        Box::pin(day::prepare(testbed, day, &scenario.setting)).await?;
+    }
     let calm = testbed.calm(&scenario.setting).await?;
     testbed.cluster.forget_lateness();
     let flushes = Flushes::start(dir).with_context(|| format!("cannot write in {}", dir.display()))?;
@@ -52,13 +55,19 @@ pub async fn run_scenario(testbed: &mut Testbed, run: &Run, dir: &Path) -> anyho
     let schedule_ns = now_ns();
     let mut today = None;
     match &scenario.day {
-        Some(day) => today = Some(day::play(&mut live, day, &mut progress).await?),
+        Some(day) => {
+            let roles = live.roles();
+            today = Some(Box::pin(day::play(live.testbed, day, &roles, &mut progress)).await?);
+        }
         None => live.schedule(&mut progress).await?,
     }
     let off_ns = now_ns();
     let mut end = live.heal(&readers, off_ns, &mut progress).await;
-    if let Some(today) = today {
-        end.day = Some(today.end(&live, off_ns).await?);
+    if let Some(mut today) = today {
+        if end.served_ns.is_some() && Box::pin(today.move_back(live.testbed, off_ns)).await? {
+            end = Box::pin(live.heal(&readers, off_ns, &mut progress)).await;
+        }
+        end.day = Some(today.end(live.testbed).await);
     }
     clients.stop().await;
     live.finish(&mut end).await;
@@ -82,9 +91,9 @@ pub async fn run_scenario(testbed: &mut Testbed, run: &Run, dir: &Path) -> anyho
 }
 
 /// A run in progress.
-pub(super) struct ScenarioRun<'a> {
+struct ScenarioRun<'a> {
     run: &'a Run,
-    pub(super) testbed: &'a mut Testbed,
+    testbed: &'a mut Testbed,
     history: History,
     /// The last known state of the cluster.
     view: View,

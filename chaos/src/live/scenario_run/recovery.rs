@@ -28,7 +28,9 @@ impl ScenarioRun<'_> {
     /// Waits until the cluster is whole, and the clients of every region are served again.
     pub(super) async fn heal(&mut self, readers: &Readers, off_ns: u64, progress: &mut Progress) -> End {
         let mut end = End::default();
-        let limit = self.run.scenario.heals_within + LONG / 2;
+        let scenario = &self.run.scenario;
+        // After faults, a late end is told from none. Many ordinary days have none, and each would cost this time.
+        let limit = scenario.heals_within + if scenario.day.is_some() { Duration::ZERO } else { LONG / 2 };
         progress.tell("waiting until all is whole");
         let asked = self.testbed.electorate.as_ref().map(|asked| asked.regions.clone());
         let governed = |view: &View| asked.as_ref().is_none_or(|asked| view.electorate == *asked);

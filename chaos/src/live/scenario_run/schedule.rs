@@ -72,7 +72,7 @@ impl ScenarioRun<'_> {
         straighten(&self.testbed.cluster, Change::default())
     }
 
-    pub(in crate::live) fn roles(&self) -> Roles {
+    pub(super) fn roles(&self) -> Roles {
         let View { primary, heir, leader, .. } = self.view;
         let regions = self.testbed.cluster.regions();
         let home = primary.unwrap_or(HOME);
