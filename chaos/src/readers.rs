@@ -41,6 +41,11 @@ impl Readers {
     /// Starts a reader and a watcher in each region. They turn to other nodes when the node of their region
     /// is lost.
     pub fn start(cluster: &Cluster, group: &GroupName) -> anyhow::Result<Readers> {
+        Readers::start_at(PAUSE, cluster, group)
+    }
+
+    /// The same with another time between an answer and the next question.
+    pub fn start_at(pause: Duration, cluster: &Cluster, group: &GroupName) -> anyhow::Result<Readers> {
         let told = Arc::new(Mutex::new(Told::default()));
         let mut tasks = JoinSet::new();
         for region in 0..cluster.regions() {
@@ -50,7 +55,7 @@ impl Readers {
             let client = cluster.client(Caller::Reader, nodes, Options::default())?;
             locked(&told).watched.push(vec![event(What::Begun { from: None })]);
             locked(&told).answered.push(0);
-            tasks.spawn(ask(client.clone(), group.clone(), region, told.clone()));
+            tasks.spawn(ask(client.clone(), group.clone(), region, told.clone(), pause));
             tasks.spawn(watch(client, group.clone(), region, told.clone()));
         }
         Ok(Readers { told, _tasks: tasks })
@@ -114,7 +119,7 @@ fn decided(events: &[timeline::Event]) -> impl Iterator<Item = Operation> + '_ {
     })
 }
 
-async fn ask(client: Client, group: GroupName, region: usize, told: Arc<Mutex<Told>>) {
+async fn ask(client: Client, group: GroupName, region: usize, told: Arc<Mutex<Told>>, pause: Duration) {
     loop {
         let begun = now_ns();
         // A read without an answer shows nothing.
@@ -126,7 +131,7 @@ async fn ask(client: Client, group: GroupName, region: usize, told: Arc<Mutex<To
             told.operations.push(Operation::Read { begun, at, answer });
             told.answered[region] += 1;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(pause).await;
     }
 }
 

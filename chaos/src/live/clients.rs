@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::cluster::topology::REGIONS;
 use crate::history::History;
 use crate::scenario::Client;
-use crate::workload::{self, Account, Workload};
+use crate::workload::{self, Account, Pace, Workload};
 
 /// Far more than the sockets on both sides can hold.
 const LARGE_RESULT: &str = "SELECT repeat('x', 8000) FROM generate_series(1, 1000000)";
@@ -32,6 +32,7 @@ impl Clients {
         history: &History,
         home: usize,
         beside: &[Client],
+        pace: Pace,
     ) -> anyhow::Result<Clients> {
         let stop = CancellationToken::new();
         let mut others = JoinSet::new();
@@ -61,7 +62,7 @@ impl Clients {
                 }
             }
         }
-        let writers = Workload::start(writers, account, history);
+        let writers = Workload::start_at(pace, writers, account, history);
         Ok(Clients { writers, stop, others })
     }
 

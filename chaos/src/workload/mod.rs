@@ -34,6 +34,22 @@ const ASKING: Duration = Duration::from_millis(10);
 /// The limit for an answer.
 const PATIENCE: Duration = Duration::from_secs(2);
 
+/// How often writers act.
+#[derive(Clone, Copy)]
+pub struct Pace {
+    /// The time between two rows of a session.
+    rows: Duration,
+    /// The time between two questions to an instance.
+    asking: Duration,
+}
+
+impl Pace {
+    /// Measures a write gap to about 10 ms.
+    pub const FINE: Pace = Pace { rows: PACE, asking: ASKING };
+    /// Enough for limits of a second. It leaves processor time for clients with new connections.
+    pub const COARSE: Pace = Pace { rows: Duration::from_millis(100), asking: Duration::from_millis(80) };
+}
+
 /// The writers of one region, and what they need.
 pub struct Clients {
     pub region: &'static str,
@@ -50,6 +66,10 @@ pub struct Workload {
 
 impl Workload {
     pub fn start(clients: Vec<Clients>, account: &Account, history: &History) -> Workload {
+        Workload::start_at(Pace::FINE, clients, account, history)
+    }
+
+    pub fn start_at(pace: Pace, clients: Vec<Clients>, account: &Account, history: &History) -> Workload {
         let stop = CancellationToken::new();
         let mut tasks = JoinSet::new();
         for Clients { region, instances, runtime } in clients {
@@ -58,7 +78,7 @@ impl Workload {
             let (primary, known) = watch::channel(None);
             let asking: Vec<Connection> =
                 instances.iter().map(|address| Connection::new(*address, account)).collect();
-            spawn(&mut tasks, &stop, session::find_primary(asking, primary));
+            spawn(&mut tasks, &stop, session::find_primary(asking, primary, pace.asking));
             for number in 0..SESSIONS {
                 let connections =
                     instances.iter().map(|address| Connection::new(*address, account)).collect();
@@ -71,7 +91,7 @@ impl Workload {
                     stop: stop.clone(),
                 };
                 // The sessions start at different times, so that together they write evenly.
-                tasks.spawn(session.run(PACE * number as u32 / SESSIONS as u32));
+                tasks.spawn(session.run(pace.rows, pace.rows * number as u32 / SESSIONS as u32));
             }
         }
         Workload { stop, tasks }

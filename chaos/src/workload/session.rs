@@ -9,8 +9,8 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_postgres::SimpleQueryRow;
 use tokio_util::sync::CancellationToken;
 
+use super::PATIENCE;
 use super::connection::{Connection, NoAnswer};
-use super::{ASKING, PACE, PATIENCE};
 use crate::clock::now_ns;
 use crate::cluster::topology::instance;
 use crate::history::{History, Outcome, Receipt};
@@ -30,11 +30,11 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub async fn run(mut self, phase: Duration) {
+    pub async fn run(mut self, period: Duration, phase: Duration) {
         sleep(phase).await;
         let connections: Vec<Arc<Connection>> =
             std::mem::take(&mut self.connections).into_iter().map(Arc::new).collect();
-        let mut pace = interval(PACE);
+        let mut pace = interval(period);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let stop = self.stop.clone();
         let mut keepers: JoinSet<()> = connections.iter().cloned().map(keep_connected).collect();
@@ -114,7 +114,11 @@ async fn keep_connected(connection: Arc<Connection>) {
 }
 
 /// Asks all instances continuously, and publishes the primary on the newest timeline.
-pub(super) async fn find_primary(connections: Vec<Connection>, primary: watch::Sender<Option<usize>>) {
+pub(super) async fn find_primary(
+    connections: Vec<Connection>,
+    primary: watch::Sender<Option<usize>>,
+    pause: Duration,
+) {
     let newest = Arc::new(std::sync::Mutex::new(0));
     let primary = Arc::new(primary);
     let ask = |(index, connection): (usize, Connection)| {
@@ -126,7 +130,7 @@ pub(super) async fn find_primary(connections: Vec<Connection>, primary: watch::S
                     Ok(None) => {}
                     Err(_) => sleep(RETRY_PAUSE).await,
                 }
-                sleep(ASKING).await;
+                sleep(pause).await;
             }
         }
     };

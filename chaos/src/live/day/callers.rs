@@ -32,9 +32,11 @@ const PACE: Duration = Duration::from_millis(250);
 /// The limit for a row with its connection.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// How long only the last writable server is tried.
-const HEAD_START: Duration = Duration::from_millis(200);
+const HEAD_START: Duration = Duration::from_millis(300);
 /// The time until a server that has refused is tried again, while another one has not answered.
-const AGAIN: Duration = Duration::from_millis(100);
+const AGAIN: Duration = Duration::from_millis(200);
+/// How long a client waits that has never been served. Each of its calls costs a process on every server.
+const NEVER_SERVED: Duration = Duration::from_secs(1);
 const SECOND_NS: u64 = 1_000_000_000;
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS regent_calls(at timestamptz DEFAULT clock_timestamp())";
 const ROW: &str = "INSERT INTO regent_calls DEFAULT VALUES";
@@ -130,20 +132,23 @@ impl Connector {
     }
 
     async fn call_repeatedly(self, caller: Caller, calls: Arc<Mutex<Vec<Call>>>, stop: CancellationToken) {
-        let (mut pace, mut last) = (interval(PACE), 0);
+        let (mut pace, mut last) = (interval(PACE), None);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while stop.run_until_cancelled(pace.tick()).await.is_some() {
             let from_ns = now_ns();
-            let Some(answer) = stop.run_until_cancelled(self.write(last)).await else { return };
+            let Some(answer) = stop.run_until_cancelled(self.write(last.unwrap_or(0))).await else { return };
             let error = match answer {
                 Ok(server) => {
-                    last = server;
+                    last = Some(server);
                     None
                 }
                 Err(error) => Some(error),
             };
             let call = Call { caller, from_ns, to_ns: now_ns(), error };
             calls.lock().unwrap_or_else(PoisonError::into_inner).push(call);
+            if last.is_none() {
+                pace.reset_after(NEVER_SERVED);
+            }
         }
     }
 

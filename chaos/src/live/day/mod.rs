@@ -28,8 +28,6 @@ use crate::terminal::Progress;
 use actions::Ongoing;
 use callers::Callers;
 
-/// The region of the server that has nothing to do with Regent. The heir is there, because it is the nearest one.
-const BESIDE: usize = 1;
 /// The region of the clients with new connections. No event ends anything there.
 const ELSEWHERE: usize = 2;
 /// The rows of each client before the first action. They take the time by which the rules see who was served.
@@ -68,7 +66,7 @@ pub async fn play(
     progress: &mut Progress,
 ) -> anyhow::Result<Today> {
     let Testbed { cluster, account, .. } = &*testbed;
-    let neighbour = Neighbour::start(cluster, BESIDE)?;
+    let neighbour = Neighbour::start(cluster, roles.heir)?;
     let callers = Callers::start(cluster, HOME, ELSEWHERE, account, &neighbour).await?;
     is_warm(&callers).await?;
     let before = neighbour.state(cluster)?;

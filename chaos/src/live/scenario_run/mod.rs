@@ -24,9 +24,11 @@ use crate::readers::Readers;
 use crate::record::{self, FaultRecord, Ids, Start};
 use crate::terminal::Progress;
 use crate::timeline;
-use crate::workload::Table;
+use crate::workload::{Pace, Table};
 
 const POLL: Duration = Duration::from_millis(5);
+/// The pause between two reads on an ordinary day, whose clients with new connections need the processors.
+const READS_OF_A_DAY: Duration = Duration::from_millis(250);
 
 /// Plays a run, and records it in `dir`.
 pub async fn run_scenario(testbed: &mut Testbed, run: &Run, dir: &Path) -> anyhow::Result<()> {
@@ -48,7 +50,10 @@ pub async fn run_scenario(testbed: &mut Testbed, run: &Run, dir: &Path) -> anyho
     let (active, faults) = (Vec::new(), Vec::new());
     let mut live =
         ScenarioRun { run, testbed, history, view: calm, start: start.epoch, begun_ns, active, faults };
-    let readers = Readers::start(&live.testbed.cluster, &group()?)?;
+    let readers = match scenario.day {
+        Some(_) => Readers::start_at(READS_OF_A_DAY, &live.testbed.cluster, &group()?)?,
+        None => Readers::start(&live.testbed.cluster, &group()?)?,
+    };
     let clients = live.start_clients().await?;
 
     let mut progress = Progress::begin(scenario.name.clone());
@@ -108,11 +113,12 @@ impl ScenarioRun<'_> {
     async fn start_clients(&self) -> anyhow::Result<Clients> {
         let Testbed { cluster, account, .. } = &self.testbed;
         let beside = &self.run.scenario.clients;
-        let clients = Clients::start(cluster, account, &self.history, HOME, beside).await?;
-        for region in self.testbed.cluster.names() {
-            let of = |write: &Write| write.client == *region;
-            self.written("clients write", WARM, LONG, of).await?;
-        }
+        let pace = if self.run.scenario.day.is_some() { Pace::COARSE } else { Pace::FINE };
+        let clients = Clients::start(cluster, account, &self.history, HOME, beside, pace).await?;
+        let regions = self.testbed.cluster.names().iter();
+        let waits =
+            regions.map(|region| self.written("clients write", WARM, LONG, |write| write.client == *region));
+        futures::future::try_join_all(waits).await?;
         Ok(clients)
     }
 

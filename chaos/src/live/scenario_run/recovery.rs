@@ -52,13 +52,14 @@ impl ScenarioRun<'_> {
     }
 
     async fn serve(&self, readers: &Readers, off_ns: u64) -> anyhow::Result<()> {
+        let answered: Vec<usize> =
+            (0..self.testbed.cluster.regions()).map(|region| readers.answered(region)).collect();
         for region in self.testbed.cluster.names() {
             let of = |write: &Write| write.client == *region && write.invoked_ns > off_ns;
             self.written(&format!("writers of {region} are served again"), SERVED, LONG, of).await?;
         }
         let start = Instant::now();
-        for (region, name) in self.testbed.cluster.names().iter().enumerate() {
-            let before = readers.answered(region);
+        for (region, (name, before)) in self.testbed.cluster.names().iter().zip(answered).enumerate() {
             while readers.answered(region) < before + SERVED {
                 if start.elapsed() > LONG {
                     let answers = readers.answered(region) - before;
