@@ -14,7 +14,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout, timeout_at};
 use tokio_postgres::Config;
 use tokio_postgres::config::SslMode;
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -28,20 +28,24 @@ use crate::record::{Call, Caller};
 use crate::workload::Account;
 
 /// The time between two calls of a client.
-const PACE: Duration = Duration::from_millis(250);
+const PACE: Duration = Duration::from_millis(300);
 /// The limit for a row with its connection.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// How long only the last writable server is tried.
+/// How long only the last writable server is tried, unless it refuses.
 const HEAD_START: Duration = Duration::from_millis(300);
 /// The time until a server that has refused is tried again, while another one has not answered.
-const AGAIN: Duration = Duration::from_millis(200);
+const AGAIN: Duration = Duration::from_millis(150);
 /// How long a client waits that has never been served. Each of its calls costs a process on every server.
 const NEVER_SERVED: Duration = Duration::from_secs(1);
 const SECOND_NS: u64 = 1_000_000_000;
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS regent_calls(at timestamptz DEFAULT clock_timestamp())";
 const ROW: &str = "INSERT INTO regent_calls DEFAULT VALUES";
-/// The role, its password and its database.
+/// The role and its database.
 const SHOP: &str = "shop";
+/// The writers' password as PostgreSQL stores it, but with one round of hashing. The usual 4096 rounds for each row
+/// would take a large part of a processor.
+const PASSWORD: &str = "SCRAM-SHA-256$1:c2FsdA==$S7tFBkQfCtg9CBWZeE3vF3Tw93ireqwxUwMWRgY24v8=:\
+    dkkDhctav9e989JDxswK4r/XdnHS9HxdLOAlwPZ/Il0=";
 
 /// The running clients. They stop when this is dropped.
 pub struct Callers {
@@ -65,12 +69,13 @@ impl Callers {
         account: &Account,
         neighbour: &Neighbour,
     ) -> anyhow::Result<Callers> {
-        let exists = format!("select count(*) from pg_database where datname = '{SHOP}'");
-        if as_superuser(cluster, primary, &exists)? == "0" {
-            as_superuser(cluster, primary, &format!("create role {SHOP} login password '{SHOP}'"))?;
-            as_superuser(cluster, primary, &format!("create database {SHOP} owner {SHOP}"))?;
-        }
-        let shop = Account { user: SHOP.into(), password: SHOP.into(), database: SHOP.into() };
+        let roles = format!(
+            "create role {SHOP} login password '{PASSWORD}'; alter role {} password '{PASSWORD}'",
+            account.user
+        );
+        as_superuser(cluster, primary, &roles)?;
+        as_superuser(cluster, primary, &format!("create database {SHOP} owner {SHOP}"))?;
+        let shop = Account { user: SHOP.into(), password: account.password.clone(), database: SHOP.into() };
         let other = Account { user: "postgres".into(), password: String::new(), database: "postgres".into() };
         let group = cluster.postgres_seen_from(region);
         let clients = [
@@ -155,10 +160,14 @@ impl Connector {
     /// Writes a row to the first server that accepts it, and returns the position of that server.
     async fn write(&self, last: usize) -> Result<usize, String> {
         let mut attempts = FuturesUnordered::new();
-        for server in 0..self.servers.len() {
-            attempts.push(self.attempt(server, if server == last { Duration::ZERO } else { HEAD_START }));
-        }
+        attempts.push(self.attempt(last, Duration::ZERO));
         let (mut errors, end) = (BTreeMap::new(), Instant::now() + PATIENCE);
+        if let Ok(Some((_, answer))) = timeout(HEAD_START, attempts.next()).await {
+            let Err(error) = answer else { return Ok(last) };
+            errors.insert(last, describe(&error));
+        }
+        let others = (0..self.servers.len()).filter(|server| *server != last);
+        attempts.extend(others.map(|server| self.attempt(server, Duration::ZERO)));
         while errors.len() < self.servers.len() {
             let Ok(Some((server, answer))) = timeout_at(end, attempts.next()).await else { break };
             let Err(error) = answer else { return Ok(server) };

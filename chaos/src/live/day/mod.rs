@@ -31,7 +31,7 @@ use callers::Callers;
 /// The region of the clients with new connections. No event ends anything there.
 const ELSEWHERE: usize = 2;
 /// The rows of each client before the first action. They take the time by which the rules see who was served.
-const WARM: usize = 14;
+const WARM: usize = 11;
 /// The time that a client may wait beyond the forecast.
 const ALLOWANCE: Duration = Duration::from_secs(1);
 /// How long the nodes may take to name the problems.
