@@ -10,7 +10,7 @@ struct Case {
     says: &'static str,
 }
 
-const CASES: [Case; 13] = [
+const CASES: [Case; 15] = [
     Case { line: "sim --profile small --seed 3", code: 0, says: "recovery of every group was demanded in" },
     Case { line: "sim --profile small --seed 3 --only none", code: 0, says: "0 faults, 0 violations" },
     Case { line: "sim --profile small --seed 3 --shrink", code: 0, says: "there is nothing to shrink" },
@@ -30,6 +30,8 @@ const CASES: [Case; 13] = [
         code: 1,
         says: "cannot read the topology nowhere.toml: No such file",
     },
+    Case { line: "live --ordinary --event crash", code: 2, says: "expected one of region-lost, switchover" },
+    Case { line: "live --ordinary --actions nowhere.toml", code: 1, says: "cannot read nowhere.toml" },
     Case { line: "race --only patroni,pgpool", code: 2, says: "invalid value 'pgpool'" },
     Case { line: "race --trials 0", code: 2, says: "0 is not in 1.." },
 ];

@@ -127,9 +127,19 @@ fn clients(record: &Record, day: &DayRecord) -> Vec<Client> {
     clients
 }
 
+/// A client does not wait between a row and its next call, so the beginning of that call counts like a row.
 fn times_of(day: &DayRecord, caller: Caller) -> Vec<u64> {
-    let rows = day.calls.iter().filter(|call| call.caller == caller && call.error.is_none());
-    rows.map(|call| call.to_ns).collect()
+    let (mut times, mut was_served) = (Vec::new(), false);
+    for call in day.calls.iter().filter(|call| call.caller == caller) {
+        if was_served {
+            times.push(call.from_ns);
+        }
+        was_served = call.error.is_none();
+        if was_served {
+            times.push(call.to_ns);
+        }
+    }
+    times
 }
 
 /// The changes of primary, without the switchover with which the harness ends a day.

@@ -5,7 +5,7 @@ use super::super::{Outcome, judge as verdict};
 use super::*;
 use crate::flushes::Slow;
 use crate::invariants::testing::{change, event};
-use crate::record::{PlannedRecord, ProblemRecord};
+use crate::record::{Call, PlannedRecord, ProblemRecord};
 
 fn damaged(damage: impl FnOnce(&mut Record)) -> Record {
     let mut record = good_day();
@@ -109,6 +109,17 @@ fn a_planned_change_is_late_if_it_is_late_for_one_client_unless_the_status_has_w
     assert_eq!(broken(&record), ["announced is done"]);
     warn_of_heir(&mut record);
     assert_eq!(broken(&record), [""; 0]);
+}
+
+#[test]
+fn a_client_waits_from_its_first_call_after_a_row() {
+    let call = |from_ms: u64, error: Option<&str>| {
+        let error = error.map(str::to_owned);
+        Call { caller: Caller::Plain, from_ns: from_ms * MS, to_ns: (from_ms + 50) * MS, error }
+    };
+    let calls = vec![call(0, None), call(300, Some("no")), call(600, Some("no")), call(900, None)];
+    let times = times_of(&DayRecord { calls, ..DayRecord::default() }, Caller::Plain);
+    assert_eq!(times, [50 * MS, 300 * MS, 950 * MS]);
 }
 
 #[test]
