@@ -287,6 +287,11 @@ fn announced_is_done(record: &Record, day: &DayRecord, clients: &[Client]) -> Fi
                 vec![format!("it was refused without a cause: {why}")],
             );
         }
+        let event = day.event.from_ns..=day.event.to_ns;
+        if moves(record).iter().any(|one| event.contains(&one.closed_ns)) {
+            let sentence = format!("it was refused after the gate of the primary had closed: {why}");
+            return Finding::always(NAME, String::new(), vec![sentence]);
+        }
         let mut broken = Vec::new();
         if all_ms > HELD_UP_MS {
             broken.push(format!("it was refused after commits had waited for {all_ms:.0} ms: {why}"));

@@ -190,6 +190,12 @@ fn a_planned_change_keeps_what_was_announced() {
         let is_found = broken(&record).contains(&"announced is done");
         assert_eq!(is_found, is_broken, "{planned:?}, longer {is_longer}: {:?}", broken(&record));
     }
+    let moved = damaged(|record| {
+        day(record).event.event = DayEvent::Restart;
+        day(record).event.planned = Some(refused(true));
+        record.end.busy = vec![Slow { from_ns: 0, to_ns: 20 * S }];
+    });
+    assert_eq!(verdict(&moved).outcome, Outcome::Broken, "a busy machine is no excuse if the primary moved");
     let calm = |has_cause| {
         damaged(|record| {
             let at = [4 * S, 8 * S];
