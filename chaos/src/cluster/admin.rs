@@ -114,8 +114,13 @@ impl Admin {
 
     /// Calls only the nodes in these regions.
     pub fn at(cluster: &Cluster, regions: &[usize]) -> anyhow::Result<Admin> {
+        Admin::with_limit(cluster, regions, CALL)
+    }
+
+    /// The same with another limit for each call.
+    pub fn with_limit(cluster: &Cluster, regions: &[usize], timeout: Duration) -> anyhow::Result<Admin> {
         let nodes = regions.iter().map(|region| cluster.node(*region));
-        let options = Options { timeout: CALL, ..Options::default() };
+        let options = Options { timeout, ..Options::default() };
         let client = cluster.client(Caller::Admin, nodes, options)?;
         Ok(Admin { client, standbys: cluster.instances() - 1 })
     }

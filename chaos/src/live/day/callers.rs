@@ -99,6 +99,11 @@ impl Callers {
         calls.iter().filter(|call| call.caller == caller && call.error.is_none()).count()
     }
 
+    pub fn last_error(&self, caller: Caller) -> Option<String> {
+        let calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        calls.iter().rev().filter(|call| call.caller == caller).find_map(|call| call.error.clone())
+    }
+
     /// Whether each client that had a row in the second before a moment has one in the last second.
     pub fn are_served_as_at(&self, at_ns: u64) -> bool {
         self.served_at(at_ns).is_subset(&self.served_at(now_ns()))

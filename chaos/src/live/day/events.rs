@@ -95,8 +95,13 @@ async fn reconfigure(testbed: &Testbed, region: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The usual limit of the harness would end a slow change before its answer, which has the cause.
+fn patient_admin(testbed: &Testbed) -> anyhow::Result<Admin> {
+    Admin::with_limit(&testbed.cluster, &testbed.cluster.living(), COMMAND)
+}
+
 async fn switch_over(testbed: &Testbed) -> anyhow::Result<PlannedRecord> {
-    let (admin, wish) = (Admin::of(&testbed.cluster)?, Switchover::new(group()?, None));
+    let (admin, wish) = (patient_admin(testbed)?, Switchover::new(group()?, None));
     let plan = admin.client().plan_switchover(&wish).await;
     let mut record = announced(plan.map(|plan| plan.pause));
     answered(&mut record, admin.client().switchover(&wish).await.map(drop));
@@ -104,7 +109,7 @@ async fn switch_over(testbed: &Testbed) -> anyhow::Result<PlannedRecord> {
 }
 
 async fn restart(testbed: &Testbed, region: usize) -> anyhow::Result<PlannedRecord> {
-    let admin = Admin::of(&testbed.cluster)?;
+    let admin = patient_admin(testbed)?;
     let wish = Restart { group: group()?, instance: InstanceName::new(instance(region))?, wait: None };
     let plan = admin.client().plan_restart(&wish).await;
     let mut record = announced(plan.map(|plan| plan.pause));
@@ -114,7 +119,7 @@ async fn restart(testbed: &Testbed, region: usize) -> anyhow::Result<PlannedReco
 
 /// The announcement is that of the switchover by which the primary leaves the region.
 async fn drain(testbed: &Testbed, region: usize) -> anyhow::Result<PlannedRecord> {
-    let (admin, name) = (Admin::of(&testbed.cluster)?, RegionName::new(REGIONS[region])?);
+    let (admin, name) = (patient_admin(testbed)?, RegionName::new(REGIONS[region])?);
     let plan = admin.client().plan_switchover(&Switchover::new(group()?, None)).await;
     let mut record = announced(plan.map(|plan| plan.pause));
     admin.client().set_drained(&name, true).await?;

@@ -32,6 +32,8 @@ use callers::Callers;
 const ELSEWHERE: usize = 2;
 /// The rows of each client before the first action. They take the time by which the rules see who was served.
 const WARM: usize = 11;
+/// The limit for these rows.
+const WARMING: Duration = Duration::from_secs(40);
 /// The time that a client may wait beyond the forecast.
 const ALLOWANCE: Duration = Duration::from_secs(1);
 /// How long the nodes may take to name the problems.
@@ -108,7 +110,12 @@ async fn is_warm(callers: &Callers) -> anyhow::Result<()> {
     let start = Instant::now();
     for caller in [Caller::Plain, Caller::OwnDatabase, Caller::Neighbour] {
         while callers.written(caller) < WARM {
-            anyhow::ensure!(start.elapsed() < LONG, "{caller:?} wrote nothing within {LONG:?}");
+            if start.elapsed() > WARMING {
+                let error = callers.last_error(caller).unwrap_or_default();
+                anyhow::bail!(
+                    "the client {caller:?} was not served before the first action. Its last error: {error}"
+                );
+            }
             tokio::time::sleep(LOOK).await;
         }
     }
