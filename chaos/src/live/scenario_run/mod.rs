@@ -24,13 +24,18 @@ use crate::readers::Readers;
 use crate::record::{self, FaultRecord, Ids, Start};
 use crate::terminal::Progress;
 use crate::timeline;
-use crate::workload::Table;
+use crate::workload::{Pace, Table};
 
 const POLL: Duration = Duration::from_millis(5);
+/// The pause between two reads on an ordinary day, whose clients with new connections need the processors.
+const READS_OF_A_DAY: Duration = Duration::from_millis(250);
 
 /// Plays a run, and records it in `dir`.
 pub async fn run_scenario(testbed: &mut Testbed, run: &Run, dir: &Path) -> anyhow::Result<()> {
     let scenario = &run.scenario;
+    if let Some(day) = &scenario.day {
+        Box::pin(day::prepare(testbed, day, &scenario.setting)).await?;
+    }
     let calm = testbed.calm(&scenario.setting).await?;
     testbed.cluster.forget_lateness();
     let flushes = Flushes::start(dir).with_context(|| format!("cannot write in {}", dir.display()))?;
@@ -45,20 +50,29 @@ pub async fn run_scenario(testbed: &mut Testbed, run: &Run, dir: &Path) -> anyho
     let (active, faults) = (Vec::new(), Vec::new());
     let mut live =
         ScenarioRun { run, testbed, history, view: calm, start: start.epoch, begun_ns, active, faults };
-    let readers = Readers::start(&live.testbed.cluster, &group()?)?;
+    let readers = match scenario.day {
+        Some(_) => Readers::start_at(READS_OF_A_DAY, &live.testbed.cluster, &group()?)?,
+        None => Readers::start(&live.testbed.cluster, &group()?)?,
+    };
     let clients = live.start_clients().await?;
 
     let mut progress = Progress::begin(scenario.name.clone());
     let schedule_ns = now_ns();
     let mut today = None;
     match &scenario.day {
-        Some(day) => today = Some(day::play(&mut live, day, &mut progress).await?),
+        Some(day) => {
+            let roles = live.roles();
+            today = Some(Box::pin(day::play(live.testbed, day, &roles, &mut progress)).await?);
+        }
         None => live.schedule(&mut progress).await?,
     }
     let off_ns = now_ns();
     let mut end = live.heal(&readers, off_ns, &mut progress).await;
-    if let Some(today) = today {
-        end.day = Some(today.end(&live, off_ns).await?);
+    if let Some(mut today) = today {
+        if end.served_ns.is_some() && Box::pin(today.move_back(live.testbed, off_ns)).await? {
+            end = Box::pin(live.heal(&readers, off_ns, &mut progress)).await;
+        }
+        end.day = Some(today.end(live.testbed).await);
     }
     clients.stop().await;
     live.finish(&mut end).await;
@@ -82,9 +96,9 @@ pub async fn run_scenario(testbed: &mut Testbed, run: &Run, dir: &Path) -> anyho
 }
 
 /// A run in progress.
-pub(super) struct ScenarioRun<'a> {
+struct ScenarioRun<'a> {
     run: &'a Run,
-    pub(super) testbed: &'a mut Testbed,
+    testbed: &'a mut Testbed,
     history: History,
     /// The last known state of the cluster.
     view: View,
@@ -99,11 +113,12 @@ impl ScenarioRun<'_> {
     async fn start_clients(&self) -> anyhow::Result<Clients> {
         let Testbed { cluster, account, .. } = &self.testbed;
         let beside = &self.run.scenario.clients;
-        let clients = Clients::start(cluster, account, &self.history, HOME, beside).await?;
-        for region in self.testbed.cluster.names() {
-            let of = |write: &Write| write.client == *region;
-            self.written("clients write", WARM, LONG, of).await?;
-        }
+        let pace = if self.run.scenario.day.is_some() { Pace::COARSE } else { Pace::FINE };
+        let clients = Clients::start(cluster, account, &self.history, HOME, beside, pace).await?;
+        let regions = self.testbed.cluster.names().iter();
+        let waits =
+            regions.map(|region| self.written("clients write", WARM, LONG, |write| write.client == *region));
+        futures::future::try_join_all(waits).await?;
         Ok(clients)
     }
 
