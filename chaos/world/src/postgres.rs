@@ -8,7 +8,10 @@ use regent_core::agent::{Filed, Observation, Task, Upstream, Waits};
 use regent_core::bound::Bound;
 use regent_core::ids::{Epoch, InstanceName, Lsn, Position};
 use regent_core::message::Role;
+use regent_core::service::parameter::{Concern, Parameter, Value};
+use regent_core::service::{READ_ONLY, Service};
 use regent_core::setup::{Capacity, Replay, Setup};
+use regent_core::subscriber::Subscriber;
 use regent_core::time::Time;
 use std::collections::BTreeMap;
 
@@ -109,7 +112,7 @@ pub struct Postgres {
     pub denies_tests: bool,
     /// What its disk does with a new file.
     pub files: Filed,
-    /// What its agent reports of its setup. None before anything holds its replay up.
+    /// What its agent reports of its setup. None while nothing in it is unusual.
     pub setup: Option<Setup>,
     /// WAL that is sent to it does not arrive.
     pub deaf: bool,
@@ -220,7 +223,25 @@ impl Postgres {
 
     /// From now on this holds its replay up. It goes on receiving.
     pub fn hold_up(&mut self, replay: Replay) {
-        self.setup = Some(Setup { replay, ..Setup::default() });
+        self.setup.get_or_insert_default().replay = replay;
+    }
+
+    /// From now on its agent reports what clients get.
+    pub fn serve(&mut self, is_read_only: bool) {
+        let on = Parameter { value: Value::Shown("on".to_owned()), concern: Concern::Clients };
+        let parameters = is_read_only.then(|| (READ_ONLY.to_owned(), on)).into_iter().collect();
+        self.setup.get_or_insert_default().service = Some(Service { parameters, ..Service::default() });
+    }
+
+    /// A subscriber is connected, and confirms nothing.
+    pub fn hang_subscriber(&mut self) {
+        let hung =
+            Subscriber { slot: "shop".to_owned(), unsent: 0, confirmed: Lsn(0), has_failover_slot: false };
+        self.setup.get_or_insert_default().subscribers = vec![hung];
+    }
+
+    pub fn has_hung_subscriber(&self) -> bool {
+        self.role == Role::Primary && self.setup.as_ref().is_some_and(|setup| !setup.subscribers.is_empty())
     }
 
     /// A parameter of the primary is higher than the same parameter here.

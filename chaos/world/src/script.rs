@@ -181,6 +181,10 @@ impl World {
             ["files", "of", who, "are", "written"] => {
                 self.script_postgres(who, |postgres| postgres.files = Filed::Written);
             }
+            ["sessions", "of", who, can @ ("read" | "write")] => {
+                self.script_postgres(who, |postgres| postgres.serve(can == "read"));
+            }
+            ["subscriber", "of", who, "hangs"] => self.script_postgres(who, Postgres::hang_subscriber),
             ["replay", "of", who, "is", "stuck"] => self.script_postgres(who, Postgres::stick),
             ["replay", "of", who, "is", "paused"] => {
                 self.script_postgres(who, |postgres| postgres.hold_up(Replay::Paused));

@@ -11,6 +11,7 @@ use regent_core::ids::{Epoch, InstanceName, Lsn};
 use regent_core::message::Role;
 use regent_core::mutant::{self, Mutant};
 use regent_core::replication::Mode;
+use regent_core::subscriber::SlowSubscribers;
 use std::collections::BTreeSet;
 
 /// How long an agent tries to stop a server that does not die.
@@ -18,6 +19,10 @@ const UNKILLABLE: u64 = 500 * MS;
 
 /// PostgreSQL asks the archive four times in a promotion, and each question ends after 10 s.
 const SILENT_ARCHIVE: u64 = 40_000 * MS;
+
+/// How long a stop waits for a subscriber before the agent ends its stream, and before it gives the clean stop up.
+const SUBSCRIBER_ENDED: u64 = 400 * MS;
+const SUBSCRIBER_AWAITED: u64 = 5_000 * MS;
 
 impl World {
     pub(crate) fn start_task(&mut self, who: HostId, task: Task) {
@@ -33,6 +38,13 @@ impl World {
             && mutant::on(Mutant::PromotionAsksArchive)
         {
             takes += SILENT_ARCHIVE;
+        }
+        if let Task::StopFor { subscribers, .. } = &task
+            && postgres.has_hung_subscriber()
+        {
+            let is_awaited = *subscribers == SlowSubscribers::Awaited;
+            takes += if is_awaited { SUBSCRIBER_AWAITED } else { SUBSCRIBER_ENDED };
+            postgres.broken |= is_awaited;
         }
         if matches!(task, Task::Clone(_) | Task::Rewind(_)) {
             postgres.role_before = Some(std::mem::replace(&mut postgres.role, Role::Preparing));
@@ -105,7 +117,8 @@ impl World {
     pub(crate) fn task_ends(&mut self, who: HostId, run: u64) {
         let postgres = &self.hosts[who].postgres;
         let Some((task, _)) = postgres.task.clone().filter(|(_, number)| *number == run) else { return };
-        if postgres.hung && task != Task::StopImmediately {
+        let waits_for_disk = postgres.disk_stuck && matches!(task, Task::Promote { .. });
+        if waits_for_disk || (postgres.hung && task != Task::StopImmediately) {
             return self.at(self.now + 2 * LOOK_EVERY, Happening::TaskEnds(who, run));
         }
         if let Some(end) = postgres.ends.filter(|end| self.now < *end && task != Task::StopImmediately) {

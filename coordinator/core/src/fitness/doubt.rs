@@ -197,7 +197,7 @@ fn stall_doubt(view: &GroupView, name: &InstanceName) -> Option<Doubt> {
     let stall = view.stall(name)?;
     let is_explained = matches!(stall, Stall::Replaying(_))
         && view.setup(name).is_none_or(|setup| setup.replay != Replay::Runs);
-    (!is_explained).then_some(Doubt::Stalled(stall))
+    (!is_explained && !mutant::on(Mutant::StallIgnored)).then_some(Doubt::Stalled(stall))
 }
 
 /// What a standby would be warned of stays wrong when it has taken over.
@@ -218,6 +218,9 @@ fn primary_lacks(group: &Group, view: &GroupView, primary: &InstanceName) -> Vec
 
 fn service_doubts(primary: &InstanceName, there: &Setup, here: &Setup, pending: &[String]) -> Vec<Doubt> {
     let (Some(there), Some(here)) = (&there.service, &here.service) else { return Vec::new() };
+    if mutant::on(Mutant::ServiceIgnored) {
+        return Vec::new();
+    }
     let comparison = Comparison { primary: there, standby: here, pending };
     let mut doubts: Vec<Doubt> = comparison.lacks().into_iter().map(Doubt::Lacks).collect();
     let extensions = comparison.missing_extensions();

@@ -17,6 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const READ_ONLY: &str = "default_transaction_read_only";
 /// The parameter with the libraries that a server loads at its start.
 pub const LIBRARIES: &str = "shared_preload_libraries";
+/// A library that gives clients nothing.
+const ONLY_LOGS: &str = "auto_explain";
 
 /// What a new session gets from a running server. All instances have the same catalogue, so nothing of it is here.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
@@ -95,7 +97,8 @@ impl Comparison<'_> {
         if standby.is_read_only() && !primary.is_read_only() {
             lacks.push(Lack::Writes);
         }
-        let libraries = only_in(&primary.libraries, &standby.libraries);
+        let mut libraries = only_in(&primary.libraries, &standby.libraries);
+        libraries.retain(|library| library != ONLY_LOGS);
         if !libraries.is_empty() && !self.is_pending(LIBRARIES) {
             lacks.push(Lack::Libraries(libraries));
         }

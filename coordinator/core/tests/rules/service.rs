@@ -107,6 +107,7 @@ fn every_difference_is_named_unless_there_is_a_reason() {
         (plain(), sorts_by("2.36"), Follows::Refusal, "indexes of database shop"),
         (sorts_by("2.31"), sorts_by("2.36"), Follows::Refusal, "indexes of database shop"),
         (plain(), no_locale(), Follows::Refusal, "lacks the locale de_DE"),
+        (loads("auto_explain"), plain(), Follows::Nothing, ""),
         // The way back after a failover to such an instance.
         (tls(Tls::Off), tls(Tls::On), Follows::Nothing, ""),
         (tls(Tls::Invalid), tls(Tls::On), Follows::Nothing, ""),

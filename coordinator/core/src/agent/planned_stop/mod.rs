@@ -149,7 +149,8 @@ impl Request {
         if let Some(archive) = seen.archive.as_ref().filter(|archive| archive.is_in_the_way()) {
             return Some(Delay::Archive(archive));
         }
-        if self.slow_subscribers(seen, parts.ends_anyway) == SlowSubscribers::Ended {
+        let are_ended = self.slow_subscribers(seen, parts.ends_anyway) == SlowSubscribers::Ended;
+        if are_ended || mutant::on(Mutant::SubscriberHoldsCommits) {
             return None;
         }
         // A subscriber that hangs may lack little. Its confirmation of `proof` shows that it works.
