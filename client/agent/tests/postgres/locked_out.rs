@@ -62,7 +62,7 @@ async fn the_cause_of_a_refused_login_is_named() {
             "database postgres allow_connections true",
             "accepting",
         ),
-        ("role postgres nologin", "role postgres login", "not permitted to log in"),
+        ("role postgres nologin", "role postgres login", "to log in (28000). Check the role"),
         (&format!("database postgres {missing}"), "database postgres reset all", "Check the role postgres"),
         (&format!("role postgres {missing}"), "role postgres reset all", "could not access file"),
     ] {

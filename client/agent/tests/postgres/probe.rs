@@ -159,7 +159,8 @@ async fn a_failed_test_counts_only_if_the_commits_of_clients_would_fail_too() {
     };
     let set = |setting: &str| format!("alter role postgres set {setting}");
     let place = server.settings().data_dir.join("base/pgsql_tmp");
-    let no_directory = format!("copy (select) to program 'rm -rf {0}; touch {0}'", place.display());
+    let no_directory =
+        format!("copy (select) to program 'cat > /dev/null; rm -rf {0}; touch {0}'", place.display());
     for (act, expected) in [
         ("create role app; alter role postgres set role = app".to_owned(), "Committed(Written)"),
         (set("temp_file_limit = 0"), "Committed(Written)"),

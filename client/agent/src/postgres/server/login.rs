@@ -14,7 +14,7 @@ use nix::unistd::Uid;
 use std::os::fd::AsRawFd;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
-use tokio_postgres::error::SqlState;
+use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::{Client, Config, Connection, Error, NoTls};
 
 use super::error::PostgresError;
@@ -215,10 +215,12 @@ impl Refusal {
             );
         }
         let Settings { superuser, database, .. } = settings;
+        // A role that is missing or may not log in has the same code as a wrong line.
+        let is_role = self.error.as_db_error().and_then(DbError::routine) == Some("InitializeSessionUserId");
         let remedy = match self.error.code() {
             Some(&SqlState::TOO_MANY_CONNECTIONS) => "End some sessions".to_owned(),
             Some(&SqlState::INVALID_CATALOG_NAME) => format!("Create the database {database}"),
-            Some(code) if !code.code().starts_with(AUTHORIZATION) => {
+            Some(code) if is_role || !code.code().starts_with(AUTHORIZATION) => {
                 format!("Check the role {superuser}, the database {database}, and their settings")
             }
             _ => {
