@@ -7,6 +7,8 @@ use crate::check::{self, Finding, Outcome, Verdict};
 use crate::terminal::{bold, dim, verdict as coloured};
 
 const REVISION: &str = env!("REGENT_REVISION");
+/// The theorems whose words are in the line of a run that holds. An ordinary day has the last two.
+const SHOWN: [&str; 3] = ["promotions", "the forecast comes true", "announced is done"];
 
 pub fn title(runs: &[Run], args: &Args) {
     let what = if args.ordinary { "ordinary days" } else { "random faults" };
@@ -22,11 +24,12 @@ pub fn title(runs: &[Run], args: &Args) {
 pub fn verdict(judged: &Verdict, kept: Option<&Path>) {
     if judged.findings.iter().all(Finding::holds) && judged.idle.is_empty() {
         let gap = format!("write gap {:.0} ms", judged.gap_ms);
-        let moved = judged.findings.iter().find(|finding| finding.theorem == "promotions");
-        let moved = moved.map(|finding| finding.words.as_str()).unwrap_or_default();
+        let shown = judged.findings.iter().filter(|finding| SHOWN.contains(&finding.theorem));
+        let shown: Vec<String> =
+            shown.map(|finding| format!("{}: {}", finding.theorem, finding.words)).collect();
         let leader = judged.leader.iter().map(|region| format!("; the Raft leader was in {region}"));
         let late = judged.late.iter().map(|late| format!("; {late}"));
-        let more = format!("promotions: {moved}{}", leader.chain(late).collect::<String>());
+        let more = format!("{}{}", shown.join("; "), leader.chain(late).collect::<String>());
         println!("  {}  {gap:<20}{}", word(judged.outcome), dim(more));
     } else {
         check::print(judged);
