@@ -317,6 +317,8 @@ async fn a_standby_needs_no_name_server_and_follows_a_name_that_moves() {
         settings.parameters.insert("ssl_key_file".into(), key.display().to_string());
         settings.upstream_parameters.0.insert("sslmode".into(), "verify-full".into());
         settings.upstream_parameters.0.insert("sslrootcert".into(), ca.display().to_string());
+        // libpq would look in the home directory, which the user of PostgreSQL may not read.
+        settings.upstream_parameters.0.insert("sslcert".into(), "/nonexistent".into());
         settings
     });
     let (a, b) = (bench.primary("a").await, bench.server("b"));
