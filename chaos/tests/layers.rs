@@ -209,8 +209,6 @@ fn only_the_transport_connects_and_listens() {
         (
             &["TcpStream::connect"],
             &[
-                // Looks whether the PostgreSQL of another instance can be reached.
-                "client/agent/src/reach.rs",
                 // Looks at the certificate of the agent's own PostgreSQL.
                 "client/agent/src/postgres/service/certificates.rs",
             ],

@@ -131,7 +131,7 @@ detach_from(const char *instance)
 		struct config_generic *setting = find_setting(detached[i].name);
 		const char *value;
 
-		if (setting == NULL || setting->source != PGC_S_FILE)
+		if (setting == NULL || setting->source >= PGC_S_ARGV)
 			continue;
 		value = GetConfigOptionByName(detached[i].name, NULL, false);
 		if (strncmp(value, detached[i].prefix, strlen(detached[i].prefix)) == 0)

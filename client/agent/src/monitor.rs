@@ -503,7 +503,7 @@ fn running(
     let warnings: Vec<Trouble> = hang.into_iter().chain(warnings).collect();
     let setup = setup.filter(|(pid, _)| seen.pid == Some(*pid));
     let inspection = facts.inspection.filter(|inspection| seen.pid == Some(inspection.pid));
-    let service = inspection.as_ref().map(|inspection| inspection.service.clone());
+    let service = inspection.as_ref().and_then(|inspection| inspection.service.clone());
     let start_obstacles = inspection.map(|inspection| inspection.start_obstacles.clone()).unwrap_or_default();
     let setup = setup.map(|(_, setup)| Box::new(Setup { shared, service, start_obstacles, ..*setup }));
     // A standby keeps the values of its primary, whatever its own files say.

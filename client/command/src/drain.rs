@@ -7,6 +7,7 @@ use super::exit::Exit;
 use super::print::{Failure, Format, Session};
 use super::switchover::words_of;
 use regent_client::Client;
+use regent_core::drain::AGAIN;
 use regent_core::ids::{GroupName, InstanceName, RegionName};
 use regent_proto::api::{GroupStatus, Status, Switchover, SwitchoverOrder};
 use regent_status::view::DrainView;
@@ -31,9 +32,10 @@ pub async fn drain(
     let end = Instant::now() + wait;
     let mut status = client.status(&[]).await?;
     let mut left = primaries_in(&status, region);
+    let mut forced_at = BTreeMap::new();
     while !left.is_empty() && Instant::now() < end {
         if let Some(patient) = forcing {
-            force_one(patient, session, &left).await?;
+            force_one(patient, session, &left, &mut forced_at).await?;
         }
         sleep(LOOK).await;
         // A node that does not answer now may answer the next time. The move does not depend on it.
@@ -68,24 +70,29 @@ pub async fn drain(
     Ok(Exit::Open)
 }
 
-/// Forces the first of these primaries out that can move now. The others are tried at the next look, and the reasons
-/// of those that stay are given at the end.
+/// Forces the first of these primaries out that can move now. A switchover that fails may have ended all sessions, so
+/// `forced_at` has the time of the last one in each group.
 async fn force_one(
     client: &Client,
     session: &mut Session<'_>,
     left: &BTreeMap<GroupName, InstanceName>,
+    forced_at: &mut BTreeMap<GroupName, Instant>,
 ) -> Result<(), Failure> {
     for (group, primary) in left {
+        if forced_at.get(group).is_some_and(|when| when.elapsed() < AGAIN) {
+            continue;
+        }
         let mut order = SwitchoverOrder { wish: Switchover::new(group.clone(), None), is_forced: true };
+        // The reasons of the primaries that stay are given at the end.
         let Ok(plan) = client.plan_order(&order).await else { continue };
         if plan.from != *primary {
             continue; // the nodes have moved it meanwhile
         }
         session.remark(&words_of(&plan))?;
         order.wish.to = Some(plan.to);
-        if client.order_switchover(&order).await.is_ok() {
-            break;
-        }
+        let ordered = client.order_switchover(&order).await;
+        forced_at.insert(group.clone(), Instant::now());
+        return ordered.err().map_or(Ok(()), |error| session.remark(&format!("regent: {error}")));
     }
     Ok(())
 }

@@ -22,6 +22,8 @@ pub struct Access {
     pub clients: Vec<Rule>,
     /// Whether other instances may stream from this one.
     pub standbys: bool,
+    /// Whether its agent reports the rules that reject. One of an earlier release does not.
+    pub has_all_rules: bool,
     /// Whether an operator has written all rules.
     pub is_adopted: bool,
     /// The rules that the agent has made for its `networks`.
@@ -57,7 +59,7 @@ pub enum Address {
 impl Access {
     /// Evaluates all rules of an instance. `user` is the role that instances connect to each other as.
     pub fn of(rules: &[Rule], user: &str) -> Access {
-        let mut access = Access::default();
+        let mut access = Access { has_all_rules: true, ..Access::default() };
         for (place, rule) in rules.iter().enumerate() {
             let is_replaced = rules[..place].iter().any(|earlier| earlier.covers(rule));
             if is_replaced || rule.address.is_this_machine() {
@@ -82,6 +84,11 @@ impl Access {
         if self.clients == there.clients {
             return missing;
         }
+        if !self.has_all_rules && !there.clients.iter().all(Rule::lets_in) {
+            // The same rules may reject clients here.
+            let clients = there.clients.iter().filter(|rule| rule.lets_in()).cloned().collect();
+            return self.missing_in(&Access { clients, ..there.clone() });
+        }
         for clients in self.clients_to_try(there) {
             let Some(rule) = self.deciding(&clients).filter(|rule| rule.lets_in()) else { continue };
             let is_served = there.deciding(&clients).is_some_and(|other| other.accepts(&rule.method));
@@ -102,10 +109,17 @@ impl Access {
             all.push(rule.clone());
             all.extend(there.clients.iter().filter_map(|other| rule.shared_with(other)));
         }
-        if there.is_adopted && there.clients.iter().all(Rule::is_literal) {
-            all.extend(self.seen.iter().filter(|client| !client.address.is_this_machine()).cloned());
+        if there.is_adopted {
+            let remote = self.seen.iter().filter(|client| !client.address.is_this_machine());
+            all.extend(remote.filter(|client| !there.may_let_in(client)).cloned());
         }
         all
+    }
+
+    /// Whether this client may get in by a rule that only the server can evaluate.
+    fn may_let_in(&self, client: &Rule) -> bool {
+        let mut earlier = self.clients.iter().take_while(|rule| !rule.covers(client));
+        earlier.any(|rule| rule.lets_in() && rule.widened().covers(client))
     }
 
     /// The first rule that matches all of these clients.
@@ -124,12 +138,21 @@ impl Rule {
         self.database == ALL && self.user == ALL
     }
 
-    /// Whether the clients of this rule are known without the server. Groups, patterns and host names are not.
-    fn is_literal(&self) -> bool {
-        let names = [&self.database, &self.user];
-        let has_pattern = names.iter().any(|name| name.starts_with(['+', '/']) || name.starts_with("same"));
-        let has_word = matches!(&self.address, Address::Word(word) if word != ALL);
-        !has_pattern && !has_word && !self.kind.contains("gss")
+    /// The same rule with everything in the place of groups, patterns and host names.
+    fn widened(&self) -> Rule {
+        let mut rule = self.clone();
+        for name in [&mut rule.database, &mut rule.user] {
+            if name.starts_with(['+', '/']) || name.starts_with("same") {
+                ALL.clone_into(name);
+            }
+        }
+        if let Address::Word(word) = &mut rule.address {
+            ALL.clone_into(word);
+        }
+        if rule.kind.contains("gss") {
+            "host".clone_into(&mut rule.kind);
+        }
+        rule
     }
 
     /// The clients that both rules match, if there are any.
@@ -316,6 +339,12 @@ mod tests {
             ),
             // Only the server knows the members of a group.
             (&["hostssl shop app 10.1.0.7/32 "], "host shop +staff 10.1.0.0/16 scram-sha-256", true, &[]),
+            (
+                &["hostssl books app 10.1.0.7/32 "],
+                "host shop +staff samenet scram-sha-256",
+                true,
+                &["hostssl books app 10.1.0.7/32 scram-sha-256"],
+            ),
         ] {
             let primary = Access { made: made.clients.clone(), seen: access(seen).clients, ..made.clone() };
             let missing = primary.missing_in(&Access { is_adopted, ..access(&[own]) });
@@ -325,6 +354,15 @@ mod tests {
                 "{seen:?}, {own}"
             );
         }
+    }
+
+    #[test]
+    fn rejections_that_an_earlier_agent_does_not_report_are_no_difference() {
+        let file = ["host all postgres all reject", "host all all 10.0.0.0/8 md5"];
+        let earlier = Access { has_all_rules: false, ..access(&file[1..]) };
+        assert_eq!(earlier.missing_in(&access(&file)), []);
+        assert_eq!(access(&file).missing_in(&earlier), []);
+        assert_eq!(earlier.missing_in(&access(&file[..1])).len(), 1);
     }
 
     #[test]

@@ -140,6 +140,7 @@ impl From<Access> for v1::Access {
             clients: written(clients),
             with_rejections: if has_rejections { written(access.clients) } else { Vec::new() },
             standbys: access.standbys,
+            has_all_rules: access.has_all_rules,
             is_adopted: access.is_adopted,
             made: written(access.made),
             seen: written(access.seen),
@@ -154,6 +155,7 @@ impl TryFrom<v1::Access> for Access {
         Ok(Access {
             clients: read("access.clients", clients)?,
             standbys: access.standbys,
+            has_all_rules: access.has_all_rules,
             is_adopted: access.is_adopted,
             made: read("access.made", access.made)?,
             seen: read("access.seen", access.seen)?,

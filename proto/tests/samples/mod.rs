@@ -314,8 +314,9 @@ fn access() -> impl Strategy<Value = Access> {
         method,
     });
     let rules = vec(rule, 0..5).boxed();
-    let parts = (rules.clone(), any::<bool>(), any::<bool>(), rules.clone(), rules);
-    parts.prop_map(|(clients, standbys, is_adopted, made, seen)| Access {
+    let parts = (rules.clone(), any::<[bool; 3]>(), rules.clone(), rules);
+    parts.prop_map(|(clients, [standbys, has_all_rules, is_adopted], made, seen)| Access {
+        has_all_rules,
         clients,
         standbys,
         is_adopted,

@@ -129,11 +129,17 @@ async fn a_locked_database_is_no_dead_server() {
     let drops = tokio::spawn(async move { guest.batch_execute("drop database postgres").await });
     let waits = "select exists (select from pg_stat_activity where query like 'drop %' and state = 'active')";
     until("it waits", || async { watcher.query_one(waits, &[]).await.unwrap().get(0) }).await;
+    let mut was_named = false;
     while !drops.is_finished() {
         let looked = tokio::time::timeout(Duration::from_secs(4), server.answers(&mut kept)).await;
-        assert_eq!(looked, Ok(Answer::Answered));
+        match looked {
+            Ok(Answer::Answered) => {}
+            Ok(Answer::LockedOut(why)) if why.contains("for a lock") => was_named = true,
+            other => panic!("expected a sign of life, got {other:?}"),
+        }
         server.committed(&mut kept, Instant::now() + PATIENCE).await;
     }
+    assert!(was_named, "the lock was never named");
     assert!(drops.await.unwrap().is_err(), "the agent's sessions are there");
     well(&look(&server, &mut kept).await);
 }

@@ -4,12 +4,13 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use regent_agent::postgres::*;
 use regent_core::service::parameter::Concern;
-use regent_core::service::{Comparison, Difference, Lack, Tls};
+use regent_core::service::{Comparison, Difference, Lack, Service, Tls};
 use regent_core::subscriber::SlowSubscribers;
 use regent_pki::Authority;
 
@@ -17,9 +18,13 @@ use super::certificates::issue;
 use super::fixture::*;
 use super::setup::seen;
 
+async fn service_of(server: &Server) -> Service {
+    inspected(server).await.service.expect("the server answers")
+}
+
 async fn inspected(server: &Server) -> Inspection {
     server.observe().await; // opens the connection
-    server.inspect(&mut Inspector::default()).await.expect("the server answers")
+    server.inspect(&mut Inspector::default()).await.expect("it is due")
 }
 
 /// Returns when new sessions have the values of the files.
@@ -70,11 +75,11 @@ async fn settings_are_compared_as_clients_get_them() {
     ] {
         configure(&a, on_primary).await;
         configure(&b, on_standby).await;
-        let (primary, standby) = (inspected(&a).await, inspected(&b).await);
-        assert_eq!((&primary.start_obstacles, primary.service.tls), (&Vec::new(), Tls::Off));
-        assert!(primary.service.extensions.contains("plpgsql"));
+        let (primary, standby) = (service_of(&a).await, service_of(&b).await);
+        assert_eq!(primary.tls, Tls::Off);
+        assert!(primary.extensions.contains("plpgsql"));
         assert!(!format!("{primary:?}").contains("\"eu\""), "it may be a secret");
-        let comparison = Comparison { primary: &primary.service, standby: &standby.service, pending: &[] };
+        let comparison = Comparison { primary: &primary, standby: &standby, pending: &[] };
         assert_eq!(
             names(comparison.differences(Concern::Clients)),
             problems,
@@ -91,17 +96,17 @@ async fn a_database_that_was_sorted_elsewhere_or_lacks_its_locale_is_named() {
     let a = bench.primary("a").await;
     sql(&a, "create database books").await;
     sql(&a, "update pg_database set datctype = 'xx_XX.UTF-8' where datname = 'books'").await;
-    assert_eq!(inspected(&a).await.service.missing_locales, ["xx_XX.UTF-8".to_owned()].into());
+    assert_eq!(service_of(&a).await.missing_locales, ["xx_XX.UTF-8".to_owned()].into());
     sql(&a, "drop database books").await;
     let create =
         "create database shop template template0 locale_provider icu icu_locale 'de' encoding 'UTF8'";
     if connect(&a).await.batch_execute(create).await.is_err() {
         return println!("skipped: this PostgreSQL has no databases that ICU sorts");
     }
-    let service = inspected(&a).await.service;
+    let service = service_of(&a).await;
     assert!(service.missorted.is_empty() && service.parameters.contains_key("version of ICU"), "{service:?}");
     sql(&a, "update pg_database set datcollversion = '1.0' where datname = 'shop'").await;
-    assert_eq!(Vec::from_iter(inspected(&a).await.service.missorted.into_keys()), ["shop"]);
+    assert_eq!(Vec::from_iter(service_of(&a).await.missorted.into_keys()), ["shop"]);
 }
 
 fn authority(dir: &Path) -> Authority {
@@ -119,7 +124,7 @@ async fn the_certificate_counts_that_the_server_shows() {
         format!("ssl = on\nssl_cert_file = '{}'\nssl_key_file = '{}'", certificate.display(), key.display());
     let state = async || {
         let Inspection { service, expiring, .. } = inspected(&a).await;
-        (service.tls, expiring.concat().contains("PostgreSQL shows has expired"))
+        (service.unwrap().tls, expiring.concat().contains("PostgreSQL shows has expired"))
     };
     authority.renew("agent.orders.a", time::Duration::minutes(-1), false).unwrap();
     configure(&a, &lines).await;
@@ -130,6 +135,22 @@ async fn the_certificate_counts_that_the_server_shows() {
     assert_eq!(state().await, (Tls::On, false));
     let log = fs::read_to_string(&a.settings().log_file).unwrap();
     assert!(!log.contains("SSL") && !log.contains("startup packet"), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_locked_catalogue_costs_one_connection_and_hides_no_wrong_file() {
+    let bench = Bench::with(|settings| Settings { sql_timeout: Duration::from_secs(5), ..settings });
+    let a = bench.primary("a").await;
+    let holder = connect(&a).await;
+    holder.batch_execute("begin; lock pg_collation").await.unwrap();
+    let mut inspector = Inspector::default();
+    assert_eq!(a.inspect(&mut inspector).await.map(|found| found.service), Some(None));
+    // It has waited for as long as the time between two inspections.
+    fs::write(a.settings().data_dir.join("pg_hba.conf"), "# nothing\n").unwrap();
+    let found = a.inspect(&mut inspector).await.expect("it is due").start_obstacles.concat();
+    assert!(found.ends_with("(hba_file) has no rule"), "{found}");
+    let waiting = "select count(*) from pg_locks where not granted";
+    assert_eq!(holder.query_one(waiting, &[]).await.unwrap().get::<_, i64>(0), 1);
 }
 
 /// Each belief about a start is tried on the server itself.
@@ -220,12 +241,14 @@ async fn a_copy_and_a_rewind_of_a_server_without_its_configuration_keep_the_defa
     let text = fs::read_to_string(main(&a)).unwrap();
     fs::write(main(&a), format!("{text}timezone = 'Asia/Tokyo'\nsearch_path = '\"it''s\", public'\n"))
         .unwrap();
-    reload(&a).await;
+    configure(&a, "lock_timeout = '1h'").await;
     fs::remove_file(main(&a)).unwrap();
     let b = bench.standby("b", &a).await;
     let defaults = "select current_setting('timezone') || current_setting('search_path')";
     let shown: String = connect(&b).await.query_one(defaults, &[]).await.unwrap().get(0);
     assert_eq!(shown, "Asia/Tokyo\"it's\", public");
+
+    assert!(!fs::read_to_string(main(&b)).unwrap().contains("lock_timeout"), "ALTER SYSTEM has it");
 
     b.promote().await.unwrap();
     until("it is primary", || async { matches!(b.in_recovery().await, Ok(false)) }).await;

@@ -165,6 +165,6 @@ async fn force_says_what_it_costs_and_reaches_the_node() {
         let node = node_with(healthy()).await;
         let ran = regent(&node, args).await;
         assert!(ran.err.contains("none is lost.\n  The archive may keep a gap.\n"), "{}", ran.err);
-        assert!(node.calls().iter().any(|made| made == call), "{:?}", node.calls());
+        assert_eq!(node.calls().iter().filter(|made| *made == call).count(), 1, "{:?}", node.calls());
     }
 }

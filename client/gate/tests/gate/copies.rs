@@ -73,7 +73,12 @@ async fn a_copy_beside_its_instance_touches_nothing_of_it() {
             hint.is_none_or(|hint| hint.contains("regent.restored") && !hint.contains("primary")),
             "{change}"
         );
-        for (name, value) in [("archive_mode", "off"), ("log_directory", "log"), ("regent.lease_file", "")] {
+        for (name, value) in [
+            ("archive_mode", "off"),
+            ("log_directory", "log"),
+            ("regent.lease_file", ""),
+            ("max_logical_replication_workers", "0"),
+        ] {
             assert_eq!(shown(&copy, name).await, value, "{change}");
         }
         stop(&mut copy);

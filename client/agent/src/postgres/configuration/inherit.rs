@@ -8,7 +8,7 @@ use super::encoding::read_text;
 use super::error::PostgresError;
 use super::files::{self, off_thread};
 use super::settings::{RunAs, Upstream};
-use super::{Server, config, configure};
+use super::{Server, conf, config, configure, own};
 
 const MAIN_FILE: &str = "postgresql.conf";
 /// The files of configuration that an operator may have edited.
@@ -55,6 +55,11 @@ impl Server {
         defaults.retain(|name, _| refused.iter().all(|(other, _)| other != name));
         let (copy, owner) = (copy.to_owned(), self.settings.run_as);
         off_thread(move || {
+            // The parameters of the group and those of ALTER SYSTEM have their own places, where they can be unset.
+            for file in [config::FIXED_FILE, own::AUTO_FILE] {
+                let elsewhere = conf::read_if_there(&copy.join(file)).unwrap_or_default();
+                defaults.retain(|name, _| !elsewhere.contains_key(&name.to_ascii_lowercase()));
+            }
             let mut text = configure::wal_sizes(&copy);
             for (name, value) in &defaults {
                 config::line(&mut text, name, value);

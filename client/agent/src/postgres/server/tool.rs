@@ -53,15 +53,15 @@ impl Tool {
     /// A program of the operator, searched for in the PATH. It has the agent's environment, except for the
     /// user it runs as.
     pub(crate) fn of_the_operator(program: &str, run_as: Option<RunAs>) -> Self {
-        let mut command = Command::new(program);
+        Tool::with(Command::new(program), run_as)
+    }
+
+    fn with(mut command: Command, run_as: Option<RunAs>) -> Self {
+        // libpq looks for certificates in the home directory, and fails if it may not.
         let user = run_as.and_then(|run_as| User::from_uid(Uid::from_raw(run_as.uid)).ok().flatten());
         if let Some(user) = user {
             command.env("HOME", user.dir).env("USER", &user.name).env("LOGNAME", &user.name);
         }
-        Tool::with(command, run_as)
-    }
-
-    fn with(mut command: Command, run_as: Option<RunAs>) -> Self {
         command.current_dir("/");
         user::run_as(command.as_std_mut(), run_as);
         // The program dies with an agent that is killed. Otherwise it would go on writing to its path, where

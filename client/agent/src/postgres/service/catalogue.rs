@@ -52,11 +52,11 @@ const MISSORTED: &str = "
 select datname::text, version from pg_database, pg_database_collation_actual_version(oid) version
 where datallowconn and datcollversion <> version";
 
-/// The same before PostgreSQL 15, which has a version only for the collation with the same locale.
+/// The same before PostgreSQL 15, which has a version only for the collation with the name of the locale.
 const MISSORTED_BEFORE_15: &str = "
 select distinct datname::text, version
 from pg_database join pg_collation c on collprovider = 'c'
-    and lower(replace(collcollate::text, '-', '')) = lower(replace(datcollate::text, '-', '')),
+    and lower(replace(collname::text, '-', '')) = lower(replace(datcollate::text, '-', '')),
   pg_collation_actual_version(c.oid) version
 where datallowconn and collversion <> version";
 

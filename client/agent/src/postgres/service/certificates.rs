@@ -3,7 +3,6 @@
 //!
 //! The server is asked for its own certificate as a client would ask. Its file may have been renewed without a reload.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,12 +86,10 @@ impl Server {
         tokio::time::timeout(PATIENCE, shake_hands(&host, self.settings.port)).await.ok()?
     }
 
-    /// The certificates that are not valid or end soon, one clause each. `filed` has the parameters of the server.
-    pub(super) async fn expiring(
-        &self,
-        handshake: Option<Handshake>,
-        filed: &BTreeMap<String, String>,
-    ) -> Vec<String> {
+    /// The certificates that are not valid or end soon, one clause each.
+    pub(super) async fn expiring(&self, handshake: Option<Handshake>) -> Vec<String> {
+        let settings = self.settings.clone();
+        let filed = off_thread(move || settings.filed(&settings.data_dir)).await.unwrap_or_default();
         let mut found = Vec::new();
         if let Some(Handshake::Accepted(Some(validity))) = handshake {
             let remedy = "replace its ssl_cert_file, and reload PostgreSQL";

@@ -10,9 +10,10 @@ use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use regent_core::service::Service;
+use tokio::task::JoinHandle;
 
-use super::files::off_thread;
-use super::{Server, login};
+use super::{Server, Settings, login};
+use catalogue::Answer;
 use certificates::Handshake;
 
 /// The time between two inspections of a server that was not reloaded. Files, packages and databases change without a
@@ -24,7 +25,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 pub struct Inspection {
     /// The postmaster that it is about.
     pub pid: i32,
-    pub service: Service,
+    /// `None` if the server does not answer the questions now.
+    pub service: Option<Service>,
     /// Why the server would not start again, one clause each.
     pub start_obstacles: Vec<String>,
     /// The certificates that have to be renewed, one clause each.
@@ -37,43 +39,41 @@ pub struct Inspector {
     last: Option<(Loaded, Instant)>,
     /// A server changes its certificate only when it loads its configuration.
     handshake: Option<(Loaded, Handshake)>,
+    /// Questions that wait for a lock. Their backend would stay if they were given up, and each next one with it.
+    waiting: Option<JoinHandle<Option<Answer>>>,
 }
 
 /// A postmaster, and when it has loaded its configuration.
 type Loaded = (i32, f64);
 
 impl Server {
-    /// Inspects the running server if that is due. `None` if it is not, or if the server does not answer now.
+    /// Inspects the running server if that is due. `None` if it is not, or if the agent has no session.
     pub async fn inspect(&self, inspector: &mut Inspector) -> Option<Inspection> {
         let loaded = self.loaded().await?;
         if inspector.last.is_some_and(|(before, when)| before == loaded && when.elapsed() < INTERVAL) {
             return None;
         }
         inspector.last = Some((loaded, Instant::now()));
-        // A session of its own has the values that a client gets now. `pg_file_settings` also changes its session.
-        let asked = async {
-            let (client, _driver) = login::connect(&self.settings).await.ok()?;
-            let answer = catalogue::ask(&client).await;
-            answer.inspect_err(|error| tracing::debug!(%error, "what clients get is not known")).ok()
-        };
-        let answer = tokio::time::timeout(self.settings.sql_timeout.max(INTERVAL), asked).await.ok()??;
-        let settings = self.settings.clone();
-        let filed = off_thread(move || settings.filed(&settings.data_dir)).await.unwrap_or_default();
+        let answer = inspector.ask(&self.settings).await;
         inspector.handshake.take_if(|(before, _)| *before != loaded);
-        if inspector.handshake.is_none() {
+        if let (None, Some(answer)) = (inspector.handshake, &answer) {
             let handshake = if answer.has_ssl { self.handshake().await } else { Some(Handshake::Refused) };
             inspector.handshake = handshake.map(|handshake| (loaded, handshake));
         }
         let handshake = inspector.handshake.map(|(_, handshake)| handshake);
-        let service = Service {
-            tls: handshake.map(Handshake::tls).unwrap_or_default(),
-            missing_locales: self.missing_locales(answer.locales).await,
-            ..answer.service
+        let mut inspection = Inspection {
+            pid: loaded.0,
+            service: None,
+            start_obstacles: self.start_obstacles().await,
+            expiring: self.expiring(handshake).await,
         };
-        let mut start_obstacles = self.start_obstacles().await;
-        start_obstacles.extend(answer.wrong_rule);
-        let expiring = self.expiring(handshake, &filed).await;
-        Some(Inspection { pid: loaded.0, service, start_obstacles, expiring })
+        if let Some(answer) = answer {
+            let tls = handshake.map(Handshake::tls).unwrap_or_default();
+            let missing_locales = self.missing_locales(answer.locales).await;
+            inspection.service = Some(Service { tls, missing_locales, ..answer.service });
+            inspection.start_obstacles.extend(answer.wrong_rule);
+        }
+        Some(inspection)
     }
 
     /// By the last observation. `None` while the agent has no session.
@@ -81,6 +81,23 @@ impl Server {
         let session = self.session.lock().await.clone().filter(|session| !session.client.is_closed())?;
         let when = session.settings.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.0;
         Some((self.postmaster_pid()?, when))
+    }
+}
+
+impl Inspector {
+    /// Asks in a session of its own, which has the values that a client gets now. `pg_file_settings` also changes its
+    /// session.
+    async fn ask(&mut self, settings: &Settings) -> Option<Answer> {
+        if self.waiting.as_ref().is_some_and(|waiting| !waiting.is_finished()) {
+            return None;
+        }
+        let (limit, settings) = (settings.sql_timeout.max(INTERVAL), settings.clone());
+        let asking = self.waiting.insert(tokio::spawn(async move {
+            let (client, _driver) = login::connect(&settings).await.ok()?;
+            let answer = catalogue::ask(&client).await;
+            answer.inspect_err(|error| tracing::debug!(%error, "what clients get is not known")).ok()
+        }));
+        tokio::time::timeout(limit, asking).await.ok()?.ok()?
     }
 }
 

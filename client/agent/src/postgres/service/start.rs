@@ -13,6 +13,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
 use super::spelling::is_on;
+use crate::postgres::encoding::read_text;
 use crate::postgres::files::off_thread;
 use crate::postgres::own::LIBRARIES;
 use crate::postgres::tool::Tool;
@@ -22,6 +23,7 @@ use crate::postgres::{Server, Settings, config, items};
 const PATIENCE: Duration = Duration::from_secs(10);
 const CERTIFICATE: &str = "ssl_cert_file";
 const KEY: &str = "ssl_key_file";
+const RULES: &str = "hba_file";
 /// The files that a server with TLS reads at its start, each with its default.
 const FILES: [(&str, &str); 5] = [
     (CERTIFICATE, "server.crt"),
@@ -41,7 +43,9 @@ impl Server {
         let Ok(filed) = off_thread(move || settings.filed(&settings.data_dir)).await else {
             return obstacles;
         };
-        let files = tls_files(&filed, self.data_dir());
+        let mut files = tls_files(&filed, self.data_dir());
+        let beside = self.settings.main_file(self.data_dir()).with_file_name("pg_hba.conf");
+        files.insert(RULES, filed.get(RULES).map_or(beside, |file| self.data_dir().join(file)));
         for (parameter, path) in &files {
             if !self.can_read(path).await {
                 obstacles.push(format!("PostgreSQL's user cannot read {} ({parameter})", path.display()));
@@ -50,7 +54,11 @@ impl Server {
         }
         let settings = self.settings.clone();
         let found = off_thread(move || {
-            Ok([missing_library(&settings, &filed), tls_mistake(&settings, &files, &filed)])
+            Ok([
+                missing_rules(&files),
+                missing_library(&settings, &filed),
+                tls_mistake(&settings, &files, &filed),
+            ])
         });
         obstacles.extend(found.await.unwrap_or_default().into_iter().flatten());
         obstacles
@@ -76,6 +84,13 @@ fn tls_files(filed: &Filed, data_dir: &Path) -> BTreeMap<&'static str, PathBuf> 
         }
     }
     files
+}
+
+fn missing_rules(files: &BTreeMap<&str, PathBuf>) -> Option<String> {
+    let file = files.get(RULES)?;
+    let text = read_text(file).ok()?;
+    let is_empty = text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#'));
+    is_empty.then(|| format!("{} ({RULES}) has no rule", file.display()))
 }
 
 fn missing_library(settings: &Settings, filed: &Filed) -> Option<String> {
