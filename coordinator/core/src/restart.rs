@@ -6,6 +6,7 @@ use crate::forecast;
 use crate::ids::{InstanceName, NodeId, RegionName};
 use crate::message::{HandOver, Report, Role};
 use crate::replication::Mode;
+use crate::setup::Setup;
 use crate::state::Group;
 use crate::subscriber::stay_behind;
 use crate::switchover::{self, Refused, refuse_second};
@@ -93,11 +94,8 @@ pub fn check(
         return Err(Refused::NotRunning { instance: instance.clone(), why });
     }
     pause += archive::pause(view, instance);
-    // A switchover would cost subscribers their slots, which is worse than a longer pause.
-    let has_slots = view.setup(instance).is_some_and(|setup| stay_behind(&setup.subscribers));
-    let away = (pause > IN_PLACE && !has_slots)
-        .then(|| switchover::check(group, view, wish, region_of, now).ok())
-        .flatten();
+    let may_move = pause > IN_PLACE && !view.setup(instance).is_some_and(has_to_stay);
+    let away = may_move.then(|| switchover::check(group, view, wish, region_of, now).ok()).flatten();
     match away {
         Some(plan) => Ok(Plan {
             how: How::AfterSwitchover(plan.wish.to.clone()),
@@ -110,6 +108,12 @@ pub fn check(
             Ok(Plan { how: How::InPlace, wish: restart, pause: Some(pause), pending })
         }
     }
+}
+
+/// Whether a switchover would be worse than a longer pause. Subscribers would lose their slots by it. And a standby
+/// keeps the capacity of its primary, so that can fall only in a restart in place.
+fn has_to_stay(primary: &Setup) -> bool {
+    stay_behind(&primary.subscribers) || !primary.next_capacity.too_low_for(&primary.capacity).is_empty()
 }
 
 /// Refuses the restart of a primary that would start with higher parameters than its standbys can replay

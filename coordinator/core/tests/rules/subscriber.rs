@@ -7,7 +7,7 @@ use regent_core::archive::Archive;
 use regent_core::ids::Lsn;
 use regent_core::message::HandOver;
 use regent_core::restart::How;
-use regent_core::setup::Setup;
+use regent_core::setup::{Capacity, Setup};
 use regent_core::subscriber::{SlowSubscribers, Subscriber};
 use regent_core::switchover::{WAIT, Wish, check};
 use std::collections::BTreeSet;
@@ -121,12 +121,18 @@ fn the_plan_says_what_force_costs() {
 }
 
 #[test]
-fn a_slow_restart_costs_no_subscriber_its_slot() {
+fn a_slow_restart_stays_in_place_for_slots_and_for_a_capacity_that_falls() {
     let state = begun();
-    for (has_failover_slot, expected) in [(false, How::InPlace), (true, How::AfterSwitchover(instance("b")))]
-    {
-        let subscribers = vec![Subscriber { has_failover_slot, ..subscriber(0, 0) }];
-        let mut seen = view(&state, [Setup { subscribers, ..usual() }, usual(), usual()]);
+    let subscribed = |has_failover_slot| Setup {
+        subscribers: vec![Subscriber { has_failover_slot, ..subscriber(0, 0) }],
+        ..usual()
+    };
+    for (primary, expected) in [
+        (subscribed(false), How::InPlace),
+        (subscribed(true), How::AfterSwitchover(instance("b"))),
+        (Setup { next_capacity: Capacity([50, 8, 16, 0, 64]), ..usual() }, How::InPlace),
+    ] {
+        let mut seen = view(&state, [primary, usual(), usual()]);
         seen.report(&Report { started_in: Some(Duration::from_secs(1)), ..said("a", None) }, NOW);
         let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
         let known = &state.groups[&group()];
