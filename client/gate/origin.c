@@ -38,7 +38,7 @@ static const struct
 	/* A publisher sends each change only once. */
 	{"max_logical_replication_workers", "", "0"},
 	/* Without workers, PostgreSQL warns of each subscription in this interval.  The agent's is 50 ms. */
-	{"wal_retrieve_retry_interval", "50ms", "5s"},
+	{"wal_retrieve_retry_interval", "", "5s"},
 	{"primary_slot_name", "regent_", ""},
 	{"log_directory", "/", "log"},
 	{"external_pid_file", "/", "external.pid"},
@@ -133,8 +133,9 @@ detach_from(const char *instance)
 
 		if (setting == NULL || setting->source >= PGC_S_ARGV)
 			continue;
-		value = GetConfigOptionByName(detached[i].name, NULL, false);
-		if (strncmp(value, detached[i].prefix, strlen(detached[i].prefix)) == 0)
+		/* A check of privileges would need the catalogue, which a postmaster cannot read. */
+		value = GetConfigOption(detached[i].name, false, false);
+		if (value != NULL && strncmp(value, detached[i].prefix, strlen(detached[i].prefix)) == 0)
 			SetConfigOption(detached[i].name, detached[i].value, PGC_POSTMASTER, PGC_S_OVERRIDE);
 	}
 }
