@@ -139,16 +139,20 @@ async fn the_certificate_counts_that_the_server_shows() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_locked_catalogue_costs_one_connection_and_hides_no_wrong_file() {
-    let bench = Bench::with(|settings| Settings { sql_timeout: Duration::from_secs(5), ..settings });
+    let bench = Bench::with(|mut settings| {
+        settings.parameters.insert("autovacuum".into(), "off".into());
+        Settings { sql_timeout: Duration::from_secs(5), ..settings }
+    });
     let a = bench.primary("a").await;
     let holder = connect(&a).await;
     holder.batch_execute("begin; lock pg_collation").await.unwrap();
     let mut inspector = Inspector::default();
     assert_eq!(a.inspect(&mut inspector).await.map(|found| found.service), Some(None));
     // It has waited for as long as the time between two inspections.
-    fs::write(a.settings().data_dir.join("pg_hba.conf"), "# nothing\n").unwrap();
+    let rules = a.settings().data_dir.join("pg_hba.conf");
+    fs::set_permissions(rules, fs::Permissions::from_mode(0o000)).unwrap();
     let found = a.inspect(&mut inspector).await.expect("it is due").start_obstacles.concat();
-    assert!(found.ends_with("(hba_file) has no rule"), "{found}");
+    assert!(found.ends_with("pg_hba.conf (hba_file)"), "{found}");
     let waiting = "select count(*) from pg_locks where not granted";
     assert_eq!(holder.query_one(waiting, &[]).await.unwrap().get::<_, i64>(0), 1);
 }

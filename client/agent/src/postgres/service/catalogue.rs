@@ -67,6 +67,7 @@ const AUTHORITY: &str = "ssl_ca_file";
 /// How long the list of a machine's locales may take.
 const PATIENCE: Duration = Duration::from_secs(5);
 
+#[derive(Debug)]
 pub(super) struct Answer {
     /// Without what only the machine knows: its TLS, and the locales that it lacks.
     pub(super) service: Service,

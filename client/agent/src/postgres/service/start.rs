@@ -45,7 +45,12 @@ impl Server {
         };
         let mut files = tls_files(&filed, self.data_dir());
         let beside = self.settings.main_file(self.data_dir()).with_file_name("pg_hba.conf");
-        files.insert(RULES, filed.get(RULES).map_or(beside, |file| self.data_dir().join(file)));
+        let rules = filed.get(RULES).map_or(beside, |file| self.data_dir().join(file));
+        // At a start, the agent writes its own lines into this file of a server that it has made, if it can.
+        let is_adopted = self.settings.own.is_some();
+        if is_adopted || tokio::fs::metadata(&rules).await.is_ok() {
+            files.insert(RULES, rules);
+        }
         for (parameter, path) in &files {
             if !self.can_read(path).await {
                 obstacles.push(format!("PostgreSQL's user cannot read {} ({parameter})", path.display()));
@@ -55,7 +60,7 @@ impl Server {
         let settings = self.settings.clone();
         let found = off_thread(move || {
             Ok([
-                missing_rules(&files),
+                if is_adopted { missing_rules(&files) } else { None },
                 missing_library(&settings, &filed),
                 tls_mistake(&settings, &files, &filed),
             ])
@@ -143,6 +148,18 @@ fn is_of_another_certificate(key: &str, certificates: &str) -> Option<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_with_comments_alone_has_no_rule() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = BTreeMap::from([(RULES, dir.path().join("pg_hba.conf"))]);
+        for (text, is_named) in
+            [("", true), (" # local all all peer\n\n", true), ("# one\nlocal all all peer\n", false)]
+        {
+            fs::write(&files[RULES], text).unwrap();
+            assert_eq!(missing_rules(&files).is_some(), is_named, "{text}");
+        }
+    }
 
     #[test]
     fn a_key_is_private_to_its_user_or_to_root_and_a_group() {
