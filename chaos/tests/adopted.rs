@@ -52,6 +52,8 @@ fn a_primary_and_its_standby_are_adopted_switched_and_released() {
     assert!(bench.postmaster(EAST) == pid && bench.conf(EAST) == conf_east, "a dry run changed something");
 
     // The primary restarts once. It is what it was before, with the gate.
+    bench.sql(EAST, "alter system set archive_mode = on");
+    bench.sql(EAST, "alter system set archive_command = 'false'");
     bench.agent(0, EAST, &["adopt"]);
     assert!(
         bench.conf(EAST).starts_with(&conf_east)
@@ -79,8 +81,15 @@ fn a_primary_and_its_standby_are_adopted_switched_and_released() {
     assert_eq!(bench.identity_of_data(WEST), made, "it was cloned");
     assert!(!bench.auto(WEST).contains("primary_conninfo"), "{}", bench.auto(WEST));
 
-    // They are a group like any other.
-    bench.regent(0, &["switchover", "orders", "--to", "orders-us-west", "--yes"]);
+    // They are a group like any other. A primary with an archive that fails moves only by force.
+    bench.sql(EAST, "select pg_switch_wal()");
+    bench.until("the archive fails", || {
+        bench.sql(EAST, "select failed_count > 2 from pg_stat_archiver") == "t"
+    });
+    let why = bench.regent(6, &["switchover", "orders", "--yes", "--wait", "3s"]);
+    assert!(why.contains("archive_command") && why.contains("--force"), "{why}");
+    let plan = bench.regent(0, &["switchover", "orders", "--to", "orders-us-west", "--yes", "--force"]);
+    assert!(plan.contains("The archive may keep a gap"), "{plan}");
     bench.until("the new primary writes", || bench.try_sql(WEST, "insert into t values (3)").is_ok());
     bench.until("the old one follows", || bench.heir().as_deref() == Some("orders-us-east"));
     bench.until("the row is there", || bench.sql(EAST, "select count(*) from t") == "3");

@@ -30,13 +30,16 @@ pub struct RegionConfig<'a> {
     pub postgres: Vec<SocketAddr>,
     /// The networks from which PostgreSQL accepts connections.
     pub networks: &'a str,
+    /// Whether PostgreSQL archives its WAL.
+    pub archives: bool,
     /// The longest round trip to expect.
     pub max_round_trip_ms: u64,
     /// The certificates of node and agent. `None`: without TLS.
     pub tls: [Option<TlsFiles>; 2],
 }
 
-/// Most servers archive their WAL, and stop only when that is done.
+/// Most servers archive their WAL, and stop only when that is done. This archive keeps nothing, of which the status warns
+/// after some failovers.
 pub const ARCHIVE: &str = "archive_mode = 'on'\narchive_command = 'true'\n";
 
 /// Nodes refuse members of a cluster with another name.
@@ -105,7 +108,8 @@ impl RegionConfig<'_> {
              log_file = \"{dir}/postgres.log\"\nadvertise = \"{own}\"\n\
              networks = [\"{networks}\"]\nreplication_password = \"demo\"\n\n\
              [postgres.parameters]\ndynamic_shared_memory_type = \"mmap\"\nwal_keep_size = \"32MB\"\n\
-             min_wal_size = \"32MB\"\n{ARCHIVE}\n[routes]\n",
+             min_wal_size = \"32MB\"\n{archive}\n[routes]\n",
+            archive = if self.archives { ARCHIVE } else { "" },
             bin = self.postgres_bin.display(),
             dir = self.dir.display(),
             durable = self.durable.display(),

@@ -63,6 +63,7 @@ pub struct Cluster {
     run: RunDir,
     programs: Programs,
     instances: usize,
+    archives: bool,
     wrong_build: Option<&'static WrongBuild>,
     certificates: Certificates,
     /// How the clients of the harness use TLS. `None`: not at all.
@@ -115,6 +116,8 @@ pub struct Options {
     pub tls: bool,
     /// Whether the server of the first region was there before Regent. [`Cluster::adopt`] starts its agent.
     pub adopted: bool,
+    /// Whether the servers archive their WAL.
+    pub archives: bool,
 }
 
 /// What connects the regions.
@@ -138,6 +141,7 @@ impl Options {
             older: None,
             tls: true,
             adopted: false,
+            archives: false,
         }
     }
 
@@ -155,6 +159,7 @@ impl Options {
             older: None,
             tls: true,
             adopted: false,
+            archives: false,
         }
     }
 }
@@ -167,15 +172,26 @@ impl Cluster {
 
     /// The same with other options.
     pub fn start_with(programs: Programs, options: Options) -> anyhow::Result<Cluster> {
-        let Options { network, instances, shim, disks, ttl, wrong_build, count_flushes, older, tls, adopted } =
-            options;
+        let Options {
+            network,
+            instances,
+            shim,
+            disks,
+            ttl,
+            wrong_build,
+            count_flushes,
+            older,
+            tls,
+            adopted,
+            archives,
+        } = options;
         let network = match network {
             ChosenNetwork::Relays(round_trips) => Network::Relays(Relays::start()?, round_trips),
             ChosenNetwork::Emulated(network) => Network::Emulated(network),
         };
         let tls = (tls && older.is_none()).then_some(TlsMode::Required);
         let mut cluster = Cluster::make(programs, network, instances, tls)?;
-        cluster.ttl = ttl;
+        (cluster.ttl, cluster.archives) = (ttl, archives);
         if shim {
             cluster.install_shim()?;
         }
@@ -245,6 +261,7 @@ impl Cluster {
             run,
             programs,
             instances,
+            archives: false,
             wrong_build: None,
             certificates,
             tls_of_clients: tls,

@@ -163,6 +163,7 @@ impl Cluster {
         let [node, agent] = here.tls;
         let tls = [(Caller::Node(region), node), (Caller::Agent(region), agent)];
         let config = RegionConfig {
+            archives: self.archives,
             region,
             dir: &dir,
             durable: &durable,

@@ -224,7 +224,8 @@ impl Setting {
     /// Whether one cluster can play scenarios of both. Mode and links do not matter, because they are changed
     /// between scenarios.
     pub(super) fn can_share_cluster(&self, other: &Setting) -> bool {
-        let cluster = |of: &Setting| (of.instances, of.round_trips, of.ttl, of.shim, of.disks, of.adopted);
+        let cluster =
+            |of: &Setting| (of.instances, of.round_trips, of.ttl, of.shim, of.disks, of.adopted, of.archives);
         cluster(self) == cluster(other)
     }
 }

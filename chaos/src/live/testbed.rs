@@ -91,6 +91,7 @@ impl Testbed {
             options.disks = (0..setting.regions()).collect();
         }
         (options.ttl, options.wrong_build, options.adopted) = (setting.ttl, wrong_build, setting.adopted);
+        options.archives = setting.archives;
         let (cluster, account) = setup::start_with(options).await?;
         let (links, unanswered) = (Change::default(), BTreeSet::new());
         Ok(Testbed {

@@ -93,7 +93,7 @@ pub fn setting() -> Setting {
     let near = [10, 20, 20].map(Duration::from_millis);
     // The number of distances is that of the pairs of three regions.
     let round_trips = RoundTrips::of(3, &near).unwrap_or(RoundTrips::USUAL);
-    Setting { round_trips, ..Setting::default() }
+    Setting { round_trips, archives: true, ..Setting::default() }
 }
 
 /// What days are drawn from.

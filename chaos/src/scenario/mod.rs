@@ -111,6 +111,8 @@ pub struct Setting {
     pub disks: bool,
     /// Whether the first primary is a server with Debian's defaults that Regent has adopted.
     pub adopted: bool,
+    /// Whether the servers archive their WAL.
+    pub archives: bool,
 }
 
 impl Default for Setting {
@@ -125,6 +127,7 @@ impl Default for Setting {
             shim: false,
             disks: false,
             adopted: false,
+            archives: false,
         }
     }
 }

@@ -174,6 +174,7 @@ impl Entry {
             shim,
             disks,
             adopted: false,
+            archives: false,
         })
     }
 }

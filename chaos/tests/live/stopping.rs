@@ -98,29 +98,3 @@ fn a_frozen_receiver_holds_up_neither_a_shutdown_nor_a_switchover_nor_a_stop_by_
         .await
     });
 }
-
-#[test]
-fn a_primary_with_an_archive_that_fails_moves_only_by_force() {
-    play(async |stage| {
-        let archive = |stage: &Stage, change: &str| {
-            as_superuser(&stage.cluster, HOME, &format!("alter system {change}"))?;
-            as_superuser(&stage.cluster, HOME, "select pg_reload_conf()")
-        };
-        moves(stage, async |stage| {
-            archive(stage, "set archive_command = 'false'")?;
-            let fails = || {
-                as_superuser(&stage.cluster, HOME, "select pg_switch_wal()").ok()?;
-                let said = stage.regent_ends(1, &["status"]).ok()?;
-                said.contains("archive_command fails").then_some(())
-            };
-            stage.seen("the status names the archive", fails).await?;
-            let said = stage.regent_ends(6, &["switchover", GROUP, "--yes", "--wait", "2s"])?;
-            ensure!(said.contains("archive_command fails"), "{said}");
-            let said = stage.carried_out(&["switchover", GROUP, "--yes", "--force"]).await?;
-            ensure!(said.contains("The archive may keep a gap"), "{said}");
-            stage.seen("the old primary runs again", || archive(stage, "reset archive_command").ok()).await?;
-            Ok(())
-        })
-        .await
-    });
-}
