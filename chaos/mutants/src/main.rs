@@ -3,8 +3,7 @@
 //!
 //! A check that cannot fail is no check. So the command fails when
 //! - no level catches a mutant (a panic is no check, and does not count),
-//! - no mutant breaks a theorem of the world first, unless `worlds::UNAIMED` names the theorem and the
-//!   reason,
+//! - no mutant breaks a theorem of the world first,
 //! - a level objects to the rules as they are.
 //!
 //! The rules can be switched off only in a build with the cargo feature `mutants`, which no shipped build

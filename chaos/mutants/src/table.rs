@@ -11,8 +11,7 @@ use crate::levels::{Broke, Caught, Level};
 use crate::{Options, worlds};
 
 /// Asks the levels about each mutant and prints their answers. Returns whether every mutant was caught. If
-/// all mutants were asked about, one of them must also have broken each theorem of the world first. Theorems
-/// in `worlds::UNAIMED` are exempt.
+/// all mutants were asked about, one of them must also have broken each theorem of the world first.
 pub fn print(options: &Options, mutants: &[Mutant], levels: Vec<Box<dyn Level>>) -> anyhow::Result<bool> {
     let mut asked: Vec<Asked> = levels.into_iter().map(Asked::new).collect();
     println!(
@@ -42,16 +41,10 @@ pub fn print(options: &Options, mutants: &[Mutant], levels: Vec<Box<dyn Level>>)
             judged - silent.len()
         );
     }
-    let mut shown = true;
     for theorem in &silent {
-        let why = worlds::UNAIMED.iter().find(|(known, _)| known == theorem).map(|(_, why)| *why);
-        println!(
-            "  no mutant breaks this one first: {theorem}{}",
-            why.map(|why| format!(" ({why})")).unwrap_or_default()
-        );
-        shown &= why.is_some();
+        println!("  no mutant breaks this one first: {theorem}");
     }
-    Ok(missed.is_empty() && shown)
+    Ok(missed.is_empty() && silent.is_empty())
 }
 
 /// The mutants with these names, or all if there are no names.

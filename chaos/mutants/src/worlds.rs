@@ -37,12 +37,13 @@ impl Level for Worlds {
 
 /// For each theorem, a mutant that breaks it before any other theorem, and a profile in which it does. They
 /// are tried separately, because the quicker levels leave the worlds little to notice.
-pub const AIMED: [(Theorem, Mutant, &str); 14] = [
+pub const AIMED: [(Theorem, Mutant, &str); Theorem::ALL.len()] = [
     (Theorem::PersistBeforeSend, Mutant::VoteNotDurable, "small"),
     (Theorem::Epochs, Mutant::AppliedGoesBack, "small"),
     (Theorem::PromotedOnlyAfterVotes, Mutant::NoDriftMargin, "small"),
     (Theorem::LinearizableAssignment, Mutant::MinorityRead, "small"),
-    (Theorem::HungGivesUp, Mutant::HungKeepsOffice, "small"),
+    (Theorem::HungGivesUp, Mutant::HungKeepsOffice, "isolation"),
+    (Theorem::NoNeedlessPromotion, Mutant::StallIsDead, "calm"),
     (Theorem::LossIsAccounted, Mutant::RewoundUnkept, "small"),
     (Theorem::Subscriptions, Mutant::PublisherToldAtOnce, "sync"),
     (Theorem::Watch, Mutant::ChangeForgotten, "leaderless"),
@@ -53,13 +54,6 @@ pub const AIMED: [(Theorem, Mutant, &str); 14] = [
     (Theorem::HandedOverWhole, Mutant::HandsOverUnasked, "small"),
     (Theorem::BoundedQueues, Mutant::NeverBacksOff, "failover"),
 ];
-
-/// Theorems that no mutant is known to break first, and why. Only the unit tests of these checks show that
-/// they can fail.
-pub const UNAIMED: [(Theorem, &str); 1] = [(
-    Theorem::NoNeedlessPromotion,
-    "without faults, only a silent primary is replaced, and no rule can make it silent",
-)];
 
 /// Searches a profile for a world in which that mutant breaks that theorem first.
 pub fn aimed(theorem: Theorem, mutant: Mutant, profile: &str) -> anyhow::Result<Option<Caught>> {
