@@ -109,6 +109,10 @@ impl Connection {
         self.options.timeout
     }
 
+    fn head_start(&self) -> Duration {
+        (self.timeout() / HEAD_START_PARTS).min(LONGEST_HEAD_START)
+    }
+
     /// A call that changes nothing. The nodes are asked again and again until the deadline.
     pub async fn read<T, F>(&self, call: impl Fn(Attempt) -> F) -> Result<T, Error>
     where
@@ -116,7 +120,7 @@ impl Connection {
     {
         let mut failures = Failures::new(self);
         let attempt = |index: usize, limit: Duration| self.links[index].attempt(limit, &call);
-        let mut attempts = self.attempts(Instant::now() + self.timeout(), &attempt);
+        let mut attempts = self.attempts(Instant::now() + self.timeout(), Duration::ZERO, &attempt);
         while let Some((index, result)) = attempts.next().await {
             match result {
                 Ok(answer) => return Ok(self.stay(index, answer)),
@@ -137,7 +141,8 @@ impl Connection {
         // The connection is new and accepted. On any other, a failure would not tell whether the request was
         // carried out. Only the connections are made side by side.
         let connect = |index: usize, limit: Duration| self.links[index].connect_anew(limit);
-        let mut connections = self.attempts(deadline, &connect);
+        // A near node that cannot would otherwise be connected first every time, and keep the change from a distant one.
+        let mut connections = self.attempts(deadline, self.head_start(), &connect);
         while let Some((index, result)) = connections.next().await {
             let left = deadline.saturating_duration_since(Instant::now());
             let channel = match result {
@@ -179,7 +184,7 @@ impl Connection {
         let mut failures = BTreeMap::new();
         let mut stream = None;
         let attempt = |index: usize, limit: Duration| self.links[index].attempt(limit, &call);
-        let mut attempts = self.attempts(Instant::now() + self.timeout(), &attempt);
+        let mut attempts = self.attempts(Instant::now() + self.timeout(), Duration::ZERO, &attempt);
         while let Some((index, result)) = attempts.next().await {
             let endpoint = self.links[index].name.clone();
             match result {
@@ -200,15 +205,21 @@ impl Connection {
     }
 
     /// The results of attempts at all nodes until the deadline, each with the index of its node. `attempt` gets that
-    /// index, and the time that is left. A node has one attempt at a time.
-    fn attempts<T, A, G>(&self, deadline: Instant, attempt: &A) -> impl Stream<Item = (usize, T)> + Unpin
+    /// index, and the time that is left. A node has one attempt at a time. After a failure it waits for `rest`, unless
+    /// all nodes have failed.
+    fn attempts<T, A, G>(
+        &self,
+        deadline: Instant,
+        rest: Duration,
+        attempt: &A,
+    ) -> impl Stream<Item = (usize, T)> + Unpin
     where
         A: Fn(usize, Duration) -> G,
         G: Future<Output = T>,
     {
         let preferred = self.preferred.load(Ordering::Relaxed);
-        let all_begin = Instant::now() + (self.timeout() / HEAD_START_PARTS).min(LONGEST_HEAD_START);
-        // The last place whose node may begin before that time.
+        let all_begin = Instant::now() + self.head_start();
+        // The number of nodes that have failed. Before that time, it is the last place whose node may begin.
         let turn = watch::Sender::new(0);
         let mut attempts = SelectAll::new();
         for place in 0..self.width() {
@@ -217,12 +228,15 @@ impl Connection {
             self.links[index].target.prepare();
             attempts.push(Box::pin(stream! {
                 let _ = timeout_at(all_begin, until_turn(&turn, place)).await;
-                let mut backoff = Backoff::new();
+                let (mut backoff, mut has_failed) = (Backoff::new(), false);
                 while Instant::now() < deadline {
                     let result = attempt(index, deadline.saturating_duration_since(Instant::now())).await;
                     yield (index, result);
                     // The caller wants another result, so this one has not helped.
-                    turn.send_modify(|turn| *turn = (place + 1).max(*turn));
+                    if !std::mem::replace(&mut has_failed, true) {
+                        turn.send_modify(|turn| *turn += 1);
+                    }
+                    let _ = timeout_at(deadline.min(Instant::now() + rest), until_turn(&turn, self.width())).await;
                     sleep_until(deadline.min(Instant::now() + backoff.wait())).await;
                 }
             }));

@@ -71,14 +71,24 @@ async fn a_dead_endpoint_is_passed_over_and_the_good_one_kept() {
 
 #[tokio::test]
 async fn a_node_that_cannot_is_passed_over() {
-    let unable = || Script::Say(Status::unavailable("no majority of witnesses answered"));
-    let (one, two) = (Node::start(scripted([unable()])).await, Node::start(scripted([])).await);
+    let unable = (0..100).map(|_| Script::Say(Status::unavailable("no majority of witnesses answered")));
+    let (one, two) = (Node::start(scripted(unable)).await, Node::start(scripted([])).await);
     let found = client(&[&one, &two]).primary(&orders(), Consistency::Local).await.unwrap();
     assert_eq!(found.epoch.0, 7);
-    assert_eq!(
-        (one.calls(), two.calls()),
-        (vec!["primary, local".into()], vec!["primary, local".to_owned()])
-    );
+    assert_eq!(two.calls(), ["primary, local"]);
+    assert!(!one.calls().is_empty());
+}
+
+#[tokio::test]
+async fn a_node_that_cannot_make_a_change_leaves_the_others_time_to_connect() {
+    let near = Node::start(scripted([Script::Say(Status::unavailable("no leader"))])).await;
+    let distant = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoints = [near.endpoint(), distant.local_addr().unwrap().to_string()];
+    let client = Client::with_options(endpoints, within(Duration::from_secs(10))).unwrap();
+    let began = Instant::now();
+    client.create_group(NewGroup::new(orders())).await.unwrap();
+    assert!(began.elapsed() >= Duration::from_millis(500), "asked again after {:?}", began.elapsed());
+    assert_eq!(near.calls().len(), 2);
 }
 
 /// Ten endpoints. The first ones hang, and the last needs more than a tenth of the time.
@@ -198,7 +208,7 @@ async fn what_every_node_would_say_is_not_asked_twice() {
 #[tokio::test]
 async fn a_change_that_needs_newer_processes_names_them() {
     let behind = Outdated { nodes: vec![NodeId(2)], instances: vec!["west".parse().unwrap()] };
-    let old = Node::start(scripted([Script::Say(Status::unimplemented(""))])).await;
+    let old = Node::start(scripted((0..100).map(|_| Script::Say(Status::unimplemented(""))))).await;
     let new = Node::start(scripted([Script::Say(outdated(&behind))])).await;
     let west = "west".parse().unwrap();
     let error = client(&[&old, &new]).set_removed(&orders(), &west, true).await.unwrap_err();
