@@ -88,6 +88,8 @@ async fn settings_are_compared_as_clients_get_them() {
         assert_eq!(names(comparison.differences(Concern::Speed)), notes, "{on_primary} and {on_standby}");
         assert_eq!(comparison.lacks(), lacks);
     }
+    let log = fs::read_to_string(&a.settings().log_file).unwrap();
+    assert!(!log.contains("with files as"), "the inspections fill the log: {log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

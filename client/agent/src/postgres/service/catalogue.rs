@@ -79,6 +79,8 @@ pub(super) struct Answer {
 }
 
 pub(super) async fn ask(client: &Client) -> Result<Answer, Error> {
+    // `pg_file_settings` logs each optional file that is missing, with the whole statement. That would fill the log.
+    client.batch_execute("set log_min_messages = fatal").await?;
     let mut parameters: BTreeMap<String, Parameter> =
         client.query(PARAMETERS, &[]).await?.iter().filter_map(parameter).collect();
     let machine = client.query_one(MACHINE, &[]).await?;
