@@ -8,6 +8,7 @@
  *	origin.c		tells an instance from a copy of its data directory
  *	restored.c		a database that was restored from a backup
  *	commits.c		tells the agent whether clients' commits succeed
+ *	test_commit.c	the commit with which the agent tests the disk
  *	subscription.c	what an apply worker reports to its publisher
  *	wait.c			waits for a lease and confirmation, refuses, ends sessions
  *	hooks.c			the hooks in PostgreSQL that call the gate
@@ -105,6 +106,11 @@ extern void commits_startup(void);
 extern void commit_begins(void);
 extern void commit_ends(XLogRecPtr end);
 
+/* ---------- test_commit.c ---------- */
+
+extern bool is_test_commit;
+extern void flush_test_record(void);
+
 /* ---------- subscription.c ---------- */
 
 extern void gate_subscription(void);
@@ -137,6 +143,7 @@ extern void look_hooks(void);
 
 /* ---------- read_only.c ---------- */
 
+extern uint64 unleased_ns(void);
 extern struct config_generic *find_setting(const char *name);
 extern void show_hooks(void);
 

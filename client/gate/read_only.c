@@ -37,16 +37,16 @@
 static bool *in_hot_standby = NULL;
 static GucShowHook show_recovery = NULL;
 
-/* Has a server that could be the primary been without a lease for longer than a gap? */
-static bool
-lacks_lease(void)
+/* For how long a server that could be the primary has been without a lease; 0 for any other. */
+uint64
+unleased_ns(void)
 {
 	uint64		now;
 	uint64		ended;
 	uint64		since;
 
 	if (!commits_are_gated() || RecoveryInProgress())
-		return false;
+		return 0;
 	if (!lease_is_open())
 		refresh_mapping();
 	since = pg_atomic_read_u64(&counters->unleased_since);
@@ -54,7 +54,7 @@ lacks_lease(void)
 	{
 		if (since != LEASED)
 			pg_atomic_write_u64(&counters->unleased_since, LEASED);
-		return false;
+		return 0;
 	}
 
 	/*
@@ -68,7 +68,13 @@ lacks_lease(void)
 		since = since != 0 && ended != 0 ? ended : now;
 		pg_atomic_write_u64(&counters->unleased_since, since);
 	}
-	return now >= since + GAP_NS;
+	return now > since ? now - since : 0;
+}
+
+static bool
+lacks_lease(void)
+{
+	return unleased_ns() >= GAP_NS;
 }
 
 /*

@@ -150,6 +150,10 @@ _PG_init(void)
 	DefineCustomBoolVariable("regent.gate_reads",
 							 "Answer reads, too, only under a lease.",
 							 NULL, &gate_reads, false, PGC_SUSET, 0, NULL, NULL, NULL);
+	DefineCustomBoolVariable("regent.test_commit",
+							 "The agent tests the disk with this transaction.",
+							 NULL, &is_test_commit, false, PGC_SUSET,
+							 GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE, NULL, NULL, NULL);
 #if PG_VERSION_NUM >= 150000
 	MarkGUCPrefixReserved("regent");
 #else

@@ -24,6 +24,9 @@
  */
 #define POLL_MS 5
 
+/* After this time without a lease, another server is most likely the primary. */
+#define FORMER_NS (5000 * NS_PER_MS)
+
 int			commit_wait_ms = 1000;
 
 Counters   *counters = NULL;
@@ -215,6 +218,17 @@ errhint_no_lease(void)
 				   "If it is an instance of a group, start its agent instead.");
 }
 
+/*
+ * A pool keeps a session whose commit was refused, and its clients would never
+ * reach the next primary.  Therefore a former primary ends such sessions.  A lease
+ * that only has a gap is back sooner.
+ */
+static bool
+is_former_primary(void)
+{
+	return MyProcPort != NULL && !is_agent() && lease_is_mapped() && lease_epoch() != 0 && unleased_ns() >= FORMER_NS;
+}
+
 /* The first check: a lease, or an error. */
 void
 require_lease(const char *what)
@@ -222,9 +236,12 @@ require_lease(const char *what)
 	bool		confirmed;
 
 	if (wait_for_lease(what, false, InvalidXLogRecPtr, &confirmed))
+	{
+		(void) unleased_ns();	/* notes that an earlier gap is over */
 		return;
+	}
 	pg_atomic_fetch_add_u64(&counters->refused, 1);
-	ereport(ERROR,
+	ereport(is_former_primary() ? FATAL : ERROR,
 			(errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
 			 errmsg("%s refused: this server holds no lease to be primary", what),
 			 errdetail_no_lease(confirmed),

@@ -269,6 +269,12 @@ fn readable(status: GroupStatus) -> Vec<InstanceStatus> {
         streams && !tagged && one.heard.is_some_and(|heard| heard < UNHEARD)
     };
     let mut found: Vec<InstanceStatus> = instances.into_iter().filter(offered).collect();
+    // A reader sees only what is replayed.
+    for one in &mut found {
+        let unreplayed =
+            one.position.map_or(0, |position| position.flushed.0.saturating_sub(position.replayed.0));
+        one.lag_bytes = one.lag_bytes.map(|unreceived| unreceived.saturating_add(unreplayed));
+    }
     found.sort_by_key(|one| one.lag_bytes.unwrap_or(u64::MAX));
     found
 }

@@ -118,7 +118,7 @@ fn syntax(name: &str, text: &str, error: &TomlError) -> Problem {
     let value = there.split_once('=').map_or("", |(_, value)| value.trim_start());
     let remedy = if there.contains(['“', '”', '‘', '’', '„', '\u{a0}']) {
         "; it has a typographic quote or space: type it again with plain ones"
-    } else if value.starts_with(|first: char| first.is_alphabetic() || matches!(first, '/' | '*' | ':')) {
+    } else if is_bare_text(value) {
         "; a text needs quotes, like region = \"us-east\""
     } else {
         ""
@@ -126,4 +126,10 @@ fn syntax(name: &str, text: &str, error: &TomlError) -> Problem {
     let words: Vec<&str> = error.message().split_whitespace().collect();
     let what = format!("this line is not valid TOML: {}{remedy}", words.join(" "));
     Problem { place: format!("{name}:{number}"), key: String::new(), what }
+}
+
+/// Whether a value without quotes is no number, truth or time either, like `64MB` or `10.1.0.10`.
+fn is_bare_text(value: &str) -> bool {
+    let is_bare = value.starts_with(|first: char| !matches!(first, '"' | '\'' | '[' | '{' | '#'));
+    is_bare && ImDocument::parse(format!("key = {value}")).is_err()
 }

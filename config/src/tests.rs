@@ -196,6 +196,8 @@ fn what_is_wrong_is_said_with_its_place_and_an_example() {
         ("region = \"us-east\"", "", "x.toml: region: missing. Add it, like region = \"us-east\""),
         ("\"us-east\"", "us-east", "x.toml:1: this line is not valid TOML: invalid string"),
         ("\"us-east\"", "us-east", "; a text needs quotes, like region = \"us-east\""),
+        ("\"64MB\"", "64MB", "; a text needs quotes"),
+        ("\"10.1.0.10:7400\"", "10.1.0.10:7400", "; a text needs quotes"),
         ("\"us-east\"", "“us-east”", "type it again with plain ones"),
         (
             "\"10.1.0.10:7400\"",

@@ -136,6 +136,7 @@ fn protection(config: &Config, tls: Option<&Tls>) -> Protection {
         certificate_expires_unix_ms: tls.map(Tls::expires_unix_ms),
         certificate_needs_renewal: tls.is_some_and(Tls::needs_renewal),
         plain: tls.map(|tls| plain(tls.plain_peers(Instant::now()))).unwrap_or_default(),
+        expiring_callers: tls.map(Tls::expiring_callers).unwrap_or_default(),
     }
 }
 

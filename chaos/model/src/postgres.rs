@@ -35,6 +35,7 @@ impl Postgres {
             following: self.following.clone(),
             turned: self.role == Role::Standby && self.following.is_some(),
             asks: self.role == Role::Standby,
+            supply: regent_core::agent::Supply::Unknown,
             stops: false,
             broken: false,
             position: Position::default(),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use nix::sys::signal::Signal;
-use regent_agent::postgres::DEFAULTS;
+use regent_agent::postgres::defaults;
 
 use super::contestant::State;
 use super::fault::{Fault, HOME};
@@ -41,7 +41,7 @@ const COMMON: [(&str, &str); 4] = [
 
 /// The settings of every server: see `docs/race.md`. Each contestant chooses its own `wal_level`.
 pub fn settings() -> impl Iterator<Item = (&'static str, &'static str)> {
-    COMMON.into_iter().chain(DEFAULTS).filter(|(name, _)| *name != "wal_level")
+    COMMON.into_iter().chain(defaults()).filter(|(name, _)| *name != "wal_level")
 }
 
 pub struct Site {

@@ -186,6 +186,7 @@ impl Postgres {
             following: self.following.as_ref().map(|(upstream, _)| upstream.clone()),
             turned: self.role == Role::Standby,
             asks: self.role == Role::Standby && !self.gets_histories(),
+            supply: regent_core::agent::Supply::Unknown,
             position: Position { timeline: self.timeline(), received: end, flushed, replayed: flushed },
             standbys: self.said.iter().map(|(name, said)| (name.clone(), Lsn(*said))).collect(),
             behind: BTreeMap::new(), // without this, the same standbys continue to confirm

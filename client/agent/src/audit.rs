@@ -52,7 +52,7 @@ impl Audit {
                 json!({ "event": "acted", "epoch": epoch, "reason": reason })
             }
             Note::Promoted(epoch) => {
-                tracing::warn!(%epoch, "PostgreSQL is promoted");
+                tracing::warn!(%epoch, "PostgreSQL runs as the primary");
                 json!({ "event": "promoted", "epoch": epoch })
             }
             Note::Opened(epoch) => {

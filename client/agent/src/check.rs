@@ -61,14 +61,19 @@ pub(super) async fn examine(config: &mut Config) -> Vec<Finding> {
 
 /// The server as the start needs it, or everything that keeps the agent from starting.
 pub(super) fn prepare(config: &Config) -> Result<Server, Vec<AgentError>> {
+    let record = Store::read(&config.state_dir, &config.full_name());
+    let is_new = matches!(record, Ok(None));
     let server = || -> Result<Server, AgentError> {
         let own = adoption::Record::load(&config.state_dir)?.map(|record| record.own);
         let server = Server::new(Settings { own, ..config.server()? })?;
         server.expect_own()?;
+        // An agent that has run before is an instance of its group, and says this in the status.
+        if is_new {
+            server.expect_given()?;
+        }
         Ok(server)
     };
-    let record = Store::read(&config.state_dir, &config.full_name());
-    let fresh = matches!(record, Ok(None)) && is_empty(&config.postgres.data_dir);
+    let fresh = is_new && is_empty(&config.postgres.data_dir);
     let lease = config.lease_path();
     let lease = if lease.exists() { &lease } else { &config.postgres.run_dir };
     let files = [Some(&config.state_dir), config.audit.as_ref(), Some(lease)];
@@ -157,6 +162,9 @@ pub(super) async fn look(config: &Config, server: &Server, known: bool) -> Vec<F
             found.push(fault("postgres.data_dir", format!("it has {what}")))
         }
         Ok(Directory::Cluster(_)) => {
+            found.extend(
+                server.expect_given().err().map(|error| fault("postgres.data_dir", error.to_string())),
+            );
             found.extend(server.expect_replaceable().err().map(|error| {
                 let what =
                     format!("this instance works, but could not be copied again if that is needed: {error}");

@@ -203,6 +203,9 @@ pub struct PostgresConfig {
     /// The common names of the certificates with which the other instances log in, instead of a password.
     #[serde(default, deserialize_with = "regent_config::list")]
     pub replication_certificates: Vec<String>,
+    /// The physical slots of receivers outside of the group, which every instance keeps.
+    #[serde(default, deserialize_with = "regent_config::list")]
+    pub slots: Vec<String>,
     /// libpq parameters for connections to an upstream.
     #[serde(default)]
     pub upstream_parameters: ConnectionParameters,
@@ -453,6 +456,7 @@ impl Config {
             networks: postgres.networks.clone(),
             require_tls: postgres.require_tls,
             replication_certificates: postgres.replication_certificates.clone(),
+            slots: postgres.slots.clone(),
             gate: Some(Gate { library: postgres.gate_library.clone(), lease_file: self.lease_path() }),
             log_file: postgres.log_file.clone().unwrap_or(base.log_file),
             parameters: postgres.parameters.clone(),

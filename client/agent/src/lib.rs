@@ -43,6 +43,7 @@ mod replaceable;
 mod replication_role;
 mod slots;
 mod store;
+mod supply;
 mod task_result;
 mod tasks;
 mod work;

@@ -3,9 +3,10 @@
 use super::copies::Copies;
 use super::nearness::Nearness;
 use super::store::Store;
+use super::supply::SupplyWatcher;
 use super::with_causes;
 use crate::postgres::{self, Directory, Inspection, Inspector, Server, SetupMemory, StreamNames};
-use regent_core::agent::{Event, Observation, Upstream};
+use regent_core::agent::{Event, Observation, Supply, Upstream};
 use regent_core::archive::Archive;
 use regent_core::fitness::Trouble;
 use regent_core::ids::{InstanceName, Lsn, Position};
@@ -56,6 +57,8 @@ pub(super) enum About {
     Role,
     /// WAL that is kept for other instances.
     Slots,
+    /// WAL that is kept for receivers outside of the group.
+    OutsideSlots,
     /// Nodes that do not promise the lease.
     Nodes,
     /// Standbys that the primary does not reach.
@@ -75,7 +78,7 @@ impl About {
             About::Lease => ProblemKind::LeaseFileRemoved,
             About::Archive => ProblemKind::ArchiveIncomplete,
             About::Role => ProblemKind::ReplicationRole,
-            About::Slots => ProblemKind::WalKept,
+            About::Slots | About::OutsideSlots => ProblemKind::WalKept,
             About::Nodes => ProblemKind::NodeWithoutPromise,
             About::Reach => ProblemKind::StandbyUnreachable,
             About::Copies => ProblemKind::CopyStreams,
@@ -371,6 +374,7 @@ async fn observe_regularly(server: Arc<Server>, monitor: Arc<Monitor>, events: m
         inspected: Instant::now(),
         nearness: Nearness::default(),
         copies: Copies::default(),
+        supply: SupplyWatcher::default(),
     };
     loop {
         let facts = monitor.take_facts();
@@ -396,6 +400,7 @@ struct Observer {
     inspected: Instant,
     nearness: Nearness,
     copies: Copies,
+    supply: SupplyWatcher,
 }
 
 impl Observer {
@@ -407,6 +412,8 @@ impl Observer {
         // A running server does not lose its gate. After its end, no observation has one.
         seen.gate_armed |=
             seen.locked_out.is_some() && self.last.as_ref().is_some_and(|last| last.gate_armed);
+        let supply =
+            self.supply.note(&self.server, facts.following.as_ref().map(|followed| &followed.at), &seen);
         let observed = match (seen.pid, seen.in_recovery) {
             (None, _) => self.observe_directory(facts.stale, facts.wal_end).await,
             (Some(_), Some(recovering)) if seen.accepting || seen.locked_out.is_some() => {
@@ -415,6 +422,8 @@ impl Observer {
                     .insert(About::Copies, self.copies.warning(&seen.standbys, self.server.names()));
                 let mut observed = running(seen, recovering, facts, self.server.names(), at);
                 self.nearness.note(&observed.standbys);
+                observed.supply = supply;
+                observed.streaming &= supply != Supply::Removed;
                 observed.behind = self.nearness.percent();
                 Some(observed)
             }
@@ -450,7 +459,12 @@ impl Observer {
         }
         Some(match self.server.directory().await {
             Ok(Directory::Missing | Directory::Empty) => Observation::default(),
-            Ok(Directory::Cluster(cluster)) => stopped(&cluster, wal_end.as_ref()),
+            Ok(Directory::Cluster(cluster)) => match self.server.expect_given() {
+                Ok(()) => stopped(&cluster, wal_end.as_ref()),
+                Err(error) => {
+                    Observation { system_id: Some(cluster.system_id), ..refused(error.to_string()) }
+                }
+            },
             Ok(Directory::Foreign { what }) => refused(format!(
                 "{} holds {what}: it is left untouched; point data_dir elsewhere, or move it aside",
                 self.server.settings().data_dir.display()
@@ -528,6 +542,7 @@ fn running(
         streaming: seen.streaming_from.as_ref().is_some_and(streams),
         turned,
         asks: seen.asks,
+        supply: Supply::Unknown,
         following: following.map(|followed| followed.upstream),
         position: Position {
             timeline: seen.timeline.unwrap_or_default(),

@@ -137,7 +137,9 @@ impl ParameterKeeper {
         let mut settings = shared.added_to(&new)?;
         let refused = self.server.refused(&settings.parameters).await?;
         settings.parameters.retain(|name, _| refused.iter().all(|(other, _)| other != name));
+        let had_own_timeout = self.server.settings().has_own_sender_timeout;
         self.server.change_settings(settings).await?;
+        let other_options = had_own_timeout != self.server.settings().has_own_sender_timeout;
         let (own, of_group): (Vec<_>, Vec<_>) =
             refused.into_iter().partition(|(name, _)| new.postgres.parameters.contains_key(name));
         let own = own.into_iter().map(|(name, why)| {
@@ -151,7 +153,10 @@ impl ParameterKeeper {
         }
         let before = std::mem::replace(&mut self.config, new);
         let other_routes = before.routes != self.config.routes;
-        if other_routes || before.postgres.upstream_parameters != self.config.postgres.upstream_parameters {
+        if other_routes
+            || other_options
+            || before.postgres.upstream_parameters != self.config.postgres.upstream_parameters
+        {
             // The core has a standby follow its upstream anew, with the new parameters.
             self.monitor.set_upstream(None);
         }

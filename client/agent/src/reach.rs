@@ -48,10 +48,13 @@ impl ReachWatcher {
         let idle = group.group.electorate.iter().filter(idle);
         self.idle = idle.map(|node| (*node, self.idle.get(node).map_or(1, |looks| looks + 1))).collect();
         let lasting = self.idle.iter().filter(|(_, looks)| **looks >= LASTING).map(|(node, _)| {
+            let others = group.group.electorate.iter().filter(|other| *other != node);
+            let (name, others) = (&group.group.name, others.map(NodeId::to_string).collect::<Vec<_>>().join(","));
             format!(
                 "node {node} runs and does not promise the lease of this primary, so the loss of another node \
                  can stop writes: correct the address of node {node} in the configuration of this agent, or the \
-                 network between them"
+                 network between them. If the node has lost its disk, run `regent electorate {name} {others}` and \
+                 `regent node remove {node}`, and add a node with a new id"
             )
         });
         self.monitor.set_warning(About::Nodes, lasting.collect::<Vec<_>>().join("; "));

@@ -213,6 +213,7 @@ fn differences(present: &Config, new: &mut Config) -> Differences {
         networks,
         require_tls,
         replication_certificates,
+        slots,
         upstream_parameters,
         run_as,
         probe_timeout_ms,
@@ -241,6 +242,7 @@ fn differences(present: &Config, new: &mut Config) -> Differences {
     found.apply("postgres.require_tls", &present.require_tls, require_tls);
     let certificates = &present.replication_certificates;
     found.apply("postgres.replication_certificates", certificates, replication_certificates);
+    found.apply("postgres.slots", &present.slots, slots);
     found.apply("postgres.replication_password", &present.replication_password, replication_password);
     found.apply("postgres.upstream_parameters", &present.upstream_parameters, upstream_parameters);
     found.apply("postgres.probe_timeout_ms", &present.probe_timeout_ms, probe_timeout_ms);

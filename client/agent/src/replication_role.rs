@@ -15,6 +15,9 @@ use std::time::{Duration, Instant};
 
 /// The time between questions to an upstream whether it accepts a new password. Each is a connection.
 const AGAIN: Duration = Duration::from_secs(10);
+/// A mistake looks like the beginning of a change of the password.
+const CHANGED: &str =
+    "postgres.replication_password of this agent has changed. If that is a mistake, correct it. Otherwise ";
 
 pub(super) struct RoleKeeper {
     server: Arc<Server>,
@@ -85,7 +88,7 @@ impl RoleKeeper {
         if !needed_by.is_empty() {
             let names: Vec<&str> = needed_by.into_iter().map(InstanceName::as_str).collect();
             return Some(format!(
-                "role {user} keeps its old password until these agents have the new one as well: {}",
+                "{CHANGED}role {user} keeps its old password until these agents have the new one as well: {}",
                 names.join(", ")
             ));
         }
@@ -114,7 +117,9 @@ impl RoleKeeper {
                 let _ = self.server.ask(&upstream.at).await;
             }
             if self.server.uses_former_password() {
-                return format!("role {user} keeps its old password until every agent has the new one");
+                return format!(
+                    "{CHANGED}role {user} keeps its old password until every agent has the new one"
+                );
             }
             tracing::info!("role {user} has the password of this agent's configuration now");
             // PostgreSQL has the old one. The core has it follow anew, with the new one.

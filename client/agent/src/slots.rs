@@ -24,6 +24,8 @@ use tokio::sync::watch;
 
 /// The time between two looks at the slots.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// The same for the slots of receivers outside of the group. Each look costs a standby a connection to its upstream.
+const OUTSIDE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long an instance must be silent to count as absent.
 const AWAY: Duration = Duration::from_secs(10);
 /// An instance or node that runs is never silent for this long.
@@ -51,6 +53,7 @@ pub(super) fn start(
     monitor: Arc<Monitor>,
     parameters: watch::Sender<GroupParameters>,
 ) {
+    tokio::spawn(keep_outside_slots(server.clone(), monitor.clone()));
     let config = configs.borrow_and_update().clone();
     let client = match config.client() {
         Ok(client) => client,
@@ -81,6 +84,21 @@ pub(super) fn start(
     });
 }
 
+async fn keep_outside_slots(server: Arc<Server>, monitor: Arc<Monitor>) {
+    loop {
+        tokio::time::sleep(OUTSIDE_INTERVAL).await;
+        let mut troubles = Vec::new();
+        if !server.settings().slots.is_empty() {
+            let upstream = monitor.upstream().map(|followed| followed.at);
+            // Other parts of the agent notice a PostgreSQL that does not answer.
+            troubles = server.keep_outside_slots(upstream.as_ref()).await.unwrap_or_default();
+        }
+        let warnings =
+            troubles.iter().map(|trouble| format!("a slot of postgres.slots is not kept: {trouble}"));
+        monitor.set_warning(About::OutsideSlots, warnings.collect::<Vec<_>>().join("; "));
+    }
+}
+
 impl SlotUpdater {
     async fn update(&mut self, monitor: &Monitor) {
         let Some((status, nodes)) = self.group_status().await else { return };
@@ -107,6 +125,11 @@ impl SlotUpdater {
             && let Err(error) = self.server.set_synchronized_slots(&heirs).await
         {
             self.warn(with_causes(&error));
+        }
+        if self.server.settings().failover_slots
+            && let Err(error) = self.server.advance_failover_slots().await
+        {
+            tracing::debug!("the failover slots may not move: {}", with_causes(&error));
         }
         if removed {
             return;

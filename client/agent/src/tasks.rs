@@ -415,11 +415,7 @@ impl Runner {
                 );
             }
             Rewind::Failed { reason } => {
-                return Err(PostgresError::Tool {
-                    program: "pg_rewind".into(),
-                    status: "failed".into(),
-                    output: reason,
-                });
+                return Err(PostgresError::NotRewound(reason));
             }
         }
         Ok(())

@@ -28,6 +28,8 @@ mod life;
 mod locked_out;
 #[path = "postgres/measure.rs"]
 mod measure;
+#[path = "postgres/others.rs"]
+mod others;
 #[path = "postgres/probe.rs"]
 mod probe;
 #[path = "postgres/refusals.rs"]

@@ -233,7 +233,7 @@ pub enum Command {
         /// The group.
         group: GroupName,
         /// The ids of the nodes, separated by commas.
-        #[arg(value_delimiter = ',', required = true, value_name = "NODE,...")]
+        #[arg(value_delimiter = ',', required = true, value_name = "NODE,...", value_parser = node_id)]
         nodes: Vec<u64>,
     },
 }
@@ -278,10 +278,10 @@ pub enum GroupCommand {
         #[arg(long, value_name = "INSTANCE")]
         first: Option<InstanceName>,
         /// How long a promise lasts, in milliseconds. Default: 250.
-        #[arg(long, value_name = "MS")]
+        #[arg(long, value_name = "MS", value_parser = milliseconds)]
         ttl_ms: Option<u64>,
         /// How long the primary may be silent before the nodes vote, in milliseconds. Default: ttl + 150.
-        #[arg(long, value_name = "MS")]
+        #[arg(long, value_name = "MS", value_parser = milliseconds)]
         suspicion_ms: Option<u64>,
         /// How far behind a standby may be and still take over, in bytes of WAL. Default: 16777216.
         #[arg(long, value_name = "BYTES", value_parser = bytes)]
@@ -300,7 +300,7 @@ pub enum GroupCommand {
         #[arg(long, value_name = "POLICY")]
         policy: Option<Policy>,
         /// The ids of the nodes that govern the group, separated by commas. Default: all nodes.
-        #[arg(long, value_delimiter = ',', value_name = "NODE,...")]
+        #[arg(long, value_delimiter = ',', value_name = "NODE,...", value_parser = node_id)]
         electorate: Option<Vec<u64>>,
     },
     /// Changes the mode of a group, or its other terms. Without --mode, what is not named stays. No restart is
@@ -347,10 +347,10 @@ pub struct ModeChange {
 #[derive(Debug, Clone, PartialEq, Eq, Default, clap::Args)]
 pub struct Terms {
     /// How long a promise lasts, in milliseconds.
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = milliseconds)]
     pub ttl_ms: Option<u64>,
     /// How long the primary may be silent before the nodes vote, in milliseconds. At least the ttl.
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = milliseconds)]
     pub suspicion_ms: Option<u64>,
     /// How far behind a standby may be and still take over, in bytes of WAL.
     #[arg(long, value_name = "BYTES", value_parser = bytes)]
@@ -410,6 +410,7 @@ pub enum LeaderCommand {
     /// Moves the Raft leadership to a node and waits until it leads.
     Transfer {
         /// The node's id.
+        #[arg(value_parser = node_id)]
         node: u64,
     },
 }
@@ -425,6 +426,7 @@ pub enum NodeCommand {
     /// Removes a node that governs no group. Its id is never used again.
     Remove {
         /// The node's id.
+        #[arg(value_parser = node_id)]
         node: u64,
     },
 }
@@ -462,6 +464,15 @@ fn mode(text: &str) -> Result<TlsMode, String> {
 fn assignment(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, such as work_mem=64MB")?;
     Ok((name.trim().to_ascii_lowercase(), value.trim().to_owned()))
+}
+
+fn milliseconds(text: &str) -> Result<u64, String> {
+    let number = text.strip_suffix("ms").unwrap_or(text);
+    number.parse().map_err(|_| "expected a whole number of milliseconds, such as 300".to_owned())
+}
+
+fn node_id(text: &str) -> Result<u64, String> {
+    text.parse().map_err(|_| "expected the id of a node, such as 2: `regent status` shows them".to_owned())
 }
 
 /// A number of bytes, as the status and PostgreSQL's parameters show it: 16777216, 16MiB or 16 MB.

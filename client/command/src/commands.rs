@@ -7,7 +7,7 @@ use super::args::{
 use super::exit::Exit;
 use super::planned_change::PlannedChange;
 use super::print::{Failure, Format, Session};
-use super::{changes, config, drain, maintenance, pki, restart};
+use super::{changes, config, drain, maintenance, pki, recreate, restart};
 use futures::StreamExt;
 use regent_client::{Client, Options, Tls};
 use regent_core::ids::{GroupName, InstanceName, NodeId};
@@ -294,7 +294,7 @@ impl<'b> Run<'_, 'b> {
     /// Says what stops, and asks for the name of the group again.
     async fn delete(&mut self, group: &GroupName, yes: bool) -> Outcome {
         let status = self.client.status(std::slice::from_ref(group)).await?;
-        let primary = status.groups.into_iter().find_map(|one| one.primary);
+        let primary = status.groups.iter().find_map(|one| one.primary.clone());
         if let Some(primary) = &primary {
             self.session.remark(&format!(
                 "{group}: no PostgreSQL is stopped, but its primary {primary} acknowledges no commits any more."
@@ -309,14 +309,18 @@ impl<'b> Run<'_, 'b> {
             return Err(Failure::Refused("not confirmed; nothing was changed".into()));
         }
         self.client.delete_group(group).await?;
-        let view =
-            DeletedView { deleted: group.to_string(), last_primary: primary.map(|name| name.to_string()) };
+        let view = DeletedView {
+            deleted: group.to_string(),
+            last_primary: primary.as_ref().map(ToString::to_string),
+        };
         self.session.answer(self.format, &view, || format!("group {group} is deleted\n"))?;
-        if let Some(primary) = &view.last_primary {
-            let undo = format!("regent group create {group} --first {primary}");
+        if let Some((primary, deleted)) = primary.zip(status.groups.first()) {
+            self.session.remark("regent: to go on with its database, run")?;
+            for command in recreate::commands(&deleted.group, &primary, status.nodes.len()) {
+                self.session.remark(&format!("  {command}"))?;
+            }
             self.session.remark(&format!(
-                "regent: to go on with its database, run `{undo}`. If {primary} is lost for good, name \
-                 another instance: docs/troubles.md says which"
+                "If {primary} is lost for good, name another instance: docs/troubles.md says which"
             ))?;
         }
         Ok(Exit::Ok)

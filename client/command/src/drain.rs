@@ -125,7 +125,17 @@ fn of<'a>(status: &'a Status, group: &GroupName) -> Option<&'a GroupStatus> {
 
 /// Why no standby has taken over, as far as a node can tell.
 fn why(status: &Status, group: &GroupName) -> String {
+    let drained = &status.drained;
     let Some(status) = of(status, group) else { return "its state is not known".to_owned() };
+    let standbys = status.instances.iter().filter(|one| Some(&one.name) != status.primary.as_ref());
+    let regions: Vec<&RegionName> = standbys.map(|one| &one.region).collect();
+    if let Some(first) = regions.first()
+        && regions.iter().all(|region| drained.contains(region))
+    {
+        return format!(
+            "all its standbys are in drained regions: `regent undrain {first}` lets one take over"
+        );
+    }
     let off = status.switching.as_ref().filter(|one| Some(&one.from) == status.primary.as_ref());
     if let Some(why) = off.map(|one| one.why.clone()).filter(|why| !why.is_empty()) {
         return format!("its switchover was called off: {why}");

@@ -11,6 +11,7 @@ mod moment;
 mod pki;
 mod planned_change;
 mod print;
+mod recreate;
 mod restart;
 mod switchover;
 

@@ -203,6 +203,8 @@ mutants! {
     DeathCostsEpoch: "A PostgreSQL that dies at every start uses up an epoch each time, although no standby can take over.",
     DivergedStartedForEver: "A diverged standby that fails to start is started again and again, and never rewound.",
     DeathsAddPatience: "A standby that cannot follow is rewound minutes late if its PostgreSQL has died several times before.",
+    RestartLosesSlots: "A primary whose restart takes long steps down, although its subscribers lose their slots by that.",
+    SupplyIgnored: "A standby that only needs some seconds to turn to a new timeline is stopped for a rewind.",
     StuckForEver: "A standby whose replay has stopped for a low parameter is not restarted with a higher one.",
     ReplayingTakenForStray: "A standby that still replays WAL counts as diverged, and is restarted again and again.",
     GlimpseCounts: "A standby that streams for a moment counts as healthy, so one that cannot be rewound is never cloned.",

@@ -15,6 +15,8 @@ pub enum Remark {
     Doubt(InstanceName, Doubt),
     /// The primary stops whatever its archive has left to do.
     ArchiveLeft(Archive),
+    /// This instance is copied or rewound, which the stop of its source ends.
+    CopyEnds { instance: InstanceName, progress: String },
     /// The slot of this subscriber stays behind.
     Subscriber {
         slot: String,
@@ -32,6 +34,14 @@ pub(crate) fn remarks(
 ) -> Vec<Remark> {
     let of_successor = doubts(group, view, to).into_iter().filter(|doubt| doubt.degree() == Degree::Problem);
     let mut remarks: Vec<Remark> = of_successor.map(|doubt| Remark::Doubt(to.clone(), doubt)).collect();
+    for (report, _) in group.instances.keys().filter_map(|name| view.last_report(name)) {
+        if !report.progress.is_empty() {
+            remarks.push(Remark::CopyEnds {
+                instance: report.instance.clone(),
+                progress: report.progress.clone(),
+            });
+        }
+    }
     let Some((report, _)) = view.last_report(from) else { return remarks };
     if is_forced {
         remarks.extend(report.archive.filter(Archive::is_in_the_way).map(Remark::ArchiveLeft));
@@ -55,6 +65,12 @@ impl fmt::Display for Remark {
                  that it still has. Make a new base backup as soon as the archive works",
                 archive.waiting.saturating_add(1)
             ),
+            Remark::CopyEnds { instance, progress } => {
+                write!(
+                    f,
+                    "{instance} is {progress}. What it takes from the old primary begins again after the switchover"
+                )
+            }
             Remark::Subscriber { slot, behind, is_awaited } => {
                 write!(f, "The subscriber of slot {slot} is {behind} bytes behind, and ")?;
                 f.write_str(match is_awaited {

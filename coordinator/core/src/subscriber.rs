@@ -23,7 +23,9 @@ pub struct Subscriber {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum SlowSubscribers {
     Awaited,
-    /// Their streams are ended.
+    /// Their streams are ended almost at once, because they get the rest from their slots.
+    Deferred,
+    /// They get a moment for the rest. Then their streams are ended.
     Ended,
 }
 

@@ -130,6 +130,13 @@ impl View {
         }
     }
 
+    /// A stream from this witness begins, on which it tells all its standings. One that has lost its disk has none.
+    pub fn forget_standings(&mut self, witness: NodeId) {
+        for view in self.groups.values_mut() {
+            view.standings.remove(&witness);
+        }
+    }
+
     fn note_news(&mut self, group: &GroupName) {
         if !self.news.contains(group) {
             self.news.insert(group.clone());

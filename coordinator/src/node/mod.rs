@@ -293,6 +293,7 @@ impl Node {
             Input::NodeUp { id, takes_several } => {
                 self.knowledge.heard.insert(id, now);
                 *self.knowledge.open.entry(id).or_default() += 1;
+                self.knowledge.view.forget_standings(id);
                 if takes_several {
                     self.take_several.insert(id);
                 } else {

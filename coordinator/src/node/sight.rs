@@ -8,7 +8,7 @@ use regent_core::ids::{GroupName, NodeId};
 use regent_core::quorum::is_majority;
 use regent_core::state::{Group, State};
 use regent_core::status::{
-    Expiry, FirstSeen, NodeState, Problem, Sight, group_problems, millis_until, node_problems,
+    Expiry, FirstSeen, NodeState, Problem, Sight, caller_renewal, group_problems, millis_until, node_problems,
 };
 use regent_core::time::Time;
 use regent_core::witness::LINKING;
@@ -106,6 +106,12 @@ impl Knowledge {
             (*id, &node.region, neighbours.state_of(*id), expiry)
         });
         let mut problems = node_problems(nodes);
+        let members = neighbours.members.keys().filter_map(|id| self.protection.get(id));
+        let callers: BTreeMap<&String, &u64> =
+            members.flat_map(|protection| &protection.expiring_callers).collect();
+        problems.extend(
+            callers.into_iter().map(|(name, at)| caller_renewal(name, millis_until(*at, now_unix_ms))),
+        );
         self.first_seen().note(None, &mut problems, now_unix_ms);
         problems
     }

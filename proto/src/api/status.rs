@@ -53,6 +53,8 @@ pub struct Protection {
     pub certificate_needs_renewal: bool,
     /// With `optional`: the peers that have connected without TLS in the last day, as texts for people.
     pub plain: Vec<String>,
+    /// See [`Tls::expiring_callers`](crate::transport::Tls::expiring_callers).
+    pub expiring_callers: std::collections::BTreeMap<String, u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

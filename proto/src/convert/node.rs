@@ -8,6 +8,7 @@ use super::field::{
 use super::group::lives;
 use super::vote::{ids, texts};
 use crate::api::Protection;
+use crate::transport::MOST_EXPIRING;
 use crate::v1;
 use crate::v1::node_message::Message as Said;
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
@@ -130,9 +131,26 @@ impl TryFrom<v1::NodeMessage> for FromNode {
 
 impl From<Protection> for v1::Protection {
     fn from(protection: Protection) -> v1::Protection {
-        let Protection { tls, certificate_expires_unix_ms, certificate_needs_renewal, plain } = protection;
+        let Protection {
+            tls,
+            certificate_expires_unix_ms,
+            certificate_needs_renewal,
+            plain,
+            expiring_callers,
+        } = protection;
         let plain = plain.into_iter().take(MAX_PLAIN).map(fitting).collect();
-        v1::Protection { tls, certificate_expires_unix_ms, certificate_needs_renewal, plain }
+        let expiring_callers = expiring_callers
+            .into_iter()
+            .take(MOST_EXPIRING)
+            .map(|(name, expires_unix_ms)| v1::ExpiringCaller { name: fitting(name), expires_unix_ms })
+            .collect();
+        v1::Protection {
+            tls,
+            certificate_expires_unix_ms,
+            certificate_needs_renewal,
+            plain,
+            expiring_callers,
+        }
     }
 }
 
@@ -141,7 +159,14 @@ impl TryFrom<v1::Protection> for Protection {
     fn try_from(wire: v1::Protection) -> Result<Protection, ConvertError> {
         at_most("protection.plain", wire.plain.len(), MAX_PLAIN)?;
         let plain = wire.plain.into_iter().map(|peer| text("protection.plain", peer));
+        at_most("protection.expiring_callers", wire.expiring_callers.len(), MOST_EXPIRING)?;
+        let mut expiring_callers = std::collections::BTreeMap::new();
+        for caller in wire.expiring_callers {
+            expiring_callers
+                .insert(text("protection.expiring_callers", caller.name)?, caller.expires_unix_ms);
+        }
         Ok(Protection {
+            expiring_callers,
             tls: text("protection.tls", wire.tls)?,
             certificate_expires_unix_ms: wire.certificate_expires_unix_ms,
             certificate_needs_renewal: wire.certificate_needs_renewal,

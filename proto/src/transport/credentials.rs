@@ -251,8 +251,18 @@ impl Credentials {
 
     /// Whether the own certificate should be renewed.
     pub fn needs_renewal(&self) -> bool {
-        self.left() <= notice(between(self.valid_from, self.expires))
+        needs_renewal(self.valid_from, self.expires)
     }
+
+    /// When the certificate of a peer expires, if it should be renewed. In milliseconds since 1970.
+    pub fn ending_unix_ms(&self, chain: &[CertificateDer<'_>]) -> Option<u64> {
+        let (valid_from, expires) = self.trust.validity(chain)?;
+        needs_renewal(valid_from, expires).then(|| expires.as_secs().saturating_mul(1_000))
+    }
+}
+
+fn needs_renewal(valid_from: UnixTime, expires: UnixTime) -> bool {
+    between(UnixTime::now(), expires) <= notice(between(valid_from, expires))
 }
 
 fn between(from: UnixTime, to: UnixTime) -> Duration {

@@ -7,6 +7,7 @@ mod accept;
 mod cause;
 mod credentials;
 mod dial;
+mod expiring;
 #[doc(hidden)]
 pub mod fuzz;
 mod host;
@@ -26,6 +27,7 @@ pub use accept::{Handshakes, accept};
 pub use cause::{is_of_transport, is_unsent, reason, root_cause};
 pub use credentials::{TlsError, TlsFiles};
 pub use dial::{Dialer, Limits, Target, is_address};
+pub use expiring::MOST_EXPIRING;
 pub use host::Host;
 pub use identity::{BadName, Holder, Identity, NoIdentity, PersonName, Process};
 pub use keys::{MissingKey, TlsKeys};

@@ -6,6 +6,7 @@
 
 use super::TlsMode;
 use super::credentials::{Contents, Credentials, TlsError, TlsFiles};
+use super::expiring::Expiring;
 use super::identity::{Identity, Process};
 use super::log;
 use super::memory::Memory;
@@ -55,6 +56,7 @@ struct Shared {
     /// Held while connections to a node are replaced or closed, because an agent always needs a majority of the nodes.
     turn: tokio::sync::Mutex<()>,
     plain: PlainPeers,
+    expiring: Expiring,
     /// When the operator was last told about the own certificate.
     advised: Mutex<Option<Instant>>,
     /// The task that looks at the files.
@@ -102,6 +104,7 @@ impl Tls {
             changes: watch::Sender::new(()),
             turn: tokio::sync::Mutex::default(),
             plain: PlainPeers::default(),
+            expiring: Expiring::default(),
             advised: Mutex::default(),
             looking: Mutex::default(),
         })))
@@ -159,6 +162,12 @@ impl Tls {
         let mut peers = self.0.plain.seen(now);
         peers.retain(|peer, _| !peer.process.as_ref().is_some_and(|process| self.remembers(process)));
         peers
+    }
+
+    /// The readers, operators and admins that have connected in the last day with a certificate that should be renewed.
+    /// Each has the name of its files in `regent pki`, and the time of the expiry in milliseconds since 1970.
+    pub fn expiring_callers(&self) -> BTreeMap<String, u64> {
+        self.0.expiring.all(Instant::now())
     }
 
     pub(super) fn note_plain(&self, address: IpAddr) -> Arc<PlainConnection> {
@@ -308,6 +317,9 @@ impl Tls {
         if identity.holder.process().is_some_and(|process| self.0.memory.note(&process)) {
             let tls = self.clone();
             drop(tokio::task::spawn_blocking(move || tls.0.memory.write()));
+        }
+        if !identity.is_process() {
+            self.0.expiring.note(&identity.holder, with.ending_unix_ms(&chain), Instant::now());
         }
         let peer = Peer { chain, called, end: CancellationToken::new() };
         let end = peer.end.clone();

@@ -218,13 +218,17 @@ fn trouble() -> impl Strategy<Value = Trouble> {
 }
 
 pub fn protection() -> impl Strategy<Value = Protection> {
-    let parts = ("[a-z]{1,8}", option::of(any::<u64>()), any::<bool>(), vec(".{0,200}", 0..3));
-    parts.prop_map(|(tls, certificate_expires_unix_ms, certificate_needs_renewal, plain)| Protection {
-        tls,
-        certificate_expires_unix_ms,
-        certificate_needs_renewal,
-        plain,
-    })
+    let callers = proptest::collection::btree_map("[a-z.]{1,20}", any::<u64>(), 0..3);
+    let parts = ("[a-z]{1,8}", option::of(any::<u64>()), any::<bool>(), vec(".{0,200}", 0..3), callers);
+    parts.prop_map(
+        |(tls, certificate_expires_unix_ms, certificate_needs_renewal, plain, expiring_callers)| Protection {
+            tls,
+            certificate_expires_unix_ms,
+            certificate_needs_renewal,
+            plain,
+            expiring_callers,
+        },
+    )
 }
 
 fn archive() -> impl Strategy<Value = Archive> {

@@ -21,6 +21,14 @@ pub struct Plan {
     refusals: Vec<String>,
 }
 
+/// systemd makes this directory only at the first start of the agent, which comes after the adoption.
+fn unwritable_state_dir(dir: &Path) -> Option<String> {
+    let existing = dir.ancestors().find(|path| path.exists())?;
+    access(existing, AccessFlags::W_OK).err()?;
+    let (dir, user) = (dir.display(), user_name(Uid::effective().as_raw()));
+    Some(format!("{user} may not write into state_dir: run `install -d -o {user} {dir}` as root"))
+}
+
 impl Plan {
     /// Inspects the server and the configuration, and changes nothing. `postgresql_conf` is the server's own
     /// configuration file, for a server that does not name it.
@@ -44,6 +52,9 @@ impl Plan {
                 "it is adopted already: start the agent, or run `regent-agent release` to give it back",
             );
             return Ok(plan);
+        }
+        if let Some(why) = unwritable_state_dir(&config.state_dir) {
+            plan.refuse(&why);
         }
         if let Err(error) = plan.look(config, &settings, postgresql_conf).await {
             let words = with_causes(&error);

@@ -42,13 +42,21 @@ pub async fn release(config: &Config, sure: bool, tell: &mut dyn FnMut(&str)) ->
     if runs {
         let slots = server.drop_slots().await?;
         if slots > 0 {
-            tell(&format!("the {slots} replication slots of other instances are dropped"));
+            tell(&format!("the {slots} replication slots that the agent has kept are dropped"));
         }
         server.stop_in_order().await?;
         tell("PostgreSQL is stopped");
     }
     server.give_files_back(Back { primary, auto }).await?;
     tell("the agent's files are removed, and postgresql.conf no longer includes them");
+    if !primary {
+        for raised in server.keep_capacity().await? {
+            tell(&format!(
+                "postgresql.auto.conf sets {} = {}: a standby does not start with less than its primary has",
+                raised.parameter, raised.needed
+            ));
+        }
+    }
     if runs {
         let pid = server.start_as_own().await?;
         let role = if primary { "primary" } else { "standby" };

@@ -65,6 +65,9 @@ pub enum PostgresError {
         /// The end of its output.
         output: String,
     },
+    /// A rewind is not possible, or `pg_rewind` has failed.
+    #[error("the rewind has failed: {0}")]
+    NotRewound(String),
     /// A program did not end in time and was killed.
     #[error("{program} did not end within {seconds} s and was killed")]
     ToolTimeout {
@@ -125,6 +128,18 @@ pub enum PostgresError {
         /// A name for the other instance.
         owner: String,
     },
+    /// The directory has a server of the operator.
+    #[error("{} has a PostgreSQL that no agent has made or adopted, so it is left untouched. To give it to this agent, \
+             stop the agent and run `regent-agent adopt`. Otherwise set another data_dir, or move it aside", .0.display())]
+    NotGiven(PathBuf),
+    /// A restore has not ended. A promotion asks no archive, so it would end the restore too early.
+    #[error("{} is a restored backup whose recovery has not ended, and as a primary it would lack the WAL in the archive. \
+             Stop the agent, run `pg_ctl start` there, and start the agent when `pg_is_in_recovery()` is false", .0.display())]
+    Unrecovered(PathBuf),
+    /// The agent cannot put its line back into the configuration of an adopted server.
+    #[error("{path} lacks the agent's line, and the agent may not change this file. Run `chown {user} {path}` as root, or \
+             add this line at its end: {line}", path = .path.display())]
+    NotIncluded { path: PathBuf, user: String, line: String },
     /// Another agent holds the lock.
     #[error("another agent works on {}: each instance needs one agent, and a data_dir of its own",
             .0.display())]

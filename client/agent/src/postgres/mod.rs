@@ -41,11 +41,11 @@ use crate::replaceable::Replaceable;
 
 use config::Streams;
 use configuration::{capacity, conf, config, configure, names, own, refresh, synchronous};
-use copy::{by_command, claim, clone, directory, place, rewind, survey, takeover};
+use copy::{by_command, claim, clone, directory, place, recovery, rewind, survey, takeover};
 pub use server::unit;
 use server::{
-    binaries, command_line, lockfile, log, login, observe, probe, process, role, run, session, stop, tool,
-    user,
+    binaries, command_line, environment, lockfile, log, login, observe, probe, process, role, run, session,
+    stop, tool, user,
 };
 use wal::{archive, lineage, lsn, restore, slots, tail, timelines, upstream};
 
@@ -54,9 +54,10 @@ pub use by_command::CloneCommand;
 pub use clone::Cloned;
 pub use command_line::CommandLine;
 pub use conf::Setting;
-pub use config::DEFAULTS;
 pub(crate) use config::first_value;
+pub use configuration::defaults::all as defaults;
 pub use directory::{Cluster, ControlState, Directory};
+pub(crate) use environment::withheld as withheld_variables;
 pub use error::PostgresError;
 pub(crate) use files::make_directory;
 pub(crate) use lineage::{parse as parse_history, segment as segment_name};
@@ -83,6 +84,7 @@ pub(crate) use timelines::history_name;
 pub use upstream::UpstreamFacts;
 pub(crate) use upstream::hostaddr;
 pub(crate) use user::run_as;
+pub use wal::stock::Stock;
 
 use binaries::Binaries;
 use process::Postmaster;
@@ -132,7 +134,8 @@ impl Server {
         let binaries = Binaries::find(settings.bin_dir.as_deref(), made)?;
         let settings = Settings { library_dir: binaries.library_dir(), ..settings };
         let failover_slots = binaries.major >= FAILOVER_SLOTS_SINCE && settings.decodes();
-        let settings = Settings { failover_slots, ..settings };
+        let settings =
+            Settings { failover_slots, has_own_sender_timeout: settings.sets_sender_timeout(), ..settings };
         let former_password = role::former_password(&settings).into();
         Ok(Server {
             settings: Replaceable::new(settings),
@@ -160,10 +163,13 @@ impl Server {
     /// running server what it can take over. They must lead to the same server.
     pub async fn change_settings(&self, settings: Settings) -> Result<(), PostgresError> {
         let other_password = settings.replication_password != self.settings.replication_password;
-        let (former, settings) =
-            files::off_thread(move || Ok((role::former_password(&settings), settings))).await?;
+        let settings = Settings { own: self.settings.own.clone(), ..settings };
+        let (former, has_own_sender_timeout, settings) = files::off_thread(move || {
+            Ok((role::former_password(&settings), settings.sets_sender_timeout(), settings))
+        })
+        .await?;
         self.settings.replace(|present| Settings {
-            own: present.own.clone(),
+            has_own_sender_timeout,
             run_as: present.run_as,
             library_dir: present.library_dir.clone(),
             failover_slots: present.failover_slots,

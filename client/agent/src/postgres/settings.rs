@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::config;
+use super::configuration::defaults;
 use super::error::PostgresError;
 use super::own::Own;
+use super::{config, slots};
 
 /// The settings for the server of one instance.
 #[derive(Debug, Clone)]
@@ -43,6 +44,8 @@ pub struct Settings {
     /// The common names of the certificates with which the other instances log in. Without one, they log in with
     /// the password. A name that begins with `/` is a regular expression.
     pub replication_certificates: Vec<String>,
+    /// The physical slots of receivers outside of the group, which this server keeps in each role.
+    pub slots: Vec<String>,
     /// The locale of a new cluster. The default sorts by code point, the same on every machine of a group.
     pub locale: String,
     /// The extension that refuses commits without a lease.
@@ -60,6 +63,8 @@ pub struct Settings {
     /// Whether the server keeps its logical slots on its standbys too. [`super::Server::new`] sets this, not
     /// the operator: it needs version 17 and `wal_level = logical`.
     pub failover_slots: bool,
+    /// Whether the operator has set `wal_sender_timeout`. [`super::Server::new`] sets this too.
+    pub has_own_sender_timeout: bool,
     /// PostgreSQL's directory for extensions, if it is known. [`super::Server::new`] sets this too.
     pub library_dir: Option<PathBuf>,
 }
@@ -142,6 +147,7 @@ impl Settings {
             networks: Vec::new(),
             require_tls: false,
             replication_certificates: Vec::new(),
+            slots: Vec::new(),
             locale: "C.UTF-8".into(),
             gate: None,
             own: None,
@@ -150,6 +156,7 @@ impl Settings {
             parameters: BTreeMap::new(),
             sql_timeout: Duration::from_millis(1000),
             failover_slots: false,
+            has_own_sender_timeout: false,
             library_dir: None,
             // A slash at its end would put a copy into the directory instead of beside it.
             data_dir: data_dir.components().collect(),
@@ -169,6 +176,13 @@ impl Settings {
             Some(value) => logical(value),
             None => self.kept(&self.data_dir).is_ok_and(|kept| kept.is("wal_level", logical)),
         }
+    }
+
+    /// Whether the operator sets `wal_sender_timeout` in any place. This reads files.
+    pub(crate) fn sets_sender_timeout(&self) -> bool {
+        let (name, _) = defaults::OF_STREAM;
+        self.parameter(name).is_some()
+            || self.kept(&self.data_dir).is_ok_and(|kept| kept.set.contains_key(name))
     }
 
     /// The file of a library that is to be loaded at the start, if it is certain that it is missing.
@@ -215,6 +229,10 @@ impl Settings {
             let expected = "the common name of a certificate, like \"10.1.0.20\"";
             let error = invalid("replication_certificates", expected, name);
             wrong.push(("replication_certificates".to_owned(), error));
+        }
+        for name in self.slots.iter().filter(|name| !slots::is_outside_name(name)) {
+            let expected = "1 to 63 of a-z 0-9 _, and not regent_ at the beginning";
+            wrong.push(("slots".to_owned(), invalid("slots", expected, name)));
         }
         if !self.data_dir.is_absolute() || self.data_dir.file_name().is_none() {
             let error = invalid("data_dir", "an absolute path", &self.data_dir.display().to_string());

@@ -219,7 +219,7 @@ impl Relay {
             command.arg("--json-log");
         }
         // PostgreSQL's own WAL receiver does not have these variables either.
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("PG")) {
+        for name in crate::postgres::withheld_variables() {
             command.env_remove(name);
         }
         if let Some(libraries) = &self.libraries {

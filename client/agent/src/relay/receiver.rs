@@ -139,6 +139,15 @@ impl Receiver {
         Ok(())
     }
 
+    /// Sends until fewer than so many bytes wait.
+    pub(super) fn flush_down_to(&mut self, bytes: usize, until: Instant) -> Result<(), String> {
+        while self.waiting() >= bytes {
+            self.fill(until)?;
+            self.flush()?;
+        }
+        Ok(())
+    }
+
     /// Reads what the receiver has sent, without waiting.
     pub(super) fn read(&mut self) -> Result<(), String> {
         let mut buffer = [0; 8_192];

@@ -29,6 +29,8 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(20);
 /// Bytes that may wait for the receiver. Then the relay takes no more from the primary.
 const MOST_WAITING: usize = 1 << 20;
+/// How long the receiver may take nothing of a WAL file. It makes the file first, which may have 1 GiB.
+const STALL: Duration = Duration::from_secs(60);
 /// The length of the head of a message with WAL: its kind, the position of its first byte, the end of the
 /// primary's WAL, and the time.
 const HEAD: usize = 25;
@@ -46,7 +48,7 @@ pub(super) fn serve(connections: Vec<Pair>, socket: Socket, wanted: &Wanted) -> 
     let parameters = parameters.map(|name| (name.to_str().unwrap_or_default(), wal.parameter(name)));
     let receiver = Receiver::accept(&socket.listener, &wanted.data_dir, &parameters, until + PATIENCE)?;
     drop(socket);
-    let upstream = Upstream { wal, at: wanted.replayed, held: None };
+    let upstream = Upstream { wal, at: wanted.replayed, held: None, is_drained: false };
     let questions = Some(questions);
     let stream = Stream { receiver, upstream, questions, system_id, history, wanted };
     match stream.run() {
@@ -138,6 +140,8 @@ struct Upstream {
     at: u64,
     /// The rest of a message that had WAL of two timelines.
     held: Option<Vec<u8>>,
+    /// Whether libpq has no whole message left. It reads whatever the socket has, into a buffer without a limit.
+    is_drained: bool,
 }
 
 impl Upstream {
@@ -147,6 +151,7 @@ impl Upstream {
             None => self.wal.receive()?,
             held => held,
         };
+        self.is_drained = next.is_none();
         let Some(mut message) = next else { return Ok(None) };
         let Some(begins) = begin_of(&message) else { return Ok(Some(message)) };
         let length = (message.len() - HEAD) as u64;
@@ -254,6 +259,8 @@ impl Stream<'_> {
             file.read_exact_at(&mut buffer[..count], at % segment).map_err(failed)?;
             let (begins, ends) = (at.to_be_bytes(), to.to_be_bytes());
             self.receiver.queue(b'd', &[b"w", &begins, &ends, &[0; 8], &buffer[..count]]);
+            self.receiver.flush_down_to(MOST_WAITING, Instant::now() + STALL)?;
+            self.pass_reports()?;
             at += count as u64;
         }
         Ok(())
@@ -281,15 +288,20 @@ impl Stream<'_> {
         self.questions = None; // the primary needs the connection for other standbys
         loop {
             self.pass_wal(u64::MAX)?;
-            while let Some(message) = self.receiver.message()? {
-                match message {
-                    Message::Report(report) => self.upstream.wal.send(&report)?,
-                    Message::Done | Message::Command(_) => return Err(ENDED.to_owned()),
-                }
-            }
-            let unsent = self.upstream.wal.flush()?;
+            let unsent = self.pass_reports()?;
             self.wait(unsent)?;
         }
+    }
+
+    /// Passes on the reports about the new timeline. Returns whether some are not sent yet.
+    fn pass_reports(&mut self) -> Result<bool, String> {
+        while let Some(message) = self.receiver.message()? {
+            match message {
+                Message::Report(report) => self.upstream.wal.send(&report)?,
+                Message::Done | Message::Command(_) => return Err(ENDED.to_owned()),
+            }
+        }
+        self.upstream.wal.flush()
     }
 
     fn pass_wal(&mut self, end: u64) -> Result<(), String> {
@@ -309,14 +321,20 @@ impl Stream<'_> {
             if output { input | PollFlags::POLLOUT } else { input }
         };
         let waiting = self.receiver.waiting();
-        let mut both = [
-            PollFd::new(self.receiver.socket.as_fd(), wanted(true, waiting > 0)),
-            PollFd::new(self.upstream.wal.socket(), wanted(waiting < MOST_WAITING, unsent)),
-        ];
-        // PostgreSQL at both ends notices a silent connection.
-        let _ = wait(&mut both, Instant::now() + Duration::from_secs(3_600));
+        let has_room = waiting < MOST_WAITING;
+        let needs_wal = has_room && self.upstream.is_drained;
+        if needs_wal || !has_room {
+            let mut both = [
+                PollFd::new(self.receiver.socket.as_fd(), wanted(true, waiting > 0)),
+                PollFd::new(self.upstream.wal.socket(), wanted(needs_wal, unsent)),
+            ];
+            // A closed connection counts as ready, also if nothing is wanted of it.
+            let watched = if needs_wal || unsent { &mut both[..] } else { &mut both[..1] };
+            // PostgreSQL at both ends notices a silent connection.
+            let _ = wait(watched, Instant::now() + Duration::from_secs(3_600));
+        }
         self.receiver.read()?;
-        self.upstream.wal.consume()
+        if needs_wal { self.upstream.wal.consume() } else { Ok(()) }
     }
 
     /// Tells the receiver that its timeline has ended, and which one follows.

@@ -276,6 +276,7 @@ async fn waiting_commits_go_on_when_another_standby_confirms_them() {
     sql(&a, "select pg_reload_conf()").await;
     let mut settings = bench.settings("b");
     settings.parameters.insert("wal_receiver_status_interval".into(), "1h".into());
+    settings.parameters.insert("wal_sender_timeout".into(), "0".into());
     let b = Server::new(settings).unwrap();
     b.clone_from(&at(&a), &mut |_| ()).await.unwrap();
     b.start(&Role::Standby { upstream: Some(at(&a)) }).await.unwrap();

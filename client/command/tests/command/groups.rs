@@ -145,7 +145,22 @@ async fn a_group_is_deleted_when_its_name_is_typed_again() {
     let ran = regent(&node, &[&delete[..], &["--yes", "-o", "json"]].concat()).await;
     let value: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
     assert_eq!(value, serde_json::json!({"deleted": "orders", "last_primary": "orders-us-east"}));
-    assert!(ran.err.contains("`regent group create orders --first orders-us-east`"), "{}", ran.err);
+    assert!(ran.err.contains("  regent group create orders --first orders-us-east\n"), "{}", ran.err);
     assert!(ran.err.contains("If orders-us-east is lost for good, name another instance"), "{}", ran.err);
     assert_eq!(node.calls().iter().filter(|call| *call == "delete orders").count(), 2);
+}
+
+#[tokio::test]
+async fn the_commands_that_bring_a_deleted_group_back_have_its_terms_and_parameters() {
+    let mut status = healthy();
+    let group = status.groups[0].group.as_mut().unwrap();
+    group.terms.as_mut().unwrap().mode = "sync 2".into();
+    group.terms.as_mut().unwrap().ttl_us = 300_000;
+    group.parameters.insert("archive_command".into(), "cp %p '/archive/%f'; $(date)".into());
+    let ran = regent(&node_with(status).await, &["group", "delete", "orders", "--yes"]).await;
+    let commands: Vec<Vec<String>> =
+        ran.err.lines().filter_map(|line| shlex::split(line.strip_prefix("  ")?)).collect();
+    let options = ["--mode", "sync 2", "--policy", "block", "--ttl-ms", "300", "--suspicion-ms", "400"];
+    assert_eq!(commands[0][6..], options, "{}", ran.err);
+    assert_eq!(commands[1][3..], ["set", "archive_command=cp %p '/archive/%f'; $(date)", "--yes"]);
 }

@@ -150,6 +150,14 @@ async fn replicas_are_those_that_stream_and_are_not_tagged() {
     let value: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
     assert_eq!(value[0]["instance"], "orders-us-west");
 
+    // The replay of the first one is paused.
+    let mut paused = status.clone();
+    paused.groups[0].instances[1].position.as_mut().unwrap().replayed -= 1 << 30;
+    let ran = regent(&node_with(paused).await, &["replicas", "orders", "-o", "json"]).await;
+    let last = &serde_json::from_str::<serde_json::Value>(&ran.out).unwrap()[1];
+    assert_eq!(last["instance"], "orders-us-west");
+    assert_eq!(last["lag_bytes"].as_u64(), value[0]["lag_bytes"].as_u64().map(|lag| lag + (1 << 30)));
+
     // One standby is tagged. The other has been silent for too long, or does not stream.
     let tags =
         v1::Tags { no_load_balance: true, replicate_from: "orders-eu-west".into(), ..Default::default() };

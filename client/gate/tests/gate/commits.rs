@@ -104,3 +104,30 @@ async fn start_anew_with(server: &mut Server, libraries: &str) {
     server.child = Server::spawn(&server.dir);
     server.connect().await;
 }
+
+/// `archive_timeout` ends a WAL file only if it has an important record. A checkpoint goes by the same rule.
+#[tokio::test]
+async fn a_test_commit_flushes_wal_and_is_no_reason_to_archive() {
+    const TEST: &str = "BEGIN; SET LOCAL regent.test_commit = on; COMMIT";
+    const FLUSHED: &str = "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint";
+    let server = Server::start_with(Build::Real, "archive_timeout = 1s\nautovacuum = off").await;
+    let agent = server.connect_with("-c application_name=regent-agent").await;
+    assert_refused(sql(&agent, TEST).await, "a test commit without a lease");
+    server.lease().open_until(2, until(LONG));
+    let file = async || number(&agent, FLUSHED).await >> 24;
+    // After a start, the process that ends WAL files sleeps until its first checkpoint.
+    sql(&agent, "CHECKPOINT").await.unwrap();
+    let first = file().await;
+    sql(&agent, INSERT).await.unwrap();
+    eventually("a commit ends its WAL file", async || file().await > first).await;
+
+    // Two timeouts would end two files. The first queries of a session may write WAL themselves, which ends one.
+    let (idle, begun) = (file().await, Instant::now());
+    while begun.elapsed() < Duration::from_millis(3_500) {
+        let before = number(&agent, FLUSHED).await;
+        sql(&agent, TEST).await.unwrap();
+        assert!(number(&agent, FLUSHED).await > before, "nothing was flushed");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert!(file().await <= idle + 1, "test commits have ended WAL files");
+}

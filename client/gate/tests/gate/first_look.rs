@@ -214,3 +214,24 @@ async fn a_fast_shutdown_does_not_wait_for_a_lease() {
     eventually("the server stops", async || server.child.try_wait().unwrap().is_some()).await;
     assert!(server.log().contains("database system is shut down"));
 }
+
+/// A pool would keep the session, and never reach the next primary.
+#[tokio::test]
+async fn a_former_primary_ends_the_sessions_whose_commits_it_refuses() {
+    let server = Server::start().await;
+    server.lease().open_until(2, until(LONG));
+    let (writer, reader) = (server.connect().await, server.connect().await);
+    let agent = server.connect_with("-c application_name=regent-agent").await;
+    sql(&writer, INSERT).await.unwrap();
+    server.lease().close();
+    let closed = Instant::now();
+    eventually("a refusal ends the session", async || {
+        let refused = sql(&writer, INSERT).await.unwrap_err();
+        assert_eq!(refused.code(), Some(&SqlState::READ_ONLY_SQL_TRANSACTION), "{refused:?}");
+        refused.as_db_error().unwrap().severity() == "FATAL"
+    })
+    .await;
+    assert!(closed.elapsed() >= Duration::from_secs(5), "a gap of the lease ends no session");
+    assert_refused(sql(&agent, INSERT).await, "a commit of the agent");
+    assert_eq!((rows(&reader).await, rows(&agent).await), (1, 1), "other sessions stay");
+}

@@ -161,6 +161,16 @@ pub enum Note {
     Failed(Task, String),
 }
 
+/// What the primary has answered about the WAL that a standby waits for.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Supply {
+    /// It was not asked or has not answered, or the standby has WAL that its history lacks.
+    Unknown,
+    /// Its history has all WAL of the standby, and it has the WAL that follows.
+    Available,
+    Removed,
+}
+
 /// What the shell sees of PostgreSQL.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Observation {
@@ -179,6 +189,8 @@ pub struct Observation {
     /// `Role::Standby`: it has replayed all that it has, and asks for more. Until then it asks no upstream,
     /// for any length of time: a delay may be configured, or a query may hold the replay up.
     pub asks: bool,
+    /// `Role::Standby`: whether `following` has the WAL after `position`.
+    pub supply: Supply,
     /// `Role::Primary`: it was told to stop, by the agent or by another program.
     pub stops: bool,
     /// `Role::Stopped`: the directory is half rewound. It must not be started, only be replaced by a clone.
@@ -232,6 +244,7 @@ impl Default for Observation {
             following: None,
             turned: false,
             asks: false,
+            supply: Supply::Unknown,
             position: Position::default(),
             standbys: BTreeMap::new(),
             behind: BTreeMap::new(),

@@ -20,7 +20,7 @@ const PROMOTION_PATIENCE: Duration = Duration::from_secs(10);
 pub(super) const START_PATIENCE: Duration = Duration::from_secs(120);
 /// The same for a restart after a clean stop, while another instance has everything and can take over.
 /// Commits are refused by then. The time counts from the last WAL, so it covers a stop that waits for its archive.
-const RESTART_PATIENCE: Duration = Duration::from_millis(1500);
+pub(super) const RESTART_PATIENCE: Duration = Duration::from_millis(1500);
 
 /// Stands for the unknown deadline that an earlier run may have given the gate. It rests on real promises and
 /// may pass by itself, but the gate may also have to be closed.

@@ -54,7 +54,7 @@ mod unanswered;
 pub use confirmation::{Confirmers, MOST_PLACES, NOBODY, Waits, Words, satisfied};
 pub use departure::{Leaving, Left};
 pub use durable::{Decided, Durable};
-pub use interface::{Effect, Event, Identity, Note, Observation, OnRewindFailure, Task, Upstream};
+pub use interface::{Effect, Event, Identity, Note, Observation, OnRewindFailure, Supply, Task, Upstream};
 pub use links::REPORT_INTERVAL;
 pub use probe::{Answer, Filed, PROBE_TIMEOUT, Probe};
 pub use spares::Spares;
@@ -364,8 +364,9 @@ impl Agent {
     }
 
     fn observed(&mut self, seen: Observation, now: Time, out: &mut Output) {
-        if seen.role == Role::Stopped {
-            self.exited(now, out); // seen before `Event::Exited` came
+        // Seen before `Event::Exited` came. The data directory may be gone with the server.
+        if !matches!(seen.role, Role::Primary | Role::Standby) {
+            self.exited(now, out);
         }
         let known = self.postgres.is_observed();
         let heir = self.heir_to_ask().cloned();
@@ -541,7 +542,7 @@ impl Agent {
         }
         // An heir that waits for positions is not overdue: the next heir would wait for them as well.
         let promotable_since = self.gathering.promotable_since(&self.decisions);
-        let replaceable = self.complete_heir().is_some();
+        let replaceable = self.complete_heir().is_some() && !self.planned_stop.stays(now);
         self.lease.is_overdue(self.postgres.seen().role, promotable_since, replaceable, now)
     }
 

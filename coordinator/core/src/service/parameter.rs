@@ -83,6 +83,8 @@ const EXCEPTIONS: [(Concern, &[&str]); 7] = [
             "regent.lease_file",
             "synchronized_standby_slots",
             "synchronous_standby_names",
+            "wal_receiver_timeout",
+            "wal_retrieve_retry_interval",
         ],
     ),
     // The archive has a comparison of its own.

@@ -26,6 +26,18 @@ pub fn renewal(expiry: Expiry, name: &str) -> Option<Problem> {
     Some(Problem { form: Form::Clause, ..Problem::new(ProblemKind::CertificateExpires, text) })
 }
 
+/// The same for a reader, operator or admin, whose certificate expires in so many milliseconds.
+pub fn caller_renewal(name: &str, left_ms: i64) -> Problem {
+    let end = match left_ms {
+        ..=0 => "has expired, and the nodes refuse it".to_owned(),
+        left => format!("expires in {}, and the nodes refuse it then", days(left)),
+    };
+    let text = format!(
+        "the certificate of {name} {end}: `regent pki renew {name}` makes a new one. Copy it over the former"
+    );
+    Problem::new(ProblemKind::CertificateExpires, text)
+}
+
 /// Whole days, in words.
 pub fn days(ms: i64) -> String {
     match ms / DAY_MS {

@@ -12,7 +12,7 @@ mod nodes;
 mod standbys;
 mod stopped;
 
-pub use certificates::{Expiry, days, renewal};
+pub use certificates::{Expiry, caller_renewal, days, renewal};
 pub use first_seen::FirstSeen;
 pub use group::{group_problems, millis_until, pause, ttl_too_short};
 pub use kind::ProblemKind;

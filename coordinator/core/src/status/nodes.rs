@@ -2,6 +2,7 @@
 
 use super::{Expiry, Problem, ProblemKind, renewal};
 use crate::ids::{NodeId, RegionName};
+use crate::quorum::majority;
 use std::fmt;
 
 /// The problem of every group while there is no Raft leader. It concerns the whole cluster, so a page that shows all
@@ -49,6 +50,15 @@ pub fn no_leader() -> Problem {
     )
 }
 
+/// The same if the reason is known.
+fn no_majority(left: usize, all: usize) -> Problem {
+    let text = format!(
+        "no Raft leader: only {left} of {all} nodes can be reached, and without a majority of its nodes no primary \
+         accepts writes or is replaced; start the others, or mend the network between them"
+    );
+    Problem::new(ProblemKind::NoRaftLeader, text)
+}
+
 pub fn unreachable(node: NodeId, region: &RegionName) -> Problem {
     Problem::new(ProblemKind::NodeUnreachable, format!("node {node} in {region} is unreachable"))
         .about_node(node)
@@ -59,7 +69,12 @@ pub fn node_problems<'a>(
     nodes: impl Iterator<Item = (NodeId, &'a RegionName, NodeState, Expiry)> + Clone,
 ) -> Vec<Problem> {
     let has_leader = nodes.clone().any(|(_, _, state, _)| state == NodeState::Leader);
-    let mut found: Vec<Problem> = (!has_leader).then(no_leader).into_iter().collect();
+    let left = nodes.clone().filter(|(_, _, state, _)| *state != NodeState::Unreachable).count();
+    let all = nodes.clone().count();
+    let mut found = Vec::new();
+    if !has_leader {
+        found.push(if left < majority(all) { no_majority(left, all) } else { no_leader() });
+    }
     for (node, region, state, _) in nodes.clone() {
         if state == NodeState::Unreachable {
             found.push(unreachable(node, region));
@@ -69,4 +84,23 @@ pub fn node_problems<'a>(
         found.extend(renewal(expiry, &format!("node.{node}")).map(|problem| problem.about_node(node)));
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_majority_no_failover_is_promised() {
+        let (region, expiry) =
+            (RegionName::new("east").unwrap(), Expiry { in_ms: None, needs_renewal: false });
+        for (second, expected) in
+            [(NodeState::Follower, "can still replace"), (NodeState::Unreachable, "only 1 of 3")]
+        {
+            let states = [NodeState::Follower, second, NodeState::Unreachable];
+            let problems =
+                node_problems((1..).zip(states).map(|(id, state)| (NodeId(id), &region, state, expiry)));
+            assert!(problems[0].text.contains(expected), "{problems:?}");
+        }
+    }
 }

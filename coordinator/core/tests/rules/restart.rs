@@ -34,7 +34,7 @@ pub fn starts(effects: &[agent::Effect]) -> Option<Task> {
 
 /// The stop of a. It waits only for b, the heir.
 fn stop() -> Task {
-    Task::StopFor { without: [instance("c")].into(), subscribers: SlowSubscribers::Ended }
+    Task::StopFor { without: [instance("c")].into(), subscribers: SlowSubscribers::Deferred }
 }
 
 fn done(task: Task, result: Result<(), &str>) -> agent::Event {
@@ -315,4 +315,14 @@ fn the_successors_of_a_primary_whose_postgres_goes_away_stay_its_successors() {
     assert_eq!(becomes(Role::Primary, None, 0), Some(vec![instance("b")]), "it has all WAL");
     assert_eq!(becomes(Role::Primary, Some(Step::Stopping), 1), None);
     assert_eq!(becomes(Role::Stopped, None, 1), None);
+}
+
+/// A look at the directory may come before the end of the process is noticed.
+#[test]
+fn a_primary_steps_down_at_once_whatever_is_left_of_its_data_directory() {
+    for role in [Role::Stopped, Role::Preparing, Role::Refused] {
+        let (mut agent, _) = in_office(streamed());
+        agent.step(agent::Event::Observed(Observation { role, ..Observation::default() }), Time::ZERO);
+        assert_eq!(agent.durable().release, Some((None, Reason::PostgresDied)), "{role}");
+    }
 }

@@ -1,7 +1,7 @@
 //! A standby that went too far on the old timeline to follow a new primary.
 
 use super::*;
-use regent_core::agent::Upstream;
+use regent_core::agent::{Supply, Upstream};
 use regent_core::ids::{Lsn, Position};
 use std::time::Duration;
 
@@ -115,6 +115,34 @@ fn one_that_has_died_before_is_rewound_as_soon_as_any_other() {
         assert_eq!(stray.begins(), Task::StopCleanly);
         let waited = stray.now.since(since);
         assert_eq!(waited.as_secs(), patience, "after {deaths} deaths and {failed_rewinds} failed rewinds");
+    }
+}
+
+/// Over a long distance, a standby gets the beginning of its last WAL file again for some seconds.
+#[test]
+fn the_answer_of_the_primary_decides_how_long_a_standby_waits_for_wal() {
+    for (has_followed, supply, patience) in [
+        (false, Supply::Unknown, 3),
+        (false, Supply::Available, 60),
+        (true, Supply::Unknown, 60),
+        (true, Supply::Removed, 3),
+    ] {
+        let mut stray = Stray::new();
+        for _ in 0..2 {
+            stray.sees_it(Role::Standby, has_followed);
+            stray.now = stray.now + Duration::from_secs(if has_followed { 2 } else { 0 });
+        }
+        let following = Some(Upstream { instance: instance("a"), address: "a:5432".to_owned() });
+        stray.observes(Observation {
+            role: Role::Standby,
+            following,
+            asks: true,
+            supply,
+            ..Observation::default()
+        });
+        let since = stray.now;
+        assert_eq!(stray.begins(), Task::StopCleanly);
+        assert_eq!(stray.now.since(since).as_secs(), patience, "{has_followed}, {supply:?}");
     }
 }
 

@@ -59,13 +59,13 @@ fn stop(subscribers: SlowSubscribers) -> Option<Task> {
 #[test]
 fn no_commit_waits_for_a_subscriber_that_is_behind() {
     let (awaited, ended) = (stop(SlowSubscribers::Awaited), stop(SlowSubscribers::Ended));
-    let hangs = subscriber(0, END - 1);
+    let (deferred, hangs) = (stop(SlowSubscribers::Deferred), subscriber(0, END - 1));
     for (change, subscriber, archive, expected) in [
         (Change::Switchover, subscriber(MIB, END), None, &awaited),
         (Change::Switchover, subscriber(MIB + 1, END), None, &None),
         (Change::Switchover, hangs.clone(), None, &None),
-        (Change::Switchover, Subscriber { has_failover_slot: true, ..hangs.clone() }, None, &ended),
-        (Change::Restart, hangs.clone(), None, &ended),
+        (Change::Switchover, Subscriber { has_failover_slot: true, ..hangs.clone() }, None, &deferred),
+        (Change::Restart, hangs.clone(), None, &deferred),
         (Change::Shutdown, hangs.clone(), None, &ended),
         (Change::Forced, hangs.clone(), Some(FAILS), &ended),
         (Change::Restart, hangs.clone(), Some(FAILS), &None),
@@ -88,6 +88,27 @@ fn a_switchover_goes_on_when_its_subscriber_has_caught_up_and_names_one_that_has
     let effects = agent.step(behind, Time::ZERO + WAIT);
     let why = called_off(&effects).expect("its time is over");
     assert!(why.starts_with("after 5000 ms, the subscriber of slot shop has not confirmed"), "{why}");
+}
+
+/// The heir has everything, and would otherwise take over after 1.5 s.
+#[test]
+fn a_restart_in_place_takes_the_time_that_its_plan_has_counted() {
+    let slow = Archive { waiting: 0, fails: false, takes: Some(Duration::from_millis(2_500)) };
+    let moves = Subscriber { has_failover_slot: true, ..subscriber(0, END) };
+    for (subscriber, archive, patience_ms) in
+        [(moves.clone(), None, 1_500), (moves, Some(slow), 4_000), (subscriber(0, END), None, 120_000)]
+    {
+        let (mut agent, _) = prepared(Change::Restart, &look(&subscriber, archive));
+        agent.step(agent::Event::WalEnded(Lsn(END)), Time::ZERO);
+        for (ms, has_stepped_down) in [(patience_ms - 1, false), (patience_ms, true)] {
+            agent.step(agent::Event::Wake, Time::ZERO + Duration::from_millis(ms));
+            assert_eq!(
+                agent.durable().release.is_some(),
+                has_stepped_down,
+                "{subscriber:?}, {archive:?}, {ms} ms"
+            );
+        }
+    }
 }
 
 #[test]

@@ -19,6 +19,7 @@
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
+use super::defaults;
 use super::own::{Kept, LIBRARIES, items};
 use super::settings::{Settings, Upstream};
 use super::slots::slot_name;
@@ -70,34 +71,6 @@ pub(crate) fn is_owned(name: &str) -> bool {
     OWNED.contains(&name.to_ascii_lowercase().as_str())
 }
 
-/// Defaults for every server. They are only in the file, so `parameters` and `ALTER SYSTEM` can change them.
-pub const DEFAULTS: [(&str, &str); 13] = [
-    ("wal_level", "replica"),
-    ("max_wal_senders", "16"),
-    // One for each other instance, at most 15, and as many for the operator.
-    ("max_replication_slots", "32"),
-    // Kept independently of slots: a new slot comes too late for WAL that is already removed.
-    ("wal_keep_size", "512MB"),
-    // The most WAL that absent standbys, all together, make each other instance keep. At 1 MiB/s it is enough
-    // for an hour's absence. A disk without that much room beside its data would not survive a busy night
-    // either.
-    ("max_slot_wal_keep_size", "4GB"),
-    // A standby that has just lost its upstream sleeps this long between attempts, and a promotion may wait
-    // for it. Measured for a promotion at the moment of the failure (`tests/postgres/measure.rs`, a busy
-    // machine with 2 cores): 5 s at worst with 5s, 113 ms in the median with 50ms, 76 ms with 10ms. But each
-    // attempt on an upstream that refuses costs a process and a line in the log.
-    ("wal_retrieve_retry_interval", "50ms"),
-    ("wal_receiver_status_interval", "1s"),
-    // These notice a cut link long after the witnesses have acted. They only limit how long a dead stream
-    // lingers.
-    ("wal_receiver_timeout", "5s"),
-    ("wal_sender_timeout", "5s"),
-    ("tcp_keepalives_idle", "5"),
-    ("tcp_keepalives_interval", "2"),
-    ("tcp_keepalives_count", "3"),
-    ("log_line_prefix", "%m [%p] %q%u@%d %a "),
-];
-
 /// Settings for PostgreSQL's own failover slots. Every instance needs them: a standby fetches the slots of
 /// its upstream. Only slots that were made with `failover = true` are fetched.
 const FAILOVER_SLOTS: [(&str, &str); 2] = [("sync_replication_slots", "on"), ("hot_standby_feedback", "on")];
@@ -141,12 +114,13 @@ pub(crate) fn fixed(settings: &Settings, kept: &Kept) -> String {
 
 /// The settings with which a server that the agent has made goes on without an agent: those that it had,
 /// except for the gate.
-pub(crate) fn released(settings: &Settings, kept: &Kept) -> String {
+pub(crate) fn released(settings: &Settings, mut kept: Kept) -> String {
+    kept.is_standby = false; // no agent would take those defaults back after a promotion
     let gate = settings.gate.as_ref().map_or("", |gate| gate.library.as_str());
     let plain = Settings { gate: None, failover_slots: false, ..settings.clone() };
     let mut text =
         String::from("# Settings from regent-agent, which has released this server. They are yours now.\n");
-    for (name, value) in chosen(&plain, kept) {
+    for (name, value) in chosen(&plain, &kept) {
         match name.to_ascii_lowercase().as_str() {
             // No agent starts it again after a crash. The libraries follow, with those of `ALTER SYSTEM`.
             "restart_after_crash" | LIBRARIES => {}
@@ -162,8 +136,9 @@ pub(crate) fn released(settings: &Settings, kept: &Kept) -> String {
 /// All parameters of `regent.conf`, in order: the last value of a parameter wins.
 pub(crate) fn chosen(settings: &Settings, kept: &Kept) -> Vec<(String, String)> {
     let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-    let mut all: Vec<(String, String)> =
-        DEFAULTS.into_iter().filter(|(name, _)| kept.leaves(name)).map(owned).collect();
+    let of_role: &[_] = if kept.is_standby { &defaults::OF_STANDBY } else { &[] };
+    let defaults = defaults::OF_SERVER.iter().chain(of_role).copied();
+    let mut all: Vec<(String, String)> = defaults.filter(|(name, _)| kept.leaves(name)).map(owned).collect();
     if let Some(own) = &settings.own {
         all.extend(own.carried.iter().cloned());
         // A new primary does not have the slot that the old one had for this server.
@@ -283,6 +258,10 @@ pub(crate) fn standby_conninfo(settings: &Settings, upstream: &Upstream, streams
     // A standby needs a connection to a database to fetch slots.
     let database = settings.failover_slots.then_some("postgres");
     let mut text = connection(settings, upstream, database, name.as_deref(), SECONDS);
+    let (limit, time) = defaults::OF_STREAM;
+    if !settings.has_own_sender_timeout {
+        options(&mut text, settings, &format!("-c {limit}={time}"));
+    }
     match &settings.replication_password {
         Some(password) if is_one_line(&password.0) => {
             pair(&mut text, "passfile", &settings.data_dir.join(PASSWORD_FILE).to_string_lossy());
@@ -347,10 +326,14 @@ pub(crate) fn conninfo(settings: &Settings, upstream: &Upstream, database: Optio
 /// the work of hours.
 pub(crate) fn copy_conninfo(settings: &Settings, upstream: &Upstream, database: Option<&str>) -> String {
     let mut text = connection(settings, upstream, database, Some(&program_name(&settings.instance)), MINUTES);
-    // The last value counts, so this one has the operator's as well.
-    let own = settings.upstream_parameters.0.get("options").map_or("", String::as_str);
-    pair(&mut text, "options", format!("{SERVER_MINUTES} {own}").trim_end());
+    options(&mut text, settings, SERVER_MINUTES);
     text
+}
+
+/// Adds options for the server. The last value counts, so this one has the operator's as well.
+fn options(text: &mut String, settings: &Settings, options: &str) {
+    let own = settings.upstream_parameters.0.get("options").map_or("", String::as_str);
+    pair(text, "options", format!("{options} {own}").trim_end());
 }
 
 /// Time limits of a connection to an upstream that is dead or unreachable, in every phase.
@@ -370,7 +353,7 @@ const MINUTES: Limits = [
     ("keepalives_count", "9"),
     ("tcp_user_timeout", "120000"),
 ];
-/// The same limits at the server, for this connection alone. Its own are for standbys.
+/// The same limits at the server, for this connection alone.
 const SERVER_MINUTES: &str = "-c wal_sender_timeout=120s -c tcp_keepalives_idle=30 \
     -c tcp_keepalives_interval=10 -c tcp_keepalives_count=9";
 
@@ -595,7 +578,7 @@ mod tests {
     fn a_connection_string_is_read_as_libpq_does() {
         let mut settings = Settings::new("a", "/srv/a");
         settings.upstream_parameters.0.insert("service".into(), "it's \\ odd".into());
-        let ours = standby_conninfo(&settings, &far(), as_instance());
+        let ours = conninfo(&settings, &far(), None);
         let last = |text: &str| pairs(text).map(|pairs| pairs.last().cloned());
         let pair = |name: &str, value: &str| Some(Some((name.to_owned(), value.to_owned())));
         assert_eq!(last(&ours), pair("service", "it's \\ odd"));
@@ -683,7 +666,7 @@ mod tests {
         settings.gate = Some(Gate { library: "regent_gate".into(), lease_file: "/dev/shm/lease".into() });
         settings.parameters.insert("shared_preload_libraries".into(), "auto_explain, regent_gate".into());
         settings.parameters.insert("max_connections".into(), "150".into());
-        let text = released(&settings, &Kept::default());
+        let text = released(&settings, Kept::default());
         for line in
             ["max_connections = '150'\n", "port = '5432'\n", "shared_preload_libraries = 'auto_explain'\n"]
         {

@@ -87,7 +87,7 @@ pub(crate) fn write_released(settings: &Settings, data_dir: &Path) -> Result<(),
     let ident = config::ident(settings, &system_users(settings)?);
     let kept = settings.kept(data_dir)?;
     let texts = [
-        ("postgresql.conf", config::released(settings, &kept)),
+        ("postgresql.conf", config::released(settings, kept)),
         ("pg_hba.conf", config::hba(settings)),
         ("pg_ident.conf", ident),
     ];

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use super::conf::{self, Found};
-use super::config::{self, DEFAULTS};
 use super::error::instead;
 use super::own::{self, Kept, LIBRARIES, items};
 use super::settings::Settings;
+use super::{config, defaults};
 
 impl Settings {
     /// A sentence for each setting of the operator that has no effect.
@@ -62,7 +62,10 @@ impl Settings {
             Some(own) => {
                 ours.extend(own.carried.iter().map(|(name, value)| (name.as_str(), value.clone(), PLACE)))
             }
-            None => ours.extend(DEFAULTS.map(|(name, value)| (name, value.to_owned(), PLACE))),
+            None => {
+                let defaults = defaults::OF_SERVER.into_iter().chain(defaults::OF_STANDBY);
+                ours.extend(defaults.map(|(name, value)| (name, value.to_owned(), PLACE)));
+            }
         }
         ours.retain(|(name, ..)| self.parameter(name).is_none() && !auto.contains_key(*name));
         let required = config::required(self, kept).into_iter().filter(|(name, _)| *name != LIBRARIES);

@@ -7,9 +7,11 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Write;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use nix::unistd::{AccessFlags, Uid, User, access};
 use serde::{Deserialize, Serialize};
 
 use super::conf::{self, Found};
@@ -17,7 +19,7 @@ use super::config::{self, FIXED_FILE};
 use super::encoding::read_text;
 use super::error::PostgresError;
 use super::files;
-use super::settings::{RunAs, Settings};
+use super::settings::{RunAs, Settings, sibling};
 
 /// The parameter with the libraries that are loaded at the start.
 pub(crate) const LIBRARIES: &str = "shared_preload_libraries";
@@ -45,6 +47,8 @@ pub(crate) struct Kept {
     pub(crate) set: Found,
     /// The directories of the sockets at the adoption. `None` for a server that the agent has made.
     before: Option<String>,
+    /// Whether the directory starts as a standby. A promotion ends that.
+    pub(crate) is_standby: bool,
 }
 
 impl Own {
@@ -71,7 +75,23 @@ impl Own {
         }
         let gap = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
         let line = self.line(&settings.data_dir);
-        rewrite(&path, &format!("{text}{gap}{line}\n")).map(|()| true)
+        let addition = format!("{gap}{line}\n");
+        // A new file cannot get an owner or a group that this user does not have.
+        match rewrite(&path, &(text + &addition)).or_else(|_| append(&path, &addition)) {
+            Ok(()) => Ok(true),
+            Err(error) => Err(self.unwritable(settings).unwrap_or(error)),
+        }
+    }
+
+    /// Why the line cannot be put back, if another program has removed it and has left a file that only it may write.
+    pub(crate) fn unwritable(&self, settings: &Settings) -> Option<PostgresError> {
+        let path = self.file(&settings.data_dir);
+        if read_text(&path).ok()?.lines().any(is_line) || access(&path, AccessFlags::W_OK).is_ok() {
+            return None;
+        }
+        let uid = Uid::effective();
+        let user = User::from_uid(uid).ok().flatten().map_or_else(|| uid.to_string(), |user| user.name);
+        Some(PostgresError::NotIncluded { path, user, line: self.line(&settings.data_dir) })
     }
 
     /// Removes the line, and changes nothing else.
@@ -95,6 +115,7 @@ impl Settings {
     /// Reads the operator's files.
     pub(crate) fn kept(&self, data_dir: &Path) -> Result<Kept, PostgresError> {
         let mut auto = conf::read_if_there(&data_dir.join(AUTO_FILE))?;
+        let is_standby = data_dir.join("standby.signal").exists();
         let Some(own) = &self.own else {
             if let Some(libraries) = auto.get_mut(LIBRARIES) {
                 // The file may be a copy of another machine's.
@@ -102,11 +123,11 @@ impl Settings {
                 let installed: Vec<&str> = items(&libraries.value).filter(installed).collect();
                 libraries.value = installed.join(",");
             }
-            return Ok(Kept { set: auto, before: None });
+            return Ok(Kept { set: auto, before: None, is_standby });
         };
         let mut set = conf::read(&own.file(data_dir))?;
         set.append(&mut auto);
-        Ok(Kept { set, before: Some(own.sockets.clone()) })
+        Ok(Kept { set, before: Some(own.sockets.clone()), is_standby })
     }
 
     /// All parameters that the next start takes from the files, the agent's own among them. The names are in
@@ -228,9 +249,15 @@ pub(crate) fn put_back(
 fn rewrite(path: &Path, text: &str) -> Result<(), PostgresError> {
     let path = path.canonicalize().map_err(PostgresError::file("find", path))?;
     let was = fs::metadata(&path).map_err(PostgresError::file("examine", &path))?;
-    files::write_whole(&path, text, Some(RunAs { uid: was.uid(), gid: was.gid() }))?;
+    files::write_whole(&path, text, Some(RunAs { uid: was.uid(), gid: was.gid() }))
+        .inspect_err(|_| drop(fs::remove_file(sibling(&path, "new"))))?;
     let mode = fs::Permissions::from_mode(was.mode() & 0o7777);
     fs::set_permissions(&path, mode).map_err(PostgresError::file("change the mode of", &path))
+}
+
+fn append(path: &Path, text: &str) -> Result<(), PostgresError> {
+    let mut file = fs::File::options().append(true).open(path).map_err(PostgresError::file("open", path))?;
+    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(PostgresError::file("write", path))
 }
 
 #[cfg(test)]

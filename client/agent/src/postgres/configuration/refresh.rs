@@ -115,7 +115,8 @@ fn correct(
     changed: &mut bool,
 ) -> Result<Option<Refreshed>, PostgresError> {
     let (dir, main) = (&settings.data_dir, settings.main_file(&settings.data_dir));
-    if !is_settled(&main) {
+    // The content of the directory may have been deleted under the server.
+    if !is_settled(&main) || !dir.join("PG_VERSION").exists() {
         return Ok(None);
     }
     let fixed = config::fixed(settings, &settings.kept(dir)?);

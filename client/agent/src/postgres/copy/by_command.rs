@@ -13,18 +13,8 @@ use super::settings::{RunAs, Upstream};
 use super::tool::Tool;
 use super::{Cloned, Directory, Server, config, directory, files, lockfile, own};
 
-/// Recovery settings of a restored cluster that would end its recovery early, or tie it to another server.
-const NOT_KEPT: [&str; 9] = [
-    "primary_slot_name",
-    "recovery_end_command",
-    "recovery_target",
-    "recovery_target_action",
-    "recovery_target_inclusive",
-    "recovery_target_lsn",
-    "recovery_target_name",
-    "recovery_target_time",
-    "recovery_target_xid",
-];
+/// Settings of a restored cluster that would tie it to another server, or delay its promotion.
+const NOT_KEPT: [&str; 2] = ["primary_slot_name", "recovery_end_command"];
 
 /// A program that makes a copy.
 #[derive(Debug, Clone)]

@@ -4,6 +4,8 @@
 //!   releases the lock when the agent ends.
 //! - **The last server** on the directory has left its command line there. It names the lease file, and so
 //!   the instance. This also holds while no agent runs, and for agents without the lock.
+//!
+//! A server belongs to its operator until it is given to an agent: made by one, copied by one, or adopted.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
@@ -15,7 +17,7 @@ use nix::fcntl::{Flock, FlockArg};
 
 use super::config::FIXED_FILE;
 use super::error::PostgresError;
-use super::{Server, place, survey};
+use super::{Server, configure, place, survey};
 
 /// The locks of an agent. `None` for a command that runs while the agent does not.
 pub(crate) type Claim = Mutex<Option<Vec<Flock<File>>>>;
@@ -63,6 +65,24 @@ impl Server {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Fails if the data directory has a PostgreSQL that no agent has made, copied or adopted. Backups and moved disks
+    /// have the files of an agent.
+    pub fn expect_given(&self) -> Result<(), PostgresError> {
+        let dir = self.data_dir();
+        let is_given = self.settings.own.is_some()
+            || self.is_managed()
+            || self.half_rewound()
+            || !dir.join("PG_VERSION").exists()
+            || configure::is_included(&self.settings, dir).unwrap_or(false);
+        if is_given { Ok(()) } else { Err(PostgresError::NotGiven(dir.to_owned())) }
+    }
+
+    /// The same for an agent. The commands that adopt and release work on such servers.
+    pub(crate) fn expect_permission(&self) -> Result<(), PostgresError> {
+        let is_agent = self.locks().is_some();
+        if is_agent { self.expect_given() } else { Ok(()) }
     }
 
     fn locks(&self) -> MutexGuard<'_, Option<Vec<Flock<File>>>> {

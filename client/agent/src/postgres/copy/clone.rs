@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use super::config::Streams;
 use super::error::PostgresError;
 use super::settings::{Settings, Upstream};
-use super::{Server, Synchronous, config, configure, elsewhere, files, hostaddr, lockfile, place};
+use super::{Server, Synchronous, config, configure, elsewhere, files, hostaddr, lockfile, place, recovery};
 
 /// A finished clone.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +35,7 @@ impl Server {
     pub(crate) async fn begin_copy(&self) -> Result<PathBuf, PostgresError> {
         // An unfinished copy of another agent must not be removed.
         self.renew_claim()?;
+        self.expect_permission()?;
         self.ensure_unused().await?;
         let settings = self.settings.clone();
         let scratch = files::off_thread(move || {
@@ -132,6 +133,7 @@ pub(crate) fn as_standby_of(
 ) -> Result<(), PostgresError> {
     let owner = settings.run_as;
     files::write_whole(&data_dir.join("standby.signal"), "", owner)?;
+    recovery::end(data_dir)?;
     configure::write_fixed(settings, data_dir)?;
     configure::write_password(settings, data_dir)?;
     let text = config::upstream(settings, Some(upstream), Streams::AsCopy);

@@ -33,6 +33,7 @@ pub(crate) const CONTROL_FILE: &str = "global/pg_control";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Directory {
     Missing,
+    /// No files, or only those that were written after all others were deleted.
     Empty,
     /// A PostgreSQL cluster.
     Cluster(Cluster),
@@ -125,7 +126,7 @@ pub(crate) async fn inspect(
     binaries: &Binaries,
     run_as: Option<RunAs>,
 ) -> Result<Directory, PostgresError> {
-    let mut entries = match fs::read_dir(path) {
+    let entries = match fs::read_dir(path) {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Directory::Missing),
         Err(error) if error.kind() == std::io::ErrorKind::NotADirectory => {
@@ -133,7 +134,7 @@ pub(crate) async fn inspect(
         }
         Err(source) => return Err(PostgresError::File { what: "list", path: path.to_owned(), source }),
     };
-    if entries.next().is_none() {
+    if is_emptied(entries) {
         return Ok(Directory::Empty);
     }
     let Some(version) = read_version(path) else {
@@ -169,6 +170,22 @@ pub(crate) async fn inspect(
         }
         Err(what) => Ok(Directory::Foreign { what }),
     }
+}
+
+/// An agent and a running server write some files again after the content of their directory was deleted. A copy
+/// moves these aside.
+fn is_emptied(entries: fs::ReadDir) -> bool {
+    const REWRITTEN: [&str; 6] =
+        ["regent.", "postmaster.", "postgresql.", "pg_hba.conf", "pg_ident.conf", "standby.signal"];
+    let mut names = Vec::new();
+    for entry in entries {
+        let Ok(entry) = entry else { return false };
+        names.push(entry.file_name().to_string_lossy().into_owned());
+    }
+    let has_agent = names.iter().any(|name| name.starts_with(REWRITTEN[0]));
+    let are_rewritten =
+        names.iter().all(|name| REWRITTEN.iter().any(|beginning| name.starts_with(beginning)));
+    names.is_empty() || (has_agent && are_rewritten)
 }
 
 /// The major version that has made this directory, if it has a database.
@@ -264,6 +281,22 @@ Data page checksum version:           0
                 && !cluster.was_standby()
                 && !cluster.is_clean()
         );
+    }
+
+    #[test]
+    fn a_directory_with_nothing_but_the_files_of_an_agent_is_empty() {
+        let table: [(&[&str], bool); 5] = [
+            (&[], true),
+            (&["regent.conf", "postgresql.conf", "postmaster.pid"], true),
+            (&["postgresql.conf"], false),
+            (&["regent.conf", "base"], false),
+            (&["regent.conf", "notes"], false),
+        ];
+        for (names, expected) in table {
+            let dir = tempfile::tempdir().unwrap();
+            names.iter().for_each(|name| fs::write(dir.path().join(name), "").unwrap());
+            assert_eq!(is_emptied(fs::read_dir(dir.path()).unwrap()), expected, "{names:?}");
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub(super) mod elsewhere;
 pub(super) mod initialise;
 pub(super) mod place;
 pub(super) mod reach;
+pub(super) mod recovery;
 pub(super) mod rewind;
 pub(super) mod survey;
 pub(super) mod takeover;

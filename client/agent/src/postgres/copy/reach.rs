@@ -8,8 +8,7 @@
 use std::time::Duration;
 
 use super::error::PostgresError;
-use super::lineage::Lineage;
-use super::lsn::Lsn;
+use super::lineage::contains;
 use super::settings::Upstream;
 use super::{Server, files, process};
 
@@ -81,33 +80,6 @@ impl Server {
                     .into();
                 return PostgresError::Upstream { upstream: upstream.clone(), what };
             }
-        }
-    }
-}
-
-/// Whether a server with this history had the position `at` on `timeline`.
-fn contains(lineage: &Lineage, timeline: u32, at: Lsn) -> bool {
-    let place = lineage.iter().position(|(number, _)| *number == timeline);
-    place.is_some_and(|place| lineage.get(place + 1).is_none_or(|(_, end)| at <= *end))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_position_belongs_to_a_history_up_to_where_the_next_timeline_begins() {
-        let lineage = vec![(1, Lsn(0)), (3, Lsn(100)), (7, Lsn(200))];
-        for (timeline, at, expected) in [
-            (1, 100, true),
-            (1, 101, false),
-            (2, 50, false),
-            (3, 200, true),
-            (3, 201, false),
-            (7, 9_999, true),
-            (8, 201, false),
-        ] {
-            assert_eq!(contains(&lineage, timeline, Lsn(at)), expected, "{at} on {timeline}");
         }
     }
 }

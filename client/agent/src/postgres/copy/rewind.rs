@@ -35,10 +35,18 @@ pub enum Rewind {
     },
 }
 
+/// From where a server needs the WAL of its upstream. `fork` is where their histories part. The control file of a
+/// primary does not tell the end of its WAL.
+fn continues_at(cluster: &Cluster, fork: Option<Lsn>) -> Option<Lsn> {
+    let end = cluster.was_standby().then(|| cluster.last_wal().max(cluster.min_recovery_end));
+    end.into_iter().chain(fork).min()
+}
+
 impl Server {
     /// Rewinds the stopped server to where it can follow the upstream, which has to be a primary.
     pub async fn rewind_from(&self, upstream: &Upstream) -> Result<Rewind, PostgresError> {
         let cluster = self.expect_cluster().await?;
+        self.expect_permission()?;
         lockfile::refuse_running(self.data_dir())?;
         let facts = self.ask_primary(upstream).await?;
         if facts.system_id != cluster.system_id {
@@ -56,11 +64,19 @@ impl Server {
         if let Some(reason) = self.twins(upstream, &cluster, &facts).await? {
             return Ok(Rewind::Failed { reason });
         }
+        let (here, there) = self.lineages(upstream, &cluster, &facts).await?;
+        if let Some(position) = continues_at(&cluster, fork(&here, &there))
+            && let Some(name) = self.unobtainable(upstream, position).await?
+        {
+            let reason = format!(
+                "this instance needs the WAL file {name}, which its primary has removed and no archive has"
+            );
+            return Ok(Rewind::Failed { reason });
+        }
         if self.ended_before(upstream, &cluster, &facts).await? {
             self.make_standby(upstream).await?;
             return Ok(Rewind::NotNeeded);
         }
-        let (here, there) = self.lineages(upstream, &cluster, &facts).await?;
         let common = here[..shared(&here, &there)].last().map(|(timeline, _)| *timeline);
         let parted = common.zip(fork(&here, &there));
         self.checkpointed(upstream).await?;

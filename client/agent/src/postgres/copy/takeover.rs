@@ -5,13 +5,17 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use regent_core::setup::TooLow;
+
 use super::error::PostgresError;
 use super::files::off_thread;
 use super::own;
 use super::run::ports_are_free;
 use super::settings::Settings;
 use super::survey::{Live, MOVED, Survey};
-use super::{Mode, Role, Server, config, configure, files, role, session, timelines};
+use super::{
+    Mode, Role, Server, capacity, conf, config, configure, files, lockfile, role, session, timelines,
+};
 
 /// Time limit for a server's last checkpoint, and for its start.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -115,18 +119,47 @@ impl Server {
         .await
     }
 
-    /// Starts a released server with its operator's files, and with its former command line.
+    /// Gives a released standby the parameters of its primary where its own files have less: it would not start
+    /// otherwise. Returns them.
+    pub async fn keep_capacity(&self) -> Result<Vec<TooLow>, PostgresError> {
+        let (settings, needed) = (self.settings.clone(), self.expect_cluster().await?.capacity);
+        off_thread(move || {
+            let dir = &settings.data_dir;
+            let mut found = conf::read(&settings.main_file(dir))?;
+            found.append(&mut conf::read_if_there(&dir.join(own::AUTO_FILE))?);
+            let filed = found.into_iter().map(|(name, setting)| (name, setting.value)).collect();
+            let too_low = capacity::configured(&filed, &needed).too_low_for(&needed);
+            let lines: Vec<_> =
+                too_low.iter().map(|one| (one.parameter.to_owned(), one.needed.to_string())).collect();
+            own::put_back(dir, &lines, settings.run_as)?;
+            Ok(too_low)
+        })
+        .await
+    }
+
+    /// Starts a released server with its operator's files, and with its former command line. Returns when it has
+    /// recovered, or still recovers after a long time.
     pub async fn start_as_own(&self) -> Result<i32, PostgresError> {
         let _alone = self.changing.lock().await;
         self.ensure_unused().await?;
         let own = self.settings.own.clone().unwrap_or_default();
         let file = own.config_file.iter().map(|file| ("config_file".to_owned(), file.display().to_string()));
-        self.launch(file.chain(own.carried.iter().cloned()).collect()).await
+        let logged = self.logged();
+        let pid = self.launch(file.chain(own.carried.iter().cloned()).collect()).await?;
+        let deadline = Instant::now() + PATIENCE;
+        while Instant::now() < deadline && !lockfile::read(self.data_dir()).is_some_and(|lock| lock.is_ready)
+        {
+            if self.running().is_none() {
+                return Err(self.ended_after_start(logged));
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        Ok(pid)
     }
 
     /// The upstream in the agent's file, if there is one.
     pub fn filed_upstream(&self) -> Result<Option<String>, PostgresError> {
-        let found = super::conf::read_if_there(&self.data_dir().join(config::UPSTREAM_FILE))?;
+        let found = conf::read_if_there(&self.data_dir().join(config::UPSTREAM_FILE))?;
         let conninfo = found.get("primary_conninfo").map(|setting| setting.value.clone());
         // No agent starts a relay for it any more, or keeps its addresses current.
         let conninfo = conninfo.map(|conninfo| super::hostaddr::remove(&conninfo));

@@ -19,6 +19,8 @@ pub(crate) struct LockFile {
     pub(crate) pid: i32,
     /// Whether the server has opened its sockets: only then the file has a status.
     pub(crate) listening: bool,
+    /// Whether the server has recovered far enough to stay.
+    pub(crate) is_ready: bool,
     /// Whether the server was told to stop.
     pub(crate) stopping: bool,
 }
@@ -42,8 +44,13 @@ pub(crate) fn read(data_dir: &Path) -> Option<LockFile> {
     let mut lines = text.lines();
     let pid = lines.next()?.trim().parse().ok()?;
     let status = lines.nth(6).unwrap_or_default().trim();
-    let listening = matches!(status, "starting" | "ready" | "standby");
-    Some(LockFile { pid, listening, stopping: status == "stopping" })
+    let is_ready = matches!(status, "ready" | "standby");
+    Some(LockFile {
+        pid,
+        listening: is_ready || status == "starting",
+        is_ready,
+        stopping: status == "stopping",
+    })
 }
 
 /// An address of this machine at which the server listens over TCP. `None` if it does not run: its port may belong to

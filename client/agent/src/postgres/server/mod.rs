@@ -5,6 +5,7 @@ mod blockers;
 mod clients;
 pub(super) mod command_line;
 pub(super) mod control;
+pub(super) mod environment;
 mod hba;
 pub(super) mod locked_out;
 pub(super) mod lockfile;

@@ -15,7 +15,7 @@ use super::own::Kept;
 use super::session::Session;
 use super::settings::Settings;
 use super::stop::{Stream, Streams};
-use super::{Server, config, restore, session};
+use super::{Server, config, recovery, restore, session};
 
 /// The state of the server at one moment.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -229,7 +229,10 @@ impl Server {
         seen.gate_armed = gate_armed(&self.settings, &checked);
         // A parameter on the command line can differ from the file for ever: a restart does not change that.
         let fixed = config::required(&self.settings, &Kept::default());
-        let waits = |name: &String| name != restore::RESTORE && fixed.iter().all(|(fixed, _)| fixed != name);
+        let waits = |name: &String| {
+            let is_of_standby = name == restore::RESTORE || name.starts_with(recovery::TARGET);
+            !is_of_standby && fixed.iter().all(|(fixed, _)| fixed != name)
+        };
         seen.pending_restart = checked.pending_restart.into_iter().filter(waits).collect();
         Ok(())
     }

@@ -33,9 +33,13 @@ use regent_gate::boottime_ns;
 /// An empty query: it needs no disk, no lock and no time.
 const ANSWER: &str = "";
 /// It gives up a wait for a lock on the catalogue, which would look like a wait for the disk.
+///
+/// A real commit would make an idle server archive a WAL file in each `archive_timeout`. Therefore the gate flushes a
+/// record without that effect, unless it is too old for this.
 const COMMIT: &str = "begin read write;
 set local synchronous_commit = 'local'; set local statement_timeout = 0; set local lock_timeout = '500ms';
-select pg_logical_emit_message(true, 'regent', '');
+select case when current_setting('regent.test_commit', true) is null
+  then pg_logical_emit_message(true, 'regent', '')::text else set_config('regent.test_commit', 'on', true) end;
 commit";
 /// Its rows do not fit into `work_mem`, so PostgreSQL writes a temporary file.
 const FILE: &str = "begin read only;

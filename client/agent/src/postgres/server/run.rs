@@ -15,7 +15,9 @@ use super::files::off_thread;
 use super::lockfile::{self, Holder};
 use super::process::{Postmaster, kill_children, kill_leftovers};
 use super::settings::{Settings, Upstream};
-use super::{Cluster, Server, archive, config, configure, files, log, timelines, user};
+use super::{
+    Cluster, Server, archive, config, configure, environment, files, log, recovery, timelines, user,
+};
 
 /// Time limit for a postmaster to open its sockets. Recovery comes after that.
 const LISTEN_PATIENCE: Duration = Duration::from_secs(30);
@@ -94,6 +96,10 @@ impl Server {
     pub async fn start(&self, role: &Role) -> Result<i32, PostgresError> {
         let _alone = self.changing.lock().await;
         let cluster = self.expect_cluster().await?;
+        self.expect_permission()?;
+        if !matches!(role, Role::Standby { upstream: Some(_) }) {
+            recovery::expect_ended(self.data_dir())?;
+        }
         if *role == Role::Primary && cluster.was_standby() {
             return Err(PostgresError::WasStandby { path: self.data_dir().to_owned(), state: cluster.state });
         }
@@ -161,6 +167,9 @@ impl Server {
     /// Finds a server that an earlier agent left running, and supervises it without touching it.
     pub async fn adopt(&self) -> Result<Adopted, PostgresError> {
         let _alone = self.changing.lock().await;
+        if self.expect_permission().is_err() {
+            return Ok(Adopted::NotRunning { leftovers: 0 });
+        }
         match lockfile::holder(self.data_dir())? {
             Holder::Server(postmaster) => {
                 let pid = self.supervise(postmaster).pid;
@@ -188,7 +197,7 @@ impl Server {
         let data_dir = self.data_dir().to_owned();
         off_thread(move || Ok(lockfile::read(&data_dir))).await.ok()??;
         // The directory may belong to another agent by now, and the server with it.
-        self.renew_claim().ok()?;
+        self.renew_claim().and_then(|()| self.expect_permission()).ok()?;
         match lockfile::holder(self.data_dir()) {
             Ok(Holder::Server(postmaster)) => Some(self.supervise(postmaster).pid),
             _ => None,
@@ -310,6 +319,7 @@ impl Server {
         if *role != Role::Primary {
             given.push(self.archive().await?);
             given.extend(self.raised(cluster));
+            given.extend(self.without_targets());
         }
         Ok(given)
     }
@@ -320,8 +330,7 @@ impl Server {
         off_thread(move || {
             files::close_to_others(&settings.data_dir);
             files::make_directory(&settings.socket_dir, settings.run_as)?;
-            configure::write_fixed(&settings, &settings.data_dir)?;
-            files::remove_if_there(&settings.data_dir.join("recovery.signal"))?;
+            recovery::end(&settings.data_dir)?;
             // The gate's mark of a database outside any group. From now on this one is in a group.
             files::remove_if_there(&settings.data_dir.join("regent.restored"))?;
             // Left by a promotion that a crash interrupted. It would promote this server at its start.
@@ -334,11 +343,13 @@ impl Server {
                     files::write_if_different(&copy, "", settings.run_as)?;
                 }
                 archive::forget_waiting(&settings.data_dir)?;
-                files::write_if_different(&signal, "", settings.run_as)
+                files::write_if_different(&signal, "", settings.run_as)?;
             } else {
                 files::remove_if_there(&copy)?;
-                files::remove_if_there(&signal)
+                files::remove_if_there(&signal)?;
             }
+            // Some defaults follow from that file.
+            configure::write_fixed(&settings, &settings.data_dir)
         })
         .await?;
         match role {
@@ -414,9 +425,7 @@ fn spawn(
     let log = log::open(&settings.log_file, settings.run_as)?;
     let errors = log.try_clone().map_err(PostgresError::file("open", &settings.log_file))?;
     let mut command = Command::new(program);
-    // These variables are for clients, except for those that the postmaster reads.
-    let of_clients = |name: &str| name.starts_with("PG") && !name.starts_with("PG_OOM_ADJUST_");
-    for (name, _) in std::env::vars_os().filter(|(name, _)| of_clients(&name.to_string_lossy())) {
+    for name in environment::withheld() {
         command.env_remove(name);
     }
     // Sessions do not inherit the postmaster's protection from the kernel when memory runs out. If the kernel

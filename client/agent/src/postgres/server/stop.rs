@@ -33,7 +33,7 @@ use crate::work;
 const LOOK: Duration = Duration::from_millis(3);
 /// How long a receiver may take for the WAL that is there when the stop begins. One that keeps up has it already.
 const KEEPS_UP: Duration = Duration::from_millis(100);
-/// The same for a subscriber, which has to confirm the changes. It may be on another continent.
+/// The same for a subscriber that would not get the rest. It has to confirm the changes, and may be on another continent.
 const SUBSCRIBER_KEEPS_UP: Duration = Duration::from_millis(400);
 /// How long a receiver may take to confirm the last WAL.
 const CONFIRMS: Duration = Duration::from_secs(1);
@@ -137,7 +137,12 @@ impl Server {
             if began.elapsed() > KEEPS_UP {
                 self.end_streams_behind(&others, written).await;
             }
-            if subscribers == SlowSubscribers::Ended && began.elapsed() > SUBSCRIBER_KEEPS_UP {
+            let waits = match subscribers {
+                SlowSubscribers::Awaited => patience,
+                SlowSubscribers::Deferred => KEEPS_UP,
+                SlowSubscribers::Ended => SUBSCRIBER_KEEPS_UP,
+            };
+            if began.elapsed() > waits {
                 self.end_subscribers(&logical).await;
             }
         };

@@ -16,7 +16,7 @@ use crate::work;
 
 use super::error::PostgresError;
 use super::settings::RunAs;
-use super::{log, user};
+use super::{environment, log, user};
 
 /// How many bytes of a program's output an error contains.
 const KEPT: usize = 4000;
@@ -43,7 +43,7 @@ impl Tool {
         let mut command = Command::new(program);
         // The agent's environment must not select another server, and its language must not change the output
         // that is parsed here.
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("PG")) {
+        for name in environment::withheld() {
             command.env_remove(name);
         }
         command.env("LC_ALL", "C");

@@ -61,6 +61,11 @@ impl Server {
         let found = off_thread(move || {
             Ok([
                 if is_adopted { missing_rules(&files) } else { None },
+                settings
+                    .own
+                    .as_ref()
+                    .and_then(|own| own.unwritable(&settings))
+                    .map(|error| error.to_string()),
                 missing_library(&settings, &filed),
                 tls_mistake(&settings, &files, &filed),
             ])

@@ -150,6 +150,12 @@ pub(crate) fn fork(here: &Lineage, there: &Lineage) -> Option<Lsn> {
     [here.get(common), there.get(common)].into_iter().flatten().map(|(_, begin)| *begin).min()
 }
 
+/// Whether a server with this history had the position `at` on `timeline`.
+pub(crate) fn contains(lineage: &Lineage, timeline: u32, at: Lsn) -> bool {
+    let place = lineage.iter().position(|(number, _)| *number == timeline);
+    place.is_some_and(|place| lineage.get(place + 1).is_none_or(|(_, end)| at <= *end))
+}
+
 /// Whether PostgreSQL can have segments of this size.
 pub(crate) fn is_segment_size(size: &u64) -> bool {
     size.is_power_of_two() && (1 << 20..=1 << 30).contains(size)
@@ -185,6 +191,22 @@ mod tests {
         let expected = vec![(1, Lsn(0)), (2, Lsn(0x50353B0)), (3, Lsn(0x5098A78))];
         assert_eq!(parse(3, history), expected);
         assert_eq!(parse(1, ""), vec![(1, Lsn(0))]);
+    }
+
+    #[test]
+    fn a_position_belongs_to_a_history_up_to_where_the_next_timeline_begins() {
+        let lineage = vec![(1, Lsn(0)), (3, Lsn(100)), (7, Lsn(200))];
+        for (timeline, at, expected) in [
+            (1, 100, true),
+            (1, 101, false),
+            (2, 50, false),
+            (3, 200, true),
+            (3, 201, false),
+            (7, 9_999, true),
+            (8, 201, false),
+        ] {
+            assert_eq!(contains(&lineage, timeline, Lsn(at)), expected, "{at} on {timeline}");
+        }
     }
 
     #[test]

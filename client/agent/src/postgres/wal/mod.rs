@@ -10,6 +10,7 @@ pub(super) mod lineage;
 pub(super) mod lsn;
 pub(super) mod restore;
 pub(super) mod slots;
+pub(super) mod stock;
 pub(super) mod tail;
 pub(super) mod timelines;
 pub(super) mod upstream;

@@ -9,7 +9,9 @@
 //! own failover slots, from version 17 on, do need it: see `config`.)
 //!
 //! `max_slot_wal_keep_size` limits how much WAL they keep. `pg_basebackup` and `pg_rewind` do not copy slots,
-//! so the agent makes them again. It never touches slots with other names.
+//! so the agent makes them again. It touches no slot with another name, except those that `postgres.slots` lists.
+//! These belong to receivers outside of the group, which move them on the primary. A standby moves its own as far as
+//! its upstream has them.
 
 use std::time::Duration;
 
@@ -17,6 +19,7 @@ use tokio_postgres::types::PgLsn;
 
 use super::error::PostgresError;
 use super::lsn::Lsn;
+use super::settings::Upstream;
 use super::{Server, session};
 
 /// The prefix of the agent's slots.
@@ -86,6 +89,12 @@ pub fn slot_name(instance: &str) -> String {
     format!("{PREFIX}__{start}_{hash:016x}")
 }
 
+/// Whether a receiver outside of the group may have a slot with this name.
+pub(crate) fn is_outside_name(name: &str) -> bool {
+    let is_allowed = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == '_';
+    (1..=MOST).contains(&name.len()) && name.chars().all(is_allowed) && !name.starts_with(PREFIX)
+}
+
 /// A change to a slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Step {
@@ -96,9 +105,14 @@ enum Step {
 
 /// The changes for a server that is on `timeline` and has replayed up to `end`.
 fn steps(owners: &[Owner], slots: &[Slot], timeline: u32, end: Lsn) -> Vec<Step> {
-    let mut steps = Vec::new();
     let named: Vec<(String, &Owner)> =
         owners.iter().map(|owner| (slot_name(&owner.instance), owner)).collect();
+    steps_for(named, slots, timeline, end)
+}
+
+/// The same for owners with the names of their slots.
+fn steps_for(named: Vec<(String, &Owner)>, slots: &[Slot], timeline: u32, end: Lsn) -> Vec<Step> {
+    let mut steps = Vec::new();
     for slot in slots.iter().filter(|slot| !slot.active) {
         match named.iter().find(|(name, _)| *name == slot.name) {
             None => steps.push(Step::Drop(slot.name.clone())),
@@ -119,7 +133,9 @@ fn steps(owners: &[Owner], slots: &[Slot], timeline: u32, end: Lsn) -> Vec<Step>
 }
 
 const QUESTION: &str = "select s.slot_name::text, s.active, s.wal_status = 'lost' as lost, s.restart_lsn
-from pg_replication_slots s where s.slot_type = 'physical' and starts_with(s.slot_name::text, 'regent_')";
+from pg_replication_slots s where s.slot_type = 'physical'";
+const POSITIONS: &str =
+    "select slot_name, restart_lsn from pg_replication_slots where slot_type = 'physical'";
 
 const END_STREAM: &str = "select pg_terminate_backend(active_pid) from pg_replication_slots
 where slot_name::text = $1 and active_pid is not null";
@@ -134,25 +150,59 @@ impl Server {
     /// Makes, moves and drops slots, so that this server keeps WAL for these instances only. If one slot
     /// fails, the others are still changed.
     pub async fn keep_slots(&self, owners: &[Owner]) -> Result<Slots, PostgresError> {
-        self.expect_running()?;
-        let seen = self.observe().await;
-        let (Some(timeline), Some(end), true) = (seen.timeline, seen.replayed, seen.accepting) else {
-            return Err(session::sql(
-                &self.settings,
-                seen.trouble.unwrap_or_else(|| "it says nothing".into()),
-            ));
-        };
-        let before = self.slots().await?;
-        let mut troubles = Vec::new();
-        for step in steps(owners, &before, timeline, end) {
-            if let Err(error) = self.take_step(&step).await? {
-                troubles.push(session::failed(&self.settings, &error).to_string());
-            }
-        }
+        let (timeline, end) = self.replayed().await?;
+        let troubles = self.take_steps(steps(owners, &self.slots().await?, timeline, end)).await?;
         let limit: i64 = self
             .query(|session| async move { Ok(session.client.query_one(LIMIT, &[]).await?.get(0)) })
             .await?;
         Ok(Slots { slots: self.slots().await?, end, limit: u64::try_from(limit).ok(), troubles })
+    }
+
+    /// Makes the slots of receivers outside of the group. A standby also moves them, as far as its upstream has them.
+    /// Returns the errors of single slots.
+    pub async fn keep_outside_slots(
+        &self,
+        upstream: Option<&Upstream>,
+    ) -> Result<Vec<String>, PostgresError> {
+        let names = &self.settings.slots;
+        let (timeline, end) = self.replayed().await?;
+        let positions = match upstream {
+            // Without an answer the slots stay where they are.
+            Some(upstream) => self.query_upstream(upstream, POSITIONS).await.unwrap_or_default(),
+            None => String::new(),
+        };
+        let mut owners = Vec::new();
+        for name in names {
+            let position =
+                positions.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('|')?.parse().ok());
+            let flushed = position.map(|position| (timeline, position));
+            owners.push(Owner { instance: name.clone(), flushed, heard: flushed.is_some() });
+        }
+        let mut slots = self.physical_slots().await?;
+        slots.retain(|slot| names.contains(&slot.name));
+        let named = owners.iter().map(|owner| (owner.instance.clone(), owner)).collect();
+        self.take_steps(steps_for(named, &slots, timeline, end)).await
+    }
+
+    /// The timeline of this server, and how far it has replayed.
+    async fn replayed(&self) -> Result<(u32, Lsn), PostgresError> {
+        self.expect_running()?;
+        let seen = self.observe().await;
+        match (seen.timeline, seen.replayed, seen.accepting) {
+            (Some(timeline), Some(end), true) => Ok((timeline, end)),
+            _ => Err(session::sql(&self.settings, seen.trouble.unwrap_or_else(|| "it says nothing".into()))),
+        }
+    }
+
+    /// Returns the errors of single steps.
+    async fn take_steps(&self, steps: Vec<Step>) -> Result<Vec<String>, PostgresError> {
+        let mut troubles = Vec::new();
+        for step in steps {
+            if let Err(error) = self.take_step(&step).await? {
+                troubles.push(session::failed(&self.settings, &error).to_string());
+            }
+        }
+        Ok(troubles)
     }
 
     /// Drops the slots by which removed instances still stream. [`keep_slots`](Self::keep_slots) drops those that
@@ -176,7 +226,10 @@ impl Server {
 
     /// Drops all of the agent's slots, for a server that is released.
     pub async fn drop_slots(&self) -> Result<usize, PostgresError> {
-        let own = self.slots().await?;
+        // On a standby, only the agent moves those of receivers outside of the group.
+        let outside: &[String] = if self.in_recovery().await? { &self.settings.slots } else { &[] };
+        let mut own = self.physical_slots().await?;
+        own.retain(|slot| slot.name.starts_with(PREFIX) || (!slot.active && outside.contains(&slot.name)));
         for slot in &own {
             if let Err(error) = self.take_step(&Step::Drop(slot.name.clone())).await? {
                 return Err(session::failed(&self.settings, &error));
@@ -185,7 +238,14 @@ impl Server {
         Ok(own.len())
     }
 
+    /// The slots for other instances.
     async fn slots(&self) -> Result<Vec<Slot>, PostgresError> {
+        let mut slots = self.physical_slots().await?;
+        slots.retain(|slot| slot.name.starts_with(PREFIX));
+        Ok(slots)
+    }
+
+    async fn physical_slots(&self) -> Result<Vec<Slot>, PostgresError> {
         let rows = self.query(|session| async move { session.client.query(QUESTION, &[]).await }).await?;
         let slot = |row: &tokio_postgres::Row| Slot {
             name: row.get(0),

@@ -75,6 +75,8 @@ struct Request {
     until: Time,
     /// In a restart, once commits wait: the heir that has come close, and that the stop waits for.
     heir: Option<InstanceName>,
+    /// In a restart: until then this instance does not step down for a complete heir.
+    stays_until: Time,
     /// The successor must have flushed up to here. This was written after the request, so it proves that the
     /// stream works.
     proof: Lsn,
@@ -138,7 +140,11 @@ impl Request {
         let is_kept =
             self.wish.restart || (!seen.subscribers().is_empty() && !stay_behind(seen.subscribers()));
         let cannot_wait = self.wish.is_forced || self.is_from_outside || ends_anyway;
-        if is_kept || cannot_wait { SlowSubscribers::Ended } else { SlowSubscribers::Awaited }
+        match (is_kept, cannot_wait) {
+            (true, _) => SlowSubscribers::Deferred,
+            (false, true) => SlowSubscribers::Ended,
+            (false, false) => SlowSubscribers::Awaited,
+        }
     }
 
     fn delay<'a>(&self, parts: &Parts<'a>) -> Option<Delay<'a>> {
@@ -149,7 +155,7 @@ impl Request {
         if let Some(archive) = seen.archive.as_ref().filter(|archive| archive.is_in_the_way()) {
             return Some(Delay::Archive(archive));
         }
-        let are_ended = self.slow_subscribers(seen, parts.ends_anyway) == SlowSubscribers::Ended;
+        let are_ended = self.slow_subscribers(seen, parts.ends_anyway) != SlowSubscribers::Awaited;
         if are_ended || mutant::on(Mutant::SubscriberHoldsCommits) {
             return None;
         }
@@ -231,6 +237,7 @@ impl PlannedStop {
             since: now,
             until: now + wish.wait,
             heir: None,
+            stays_until: now,
             proof: Lsn(0),
             reached: Lsn(0),
             refused: String::new(),

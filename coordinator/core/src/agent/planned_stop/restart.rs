@@ -21,7 +21,7 @@
 //! If the start only takes long, it depends on whether the heir has everything. The heir is asked, like the
 //! successor of a switchover. If it has said so, this instance steps down as soon as that is quicker, and no
 //! WAL is lost. If it has not, or there is no heir, this instance may be the only one with some commits. They
-//! are not given up for speed: the start may take as long as any.
+//! are not given up for speed: the start may take as long as any. Neither are the slots of subscribers.
 //!
 //! The time behind the shut gate is not held against PostgreSQL (`probe`).
 //!
@@ -34,12 +34,16 @@
 use super::{LAG_TO_HOLD, LAG_TO_STOP, Next, Parts, PlannedStop};
 use crate::agent::confirmation::Confirmation;
 use crate::agent::decisions::Decisions;
-use crate::agent::interface::{Note, Output};
+use crate::agent::interface::{Note, Observation, Output};
+use crate::agent::lease::{RESTART_PATIENCE, START_PATIENCE};
 use crate::agent::postgres::Postgres;
+use crate::archive::Archive;
 use crate::ids::{Epoch, InstanceName};
 use crate::message::{HandOver, Role, Step};
 use crate::mutant::{self, Mutant};
+use crate::subscriber::stay_behind;
 use crate::time::Time;
+use std::time::Duration;
 
 /// The step that a requested restart begins with; none if this instance cannot take it up. A primary must not
 /// be in the middle of its promotion, and a former one not be about to be stopped.
@@ -62,7 +66,25 @@ fn has_role_of(epoch: Epoch, decisions: &Decisions, postgres: &Postgres) -> bool
     }
 }
 
+/// For how long a primary keeps its role in a restart, although its heir could take over. The plan has counted the
+/// time for the archive, and has chosen a restart in place for the slots of subscribers.
+fn announced_stay(seen: &Observation) -> Duration {
+    let archiving = seen.archive.as_ref().map_or(Duration::ZERO, Archive::in_a_stop);
+    if mutant::on(Mutant::RestartLosesSlots) {
+        Duration::ZERO
+    } else if stay_behind(seen.subscribers()) {
+        START_PATIENCE
+    } else {
+        archiving + RESTART_PATIENCE
+    }
+}
+
 impl PlannedStop {
+    /// Whether a primary that restarts still keeps its role, however quick a change would be.
+    pub fn stays(&self, now: Time) -> bool {
+        self.running().is_some_and(|request| now < request.stays_until)
+    }
+
     pub(super) fn go_on_restarting(
         &mut self,
         epoch: Epoch,
@@ -78,6 +100,9 @@ impl PlannedStop {
         let near = self.at(Step::CatchUp) && self.heir_is_near(LAG_TO_HOLD, parts);
         if near && self.delay(parts).is_none() {
             self.hold(parts.decisions, now, out);
+            if let Some(request) = &mut self.request {
+                request.stays_until = now + announced_stay(parts.postgres.seen());
+            }
             next = Next::CloseGate("PostgreSQL is to be restarted");
         }
         if self.at(Step::Held) && self.heir_is_near(LAG_TO_STOP, parts) {

@@ -3,7 +3,7 @@
 
 use super::Postgres;
 use crate::agent::decisions::Decisions;
-use crate::agent::interface::{Effect, Note, OnRewindFailure, Output, Task, Upstream};
+use crate::agent::interface::{Effect, Note, OnRewindFailure, Output, Supply, Task, Upstream};
 use crate::ids::{Epoch, InstanceName};
 use crate::message::Role;
 use crate::mutant::{self, Mutant};
@@ -290,8 +290,12 @@ impl Postgres {
     /// Whether this standby has tried in vain for so long to receive that it must have diverged.
     fn has_diverged(&self, decisions: &Decisions, may_lack: bool, now: Time) -> bool {
         // An heir that still has to gather cannot be followed by a standby that has more.
-        let new = self.settled != self.settles_on(decisions) && !may_lack;
-        let patience = if new { NEW_UPSTREAM_PATIENCE } else { KNOWN_UPSTREAM_PATIENCE };
+        let is_doubtful = match self.seen.supply {
+            Supply::Available if !mutant::on(Mutant::SupplyIgnored) => false,
+            Supply::Removed if !mutant::on(Mutant::SupplyIgnored) => true,
+            _ => self.settled != self.settles_on(decisions),
+        };
+        let patience = if is_doubtful && !may_lack { NEW_UPSTREAM_PATIENCE } else { KNOWN_UPSTREAM_PATIENCE };
         // The patience doubles each time it has run out in vain: a primary that is only away must not cost a
         // standby its reads. So no standby is patient for much longer than it has waited already. Deaths and
         // failed starts follow one another within seconds, and do not count.
