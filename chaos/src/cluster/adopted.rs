@@ -79,6 +79,9 @@ impl Cluster {
         let mut command: Command = self.network.command(region, &program, self.run.user())?;
         command.args(["adopt", "--config"]).arg(dir.join("agent.toml")).current_dir(&dir);
         command.arg("--postgresql-conf").arg(self.etc(region).join("postgresql.conf"));
+        if let Some(shim) = &self.regions[region].shim {
+            command.envs(shim.environment());
+        }
         let output = command.output().context("cannot run regent-agent adopt")?;
         let words = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
         ensure!(output.status.success(), "adopting the server of {}: {}", REGIONS[region], words.concat());

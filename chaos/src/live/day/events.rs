@@ -129,7 +129,9 @@ async fn drain(testbed: &Testbed, region: usize) -> anyhow::Result<PlannedRecord
         let status = status.groups.first().context("the node does not know the group")?;
         let reasons = status.instances.iter().map(|instance| instance.why_not.clone());
         let switching = status.switching.as_ref().map(|switching| switching.why.clone());
-        let reasons: Vec<String> = reasons.chain(switching).filter(|why| !why.is_empty()).collect();
+        // The same that `regent drain` prints.
+        let reasons = reasons.chain(switching).chain(status.troubles.iter().cloned());
+        let reasons: Vec<String> = reasons.filter(|why| !why.is_empty()).collect();
         record.has_cause = !reasons.is_empty();
         record.refused = Some(format!("the primary stays: {}", reasons.join("; ")));
     }
