@@ -66,7 +66,7 @@ pub enum PostgresError {
         output: String,
     },
     /// A rewind is not possible, or `pg_rewind` has failed.
-    #[error("the rewind has failed: {0}")]
+    #[error("{0}")]
     NotRewound(String),
     /// A program did not end in time and was killed.
     #[error("{program} did not end within {seconds} s and was killed")]

@@ -47,6 +47,12 @@ impl StreamNames {
         plain.or_else(|| self.lives.keys().find(|instance| self.of(instance) == name).cloned())
     }
 
+    /// Whether an instance may have streamed under this name, and none does now.
+    pub fn is_former(&self, name: &str) -> bool {
+        let has_life = name.split_once(':').is_some_and(|(_, life)| life.len() == 8);
+        self.instance(name).is_none() && (has_life || self.copied(name).is_some())
+    }
+
     /// The instance of which a server that streams under this name is a copy.
     pub fn copied(&self, name: &str) -> Option<InstanceName> {
         let is_copy = |instance: &&InstanceName| {

@@ -54,8 +54,14 @@ pub fn at_places(waits: &Waits, called: &StreamNames) -> Synchronous {
     }
 }
 
-/// The places in a value; `None` if the agent did not write it, or if an instance streams under another name by now.
+/// The places in a value; `None` if the agent did not write it.
+///
+/// A value with the former name of an instance counts as a wait for nobody. It is still the agent's: in `async` it
+/// would otherwise stay, and all commits would hang.
 pub fn places(value: &str, called: &StreamNames) -> Option<Waits> {
+    if is_own(value) && value.split('"').any(|name| called.is_former(name)) {
+        return Some(Waits { places: vec![None], any: None });
+    }
     let place = |name: &str| match name {
         NOBODY => Some(None),
         name => called.instance(name).map(Some),
@@ -89,6 +95,7 @@ pub fn wanted(value: &str) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use regent_core::ids::Life;
 
     #[test]
     fn an_operators_value_says_how_many_standbys_it_wants() {
@@ -124,6 +131,22 @@ mod tests {
         {
             assert_eq!(places(strange, &plain), None, "{strange}");
         }
+    }
+
+    /// A former primary keeps its last value while it is a standby, and the machines of its standbys are rebooted.
+    #[test]
+    fn a_value_with_former_names_is_still_that_of_the_agent() {
+        let name = |text: &str| InstanceName::new(text).unwrap();
+        let called = StreamNames::new([(name("b"), Life(1)), (name("c"), Life(2))].into());
+        for former in ["b:00000007", "b", "removed:00000007"] {
+            let value = format!("FIRST 2 (\"{former}\", \"c:00000002\")");
+            let read = places(&value, &called).map(|waits| waits.places);
+            assert_eq!(read, Some(vec![None]), "{former}");
+        }
+        let present =
+            places("FIRST 1 (\"regent: nobody\", \"c:00000002\")", &called).map(|waits| waits.places);
+        assert_eq!(present, Some(vec![None, Some(name("c"))]));
+        assert_eq!(places("b", &called), None, "an operator has written that");
     }
 
     #[test]
