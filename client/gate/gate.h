@@ -8,7 +8,7 @@
  *	origin.c		tells an instance from a copy of its data directory
  *	restored.c		a database that was restored from a backup
  *	commits.c		tells the agent whether clients' commits succeed
- *	test_commit.c	the commit with which the agent tests the disk
+ *	agent_wal.c		WAL without content: tests of the disk, and the rest of a file
  *	subscription.c	what an apply worker reports to its publisher
  *	wait.c			waits for a lease and confirmation, refuses, ends sessions
  *	hooks.c			the hooks in PostgreSQL that call the gate
@@ -106,10 +106,11 @@ extern void commits_startup(void);
 extern void commit_begins(void);
 extern void commit_ends(XLogRecPtr end);
 
-/* ---------- test_commit.c ---------- */
+/* ---------- agent_wal.c ---------- */
 
 extern bool is_test_commit;
-extern void flush_test_record(void);
+extern bool fills_wal_file;
+extern void write_for_agent(void);
 
 /* ---------- subscription.c ---------- */
 

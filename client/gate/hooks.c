@@ -81,7 +81,7 @@ at_transaction_event(XactEvent event, void *arg)
 	switch (event)
 	{
 		case XACT_EVENT_PRE_COMMIT:
-			flush_test_record();
+			write_for_agent();
 			note_wal();
 			if (TransactionIdIsValid(GetTopTransactionIdIfAny()) && commits_are_gated())
 			{

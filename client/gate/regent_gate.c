@@ -154,6 +154,10 @@ _PG_init(void)
 							 "The agent tests the disk with this transaction.",
 							 NULL, &is_test_commit, false, PGC_SUSET,
 							 GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE, NULL, NULL, NULL);
+	DefineCustomBoolVariable("regent.fill_wal_file",
+							 "The agent prepares a stop with this transaction.",
+							 NULL, &fills_wal_file, false, PGC_SUSET,
+							 GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE, NULL, NULL, NULL);
 #if PG_VERSION_NUM >= 150000
 	MarkGUCPrefixReserved("regent");
 #else

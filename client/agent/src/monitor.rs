@@ -213,6 +213,10 @@ impl Monitor {
         self.facts().archive = archive;
     }
 
+    pub fn has_archive(&self) -> bool {
+        self.facts().archive.is_some()
+    }
+
     /// Whether PostgreSQL is primary, as far as it is known.
     pub fn primary(&self) -> watch::Receiver<bool> {
         self.primary.subscribe()

@@ -282,6 +282,7 @@ impl Runner {
             Task::Checkpoint { within } => {
                 self.checkpoint(*within).await?;
                 self.server.end_slow_streams(&known.instances).await;
+                self.server.fill_last_wal_file().await;
                 Ok(())
             }
             Task::StopImmediately => self.stop(Mode::Immediate, HARD_STOP).await,

@@ -29,7 +29,8 @@ pub(super) fn commands(group: &Group, first: &InstanceName, nodes: usize) -> Vec
     if !group.parameters.is_empty() {
         let parameters: Vec<String> =
             group.parameters.iter().map(|(name, value)| word(&format!("{name}={value}"))).collect();
-        commands.push(format!("regent config {name} set {} --yes", parameters.join(" ")));
+        commands.push("# when `regent status` shows a primary again:".to_owned());
+        commands.push(format!("regent config {name} set {} --restart --yes", parameters.join(" ")));
     }
     commands
 }

@@ -33,8 +33,13 @@ impl Runner {
         if !*self.monitor.primary().borrow() {
             return self.stop(Mode::Fast, CLEAN_STOP).await;
         }
-        if !without.is_empty() {
-            self.end_streams(&Vec::from_iter(without.iter().cloned())).await;
+        // The stop of a server that archives begins a new WAL file. A standby that lacks this step gets the whole last
+        // file again from the next primary, and commits may wait for that. Its stream is ended later if it falls behind.
+        let archives = self.monitor.has_archive();
+        let ended: Vec<_> =
+            without.iter().filter(|name| !(archives && self.server.keeps_up(name))).cloned().collect();
+        if !ended.is_empty() {
+            self.end_streams(&ended).await;
         }
         let heirs: Vec<_> = instances.iter().filter(|name| !without.contains(*name)).cloned().collect();
         let wal_ended = async |end: postgres::Lsn| {

@@ -162,5 +162,8 @@ async fn the_commands_that_bring_a_deleted_group_back_have_its_terms_and_paramet
         ran.err.lines().filter_map(|line| shlex::split(line.strip_prefix("  ")?)).collect();
     let options = ["--mode", "sync 2", "--policy", "block", "--ttl-ms", "300", "--suspicion-ms", "400"];
     assert_eq!(commands[0][6..], options, "{}", ran.err);
-    assert_eq!(commands[1][3..], ["set", "archive_command=cp %p '/archive/%f'; $(date)", "--yes"]);
+    assert_eq!(
+        commands[2][3..],
+        ["set", "archive_command=cp %p '/archive/%f'; $(date)", "--restart", "--yes"]
+    );
 }

@@ -131,3 +131,24 @@ async fn a_test_commit_flushes_wal_and_is_no_reason_to_archive() {
     }
     assert!(file().await <= idle + 1, "test commits have ended WAL files");
 }
+
+#[tokio::test]
+async fn only_a_server_that_archives_fills_its_last_wal_file_and_leaves_room() {
+    const FILL: &str = "SELECT set_config('regent.fill_wal_file', 'on', true)";
+    const END: &str = "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint";
+    const FILE: i64 = 16 << 20;
+    for (archives, room) in [("on", 200 << 10..300 << 10), ("off", 15 << 20..FILE + 1)] {
+        let settings = format!("archive_mode = {archives}\narchive_command = true");
+        let server = Server::start_with(Build::Real, &settings).await;
+        server.lease().open_until(2, until(LONG));
+        let agent = server.connect().await;
+        sql(&agent, "SELECT pg_switch_wal()").await.unwrap();
+        sql(&agent, INSERT).await.unwrap();
+        let file_end = (number(&agent, END).await / FILE + 1) * FILE;
+        for _ in 0..2 {
+            sql(&agent, FILL).await.unwrap();
+            let left = file_end - number(&agent, END).await;
+            assert!(room.contains(&left), "archive_mode = {archives}: {left} bytes are left");
+        }
+    }
+}

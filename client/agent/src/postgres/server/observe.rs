@@ -221,7 +221,8 @@ impl Server {
         seen.asks = row.get::<_, bool>("asks") && !self.takes_histories.load(Ordering::Relaxed);
         seen.standbys = serde_json::from_str(row.get("standbys"))
             .map_err(|error| session::sql(&self.settings, format!("pg_stat_replication: {error}")))?;
-        let stream = |to: &Standby| Stream { pid: to.pid, name: to.application_name.clone() };
+        let stream =
+            |to: &Standby| Stream { pid: to.pid, name: to.application_name.clone(), flushed: to.flushed };
         let physical = seen.standbys.iter().map(stream).collect();
         let streams = Streams { written: seen.written, physical, logical: row.get("subscribers") };
         *self.streams.lock().unwrap_or_else(PoisonError::into_inner) = streams;

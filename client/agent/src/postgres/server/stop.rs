@@ -26,7 +26,7 @@ use super::files::off_thread;
 use super::lsn::Lsn;
 use super::process::{Postmaster, end_senders, kill_leftovers};
 use super::run::{Mode, Stopped};
-use super::{ControlState, Directory, Server, lockfile};
+use super::{ControlState, Directory, Server, lockfile, login, session};
 use crate::work;
 
 /// The time between looks at the control file of a PostgreSQL that stops.
@@ -35,6 +35,10 @@ const LOOK: Duration = Duration::from_millis(3);
 const KEEPS_UP: Duration = Duration::from_millis(100);
 /// The same for a subscriber that would not get the rest. It has to confirm the changes, and may be on another continent.
 const SUBSCRIBER_KEEPS_UP: Duration = Duration::from_millis(400);
+/// A standby that lacks fewer bytes than this keeps up.
+const NEAR: u64 = 128 << 10;
+/// How long it may take to fill a WAL file.
+const FILLS: Duration = Duration::from_millis(500);
 /// How long a receiver may take to confirm the last WAL.
 const CONFIRMS: Duration = Duration::from_secs(1);
 /// How long the archive may take for one file in a stop.
@@ -66,6 +70,8 @@ pub(crate) struct Stream {
     pub(crate) pid: i32,
     /// The name that the receiver has given.
     pub(crate) name: String,
+    /// How far the receiver has flushed.
+    pub(crate) flushed: Option<Lsn>,
 }
 
 impl Server {
@@ -94,6 +100,36 @@ impl Server {
             tokio::time::sleep(KEEPS_UP).await;
             self.end_streams_behind(&others, written).await;
         }
+    }
+
+    /// Fills most of the last WAL file of a server that archives, while commits still pass. Otherwise the stop pads
+    /// it, and commits wait until the standbys have received that. Without this the stop only takes longer.
+    pub async fn fill_last_wal_file(&self) {
+        const FILL: &str = "select set_config('regent.fill_wal_file', 'on', true)
+            where current_setting('regent.fill_wal_file', true) is not null";
+        let status = self.data_dir().join("pg_wal/archive_status");
+        let fill = async {
+            // A change that waits for the archive is tried again and again. Each attempt would add a file.
+            if off_thread(move || Ok(files_to_archive(&status))).await? == 0 {
+                let (client, _driver) = login::connect(&self.settings).await?;
+                client.batch_execute(FILL).await.map_err(|error| session::failed(&self.settings, &error))?;
+            }
+            Ok::<(), PostgresError>(())
+        };
+        if let Ok(Err(error)) = tokio::time::timeout(FILLS, fill).await {
+            tracing::debug!("the last WAL file is not filled before the stop: {error}");
+        }
+    }
+
+    /// Whether this instance had nearly all WAL at the last observation.
+    pub fn keeps_up(&self, instance: &InstanceName) -> bool {
+        let (name, streams) = (self.names().of(instance), self.streams_except(&[]));
+        let flushed =
+            streams.physical.iter().find(|stream| stream.name == name).and_then(|stream| stream.flushed);
+        streams
+            .written
+            .zip(flushed)
+            .is_some_and(|(written, flushed)| written.0.saturating_sub(flushed.0) < NEAR)
     }
 
     /// The streams at the last observation, except to these instances.
