@@ -1,7 +1,8 @@
 //! A running group changes its mode, and each mode keeps what it promises.
 
 use anyhow::ensure;
-use regent_chaos::cluster::topology::GROUP;
+use regent_chaos::cluster::superuser::as_superuser;
+use regent_chaos::cluster::topology::{GROUP, instance};
 use regent_chaos::cluster::ways::Ways;
 use regent_chaos::history::Outcome;
 use regent_chaos::invariants::lost_within;
@@ -33,6 +34,21 @@ fn a_running_group_changes_its_mode_and_in_sync_loses_nothing_with_its_region() 
 
         stage.is_well("sync is in force again").await?;
         stage.change_mode("async").await
+    });
+}
+
+/// A primary in `sync` was moved, and has kept its list of standbys. Since then their machines were rebooted, and the
+/// group has changed its mode.
+#[test]
+fn in_async_a_new_primary_waits_for_no_standby_of_its_former_time_in_sync() {
+    play(async |stage| {
+        let (writing, heir) = (stage.start_following().await?, HOME + 1);
+        let former = format!("synchronous_standby_names = 'FIRST 1 (\"{}:00000007\")'\n", instance(HOME));
+        std::fs::write(stage.cluster.data_dir(heir).join("regent.synchronous.conf"), former)?;
+        as_superuser(&stage.cluster, heir, "select pg_reload_conf()")?;
+        stage.switch_to(heir).await?;
+        stage.written("the new primary commits", 20, |write| write.instance == heir).await?;
+        stage.judge(writing).await.map(drop)
     });
 }
 

@@ -372,7 +372,8 @@ impl Agent {
         let heir = self.heir_to_ask().cloned();
         if self.postgres.observe(seen) {
             out.report_now();
-            if let Some(epoch) = self.decisions.own_epoch().filter(|_| known) {
+            // During a stop, this is a look that began before the end of the process.
+            if let Some(epoch) = self.decisions.own_epoch().filter(|_| known && !self.postgres.stops()) {
                 out.note(Note::Promoted(epoch));
             }
         }
