@@ -45,7 +45,7 @@ use copy::{by_command, claim, clone, directory, place, recovery, rewind, survey,
 pub use server::unit;
 use server::{
     binaries, command_line, environment, lockfile, log, login, observe, probe, process, role, run, session,
-    stop, tool, user,
+    streams, tool, user,
 };
 use wal::{archive, lineage, lsn, restore, slots, tail, timelines, upstream};
 
@@ -112,7 +112,7 @@ pub struct Server {
     /// True while `postmaster.pid` is read: on a disk that hangs, one thread waits for it and not more.
     reads_lock: Arc<AtomicBool>,
     /// The streams from this server at the last observation.
-    streams: std::sync::Mutex<stop::Streams>,
+    streams: std::sync::Mutex<streams::Streams>,
     /// Keeps other agents away from the data directory.
     claim: claim::Claim,
     /// The replication password from before a change of the configuration. It is used until the other

@@ -20,6 +20,7 @@ mod scram;
 pub(super) mod session;
 pub(super) mod setup;
 pub(super) mod stop;
+pub(super) mod streams;
 pub(super) mod tool;
 pub mod unit;
 pub(super) mod user;

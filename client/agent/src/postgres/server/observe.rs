@@ -14,7 +14,7 @@ use super::lsn::Lsn;
 use super::own::Kept;
 use super::session::Session;
 use super::settings::Settings;
-use super::stop::{Stream, Streams};
+use super::streams::{Stream, Streams};
 use super::{Server, config, recovery, restore, session};
 
 /// The state of the server at one moment.

@@ -18,6 +18,7 @@ use super::error::PostgresError;
 use super::lsn::Lsn;
 use super::names;
 use super::settings::Settings;
+use super::streams::Sender;
 
 /// How long senders of WAL may take to end.
 const END_SENDERS_LIMIT: Duration = Duration::from_millis(300);
@@ -201,10 +202,7 @@ fn is_receiver(title: &str, instance: &str) -> bool {
 /// Ends those of these processes that send WAL to a receiver and have not sent all WAL before `written`. Without that,
 /// all that send WAL. Returns those that are gone.
 pub(crate) async fn end_senders(data_dir: &Path, among: &[i32], written: Option<Lsn>) -> Vec<i32> {
-    let is_behind = |pid: &&i32| {
-        let title = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        sent(&title).is_some_and(|sent| written.is_none_or(|written| sent < written))
-    };
+    let is_behind = |pid: &&i32| sender(**pid).is_some_and(|one| written.is_none() || one.sent < written);
     let behind: Vec<i32> = among.iter().filter(is_behind).copied().collect();
     if behind.is_empty() {
         return behind;
@@ -217,12 +215,13 @@ pub(crate) async fn end_senders(data_dir: &Path, among: &[i32], written: Option<
     }
 }
 
-/// How far a process has sent WAL, by its title: `postgres: a: walsender barman 10.0.0.7(43210) streaming 0/3000148`.
-/// Zero for one that has sent nothing, and for the stream of a subscriber. `None` for any other process.
-fn sent(title: &str) -> Option<Lsn> {
-    let (_, does) = title.strip_prefix("postgres: ")?.split_once("walsender ")?;
-    let at = does.split_once(") streaming ").or_else(|| does.split_once("[local] streaming "));
-    Some(at.and_then(|(_, at)| at.trim_end_matches(['\0', ' ']).parse().ok()).unwrap_or_default())
+/// All processes in the directory that send WAL.
+pub(crate) fn senders(data_dir: &Path) -> Vec<Sender> {
+    processes_in(data_dir).into_iter().filter_map(|(pid, _)| sender(pid)).collect()
+}
+
+fn sender(pid: i32) -> Option<Sender> {
+    Sender::by_title(pid, &fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?)
 }
 
 /// Signals the selected processes in the directory until they are gone, and returns their number.
@@ -264,19 +263,6 @@ fn processes_in(data_dir: &Path) -> Vec<(i32, OwnedFd)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_title_tells_how_far_wal_was_sent() {
-        let table = [
-            ("postgres: a: walsender barman 10.0.0.7(43210) streaming 0/3000148\0\0", Some(0x300_0148)),
-            ("postgres: a: walsender postgres [local] streaming 1/A ", Some(0x1_0000_000A)),
-            ("postgres: a: walsender barman 10.0.0.7(43210) idle", Some(0)),
-            ("postgres: a: checkpointer ", None),
-        ];
-        for (title, expected) in table {
-            assert_eq!(sent(title), expected.map(Lsn), "{title}");
-        }
-    }
 
     #[test]
     fn a_receiver_is_known_by_its_title() {

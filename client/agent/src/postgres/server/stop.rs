@@ -24,8 +24,9 @@ use super::directory::CONTROL_FILE;
 use super::error::PostgresError;
 use super::files::off_thread;
 use super::lsn::Lsn;
-use super::process::{Postmaster, end_senders, kill_leftovers};
+use super::process::{Postmaster, end_senders, kill_leftovers, senders};
 use super::run::{Mode, Stopped};
+use super::streams::{Stream, Streams};
 use super::{ControlState, Directory, Server, lockfile, login, session};
 use crate::work;
 
@@ -35,8 +36,8 @@ const LOOK: Duration = Duration::from_millis(3);
 const KEEPS_UP: Duration = Duration::from_millis(100);
 /// The same for a subscriber that would not get the rest. It has to confirm the changes, and may be on another continent.
 const SUBSCRIBER_KEEPS_UP: Duration = Duration::from_millis(400);
-/// A standby that lacks fewer bytes than this keeps up.
-const NEAR: u64 = 128 << 10;
+/// How long a receiver may take for WAL that the agent learns of during the stop. That may be a whole file.
+const CATCHES_UP: Duration = Duration::from_millis(300);
 /// How long it may take to fill a WAL file.
 const FILLS: Duration = Duration::from_millis(500);
 /// How long a receiver may take to confirm the last WAL.
@@ -52,27 +53,6 @@ const DISK_ANSWERS: Duration = Duration::from_secs(1);
 const SHUT_DOWN: i32 = 1;
 /// The place of the state in that file.
 const STATE_AT: usize = 16;
-
-/// The streams from a server at one observation.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Streams {
-    /// How far WAL was written then.
-    pub(crate) written: Option<Lsn>,
-    pub(crate) physical: Vec<Stream>,
-    /// The processes that send to subscribers.
-    pub(crate) logical: Vec<i32>,
-}
-
-/// A physical stream to a receiver.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Stream {
-    /// The process that sends.
-    pub(crate) pid: i32,
-    /// The name that the receiver has given.
-    pub(crate) name: String,
-    /// How far the receiver has flushed.
-    pub(crate) flushed: Option<Lsn>,
-}
 
 impl Server {
     /// Whether this server was told to stop, by the agent or by another program.
@@ -123,21 +103,23 @@ impl Server {
 
     /// Whether this instance had nearly all WAL at the last observation.
     pub fn keeps_up(&self, instance: &InstanceName) -> bool {
-        let (name, streams) = (self.names().of(instance), self.streams_except(&[]));
-        let flushed =
-            streams.physical.iter().find(|stream| stream.name == name).and_then(|stream| stream.flushed);
-        streams
-            .written
-            .zip(flushed)
-            .is_some_and(|(written, flushed)| written.0.saturating_sub(flushed.0) < NEAR)
+        self.observed_streams().keeps_up(&self.names().of(instance))
+    }
+
+    fn observed_streams(&self) -> Streams {
+        self.streams.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The streams at the last observation, except to these instances.
     fn streams_except(&self, instances: &[InstanceName]) -> Streams {
-        let names = self.stream_names(instances);
-        let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        streams.physical.retain(|stream| !names.contains(&stream.name));
-        streams
+        self.observed_streams().except(&self.stream_names(instances))
+    }
+
+    /// The same as of now. This looks at every process of the machine, so only a stop that lasts asks for it.
+    fn present_streams_except(&self, instances: &[InstanceName]) -> Streams {
+        let all =
+            self.observed_streams().completed(&senders(self.data_dir()), &self.settings.replication_user);
+        all.except(&self.stream_names(instances))
     }
 
     /// Stops a primary cleanly. `heirs` are the instances that must receive everything. The streams to other physical
@@ -152,7 +134,7 @@ impl Server {
         wal_ended: impl AsyncFnOnce(Lsn),
     ) -> Result<Stopped, PostgresError> {
         let Some(postmaster) = self.running() else { return self.stop(Mode::Fast, patience).await };
-        let Streams { written, physical: others, logical } = self.streams_except(heirs);
+        let (mut others, mut due) = (self.streams_except(heirs), KEEPS_UP);
         postmaster.ask();
         postmaster.signal(Signal::SIGINT);
         let (began, mut disk_answers) = (Instant::now(), true);
@@ -170,8 +152,11 @@ impl Server {
             if began.elapsed() > patience {
                 return self.stop(Mode::Immediate, patience).await;
             }
-            if began.elapsed() > KEEPS_UP {
-                self.end_streams_behind(&others, written).await;
+            if began.elapsed() > due {
+                let written = others.written;
+                others = self.present_streams_except(heirs);
+                self.end_streams_behind(&others.physical, written).await;
+                due = began.elapsed() + CATCHES_UP;
             }
             let waits = match subscribers {
                 SlowSubscribers::Awaited => patience,
@@ -179,21 +164,22 @@ impl Server {
                 SlowSubscribers::Ended => SUBSCRIBER_KEEPS_UP,
             };
             if began.elapsed() > waits {
-                self.end_subscribers(&logical).await;
+                self.end_subscribers(&others.logical).await;
             }
         };
         wal_ended(end).await;
-        self.wait_for_archive(&postmaster, &others, patience).await
+        self.wait_for_archive(&postmaster, heirs, patience).await
     }
 
     /// The last WAL is written. PostgreSQL archives its last files, which no other instance does.
     async fn wait_for_archive(
         &self,
         postmaster: &Postmaster,
-        others: &[Stream],
+        heirs: &[InstanceName],
         patience: Duration,
     ) -> Result<Stopped, PostgresError> {
         let (began, mut waiting, mut since) = (Instant::now(), 0, Instant::now());
+        let mut others = None;
         while !postmaster.ends_within(LOOK_AT_ARCHIVE).await {
             let status = self.data_dir().join("pg_wal/archive_status");
             let look = off_thread(move || Ok(files_to_archive(&status)));
@@ -204,7 +190,8 @@ impl Server {
                 work::goes_on();
             }
             if began.elapsed() > CONFIRMS {
-                self.end_streams_behind(others, None).await;
+                let others = others.get_or_insert_with(|| self.present_streams_except(heirs));
+                self.end_streams_behind(&others.physical, None).await;
             }
             if since.elapsed() > if waiting > 0 { ARCHIVES_A_FILE } else { patience } {
                 if waiting > 0 {
