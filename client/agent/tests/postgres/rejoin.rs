@@ -1,6 +1,6 @@
 //! An old primary, or a server with another database, becomes a standby.
 
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -40,6 +40,42 @@ async fn an_old_primary_with_more_log_is_rewound() {
     shows_rows(&a, 2).await;
     assert_eq!(a.observe().await.timeline, Some(2));
     assert!(matches!(a.rewind_from(&at(&b)).await, Err(PostgresError::Running { .. })));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_instance_keeps_its_configuration_in_a_rewind_and_in_a_new_copy() {
+    const NAMES: [&str; 5] =
+        ["postgresql.auto.conf", "conf.d/machine.conf", "pg_hba.conf", "postgresql.conf", "keys/own.key"];
+    let bench = Bench::new();
+    let (a, b) = diverged(&bench).await;
+    b.checkpoint().await.unwrap();
+    for (server, name) in [(&a, "a"), (&b, "b")] {
+        let (dir, like) = (&server.settings().data_dir, server.settings().data_dir.metadata().unwrap());
+        for file in NAMES.map(|file| dir.join(file)) {
+            let parent = file.parent().unwrap();
+            std::fs::create_dir_all(parent).unwrap();
+            let mut text = std::fs::read_to_string(&file).unwrap_or_default() + &format!("# of {name}\n");
+            if file.ends_with("postgresql.conf") {
+                text += "include_dir 'conf.d'\nssl_key_file = 'keys/own.key'\n";
+            }
+            std::fs::write(&file, text).unwrap();
+            for path in [parent, &file] {
+                std::os::unix::fs::chown(path, Some(like.uid()), Some(like.gid())).unwrap();
+            }
+        }
+    }
+    let is_own = |after: &str| {
+        for name in NAMES {
+            let text = std::fs::read_to_string(a.settings().data_dir.join(name)).unwrap();
+            assert!(text.contains("# of a") && !text.contains("# of b"), "{name} after {after}: {text}");
+        }
+    };
+    assert!(matches!(a.rewind_from(&at(&b)).await.unwrap(), Rewind::Rewound { .. }));
+    is_own("a rewind");
+    a.clone_from(&at(&b), &mut |_| ()).await.unwrap();
+    is_own("a copy");
+    a.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
+    streams_from(&a, &b).await;
 }
 
 /// As on Debian. The old primary was killed, so it has to recover with its configuration before the rewind.

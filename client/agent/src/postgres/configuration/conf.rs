@@ -28,8 +28,15 @@ pub type Found = BTreeMap<String, Setting>;
 /// Reads a configuration file and all files that it includes. The last line that sets a parameter wins.
 pub(crate) fn read(path: &Path) -> Result<Found, PostgresError> {
     let mut found = Found::new();
-    read_into(&mut found, path, 0)?;
+    read_into(&mut found, &mut Vec::new(), path, 0)?;
     Ok(found)
+}
+
+/// This file and all files that it includes, as far as they can be read.
+pub(crate) fn files(path: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    let _ = read_into(&mut Found::new(), &mut files, path, 0);
+    files
 }
 
 /// Like [`read`], for a file that may be missing, such as `postgresql.auto.conf`.
@@ -37,7 +44,12 @@ pub(crate) fn read_if_there(path: &Path) -> Result<Found, PostgresError> {
     if path.exists() { read(path) } else { Ok(Found::new()) }
 }
 
-fn read_into(found: &mut Found, path: &Path, depth: usize) -> Result<(), PostgresError> {
+fn read_into(
+    found: &mut Found,
+    files: &mut Vec<PathBuf>,
+    path: &Path,
+    depth: usize,
+) -> Result<(), PostgresError> {
     let wrong = |line, what: &str| PostgresError::BadConfiguration {
         file: path.to_owned(),
         line,
@@ -47,18 +59,19 @@ fn read_into(found: &mut Found, path: &Path, depth: usize) -> Result<(), Postgre
         return Err(wrong(0, "files include each other more than 10 deep"));
     }
     let text = read_text(path).map_err(PostgresError::file("read", path))?;
+    files.push(path.to_owned());
     for (index, text) in text.lines().enumerate() {
         let line = index + 1;
         let Some((name, value)) = parse(text).map_err(|what| wrong(line, what))? else { continue };
         let target = || path.parent().unwrap_or(Path::new("/")).join(&value);
         match name.as_str() {
             "include" | "include_if_exists" | "include_dir" if is_own(&value) => {}
-            "include" => read_into(found, &target(), depth + 1)?,
-            "include_if_exists" if target().exists() => read_into(found, &target(), depth + 1)?,
+            "include" => read_into(found, files, &target(), depth + 1)?,
+            "include_if_exists" if target().exists() => read_into(found, files, &target(), depth + 1)?,
             "include_if_exists" => {}
             "include_dir" => {
                 for file in files_of(&target())? {
-                    read_into(found, &file, depth + 1)?;
+                    read_into(found, files, &file, depth + 1)?;
                 }
             }
             _ => {

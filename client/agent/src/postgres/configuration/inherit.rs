@@ -1,18 +1,15 @@
 //! The configuration of an instance whose upstream has its own outside of the data directory, as on Debian. A copy of
-//! such a server has none, and `pg_rewind` removes the files that the upstream lacks.
+//! such a server has none.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use super::encoding::read_text;
 use super::error::PostgresError;
 use super::files::{self, off_thread};
-use super::settings::{RunAs, Upstream};
+use super::settings::Upstream;
 use super::{Server, conf, config, configure, own};
 
 const MAIN_FILE: &str = "postgresql.conf";
-/// The files of configuration that an operator may have edited.
-const FILES: [&str; 3] = [MAIN_FILE, "pg_hba.conf", "pg_ident.conf"];
 
 /// What the files of the upstream set for its clients, such as the time zone. Every role may see these. Libraries and
 /// their paths belong to a machine.
@@ -20,22 +17,6 @@ const DEFAULTS: &str = "
 select coalesce(json_object_agg(name, reset_val), '{}') from pg_settings
 where source = 'configuration file' and category like 'Client Connection Defaults%'
   and name !~ '_libraries$|_library_path$|_control_path$'";
-
-/// The operator's files in a data directory, each with its text.
-pub(crate) struct OwnFiles(Vec<(PathBuf, String)>);
-
-impl OwnFiles {
-    pub(crate) fn read(data_dir: &Path) -> OwnFiles {
-        let paths = FILES.iter().map(|name| data_dir.join(name));
-        OwnFiles(paths.filter_map(|path| Some((path.clone(), read_text(&path).ok()?))).collect())
-    }
-
-    /// Writes those again that are gone.
-    pub(crate) fn restore(&self, owner: Option<RunAs>) -> Result<(), PostgresError> {
-        let mut removed = self.0.iter().filter(|(path, _)| !path.exists());
-        removed.try_for_each(|(path, text)| files::write_whole(path, text, owner))
-    }
-}
 
 impl Server {
     /// Gives a copy without `postgresql.conf` the defaults that clients have at its upstream. What cannot be had is left

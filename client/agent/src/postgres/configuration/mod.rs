@@ -9,6 +9,7 @@ pub(super) mod inherit;
 pub(super) mod names;
 mod overruled;
 pub(super) mod own;
+pub(super) mod own_files;
 pub(super) mod refresh;
 pub(super) mod synchronous;
 mod trial;

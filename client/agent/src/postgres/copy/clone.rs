@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::config::Streams;
+use super::configuration::own_files;
 use super::error::PostgresError;
 use super::settings::{Settings, Upstream};
 use super::{Server, Synchronous, config, configure, elsewhere, files, hostaddr, lockfile, place, recovery};
@@ -114,6 +115,7 @@ impl Server {
 /// The copy is fully configured before it gets the name of the data directory, so it can never start as a
 /// second primary.
 fn settle(settings: &Settings, upstream: &Upstream, scratch: &Path) -> Result<Cloned, PostgresError> {
+    own_files::give_to_copy(settings, scratch)?;
     as_standby_of(settings, upstream, scratch)?;
     // A program that copies every file also copies the command line of another instance.
     files::remove_if_there(&scratch.join("postmaster.opts"))?;
@@ -125,7 +127,7 @@ fn settle(settings: &Settings, upstream: &Upstream, scratch: &Path) -> Result<Cl
     Ok(Cloned { replaced })
 }
 
-/// Replaces the upstream's configuration by this instance's own.
+/// Replaces the files of the upstream's agent by those of this one.
 pub(crate) fn as_standby_of(
     settings: &Settings,
     upstream: &Upstream,

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::configuration::inherit::OwnFiles;
+use super::configuration::own_files::OwnFiles;
 use super::error::PostgresError;
 use super::lineage::{fork, shared};
 use super::lsn::Lsn;
@@ -117,7 +117,7 @@ impl Server {
         let settings = self.settings.clone();
         let own_files = files::off_thread(move || {
             files::write_whole(&files::rewind_mark(&settings.data_dir), "", settings.run_as)?;
-            Ok(OwnFiles::read(&settings.data_dir))
+            Ok(OwnFiles::read(&settings))
         })
         .await?;
         let mut tool = self.upstream_tool("pg_rewind").arg("-D").arg(self.data_dir());
@@ -131,14 +131,17 @@ impl Server {
             .arg(hostaddr::add(&config::copy_conninfo(&self.settings, upstream, Some("postgres"))))
             .run()
             .await;
+        // Also after a failure: the copy that follows takes them from here.
+        let (data_dir, owner) = (self.data_dir().to_owned(), self.settings.run_as);
+        let restored = files::off_thread(move || own_files.restore(&data_dir, owner)).await;
         let (settings, again) = (self.settings_for_upstream(), upstream.clone());
         match ran {
             Ok(_) => {
+                restored?;
                 let rewound = files::off_thread(move || {
                     // `pg_rewind` makes this file if there was anything to rewind.
                     let rewound = settings.data_dir.join("backup_label").exists();
-                    own_files.restore(settings.run_as)?;
-                    // The upstream's configuration came with its files.
+                    // The files of the upstream's agent came with the others.
                     super::clone::as_standby_of(&settings, &again, &settings.data_dir)?;
                     files::remove_if_there(&files::rewind_mark(&settings.data_dir))?;
                     Ok(rewound)
