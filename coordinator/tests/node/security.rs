@@ -231,6 +231,23 @@ async fn nodes_and_agents_keep_their_rights_when_their_certificates_are_out_of_t
 }
 
 #[tokio::test]
+async fn the_status_names_a_caller_until_its_certificate_is_renewed() {
+    let node = Node::start().await;
+    let name = issue(&node.authority, "reader/haproxy", time::Duration::minutes(10));
+    for is_named in [true, false] {
+        let reader = AdminClient::new(node.connect(Some(load(&node.authority, &name))));
+        eventually("the status follows the certificate", || async {
+            let status = reader.clone().get_status(GetStatusRequest::default()).await.ok()?;
+            let names = format!("{status:?}")
+                .contains("the certificate of reader.haproxy expires in less than a day");
+            (names == is_named).then_some(())
+        })
+        .await;
+        node.authority.renew(&name, YEAR, false).unwrap();
+    }
+}
+
+#[tokio::test]
 async fn without_a_good_certificate_no_rpc_answers() {
     let node = Node::start().await;
     let other = Authority::init(&node.dir.path().join("other"), "test").unwrap();

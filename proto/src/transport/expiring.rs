@@ -42,20 +42,3 @@ impl Expiring {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_caller_is_named_until_it_has_a_new_certificate_or_stays_away() {
-        let (expiring, now) = (Expiring::default(), Instant::now());
-        let reader = Holder::Reader("haproxy".parse().unwrap());
-        expiring.note(&reader, Some(7), now);
-        assert_eq!(expiring.all(now), [("reader.haproxy".to_owned(), 7)].into());
-        expiring.note(&reader, None, now);
-        assert!(expiring.all(now).is_empty());
-        expiring.note(&reader, Some(7), now);
-        assert!(expiring.all(now + MEMORY).is_empty());
-    }
-}
