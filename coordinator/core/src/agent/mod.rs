@@ -30,19 +30,22 @@
 //! | `departure` | why this agent has to end, and what has to happen before |
 //!
 //! No part can reach the state of another. [`Agent`] passes events to the parts that they concern, tells each
-//! part what it needs to know of the others, and returns the effects in order.
+//! part what it needs to know of the others, and returns the effects in order. Its methods for the messages of witnesses
+//! are in `hearing`, and those for its time as the primary in `primary`.
 
 mod confirmation;
 mod decisions;
 mod departure;
 mod durable;
 mod gather;
+mod hearing;
 mod hindrance;
 mod interface;
 mod lease;
 mod links;
 mod planned_stop;
 mod postgres;
+mod primary;
 mod probe;
 mod report;
 mod spares;
@@ -61,23 +64,22 @@ pub use spares::Spares;
 pub use unanswered::Unanswered;
 
 use crate::command::Instance;
-use crate::ids::{Epoch, InstanceName, Life, NodeId};
-use crate::message::{HandOver, KernelFence, Refusal, Report, Role, ToAgent, ToWitness};
+use crate::ids::{Epoch, Life};
+use crate::message::{HandOver, KernelFence, Report, Role, ToWitness};
 use crate::mutant::{self, Mutant};
-use crate::quorum::is_majority;
 use crate::replication::Mode;
 use crate::state::Group;
 use crate::switchover::WAIT;
 use crate::time::Time;
-use crate::vote::{Certificate, Reason};
-use confirmation::{Confirmation, Primary};
+use crate::vote::Reason;
+use confirmation::Confirmation;
 use decisions::Decisions;
 use departure::Departure;
 use gather::Gathering;
 use interface::Output;
 use lease::Lease;
 use links::Links;
-use planned_stop::{Next, Parts, PlannedStop};
+use planned_stop::PlannedStop;
 use postgres::Postgres;
 use probe::Probes;
 use std::time::Duration;
@@ -264,105 +266,6 @@ impl Agent {
         Effect::Persist(Box::new(self.durable.clone()))
     }
 
-    fn greet(&mut self, node: NodeId, out: &mut Output) {
-        self.links.connect(node);
-        out.push(Effect::Send(node, self.decisions.hello()));
-        self.show_certificate(node, out);
-        // The agent repeats a release to every witness that connects: a release that was not heard has no
-        // effect.
-        if let Some(release) = self.decisions.release() {
-            out.push(Effect::Send(node, ToWitness::Release(release)));
-        }
-    }
-
-    fn show_certificate(&self, node: NodeId, out: &mut Output) {
-        if let Some(certificate) = self.decisions.own_certificate() {
-            out.push(Effect::Send(node, ToWitness::Show(certificate.clone())));
-        }
-    }
-
-    fn hear(&mut self, node: NodeId, message: ToAgent, now: Time, out: &mut Output) {
-        if *message.group() != self.decisions.identity().group {
-            return;
-        }
-        self.links.accepted(node);
-        let changed = match message {
-            ToAgent::Known(group) => {
-                let paused = self.decisions.is_paused();
-                let changed = self.decisions.learn(*group);
-                if paused && !self.decisions.is_paused() {
-                    // What took long in the pause gets its whole time again.
-                    self.lease.restart_time_limits(now);
-                    self.postgres.resume();
-                }
-                changed
-            }
-            ToAgent::Promised { epoch, seq, ttl, revision, .. } => {
-                if Some(epoch) == self.decisions.own_epoch() {
-                    self.confirmation.carries(node, revision);
-                }
-                if let Some(sent) = self.links.answered(node, seq, now) {
-                    self.lease.add_promise(node, epoch, sent, ttl, &self.decisions);
-                }
-                false
-            }
-            ToAgent::Heard { seq, refused, promoted, ahead, .. } => {
-                self.links.answered(node, seq, now);
-                self.gathering.heard_promoted(promoted);
-                self.postgres.primary_is_at(ahead, now);
-                if matches!(refused, Some(Refusal::NoWord | Refusal::Stale { .. })) {
-                    self.show_certificate(node, out);
-                }
-                false
-            }
-            ToAgent::Vote(vote) => {
-                self.lease.add_vote(vote, self.decisions.me());
-                false
-            }
-            // It rests on a vote from a deleted group with this name.
-            ToAgent::Decided(certificate)
-                if self.group().is_some_and(|group| !group.counts(&certificate)) =>
-            {
-                false
-            }
-            ToAgent::Decided(certificate) => {
-                let decided = Decided::by(&certificate);
-                self.lease.add_certificate(certificate, self.decisions.me());
-                self.decisions.decide(decided)
-            }
-            ToAgent::Decline { up_to, .. } => self.decisions.decline(up_to),
-            ToAgent::HandOver { wish, .. } => {
-                self.planned_stop.request(wish, &self.decisions, &self.postgres, now, out);
-                false
-            }
-            ToAgent::Detached { instance, epoch, position, .. } => {
-                self.gathering.heard_position(instance, epoch, position);
-                false
-            }
-            ToAgent::Silent { epoch, instances, offered, .. } => {
-                if Some(epoch) == self.decisions.own_epoch() {
-                    self.confirmation.hear_of_silence(node, instances, offered, now);
-                }
-                false
-            }
-            ToAgent::TailRecorded { timeline, from, .. } => self.lost_wal.recorded(timeline, from),
-        };
-        if changed {
-            out.push(self.persist());
-        }
-    }
-
-    /// A witness no longer counts this instance as one of its group. If a majority says so, the agent forgets
-    /// the group. Until a witness accepts it again, a standby receives nothing, and all else stays as it is.
-    fn dismissed(&mut self, node: NodeId, out: &mut Output) {
-        self.links.dismissed(node);
-        let all = |group: &Group| is_majority(&group.electorate, self.links.dismissals());
-        if self.group().is_some_and(all) {
-            self.decisions.forget_group();
-            out.note(Note::Dismissed);
-        }
-    }
-
     fn observed(&mut self, seen: Observation, now: Time, out: &mut Output) {
         // Seen before `Event::Exited` came. The data directory may be gone with the server.
         if !matches!(seen.role, Role::Primary | Role::Standby) {
@@ -425,173 +328,6 @@ impl Agent {
                     _ => {}
                 }
             }
-        }
-    }
-
-    /// Takes over if a decision makes this instance primary, and nothing is in the way.
-    fn follow_decisions(&mut self, now: Time, out: &mut Output) {
-        if let Some(group) = self.decisions.group() {
-            self.lease.drop_old_votes(group);
-        }
-        let certificate = self.lease.certificate(&self.decisions);
-        if let Some(certificate) = certificate.filter(|_| !mutant::on(Mutant::HeirAwaitsLog)) {
-            self.take_over(Decided::by(&certificate), Some(certificate), now, out);
-        }
-        // The decision that was made durable is no reason to take over. Its certificate may be lost with a
-        // restart, and without that there is no electorate to count by.
-        if let Some(decided) = self.group().and_then(Decided::logged) {
-            self.take_over(decided, None, now, out);
-        }
-    }
-
-    fn take_over(&mut self, decided: Decided, certificate: Option<Certificate>, now: Time, out: &mut Output) {
-        let epoch = decided.epoch;
-        let mine = decided.primary == *self.decisions.me()
-            && self.decisions.is_itself()
-            && self.decisions.may_take_over(epoch);
-        if !mine || !self.postgres.is_fit(&decided, &self.decisions, now) {
-            return;
-        }
-        let reason = certificate.as_ref().map_or(Reason::First, Certificate::reason);
-        let continues = self.postgres.seen().role == Role::Primary;
-        let incarnation = self.durable.incarnation;
-        self.confirmation.begin(epoch, certificate.as_ref(), continues, &self.decisions, incarnation);
-        self.decisions.take_over(decided, certificate.clone());
-        self.planned_stop.forget();
-        self.lease.begin(epoch, &self.links, now);
-        out.report_now();
-        out.push(self.persist());
-        if let Some(certificate) = certificate {
-            out.note(Note::Certificate(certificate.clone()));
-            self.links.send_all(&ToWitness::Show(certificate), out);
-        }
-        out.note(Note::Acted(epoch, reason));
-    }
-
-    fn go_on_with_stop(&mut self, now: Time, out: &mut Output) {
-        if !self.planned_stop.is_under_way() {
-            return;
-        }
-        let hindrances = self.hindrances();
-        let (decisions, postgres, confirmation) = (&self.decisions, &self.postgres, &self.confirmation);
-        let ends_anyway = self.departure.is_shutdown();
-        let parts = Parts { decisions, postgres, confirmation, hindrances, ends_anyway };
-        match self.planned_stop.go_on(&parts, now, out) {
-            Next::Nothing => {}
-            Next::CloseGate(why) => self.lease.close(why, out),
-            Next::StepDown(to) => {
-                self.postgres.hand_to(to.clone());
-                self.step_down(Some(to), Reason::Switchover, out);
-            }
-            // They get the time to come back that they have after a change of primary.
-            Next::AwaitStandbys => self.lease.restart_time_limits(now),
-        }
-    }
-
-    fn keep_confirmers(&mut self, now: Time, out: &mut Output) {
-        let before = self.confirmation.names();
-        let changed = self.confirmation.keep(&Primary {
-            decisions: &self.decisions,
-            seen: self.postgres.seen(),
-            since: self.lease.primary_since(),
-            opened: self.lease.opened().is_some(),
-            successor: self.planned_stop.successor(),
-            now,
-        });
-        if changed {
-            if self.confirmation.withdraws() {
-                out.report_now();
-            }
-            out.push(self.persist());
-            let names = self.confirmation.names();
-            if names != before {
-                out.note(Note::WaitsFor(names));
-            }
-        }
-    }
-
-    /// Extends the gate as far as the promises reach. Closes it if this instance is not primary, and steps
-    /// down if PostgreSQL does not do its part.
-    fn keep_lease(&mut self, now: Time, out: &mut Output) {
-        let Some(epoch) = self.decisions.own_epoch() else {
-            return self.lease.close("this instance is not primary", out);
-        };
-        self.lease.count_votes(epoch, &self.links); // votes that came after those of the majority
-        self.gathering.watch(&self.decisions, self.postgres.seen(), now, out);
-        if self.is_overdue(now) {
-            let to = self.gathering.better_heir(&self.decisions, self.postgres.seen());
-            let to = to.or_else(|| self.complete_heir());
-            if let Some(heir) = to.clone().filter(|_| self.postgres.ends()) {
-                self.postgres.hand_to(heir); // nothing was written since it has said so
-            }
-            return self.step_down(to, Reason::PostgresDied, out);
-        }
-        // Not without an heir: a PostgreSQL that hangs may go on, but one that was stopped has to recover
-        // first.
-        let bounded = self.confirmation.asked_bounded();
-        if self.decisions.has_heir() && self.probes.find_hung(self.postgres.seen(), bounded, now) {
-            return self.step_down(None, Reason::PostgresHung, out);
-        }
-        self.open_gate(epoch, now, out);
-    }
-
-    fn is_overdue(&self, now: Time) -> bool {
-        // The shell limits how long PostgreSQL may take until its last WAL. What follows can take much longer.
-        let stops = self.postgres.stops() && !self.postgres.ends();
-        if stops || self.decisions.is_paused() {
-            return false;
-        }
-        // An heir that waits for positions is not overdue: the next heir would wait for them as well.
-        let promotable_since = self.gathering.promotable_since(&self.decisions);
-        let replaceable = self.complete_heir().is_some() && !self.planned_stop.stays(now);
-        self.lease.is_overdue(self.postgres.seen().role, promotable_since, replaceable, now)
-    }
-
-    fn complete_heir(&self) -> Option<InstanceName> {
-        self.planned_stop.complete_heir(&self.decisions, &self.confirmation)
-    }
-
-    fn open_gate(&mut self, epoch: Epoch, now: Time, out: &mut Output) {
-        let seen = self.postgres.seen();
-        let primary = seen.role == Role::Primary || mutant::on(Mutant::GateBeforePrimary);
-        let ready = primary && seen.gate_armed && !self.planned_stop.holds_commits();
-        let opened = self.lease.opened() == Some(epoch);
-        let ready = ready && (opened || self.confirmation.is_followed(seen, &self.decisions));
-        let deadline = self.lease.until(&self.decisions).filter(|deadline| ready && *deadline > now);
-        if let Some(deadline) = deadline {
-            let requirement = self.confirmation.requirement(seen, &self.decisions);
-            let changed = self.confirmation.ask(requirement);
-            self.lease.open(epoch, deadline, requirement, changed, out);
-        }
-    }
-
-    /// PostgreSQL died or did not start. This instance steps down if there is an heir. Without one, the next
-    /// epoch would go to this instance as well. So it stays primary and starts PostgreSQL again: a server
-    /// that dies at every start does not use up epochs.
-    fn step_down_after_death(&mut self, now: Time, out: &mut Output) {
-        if self.decisions.has_heir() || mutant::on(Mutant::DeathCostsEpoch) {
-            self.step_down(None, Reason::PostgresDied, out);
-        } else {
-            self.postgres.wait_after_death(now);
-            self.lease.close("its PostgreSQL died", out);
-        }
-    }
-
-    /// Closes the gate, makes the release durable, and then sends it.
-    fn step_down(&mut self, to: Option<InstanceName>, reason: Reason, out: &mut Output) {
-        let Some(epoch) = self.decisions.own_epoch() else { return };
-        self.planned_stop.end(reason, self.decisions.me(), &self.hindrances());
-        self.decisions.step_down(epoch, to, reason);
-        self.lease.close_for_release(epoch, out);
-        let persist = self.persist();
-        if !mutant::on(Mutant::ReleaseNotDurable) {
-            out.push(persist);
-        }
-        // Noted before it is sent: a witness may vote within the same millisecond, and the audit tells what
-        // came first.
-        out.note(Note::Released(epoch, reason));
-        if let Some(release) = self.decisions.release() {
-            self.links.send_all(&ToWitness::Release(release), out);
         }
     }
 
