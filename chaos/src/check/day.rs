@@ -324,6 +324,8 @@ fn everything_comes_back(record: &Record, day: &DayRecord) -> Finding {
         broken.push(format!("all instances were ready, but not all clients were served: {trouble}"));
     } else if let Some(why) = &day.no_way_back {
         broken.push(format!("{} could not be the primary again: {why}", instance(run.start.primary)));
+    } else {
+        broken.clone_from(&day.lacking);
     }
     let took = end.whole_ns.map_or(0.0, |whole_ns| ms_between(run.off_ns, whole_ns) / 1e3);
     Finding::always(NAME, format!("all instances were ready {took:.1} s after the actions"), broken)

@@ -218,6 +218,8 @@ fn all_instances_come_back_and_nothing_else_is_touched() {
     assert_eq!(broken(&ended), ["nothing else is touched"]);
     let no_way_back = damaged(|record| day(record).no_way_back = Some("it is refused".to_owned()));
     assert_eq!(broken(&no_way_back), ["everything comes back"]);
+    let lacking = damaged(|record| day(record).lacking.push("the restore lacks rows".to_owned()));
+    assert_eq!(broken(&lacking), ["everything comes back"]);
     let changed = damaged(|record| day(record).neighbour.push("pg_hba.conf has changed".to_owned()));
     assert_eq!(broken(&changed), ["nothing else is touched"]);
     let stopped = |record: &mut Record| silence(record, Some(Caller::Neighbour), 5 * S, 7 * S);

@@ -16,6 +16,9 @@ pub struct DayRecord {
     pub no_way_back: Option<String>,
     /// What changed on the server that has nothing to do with Regent, one sentence each.
     pub neighbour: Vec<String>,
+    /// What the clients of the actions lack at the end of the day, one sentence each.
+    #[serde(default)]
+    pub lacking: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

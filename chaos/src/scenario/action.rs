@@ -36,6 +36,9 @@ pub struct Action {
     pub run: String,
     /// The command that undoes what is left when the processes of the action have ended.
     pub undo: Option<String>,
+    /// For an action that brings a client of its own: the command that succeeds if this client has all it should have.
+    /// Such an action lasts until the end of the day.
+    pub check: Option<String>,
     /// The time from the start of the action until the status is recorded.
     pub takes: Duration,
     /// Whether the primary must be a server that Regent has adopted.
@@ -57,6 +60,7 @@ pub(super) struct ActionEntry {
     prepare_where: Option<String>,
     run: String,
     undo: Option<String>,
+    check: Option<String>,
     takes: Option<String>,
     stall: Option<String>,
     flush_takes: Option<String>,
@@ -91,8 +95,20 @@ impl ActionEntry {
         let stall = self.stall.as_deref().map(duration).transpose().map_err(wrong("stall"))?;
         let flush_takes =
             self.flush_takes.as_deref().map(duration).transpose().map_err(wrong("flush_takes"))?;
-        let ActionEntry { name, prepare, run, undo, adopted, .. } = self;
-        Ok(Action { name, place, prepare, prepare_place, run, undo, takes, adopted, stall, flush_takes })
+        let ActionEntry { name, prepare, run, undo, check, adopted, .. } = self;
+        Ok(Action {
+            name,
+            place,
+            prepare,
+            prepare_place,
+            run,
+            undo,
+            check,
+            takes,
+            adopted,
+            stall,
+            flush_takes,
+        })
     }
 }
 
@@ -114,6 +130,7 @@ impl Action {
             prepare_place: None,
             run,
             undo: None,
+            check: None,
             takes: TAKES,
             adopted: false,
             stall: None,
@@ -140,8 +157,12 @@ impl Action {
         if self.adopted {
             text += "adopted = true\n";
         }
-        let commands =
-            [("prepare", self.prepare.as_ref()), ("run", Some(&self.run)), ("undo", self.undo.as_ref())];
+        let commands = [
+            ("prepare", self.prepare.as_ref()),
+            ("run", Some(&self.run)),
+            ("check", self.check.as_ref()),
+            ("undo", self.undo.as_ref()),
+        ];
         for (key, command) in commands {
             if let Some(command) = command {
                 let _ = writeln!(text, "{key} = {}", quoted(command));
@@ -181,8 +202,10 @@ mod tests {
 
     #[test]
     fn the_catalogue_is_well_formed_and_the_shell_can_read_its_commands() {
-        for Action { name, prepare, run, undo, .. } in catalogue().unwrap_or_else(|wrong| panic!("{wrong}")) {
-            for script in [prepare, Some(run), undo].into_iter().flatten() {
+        for Action { name, prepare, run, undo, check, .. } in
+            catalogue().unwrap_or_else(|wrong| panic!("{wrong}"))
+        {
+            for script in [prepare, Some(run), undo, check].into_iter().flatten() {
                 let output = std::process::Command::new("bash").args(["-n", "-c", &script]).output().unwrap();
                 assert!(output.status.success(), "{name}: {}", String::from_utf8_lossy(&output.stderr));
             }
@@ -199,6 +222,7 @@ mod tests {
                 place: "heir, third".parse().unwrap(),
                 run: run.to_owned(),
                 undo: Some(format!("{run}\n")),
+                check: Some(run.to_owned()),
                 takes: Duration::from_secs(15),
                 adopted: true,
                 prepare: Some(run.to_owned()),

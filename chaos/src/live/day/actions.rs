@@ -17,8 +17,8 @@ use crate::scenario::place::{Place, Roles};
 
 /// The limit for one command. What takes longer has to continue in the background.
 pub const COMMAND: Duration = Duration::from_secs(60);
-/// How long an `undo` that fails is repeated. The server may be down for most of it.
-const UNDOING: Duration = Duration::from_secs(40);
+/// How long an `undo` or a `check` that fails is repeated. The server may be down for most of it.
+const REPEATED: Duration = Duration::from_secs(40);
 const AGAIN: Duration = Duration::from_millis(500);
 /// Writers commit so often that a flush begins within this time.
 const NEXT_FLUSH: Duration = Duration::from_millis(200);
@@ -83,6 +83,27 @@ impl Ongoing {
         Ok(())
     }
 
+    /// Whether it lasts until the end of the day.
+    pub fn has_client(&self) -> bool {
+        self.action.check.is_some()
+    }
+
+    /// What the client of the action lacks, if anything.
+    pub async fn check(&self, cluster: &Cluster) -> Option<String> {
+        let script = self.action.check.as_ref()?;
+        for (region, dir) in &self.places {
+            if let Err(error) =
+                repeated(async || cluster.run_shell(*region, dir, script, COMMAND).await).await
+            {
+                return Some(format!(
+                    "the `check` of the action {} failed for {REPEATED:?}: {error:#}",
+                    self.action.name
+                ));
+            }
+        }
+        None
+    }
+
     /// Ends the processes of the action, removes its directory, and undoes the rest.
     pub async fn end(self, cluster: &Cluster) -> anyhow::Result<ActionRecord> {
         for (region, dir) in &self.places {
@@ -95,7 +116,7 @@ impl Ongoing {
             if let Some(script) = &self.action.undo {
                 let ended = undo(cluster, *region, dir, script).await;
                 let name = &self.action.name;
-                ended.with_context(|| format!("`undo` of the action {name}, repeated for {UNDOING:?}"))?;
+                ended.with_context(|| format!("`undo` of the action {name}, repeated for {REPEATED:?}"))?;
             }
         }
         let Action { name, run, .. } = self.action;
@@ -106,12 +127,20 @@ impl Ongoing {
 
 /// Repeats the script until it succeeds. A server that is being copied cannot be changed.
 async fn undo(cluster: &Cluster, region: usize, dir: &Path, script: &str) -> anyhow::Result<()> {
-    let start = Instant::now();
-    loop {
+    repeated(async || {
         cluster.run_dir().make(dir)?;
         let ended = cluster.run_shell(region, dir, script, COMMAND).await;
         clear(dir)?;
-        if ended.is_ok() || start.elapsed() > UNDOING {
+        ended
+    })
+    .await
+}
+
+async fn repeated(attempt: impl AsyncFn() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let start = Instant::now();
+    loop {
+        let ended = attempt().await;
+        if ended.is_ok() || start.elapsed() > REPEATED {
             return ended;
         }
         tokio::time::sleep(AGAIN).await;

@@ -47,6 +47,8 @@ pub struct Today {
     neighbour: Neighbour,
     /// Its files and settings before the first action.
     before: BTreeMap<String, String>,
+    /// The actions whose clients still run.
+    lasting: Vec<Ongoing>,
 }
 
 /// Gives the cluster what the actions of a day need, before any client writes.
@@ -73,11 +75,15 @@ pub async fn play(
     is_warm(&callers).await?;
     let before = neighbour.state(cluster)?;
 
-    let mut ongoing = Vec::new();
+    let (mut ongoing, mut lasting) = (Vec::new(), Vec::new());
     for (number, action) in day.actions.iter().enumerate() {
         progress.tell(&action.name);
         let action = Ongoing::new(cluster, action, roles, number)?;
         match action.begin(cluster).await {
+            Ok(()) if action.has_client() => {
+                lasting.push(action);
+                continue;
+            }
             Ok(()) => {}
             Err(error) if number == 0 => return Err(error),
             // An earlier action may have made it impossible.
@@ -102,7 +108,7 @@ pub async fn play(
     for action in ongoing.into_iter().rev() {
         record.actions.push(action.end(&testbed.cluster).await?);
     }
-    Ok(Today { record, callers, neighbour, before })
+    Ok(Today { record, callers, neighbour, before, lasting })
 }
 
 /// Waits until the clients are served. One that needs TLS is not, if the server has none.
@@ -166,14 +172,18 @@ impl Today {
         Ok(self.record.no_way_back.is_none())
     }
 
-    /// Stops the clients, and compares the neighbour with what it was.
-    pub async fn end(mut self, testbed: &Testbed) -> DayRecord {
+    /// Stops the clients, compares the neighbour with what it was, and checks the clients of the actions.
+    pub async fn end(mut self, testbed: &Testbed) -> anyhow::Result<DayRecord> {
         self.record.calls = self.callers.stop().await;
         self.record.neighbour = match self.neighbour.state(&testbed.cluster) {
             Ok(after) => differences(&self.before, &after),
             Err(error) => vec![format!("another PostgreSQL cannot be examined any more: {error:#}")],
         };
-        self.record
+        for action in self.lasting.into_iter().rev() {
+            self.record.lacking.extend(action.check(&testbed.cluster).await);
+            self.record.actions.push(action.end(&testbed.cluster).await?);
+        }
+        Ok(self.record)
     }
 }
 

@@ -72,7 +72,7 @@ pub async fn run_scenario(testbed: &mut Testbed, run: &Run, dir: &Path) -> anyho
         if end.served_ns.is_some() && Box::pin(today.move_back(live.testbed, off_ns)).await? {
             end = Box::pin(live.heal(&readers, off_ns, &mut progress)).await;
         }
-        end.day = Some(today.end(live.testbed).await);
+        end.day = Some(Box::pin(today.end(live.testbed)).await?);
     }
     clients.stop().await;
     live.finish(&mut end).await;
