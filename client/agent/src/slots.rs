@@ -131,6 +131,12 @@ impl SlotUpdater {
         {
             tracing::debug!("the failover slots may not move: {}", with_causes(&error));
         }
+        if self.server.settings().failover_slots
+            && let Some(upstream) = monitor.upstream()
+            && let Err(error) = self.server.drop_superseded_slots(&upstream.at).await
+        {
+            tracing::debug!("the failover slots of a former primary may stay: {}", with_causes(&error));
+        }
         if removed {
             return;
         }

@@ -168,6 +168,7 @@ mutants! {
     TimelineIgnored: "A standby on an older timeline than the primary is in the succession.",
     StuckHeirNamed: "A standby whose replay has stopped for a low parameter counts as ready for a promotion.",
     DoubtfulHeirFirst: "A standby with a doubt that weighs comes before one without.",
+    FailoverSlotsIgnored: "An heir without the failover slots of the primary counts as good as any other.",
     ServiceIgnored: "An heir that would give clients less than the primary counts as good as any other.",
     StallIgnored: "A standby that stores no WAL stays the first heir.",
     SubscriberHoldsCommits: "A switchover makes commits wait for a subscriber that does not keep up.",

@@ -30,6 +30,9 @@ pub struct Setup {
     pub start_obstacles: Vec<String>,
     /// The subscribers of a primary.
     pub subscribers: Vec<Subscriber>,
+    /// The logical failover slots that subscribers could use here. A standby has one only when PostgreSQL has fetched it
+    /// and keeps it.
+    pub failover_slots: Vec<String>,
 }
 
 /// What became of the PostgreSQL parameters of a group on one instance.

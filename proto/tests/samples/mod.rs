@@ -246,24 +246,28 @@ fn setup() -> impl Strategy<Value = Setup> {
         confirmed,
         has_failover_slot,
     });
-    let served = (option::of(service()), vec(".{0,200}", 0..3), vec(subscriber, 0..3));
+    let served =
+        (option::of(service()), vec(".{0,200}", 0..3), vec(subscriber, 0..3), vec("[a-z_]{1,63}", 0..3));
     let parts = (values, replay(), option::of(access()), option::of(shared_parameters()), served);
     parts
-        .prop_map(|(values, replay, access, shared, (service, start_obstacles, subscribers))| {
-            let (capacity, next_capacity, archive_parameters, missing_rights) = values;
-            Setup {
-                capacity,
-                next_capacity,
-                replay,
-                access,
-                archive_parameters,
-                missing_rights,
-                shared,
-                service,
-                start_obstacles,
-                subscribers,
-            }
-        })
+        .prop_map(
+            |(values, replay, access, shared, (service, start_obstacles, subscribers, failover_slots))| {
+                let (capacity, next_capacity, archive_parameters, missing_rights) = values;
+                Setup {
+                    capacity,
+                    next_capacity,
+                    replay,
+                    access,
+                    archive_parameters,
+                    missing_rights,
+                    shared,
+                    service,
+                    start_obstacles,
+                    subscribers,
+                    failover_slots,
+                }
+            },
+        )
         .boxed()
 }
 

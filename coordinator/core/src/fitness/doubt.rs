@@ -42,6 +42,8 @@ pub enum Doubt {
     },
     /// Clients of the primary would get errors or wrong results.
     Lacks(Lack),
+    /// The subscribers of these failover slots would have to copy their tables again.
+    MissingSlots(Vec<String>),
     /// Its machine lacks extensions that the databases may use.
     FewerExtensions { primary: InstanceName, extensions: Vec<String> },
     /// Clients would get other settings. Whether that harms them is not known.
@@ -91,6 +93,7 @@ impl Doubt {
     pub fn kind(&self) -> ProblemKind {
         match self {
             Doubt::Lacks(lack) => lack.kind(),
+            Doubt::MissingSlots(_) => ProblemKind::SlotsMissing,
             Doubt::FewerExtensions { .. } => ProblemKind::SoftwareMissing,
             Doubt::OtherSettings { .. } => ProblemKind::OtherSettings,
             Doubt::OtherTuning { .. } => ProblemKind::OtherTuning,
@@ -126,6 +129,12 @@ impl fmt::Display for Doubt {
                 }
             }
             Doubt::Lacks(lack) => fmt::Display::fmt(lack, f),
+            Doubt::MissingSlots(slots) => write!(
+                f,
+                "it lacks failover slots, so their subscribers would lose them: {}. It gets each when its subscriber has \
+                 caught up. Drop a slot that is not used any more",
+                listed(slots)
+            ),
             Doubt::FewerExtensions { primary, extensions } => write!(
                 f,
                 "its machine lacks extensions that the machine of {primary} has: {}. Install the same packages on both",
@@ -185,6 +194,7 @@ pub fn doubts(group: &Group, view: &GroupView, name: &InstanceName) -> Vec<Doubt
             let pending = view.last_report(primary).map_or(&[][..], |(report, _)| &report.pending_restart);
             doubts.extend(access_doubts(primary, there, here));
             doubts.extend(service_doubts(primary, there, here, pending));
+            doubts.extend(slot_doubt(there, here));
             doubts.extend(archive_doubt(primary, there, here));
         }
     }
@@ -236,6 +246,14 @@ fn service_doubts(primary: &InstanceName, there: &Setup, here: &Setup, pending: 
         doubts.push(Doubt::OtherTuning { primary: primary.clone(), differences });
     }
     doubts
+}
+
+fn slot_doubt(primary: &Setup, standby: &Setup) -> Option<Doubt> {
+    // An agent of an earlier release reports neither its service nor its slots.
+    standby.service.as_ref()?;
+    let mut missing = primary.failover_slots.clone();
+    missing.retain(|slot| !standby.failover_slots.contains(slot));
+    (!missing.is_empty() && !mutant::on(Mutant::FailoverSlotsIgnored)).then_some(Doubt::MissingSlots(missing))
 }
 
 fn agent_doubt(group: &Group, view: &GroupView, name: &InstanceName) -> Option<Doubt> {

@@ -131,6 +131,7 @@ fn weight(reason: &Obstacle, purpose: Purpose<'_>, is_member: bool) -> Weight {
             | Doubt::NoStandbys
             | Doubt::FewerClients { .. }
             | Doubt::Lacks(_)
+            | Doubt::MissingSlots(_)
             | Doubt::OldAgent
         )                                          => [LAST,    NO,      NO,      unforced, NO,  NO],
         // The plan of a switchover names them. They may be meant, or harm no client.

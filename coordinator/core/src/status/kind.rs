@@ -85,6 +85,7 @@ kinds! {
     OtherSettings = "other_settings",
     OtherTuning = "other_tuning",
     WouldNotStart = "would_not_start",
+    SlotsMissing = "slots_missing",
 
     // Reported by an agent: what keeps its instance from its work.
     OtherDatabase = "other_database",

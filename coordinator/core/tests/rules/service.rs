@@ -34,6 +34,10 @@ fn loads(library: &str) -> Setup {
     serving(Service { libraries: [library.to_owned()].into(), ..Service::default() })
 }
 
+fn slots(names: &[&str]) -> Setup {
+    Setup { failover_slots: names.iter().map(|name| (*name).to_owned()).collect(), ..plain() }
+}
+
 fn sorts_by(version: &str) -> Setup {
     serving(Service { missorted: [("shop".into(), version.into())].into(), ..Service::default() })
 }
@@ -72,6 +76,9 @@ fn every_difference_is_named_unless_there_is_a_reason() {
     for (primary, standby, follows, text) in [
         (plain(), plain(), Follows::Nothing, ""),
         (tls(Tls::On), usual(), Follows::Nothing, ""), // an agent of an earlier release
+        (slots(&["shop"]), usual(), Follows::Nothing, ""),
+        (slots(&["shop"]), slots(&["old", "shop"]), Follows::Nothing, ""),
+        (slots(&["books", "shop"]), slots(&["books"]), Follows::Refusal, "would lose them: shop."),
         (
             plain(),
             with("of_version_99", "1", "A New Category"),

@@ -164,14 +164,6 @@ impl Server {
         self.reload("synchronized_standby_slots", &expected).await
     }
 
-    /// Lets the failover slots of a primary move on. A standby keeps such a slot only after it has moved, and for this
-    /// the WAL needs a list of the running transactions. An idle server writes none by itself.
-    pub async fn advance_failover_slots(&self) -> Result<(), PostgresError> {
-        const STATEMENT: &str = "select pg_log_standby_snapshot()
-            where not pg_is_in_recovery() and exists(select from pg_replication_slots where failover)";
-        self.query(|session| async move { session.client.batch_execute(STATEMENT).await }).await
-    }
-
     /// Writes a checkpoint. A new primary needs one before other instances can be rewound to it.
     pub async fn checkpoint(&self) -> Result<(), PostgresError> {
         self.expect_running()?;

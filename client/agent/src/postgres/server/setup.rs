@@ -16,6 +16,7 @@ use super::clients::{self, Seen};
 use super::files::off_thread;
 use super::lsn::Lsn;
 use super::service::digest;
+use super::wal::failover_slots;
 use super::{Directory, Server, Settings, capacity, role};
 
 /// The functions for the replay fail if a promotion ends in the same moment. Then there is no answer.
@@ -57,7 +58,8 @@ impl Server {
         let session = self.session.lock().await.clone().filter(|session| !session.client.is_closed())?;
         let asked =
             tokio::time::timeout(self.settings.sql_timeout, ask(&session.client, &self.settings)).await;
-        let Answer { row, hold_up, missing_rights, connected, subscribers } = asked.ok()?.ok()?;
+        let Answer { row, hold_up, missing_rights, connected, subscribers, failover_slots } =
+            asked.ok()?.ok()?;
         let capacity = read_capacity(&row)?;
         let replay = if row.get("paused") {
             self.pause(&capacity).await
@@ -84,6 +86,7 @@ impl Server {
             archive_parameters: archive_parameters(&row, filed.as_ref()),
             missing_rights,
             subscribers,
+            failover_slots,
             ..Setup::default() // other parts of the agent know the rest
         };
         Some((pid, setup))
@@ -107,6 +110,7 @@ struct Answer {
     missing_rights: Vec<String>,
     connected: Vec<Rule>,
     subscribers: Vec<Subscriber>,
+    failover_slots: Vec<String>,
 }
 
 async fn ask(client: &Client, settings: &Settings) -> Result<Answer, tokio_postgres::Error> {
@@ -120,7 +124,9 @@ async fn ask(client: &Client, settings: &Settings) -> Result<Answer, tokio_postg
         connected = clients::connected(client, user).await?;
         subscribers = clients::subscribers(client, settings.failover_slots).await?;
     }
-    Ok(Answer { row, hold_up, missing_rights, connected, subscribers })
+    let failover_slots =
+        if settings.failover_slots { failover_slots::usable(client).await? } else { Vec::new() };
+    Ok(Answer { row, hold_up, missing_rights, connected, subscribers, failover_slots })
 }
 
 /// The clients that were seen say something only about rules that the agent has made.

@@ -4,6 +4,7 @@ pub(super) mod archive;
 mod archiver;
 mod branch;
 mod end;
+pub(super) mod failover_slots;
 mod gaps;
 pub(super) mod histories;
 pub(super) mod lineage;
