@@ -117,6 +117,11 @@ pub(crate) fn works_in(pid: i32, data_dir: &Path) -> io::Result<bool> {
     if name.trim_end_matches(" (deleted)") != "postgres" {
         return Ok(false);
     }
+    is_in(pid, data_dir)
+}
+
+/// Whether this is the working directory of the process.
+pub(crate) fn is_in(pid: i32, data_dir: &Path) -> io::Result<bool> {
     let cwd = fs::metadata(format!("/proc/{pid}/cwd"))?;
     let data = fs::metadata(data_dir)?;
     Ok((cwd.dev(), cwd.ino()) == (data.dev(), data.ino()))

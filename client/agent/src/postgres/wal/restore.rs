@@ -25,7 +25,7 @@ use nix::unistd::Pid;
 use super::error::PostgresError;
 use super::settings::{RunAs, Upstream, sibling};
 use super::timelines::HELD;
-use super::{Server, files, timelines};
+use super::{Server, files, process, timelines};
 use crate::program::processes;
 
 /// The script with the operator's command, in the data directory.
@@ -108,10 +108,10 @@ impl Server {
     }
 
     async fn close(&self, mark: &'static str, time: Duration) -> Result<(), PostgresError> {
-        let (pg_wal, owner) = (self.data_dir().join("pg_wal"), self.settings.run_as);
+        let (data_dir, owner) = (self.data_dir().to_owned(), self.settings.run_as);
         files::off_thread(move || {
-            put_mark(&pg_wal.join(mark), SystemTime::now() + time, owner)?;
-            end_call(&pg_wal);
+            put_mark(&data_dir.join("pg_wal").join(mark), SystemTime::now() + time, owner)?;
+            end_call(&data_dir);
             Ok(())
         })
         .await
@@ -256,36 +256,39 @@ pub(crate) fn leave(data_dir: &Path) -> Result<(), PostgresError> {
 
 /// Ends the operator's command if the script waits for it, with everything that it has started. Returns when the
 /// script has ended.
-fn end_call(pg_wal: &Path) {
-    let Some(script) = read_script(pg_wal) else { return };
+fn end_call(data_dir: &Path) {
+    let Some(script) = read_script(data_dir) else { return };
     let deadline = Instant::now() + END;
-    while is_script(script) && Instant::now() < deadline {
-        let all = processes().map(|one| (one.pid, (one.parent, one.session))).collect();
-        for pid in started_by(script, &all) {
+    while is_script(script, data_dir) && Instant::now() < deadline {
+        let all: Processes = processes().map(|one| (one.pid, (one.parent, one.session))).collect();
+        // The agent calls the script too. Its session may be that of a terminal, with any other programs.
+        let session = all.get(&script).map(|(_, session)| *session);
+        let replay = session.filter(|leader| process::works_in(*leader, data_dir).unwrap_or(false));
+        for pid in started_by(script, replay, &all) {
             let _ = kill(Pid::from_raw(pid), Signal::SIGKILL); // it may have ended
         }
         std::thread::sleep(Duration::from_millis(1));
     }
 }
 
-fn read_script(pg_wal: &Path) -> Option<i32> {
-    let text = fs::read_to_string(pg_wal.join(ASKED)).ok()?;
-    text.split_once(' ')?.0.parse().ok().filter(|pid| is_script(*pid))
+fn read_script(data_dir: &Path) -> Option<i32> {
+    let text = fs::read_to_string(data_dir.join("pg_wal").join(ASKED)).ok()?;
+    text.split_once(' ')?.0.parse().ok()
 }
 
-/// The number in the file may belong to another process by now.
-fn is_script(pid: i32) -> bool {
+/// The number in the file may belong to another process by now, even to the script of another instance.
+fn is_script(pid: i32, data_dir: &Path) -> bool {
     let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     line.split(|byte| *byte == 0).any(|argument| argument == ARCHIVE_FILE.as_bytes())
+        && process::is_in(pid, data_dir).unwrap_or(false)
 }
 
 /// The parent and the session of each process.
 type Processes = BTreeMap<i32, (i32, i32)>;
 
-/// All processes that the script has started. Those whose parent has ended are still in the session of the
-/// process that replays WAL.
-fn started_by(script: i32, all: &Processes) -> Vec<i32> {
-    let Some((_, session)) = all.get(&script) else { return Vec::new() };
+/// All processes that the script has started. `replay` is the process that replays WAL, if that has called it.
+/// Those whose parent has ended are still in its session.
+fn started_by(script: i32, replay: Option<i32>, all: &Processes) -> Vec<i32> {
     let mut above = BTreeSet::from([script]);
     let mut next = script;
     while let Some((parent, _)) = all.get(&next).filter(|(parent, _)| above.insert(*parent)) {
@@ -302,7 +305,7 @@ fn started_by(script: i32, all: &Processes) -> Vec<i32> {
         false
     };
     let started = |(pid, (_, of)): (&i32, &(i32, i32))| {
-        (!above.contains(pid) && (of == session || is_below(*pid))).then_some(*pid)
+        (!above.contains(pid) && (Some(*of) == replay || is_below(*pid))).then_some(*pid)
     };
     all.iter().filter_map(started).collect()
 }
@@ -380,7 +383,31 @@ mod tests {
         let all =
             [(1, (0, 1)), (10, (1, 10)), (11, (10, 10)), (12, (11, 10)), (13, (12, 10)), (14, (13, 10))];
         let all: Processes = all.into_iter().chain([(15, (1, 10)), (16, (14, 16)), (20, (1, 20))]).collect();
-        assert_eq!(started_by(12, &all), [13, 14, 15, 16]);
-        assert!(started_by(99, &all).is_empty());
+        assert_eq!(started_by(12, Some(10), &all), [13, 14, 15, 16]);
+        assert_eq!(started_by(12, None, &all), [13, 14, 16]);
+        assert!(started_by(99, None, &all).is_empty());
+    }
+
+    /// As when the agent has called the script. The shell has a session of its own, so a failure harms nothing else.
+    #[test]
+    fn the_end_of_a_call_spares_other_programs_of_its_terminal() {
+        const TERMINAL: &str =
+            "sleep 60 & other=$!; sh regent.archive file; kill $other; wait $other; echo $?";
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("pg_wal")).unwrap();
+        fs::write(dir.path().join(ARCHIVE_FILE), script("touch called; sleep 60")).unwrap();
+        let mut shell = std::process::Command::new("setsid");
+        shell.args(["sh", "-c", TERMINAL]).current_dir(dir.path());
+        let shell =
+            shell.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::null()).spawn().unwrap();
+        let begun = Instant::now();
+        while !dir.path().join("called").exists() {
+            assert!(begun.elapsed() < Duration::from_secs(30), "the script is called");
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        end_call(dir.path());
+        let status = String::from_utf8(shell.wait_with_output().unwrap().stdout).unwrap();
+        assert_eq!(status.trim(), "143", "the other program lives until its shell ends it");
+        assert!(begun.elapsed() < Duration::from_secs(50), "the call was ended");
     }
 }
