@@ -78,6 +78,30 @@ async fn an_instance_keeps_its_configuration_in_a_rewind_and_in_a_new_copy() {
     streams_from(&a, &b).await;
 }
 
+/// As if `b` had been copied after the fork. Only the archive has the first file of its timeline.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rewound_server_has_no_wal_of_its_own_to_fall_back_on() {
+    let bench = Bench::new();
+    let (a, b) = diverged(&bench).await;
+    sql(&b, "select pg_switch_wal()").await;
+    b.checkpoint().await.unwrap();
+    let names = std::fs::read_dir(bench.path("b/pg_wal")).unwrap().map(|entry| entry.unwrap().file_name());
+    let names = names.map(|name| name.into_string().unwrap());
+    let fork = names.filter(|name| name.len() == 24 && name.starts_with("00000002")).min().unwrap();
+    let former = fork.replacen("00000002", "00000001", 1);
+    std::fs::rename(bench.path("b/pg_wal").join(&fork), bench.path(&fork)).unwrap();
+    let _ = std::fs::remove_file(bench.path("b/pg_wal").join(&former)); // its promotion may have renamed it
+    let command = format!("restore_command = 'cp {}/%f %p'\n", bench.path("").display());
+    std::fs::write(bench.path("a/postgresql.auto.conf"), command).unwrap();
+
+    let rewind = a.rewind_from(&at(&b)).await.unwrap();
+    assert!(matches!(rewind, Rewind::Rewound { .. }), "{rewind:?}");
+    assert!(!bench.path("a/pg_wal").join(former).exists(), "it has the row that only a had");
+    a.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
+    streams_from(&a, &b).await;
+    shows_rows(&a, 2).await;
+}
+
 /// As on Debian. The old primary was killed, so it has to recover with its configuration before the rewind.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_primary_with_its_configuration_elsewhere_is_rewound() {

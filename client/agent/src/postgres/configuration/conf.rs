@@ -32,7 +32,7 @@ pub(crate) fn read(path: &Path) -> Result<Found, PostgresError> {
     Ok(found)
 }
 
-/// This file and all files that it includes, as far as they can be read.
+/// This file and all files and directories that it includes, as far as they can be read.
 pub(crate) fn files(path: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     let _ = read_into(&mut Found::new(), &mut files, path, 0);
@@ -70,6 +70,7 @@ fn read_into(
             "include_if_exists" if target().exists() => read_into(found, files, &target(), depth + 1)?,
             "include_if_exists" => {}
             "include_dir" => {
+                files.push(target());
                 for file in files_of(&target())? {
                     read_into(found, files, &file, depth + 1)?;
                 }
@@ -88,7 +89,7 @@ pub(crate) fn is_own(included: &str) -> bool {
 }
 
 /// The files that `include_dir` reads, in PostgreSQL's order.
-fn files_of(dir: &Path) -> Result<Vec<PathBuf>, PostgresError> {
+pub(super) fn files_of(dir: &Path) -> Result<Vec<PathBuf>, PostgresError> {
     let entries = fs::read_dir(dir).map_err(PostgresError::file("list", dir))?;
     let is_conf = |path: &PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();

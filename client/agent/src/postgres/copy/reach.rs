@@ -5,10 +5,12 @@
 //! whatever WAL it gets. PostgreSQL refuses to start it, or waits for ever. This module detects that and
 //! marks the directory, so that it is cloned again.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use super::configuration::own_files::OwnFiles;
 use super::error::PostgresError;
 use super::lineage::contains;
+use super::lsn::timeline_of_segment;
 use super::settings::Upstream;
 use super::{Server, files, process};
 
@@ -18,6 +20,14 @@ const LOOK: Duration = Duration::from_secs(3);
 const LOOKS: u32 = 3;
 /// Less processor time than this between two checks counts as none.
 const IDLE: Duration = Duration::from_millis(200);
+/// A copy that gets no further than one WAL file in this time never will, if its primary answers.
+const STANDS_STILL: Duration = Duration::from_secs(90);
+
+/// The WAL file in the title of the process that replays, without its timeline.
+fn replayed_file(title: &str) -> Option<String> {
+    let name = title.split([' ', '\0']).find(|word| timeline_of_segment(word).is_some())?;
+    Some(name[8..].to_owned())
+}
 
 impl Server {
     /// Fails for a copy that cannot become consistent with its upstream, and marks its directory for
@@ -38,26 +48,46 @@ impl Server {
         if contains(&there, cluster.min_recovery_timeline, cluster.min_recovery_end) {
             return Ok(());
         }
-        let (path, owner) = (files::rewind_mark(self.data_dir()), self.settings.run_as);
-        files::off_thread(move || files::write_whole(&path, "", owner)).await?;
-        Err(PostgresError::Upstream {
-            upstream: upstream.clone(),
-            what: format!(
-                "it lacks WAL that this server needs to become consistent, up to {} on timeline {}: this \
-                 server is copied again",
-                cluster.min_recovery_end, cluster.min_recovery_timeline
-            ),
-        })
+        let (end, timeline) = (cluster.min_recovery_end, cluster.min_recovery_timeline);
+        let why = format!(
+            "it lacks WAL that this server needs to become consistent, up to {end} on timeline {timeline}"
+        );
+        Err(self.give_up_copy(upstream, why).await)
+    }
+
+    /// Marks the directory for replacement, and returns the error that says so.
+    async fn give_up_copy(&self, upstream: &Upstream, why: String) -> PostgresError {
+        let settings = self.settings.clone();
+        match files::off_thread(move || OwnFiles::save(&settings)).await {
+            Ok(_) => PostgresError::Upstream {
+                upstream: upstream.clone(),
+                what: format!("{why}: this server is copied again"),
+            },
+            Err(error) => error,
+        }
     }
 
     /// Returns when a started server waits for an upstream that does not answer, that is a standby without the
-    /// WAL it needs, or that will never have this WAL.
+    /// WAL it needs, or that will never have this WAL. Also when a copy stands still for any other reason.
     pub async fn wait_until_stuck(&self, upstream: &Upstream) -> PostgresError {
         let (mut before, mut looks) = (None, 0);
+        let (mut furthest, mut moved_at) = (None, Instant::now());
         loop {
             tokio::time::sleep(LOOK).await;
             let data_dir = self.data_dir().to_owned();
             let now = files::off_thread(move || Ok(process::startup(&data_dir))).await.ok().flatten();
+            let file = now.as_ref().and_then(|(title, _)| replayed_file(title));
+            if file > furthest || furthest.is_none() {
+                (furthest, moved_at) = (file, Instant::now());
+            } else if moved_at.elapsed() > STANDS_STILL
+                && self.expect_cluster().await.is_ok_and(|cluster| !cluster.consistent)
+                && self.ask_primary(upstream).await.is_ok()
+            {
+                let secs = STANDS_STILL.as_secs();
+                let why =
+                    format!("for {secs} s this server has got no WAL that it can use to become consistent");
+                return self.give_up_copy(upstream, why).await;
+            }
             let replays = match (&before, &now) {
                 (Some((did, took)), Some((does, takes))) => did != does || *takes > *took + IDLE,
                 _ => true,

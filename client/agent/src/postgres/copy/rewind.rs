@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use super::configuration::own_files::OwnFiles;
 use super::error::PostgresError;
-use super::lineage::{fork, shared};
-use super::lsn::Lsn;
+use super::lineage::{Lineage, fork, segment, shared};
+use super::lsn::{Lsn, timeline_of_segment};
 use super::settings::Upstream;
-use super::{Cluster, Mode, Role, Server, config, files, hostaddr, lockfile};
+use super::{Cluster, Mode, Role, Server, config, files, hostaddr, lockfile, tail};
 
 /// Time limit for the first checkpoint of a new primary, and for a killed standby to become consistent.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -40,6 +40,30 @@ pub enum Rewind {
 fn continues_at(cluster: &Cluster, fork: Option<Lsn>) -> Option<Lsn> {
     let end = cluster.was_standby().then(|| cluster.last_wal().max(cluster.min_recovery_end));
     end.into_iter().chain(fork).min()
+}
+
+/// Removes WAL files that PostgreSQL would take for a part of this lineage, although they go beyond the end of their
+/// timeline.
+///
+/// PostgreSQL reads the file of an older timeline if it cannot get that of the newer one at once. It then replays the
+/// records that the rewind was to remove. An upstream lacks the newer file if it was itself copied after the fork.
+fn remove_void_wal(pg_wal: &Path, lineage: &Lineage) -> Result<(), PostgresError> {
+    let (names, size) = tail::listed(pg_wal)?;
+    for name in &names {
+        let Some(index) =
+            lineage.iter().position(|(timeline, _)| Some(*timeline) == timeline_of_segment(name))
+        else {
+            continue;
+        };
+        let later = &lineage[index + 1..];
+        let is_beyond = later.first().is_some_and(|(_, end)| *name >= segment(lineage[index].0, *end, size));
+        let is_hidden =
+            later.iter().any(|(timeline, _)| names.contains(&format!("{timeline:08X}{}", &name[8..])));
+        if is_beyond && !is_hidden {
+            files::remove_if_there(&pg_wal.join(name))?;
+        }
+    }
+    Ok(())
 }
 
 impl Server {
@@ -83,7 +107,7 @@ impl Server {
         if cluster.was_standby() && !cluster.is_clean() {
             self.shut_down_cleanly().await?;
         }
-        self.rewind_to(upstream, &cluster, parted).await
+        self.rewind_to(upstream, &cluster, parted, there).await
     }
 
     /// Makes a directory that was shut down as a primary start as a standby.
@@ -93,12 +117,13 @@ impl Server {
         files::off_thread(move || super::clone::as_standby_of(&settings, &upstream, &settings.data_dir)).await
     }
 
-    /// `parted` is the last common timeline, and where on it the histories part.
+    /// `parted` is the last common timeline, and where on it the histories part. `lineage` is that of the upstream.
     async fn rewind_to(
         &self,
         upstream: &Upstream,
         cluster: &Cluster,
         parted: Option<(u32, Lsn)>,
+        lineage: Lineage,
     ) -> Result<Rewind, PostgresError> {
         let _alone = self.changing.lock().await;
         self.ensure_unused().await?;
@@ -115,11 +140,7 @@ impl Server {
             self.recover(file).await?;
         }
         let settings = self.settings.clone();
-        let own_files = files::off_thread(move || {
-            files::write_whole(&files::rewind_mark(&settings.data_dir), "", settings.run_as)?;
-            Ok(OwnFiles::read(&settings))
-        })
-        .await?;
+        let own_files = files::off_thread(move || OwnFiles::save(&settings)).await?;
         let mut tool = self.upstream_tool("pg_rewind").arg("-D").arg(self.data_dir());
         if let Some(file) = elsewhere.filter(|_| told) {
             // If the server was killed, `pg_rewind` recovers it first, which needs the server's
@@ -131,16 +152,16 @@ impl Server {
             .arg(hostaddr::add(&config::copy_conninfo(&self.settings, upstream, Some("postgres"))))
             .run()
             .await;
-        // Also after a failure: the copy that follows takes them from here.
-        let (data_dir, owner) = (self.data_dir().to_owned(), self.settings.run_as);
-        let restored = files::off_thread(move || own_files.restore(&data_dir, owner)).await;
         let (settings, again) = (self.settings_for_upstream(), upstream.clone());
         match ran {
             Ok(_) => {
-                restored?;
                 let rewound = files::off_thread(move || {
                     // `pg_rewind` makes this file if there was anything to rewind.
                     let rewound = settings.data_dir.join("backup_label").exists();
+                    if rewound {
+                        remove_void_wal(&settings.data_dir.join("pg_wal"), &lineage)?;
+                    }
+                    own_files.restore(&settings.data_dir, settings.run_as)?;
                     // The files of the upstream's agent came with the others.
                     super::clone::as_standby_of(&settings, &again, &settings.data_dir)?;
                     files::remove_if_there(&files::rewind_mark(&settings.data_dir))?;
