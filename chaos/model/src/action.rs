@@ -8,7 +8,7 @@ use crate::world::World;
 use regent_core::agent;
 use regent_core::command::Command;
 use regent_core::ids::{Epoch, Revision};
-use regent_core::message::{HandOver, Role, Solicit, ToAgent, ToNode};
+use regent_core::message::{HandOver, PlannedChange, Role, Solicit, ToAgent, ToNode};
 use regent_core::quorum::Electorate;
 use regent_core::switchover::WAIT;
 use regent_core::vote::{Certificate, Reason};
@@ -147,10 +147,9 @@ impl Action {
                 let ticket = u64::from(play.world.faults.hand_overs);
                 let wish = HandOver {
                     epoch,
-                    to: instance(*to),
+                    change: PlannedChange::Switchover { to: instance(*to) },
                     ticket,
                     wait: WAIT,
-                    restart: false,
                     is_forced: false,
                 };
                 let message = ToAgent::HandOver { group: group(), wish };

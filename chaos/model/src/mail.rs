@@ -93,7 +93,9 @@ impl fmt::Display for Letter {
                         write!(f, "the certificate of {} in {}", inst(shown.named()), shown.epoch())
                     }
                     ToAgent::Decline { up_to, .. } => write!(f, "decline everything up to {up_to}"),
-                    ToAgent::HandOver { wish, .. } => write!(f, "hand over to {}", inst(&wish.to)),
+                    ToAgent::HandOver { wish, .. } => {
+                        write!(f, "hand over to {}", inst(wish.change.target()))
+                    }
                     ToAgent::Detached { instance, position, .. } => {
                         write!(f, "{} is at {}", inst(instance), position.flushed)
                     }

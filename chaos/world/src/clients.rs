@@ -13,7 +13,6 @@ use crate::invariants::HostId;
 use crate::invariants::loss_is_accounted::Row;
 use crate::world::{Happening, NodeIndex, World};
 use regent_core::message::Role;
-use regent_core::replication::Mode;
 use regent_core::state::Group;
 use std::time::Duration;
 
@@ -66,7 +65,7 @@ pub struct Write {
 /// nothing is promised. The stricter of two promises counts: what the gate applies, and what the log reports
 /// as in force.
 pub fn promised(host: &Host, logged: Option<&Group>) -> Option<u64> {
-    let group = logged.filter(|group| host.in_force() && group.terms.mode != Mode::Async)?;
+    let group = logged.filter(|group| host.in_force() && group.terms.mode.waits_for_standbys())?;
     let gate = host.rpo.unwrap_or(Duration::ZERO);
     let slack = if group.in_force() { gate.min(group.terms.mode.slack()) } else { gate };
     u64::try_from(slack.as_nanos()).ok()

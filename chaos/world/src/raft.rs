@@ -238,7 +238,11 @@ impl World {
                 }
                 Action::Move(group, wish) => {
                     self.say(|world| {
-                        format!("{} moves {group} to {}", node(world.nodes[at].id), inst(&wish.to))
+                        format!(
+                            "{} moves {group} to {}",
+                            node(world.nodes[at].id),
+                            inst(wish.change.target())
+                        )
                     });
                     self.nodes[at].view.ask_hand_over(&group, wish, now);
                 }

@@ -11,7 +11,7 @@ use crate::world::World;
 use regent_core::ids::InstanceName;
 use regent_core::message::Role;
 use regent_core::quorum::is_majority;
-use regent_core::replication::{Mode, Policy};
+use regent_core::replication::Policy;
 use std::time::Duration;
 
 /// How long a group may take until it writes again, beyond ten suspicions.
@@ -107,7 +107,7 @@ impl World {
         }
         // Where commits wait for a standby, one must remain beside the primary.
         let here = |who: &&HostId| !away.contains(&self.links.region(self.hosts[**who].end));
-        let waits = known.terms.mode != Mode::Async && known.terms.policy != Policy::Degrade;
+        let waits = known.terms.mode.waits_for_standbys() && known.terms.policy != Policy::Degrade;
         if waits && self.members[group].iter().filter(here).count() < 2 {
             return false;
         }

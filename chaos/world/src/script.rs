@@ -13,7 +13,6 @@ use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
 use regent_core::replication::{Mode, Offer, Policy};
 use regent_core::setup::Replay;
 use regent_core::tags::Tags;
-use std::time::Duration;
 
 /// Plays a script. Returns the transcript and the violations.
 pub fn play(text: &str) -> (String, Vec<String>) {
@@ -76,19 +75,9 @@ fn region(text: &str) -> usize {
 }
 
 fn mode(how: &[&str]) -> (Mode, Policy) {
-    match *how {
-        ["async"] => (Mode::Async, Policy::Block),
-        ["sync", count] => (Mode::Sync { count: count.parse().expect("a small number") }, Policy::Block),
-        ["quorum", count] => (Mode::Quorum { count: count.parse().expect("a small number") }, Policy::Block),
-        ["bounded", rpo, count] => {
-            let (rpo, count) = (Duration::from_nanos(span(rpo)), count.parse().expect("a small number"));
-            (Mode::Bounded { rpo, count }, Policy::Block)
-        }
-        [ref mode_words @ .., policy] if policy.parse::<Policy>().is_ok() => {
-            (mode(mode_words).0, policy.parse().expect("a policy"))
-        }
-        _ => panic!("no such mode: {how:?}"),
-    }
+    let policy: Option<Policy> = how.last().and_then(|word| word.parse().ok());
+    let words = &how[..how.len() - usize::from(policy.is_some())];
+    (words.join(" ").parse().expect("a mode"), policy.unwrap_or(Policy::Block))
 }
 
 fn read_tags(words: &[&str]) -> Tags {

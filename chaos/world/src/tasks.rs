@@ -10,7 +10,6 @@ use regent_core::agent::{Task, Words};
 use regent_core::ids::{Epoch, InstanceName, Lsn};
 use regent_core::message::Role;
 use regent_core::mutant::{self, Mutant};
-use regent_core::replication::Mode;
 use regent_core::subscriber::SlowSubscribers;
 use std::collections::BTreeSet;
 
@@ -338,7 +337,7 @@ impl World {
     pub(crate) fn confirms_count(&self, who: HostId) -> bool {
         let host = &self.hosts[who];
         let known = self.raft.state.groups.get(&host.me.group);
-        known.is_some_and(|group| group.terms.mode != Mode::Async) || host.confirm != Words::default()
+        known.is_some_and(|group| group.terms.mode.waits_for_standbys()) || host.confirm != Words::default()
     }
 
     /// The flushed position of a standby reaches its upstream. It counts if the standby still receives from

@@ -7,7 +7,6 @@ use super::config::ConfigError;
 use super::{Config, store, with_causes};
 use crate::postgres::Settings;
 use regent_core::ids::Revision;
-use regent_core::replication::Mode;
 use regent_core::setup::SharedParameters;
 use regent_core::state::Group;
 use serde::{Deserialize, Serialize};
@@ -34,7 +33,7 @@ pub(super) struct GroupParameters {
 impl GroupParameters {
     pub fn of(group: &Group) -> GroupParameters {
         let (since, values) = (group.parameters_since, group.parameters.clone());
-        let waits = matches!(group.terms.mode, Mode::Sync { .. } | Mode::Quorum { .. });
+        let waits = group.terms.mode.confirms_each_commit();
         GroupParameters { since, values, refused: BTreeMap::new(), waits, paused: group.paused.is_some() }
     }
 

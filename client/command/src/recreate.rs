@@ -3,7 +3,6 @@
 
 use regent_core::command::Terms;
 use regent_core::ids::InstanceName;
-use regent_core::replication::Mode;
 use regent_core::state::Group;
 use regent_status::words::clean;
 
@@ -11,7 +10,7 @@ use regent_status::words::clean;
 pub(super) fn commands(group: &Group, first: &InstanceName, nodes: usize) -> Vec<String> {
     let (name, terms, usual) = (&group.name, &group.terms, Terms::default());
     let mut create = format!("regent group create {name} --first {first}");
-    if terms.mode != Mode::Async {
+    if terms.mode.waits_for_standbys() {
         create += &format!(" --mode {} --policy {}", word(&terms.mode.to_string()), terms.policy);
     }
     if (terms.ttl, terms.suspicion) != (usual.ttl, usual.suspicion) {

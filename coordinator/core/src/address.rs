@@ -36,16 +36,17 @@ fn without_login(text: &str) -> String {
 
 /// The host as it is written before a port; `None` if it is no host.
 fn beside_a_port(host: &str) -> Option<String> {
-    let strange = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '/' | '@');
-    if host.is_empty() || host.contains(strange) {
+    if host.is_empty()
+        || host.contains(|c: char| c.is_whitespace() || c.is_control() || matches!(c, '/' | '@'))
+    {
         return None;
     }
     if host.starts_with('[') || !host.contains(':') {
         return Some(host.to_owned());
     }
-    let ipv6 = |c: char| c.is_ascii_hexdigit() || matches!(c, ':' | '.');
-    let whole = host.chars().all(ipv6) && (!host.ends_with(':') || host.ends_with("::"));
-    whole.then(|| format!("[{host}]"))
+    let is_ipv6 = host.chars().all(|c| c.is_ascii_hexdigit() || matches!(c, ':' | '.'));
+    let is_whole = !host.ends_with(':') || host.ends_with("::");
+    (is_ipv6 && is_whole).then(|| format!("[{host}]"))
 }
 
 /// What to do about a text that is no address, if that is certain: the end of a message, or nothing.
@@ -82,12 +83,12 @@ mod tests {
         for typed in bad {
             assert_eq!(address(typed), Err(NotAnAddress { got: typed.to_owned() }));
         }
-        let said = |typed| address(typed).unwrap_err().to_string();
-        assert_eq!(said("host"), "expected host:port, like 10.1.0.10:7400, got \"host\"");
-        assert!(said("https://host:7400").ends_with("got \"https://host:7400\"; leave https:// out"));
+        let refusal = |typed| address(typed).unwrap_err().to_string();
+        assert_eq!(refusal("host"), "expected host:port, like 10.1.0.10:7400, got \"host\"");
+        assert!(refusal("https://host:7400").ends_with("got \"https://host:7400\"; leave https:// out"));
         for typed in ["postgresql://app:hush@host:5432", "app:hush@host:5432"] {
-            let said = said(typed);
-            assert!(!said.contains("hush") && said.contains("...@host:5432"), "{said}");
+            let text = refusal(typed);
+            assert!(!text.contains("hush") && text.contains("...@host:5432"), "{text}");
         }
     }
 }

@@ -45,10 +45,10 @@ impl Bound {
             (self.epoch, self.rpo) = (epoch, rpo);
         }
         let width = self.width();
-        // A slot is old as soon as its start is: the commits in it may be that old.
-        let is_old = |slot: u64| u128::from(slot) * u128::from(width) + rpo.as_nanos() < u128::from(now.0);
         while let Some((slot, end)) = self.recent.first_key_value().map(|(slot, end)| (*slot, *end)) {
-            if !is_old(slot) {
+            // A slot is old as soon as its start is: the commits in it may be that old.
+            let is_old = u128::from(slot) * u128::from(width) + rpo.as_nanos() < u128::from(now.0);
+            if !is_old {
                 break;
             }
             self.old = self.old.max(end);

@@ -28,9 +28,9 @@ pub fn spared(
     succession: Vec<InstanceName>,
     drained: &BTreeSet<RegionName>,
 ) -> Vec<InstanceName> {
-    let kept: Vec<InstanceName> =
+    let undrained: Vec<InstanceName> =
         succession.iter().filter(|name| !is_drained(group, name, drained)).cloned().collect();
-    if kept.is_empty() { succession } else { kept }
+    if undrained.is_empty() { succession } else { undrained }
 }
 
 /// The switchovers to begin now, which move primaries out of drained regions.
@@ -41,11 +41,11 @@ pub fn moves(state: &State, view: &View, now: Time) -> Vec<(GroupName, HandOver)
     let moving =
         state.groups.values().filter(|group| under_way(group, view.group(&group.name), now).is_some());
     let free = AT_ONCE.saturating_sub(moving.count());
-    let wanted = state
+    let wishes = state
         .groups
         .values()
         .filter_map(|group| Some((group.name.clone(), wanted(state, group, view, now)?)));
-    wanted.take(free).collect()
+    wishes.take(free).collect()
 }
 
 fn wanted(state: &State, group: &Group, view: &View, now: Time) -> Option<HandOver> {
@@ -56,10 +56,10 @@ fn wanted(state: &State, group: &Group, view: &View, now: Time) -> Option<HandOv
         return None;
     }
     let outside = switchover::candidates(group).filter(|name| !is_drained(group, name, &state.drained));
-    let region_of = |id| state.nodes.get(&id).map(|node| node.region.clone());
     let planned = outside.filter_map(|to| {
         let wish = Wish { to: Some(to), wait: WAIT, drained: &state.drained, is_forced: false };
-        switchover::check(group, seen, wish, region_of, now).ok()
+        switchover::check(group, seen, wish, |id| state.nodes.get(&id).map(|node| node.region.clone()), now)
+            .ok()
     });
     planned.map(|plan| plan.wish).next()
 }

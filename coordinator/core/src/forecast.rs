@@ -2,12 +2,11 @@
 //! predicts how long commits wait in a switchover or a restart.
 
 use crate::agent::REPORT_INTERVAL;
-use crate::command::Instance;
 use crate::fitness::{Purpose, fitness};
 use crate::ids::{InstanceName, NodeId, RegionName, WAL_SEGMENT};
 use crate::message::Report;
 use crate::quorum::majority;
-use crate::replication::{Configuration, Mode, Policy};
+use crate::replication::{Configuration, Policy};
 use crate::state::Group;
 use crate::succession::lag_bytes;
 use crate::time::{Time, held, to_hold};
@@ -69,24 +68,24 @@ pub fn forecast(
         .succession
         .iter()
         .find(|name| !fitness(group, view, name, now, Purpose::Failover).is_unfit())?;
-    let lost_with_it = |id: &NodeId| primary_region.is_some() && region_of(*id) == primary_region;
     let mut votes: Vec<Duration> = view
         .standings(group, now)
         .map(|standing| standing.witness)
-        .filter(|id| !lost_with_it(id))
+        .filter(|id| primary_region.is_none() || region_of(*id) != primary_region)
         .filter_map(|id| round_trip(view, id, heir))
-        .map(|there| there / 2)
+        .map(|round_trip| round_trip / 2)
         .collect();
     votes.sort_unstable();
     let last = votes.get(majority(group.electorate.len()) - 1)?;
     let report = view.last_report(heir).map(|(report, _)| report)?;
     let confirmed = group.in_force() && group.terms.mode.rpo().is_none();
-    let lost_bytes = lag_bytes(group, view, report).filter(|_| !confirmed).unwrap_or(0);
+    let lost_bytes = if confirmed { 0 } else { lag_bytes(group, view, report).unwrap_or(0) };
     // An heir that may lack a commit asks the others first. They hear of the decision and then answer.
     let gathers = group.configuration.as_ref().is_some_and(Configuration::must_gather);
     let gathering = if gathers { *last * 2 + TURN } else { Duration::ZERO };
-    let left = |at: &Instance| Some(&at.region) != primary_region.as_ref();
-    let confirming = after_change(group, heir, || confirming(group, view, heir, &region_of, left, now));
+    let lost_region = primary_region.as_ref();
+    let confirming =
+        after_change(group, heir, || confirming(group, view, heir, &region_of, lost_region, now));
     let outage =
         group.terms.suspicion + FLUSH + *last + gathering + replaying(report) + PROMOTION + RECONNECT;
     Some(Forecast {
@@ -94,7 +93,7 @@ pub fn forecast(
         outage: outage + confirming.unwrap_or_default(),
         waits: confirming.is_none(),
         lost_bytes,
-        rpo: group.terms.mode.rpo().filter(|_| group.in_force()),
+        rpo: if group.in_force() { group.terms.mode.rpo() } else { None },
     })
 }
 
@@ -126,21 +125,25 @@ fn confirming(
     view: &GroupView,
     primary: &InstanceName,
     region_of: impl Fn(NodeId) -> Option<RegionName>,
-    left: impl Fn(&Instance) -> bool,
+    lost_region: Option<&RegionName>,
     now: Time,
 ) -> Option<Duration> {
-    if group.terms.mode == Mode::Async || group.terms.policy == Policy::Degrade {
+    if !group.terms.mode.waits_for_standbys() || group.terms.policy == Policy::Degrade {
         return Some(Duration::ZERO);
     }
     let others = view.all_fresh(group, now).filter(|report| report.instance != *primary);
-    let others = others.filter(|report| group.instances.get(&report.instance).is_some_and(&left));
-    // The distance is not known if no witness is in the region of the standby.
-    let far = |other: &Report| between(group, view, primary, &other.instance, &region_of).unwrap_or_default();
-    let wait = |other: &Report| match other.connected.contains(primary) {
-        true => far(other) * CONFIRMING_CONNECTED / 2,
-        false => far(other) * (CONFIRMING + sent_again(other)),
-    };
-    others.map(wait).min()
+    let others = others.filter(|report| {
+        group.instances.get(&report.instance).is_some_and(|place| Some(&place.region) != lost_region)
+    });
+    let waits = others.map(|other| {
+        // The distance is not known if no witness is in the region of the standby.
+        let distance = between(group, view, primary, &other.instance, &region_of).unwrap_or_default();
+        match other.connected.contains(primary) {
+            true => distance * CONFIRMING_CONNECTED / 2,
+            false => distance * (CONFIRMING + sent_again(other)),
+        }
+    });
+    waits.min()
 }
 
 /// Further round trips until a new connection has sent the written part of the current WAL file, which it
@@ -171,9 +174,10 @@ pub fn longer_ttl(ttl: Duration, round_trip: Duration) -> Option<Duration> {
 /// Whether the witnesses that report are too far away for a lease without breaks. Also `None` while the round
 /// trips of a majority are not known.
 pub fn too_far(group: &Group, view: &GroupView, primary: &InstanceName, now: Time) -> Option<TooFar> {
-    let there = view.standings(group, now).filter_map(|standing| round_trip(view, standing.witness, primary));
+    let distances =
+        view.standings(group, now).filter_map(|standing| round_trip(view, standing.witness, primary));
     // Agents report zero until they have measured the round trip.
-    let mut trips: Vec<Duration> = there.filter(|trip| !trip.is_zero()).collect();
+    let mut trips: Vec<Duration> = distances.filter(|trip| !trip.is_zero()).collect();
     trips.sort_unstable();
     let round_trip = *trips.get(majority(group.electorate.len()) - 1)?;
     longer_ttl(group.terms.ttl, round_trip).map(|enough| TooFar { round_trip, enough })
@@ -194,8 +198,8 @@ fn between(
     other: &InstanceName,
     region_of: impl Fn(NodeId) -> Option<RegionName>,
 ) -> Option<Duration> {
-    let at = &group.instances.get(other)?.region;
-    let mut beside = group.electorate.iter().filter(|id| region_of(**id).as_ref() == Some(at));
+    let region = &group.instances.get(other)?.region;
+    let mut beside = group.electorate.iter().filter(|id| region_of(**id).as_ref() == Some(region));
     beside.find_map(|id| round_trip(view, *id, one))
 }
 
@@ -211,14 +215,16 @@ pub fn pause(
     region_of: impl Fn(NodeId) -> Option<RegionName>,
     now: Time,
 ) -> Option<Duration> {
-    let there = between(group, view, from, to, &region_of)?;
-    let way = |id: &NodeId| Some((round_trip(view, *id, from)? + round_trip(view, *id, to)?) / 2);
-    let mut votes: Vec<Duration> = group.electorate.iter().filter_map(way).collect();
+    let distance = between(group, view, from, to, &region_of)?;
+    let witnesses = group.electorate.iter();
+    let mut votes: Vec<Duration> = witnesses
+        .filter_map(|id| Some((round_trip(view, *id, from)? + round_trip(view, *id, to)?) / 2))
+        .collect();
     votes.sort_unstable();
     let last = votes.get(majority(group.electorate.len()) - 1)?;
-    let confirming = after_change(group, to, || confirming(group, view, to, &region_of, |_| true, now))?;
+    let confirming = after_change(group, to, || confirming(group, view, to, &region_of, None, now))?;
     let (heir, _) = view.last_report(to)?;
-    Some(STOP + there + *last + FLUSH + replaying(heir) + PROMOTION + RECONNECT + confirming)
+    Some(STOP + distance + *last + FLUSH + replaying(heir) + PROMOTION + RECONNECT + confirming)
 }
 
 /// Whether the commits of a new primary need the old one as a standby, because no other could confirm them.
@@ -229,7 +235,7 @@ pub fn needs_old_primary(
     to: &InstanceName,
     now: Time,
 ) -> bool {
-    let waits = group.terms.mode != Mode::Async && group.terms.policy == Policy::Block;
+    let waits = group.terms.mode.waits_for_standbys() && group.terms.policy == Policy::Block;
     let others =
         view.all_fresh(group, now).filter(|report| report.instance != *from && report.instance != *to);
     waits && others.count() < group.terms.mode.count()
@@ -246,9 +252,9 @@ pub fn restart(
     now: Time,
 ) -> Duration {
     let heir = group.succession.first().filter(|heir| *heir != instance);
-    let there = heir.and_then(|heir| between(group, view, instance, heir, &region_of)).unwrap_or_default();
+    let distance = heir.and_then(|heir| between(group, view, instance, heir, &region_of)).unwrap_or_default();
     let starts = view.last_report(instance).and_then(|(report, _)| report.started_in).unwrap_or(START);
     let leads = view.current(group).1 == Some(instance);
-    let confirming = confirming(group, view, instance, &region_of, |_| true, now).filter(|_| leads);
-    STOP + there + starts + RECONNECT + confirming.unwrap_or_default()
+    let confirming = if leads { confirming(group, view, instance, &region_of, None, now) } else { None };
+    STOP + distance + starts + RECONNECT + confirming.unwrap_or_default()
 }

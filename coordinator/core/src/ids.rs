@@ -15,11 +15,9 @@ pub struct BadName {
 }
 
 fn valid(name: &str) -> bool {
-    let plain = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit();
-    let bytes = name.as_bytes();
-    (1..=63).contains(&bytes.len())
-        && plain(bytes[0])
-        && bytes.iter().all(|&c| plain(c) || c == b'-' || c == b'_')
+    (1..=63).contains(&name.len())
+        && !name.starts_with(['-', '_'])
+        && name.bytes().all(|c| matches!(c, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'))
 }
 
 macro_rules! name {
@@ -206,7 +204,9 @@ impl fmt::Debug for Lsn {
 impl std::str::FromStr for Lsn {
     type Err = BadName;
     fn from_str(text: &str) -> Result<Self, BadName> {
-        let part = |t| u64::from_str_radix(t, 16).ok().filter(|&n| n <= u64::from(u32::MAX));
+        fn part(digits: &str) -> Option<u64> {
+            u32::from_str_radix(digits, 16).ok().map(u64::from)
+        }
         text.split_once('/')
             .and_then(|(high, low)| Some(Lsn(part(high)? << 32 | part(low)?)))
             .ok_or_else(|| BadName { kind: "LSN", got: text.to_owned() })

@@ -54,8 +54,8 @@ impl Promises {
     /// earlier one.
     pub fn add(&mut self, witness: NodeId, sent: Time, ttl: Duration) {
         let until = sent + held(ttl);
-        let kept = self.until.entry(witness).or_insert(until);
-        *kept = until.max(*kept);
+        let latest = self.until.entry(witness).or_insert(until);
+        *latest = until.max(*latest);
     }
 
     /// Forgets all promises, because another epoch begins.

@@ -74,9 +74,12 @@ pub fn check_nodes(
     members: impl IntoIterator<Item = NodeId>,
     level_of: impl Fn(NodeId) -> Level,
 ) -> Result<(), Outdated> {
-    let behind = |id: &NodeId| level_of(*id) < needed && !mutant::on(Mutant::EntryBeforeUpgrade);
-    let nodes: Vec<NodeId> = members.into_iter().filter(behind).collect();
-    if nodes.is_empty() { Ok(()) } else { Err(Outdated { nodes, instances: Vec::new() }) }
+    let nodes: Vec<NodeId> = members.into_iter().filter(|id| level_of(*id) < needed).collect();
+    if nodes.is_empty() || mutant::on(Mutant::EntryBeforeUpgrade) {
+        Ok(())
+    } else {
+        Err(Outdated { nodes, instances: Vec::new() })
+    }
 }
 
 /// Checks that the agents of these reports would obey a term of this level.

@@ -72,27 +72,32 @@ pub fn next_change(
     nodes: Level,
     now: Time,
 ) -> Option<(InstanceName, Option<Life>)> {
-    let level = |name: &InstanceName| view.last_report(name).map(|(report, _)| report.level);
-    let is_older = |name: &InstanceName| {
-        let greeted_without = view.greeted(name).is_some_and(|(life, _)| life.is_none());
-        greeted_without || level(name).is_some_and(|level| level < Level::FOURTH)
-    };
-    if group.instances.keys().any(is_older) {
+    if group.instances.keys().any(|name| has_older_agent(view, name)) {
         return group.lives.keys().next().map(|name| (name.clone(), None));
     }
-    let all_know = nodes >= Level::FOURTH && group.instances.keys().all(|name| level(name).is_some());
-    let change = |name: &InstanceName| match group.lives.get(name) {
-        // A standby streams anew under its new name. One after the other, so that commits can wait for another.
-        None => {
-            let is_next = (all_know || !group.lives.is_empty()) && now >= view.new_life_at() + CALM;
-            view.greeted(name).filter(|_| is_next)?.0
+    let all_know =
+        nodes >= Level::FOURTH && group.instances.keys().all(|name| view.last_report(name).is_some());
+    // A standby streams anew under its new name. One after the other, so that commits can wait for another.
+    let is_first_life_due = (all_know || !group.lives.is_empty()) && now >= view.new_life_at() + CALM;
+    for name in group.instances.keys() {
+        let next_life = match group.lives.get(name) {
+            Some(life) => booted(group, view, name, *life, now)
+                .filter(|(_, since)| has_left(group, view, name, *since, now))
+                .map(|(life, _)| life),
+            None if is_first_life_due => view.greeted(name).and_then(|(life, _)| life),
+            None => None,
+        };
+        if next_life.is_some() {
+            return Some((name.clone(), next_life));
         }
-        Some(known) => {
-            let (booted, since) = booted(group, view, name, *known, now)?;
-            has_left(group, view, name, since, now).then_some(booted)
-        }
-    };
-    group.instances.keys().find_map(|name| Some((name.clone(), Some(change(name)?))))
+    }
+    None
+}
+
+/// Whether the agent of this instance is of a release without lives.
+fn has_older_agent(view: &GroupView, name: &InstanceName) -> bool {
+    view.greeted(name).is_some_and(|(life, _)| life.is_none())
+        || view.last_report(name).is_some_and(|(report, _)| report.level < Level::FOURTH)
 }
 
 /// The life of a process that has greeted a node as an instance with another life, and since when this node knows it.
@@ -100,19 +105,20 @@ fn booted(
     group: &Group,
     view: &GroupView,
     name: &InstanceName,
-    known: Life,
+    logged: Life,
     now: Time,
 ) -> Option<(Life, Time)> {
-    let here = view.greeted(name).and_then(|(life, since)| Some((life?, since)));
-    let told = || view.standings(group, now).find_map(|standing| Some((*standing.booted.get(name)?, now)));
-    here.filter(|(life, _)| *life != known).or_else(told)
+    match view.greeted(name) {
+        Some((Some(life), since)) if life != logged => Some((life, since)),
+        _ => view.standings(group, now).find_map(|standing| Some((*standing.booted.get(name)?, now))),
+    }
 }
 
 /// Whether an instance has been silent for so long that its place is free for the process that has greeted at
 /// `since`. A majority of the witnesses must say so.
 fn has_left(group: &Group, view: &GroupView, name: &InstanceName, since: Time, now: Time) -> bool {
-    let told: Vec<NodeId> = view.standings(group, now).map(|standing| standing.witness).collect();
+    let witnesses: Vec<NodeId> = view.standings(group, now).map(|standing| standing.witness).collect();
     // A node that has just started may not have heard the instance yet.
-    let known = view.last_report(name).is_some() || now >= since + APART;
-    known && is_majority(&group.electorate, &told) && !is_heard(group, view, name, now)
+    let is_settled = view.last_report(name).is_some() || now >= since + APART;
+    is_settled && is_majority(&group.electorate, &witnesses) && !is_heard(group, view, name, now)
 }

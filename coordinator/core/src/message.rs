@@ -32,6 +32,13 @@ pub enum Role {
     Refused,
 }
 
+impl Role {
+    /// Whether PostgreSQL runs.
+    pub fn runs(self) -> bool {
+        matches!(self, Role::Standby | Role::Primary)
+    }
+}
+
 impl fmt::Display for Role {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
@@ -161,18 +168,52 @@ pub enum KernelFence {
 pub struct HandOver {
     /// The current epoch, which a switchover ends.
     pub epoch: Epoch,
-    /// The successor; in a restart, the instance to restart.
-    pub to: InstanceName,
+    pub change: PlannedChange,
     /// Identifies the request: a primary that has called one off does not begin it again.
     pub ticket: u64,
     /// How long the successor may take to catch up while commits still pass.
     pub wait: Duration,
-    /// The primary does not change: `to` stops its PostgreSQL and starts it again in the same role.
-    #[serde(default)]
-    pub restart: bool,
     /// The switchover waits neither for the archive nor for subscribers.
-    #[serde(default)]
     pub is_forced: bool,
+}
+
+/// What a [`HandOver`] asks for.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum PlannedChange {
+    /// The primary stops, and steps down in favour of this instance.
+    Switchover { to: InstanceName },
+    /// This instance stops its PostgreSQL, and starts it again in the same role.
+    Restart { instance: InstanceName },
+}
+
+impl PlannedChange {
+    /// The next primary, or the instance that restarts.
+    pub fn target(&self) -> &InstanceName {
+        match self {
+            PlannedChange::Switchover { to } => to,
+            PlannedChange::Restart { instance } => instance,
+        }
+    }
+
+    /// The next primary. A restart has none.
+    pub fn successor(&self) -> Option<&InstanceName> {
+        match self {
+            PlannedChange::Switchover { to } => Some(to),
+            PlannedChange::Restart { .. } => None,
+        }
+    }
+
+    /// The instance whose agent carries the change out.
+    pub fn actor<'a>(&'a self, primary: &'a InstanceName) -> &'a InstanceName {
+        match self {
+            PlannedChange::Switchover { .. } => primary,
+            PlannedChange::Restart { instance } => instance,
+        }
+    }
+
+    pub fn is_restart(&self) -> bool {
+        self.successor().is_none()
+    }
 }
 
 /// The progress of a switchover or restart, as reported by the instance that was asked for it.

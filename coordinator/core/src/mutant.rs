@@ -261,6 +261,22 @@ pub const fn on(_: Mutant) -> bool {
     false
 }
 
+/// Whether any rule is switched off.
+pub(crate) fn is_any_on() -> bool {
+    #[cfg(feature = "mutants")]
+    return SELECTED.load(Ordering::Relaxed) != 0;
+    #[cfg(not(feature = "mutants"))]
+    false
+}
+
+/// A `debug_assert!` that a mutant may break. The tests have to notice a mutant by its consequences.
+macro_rules! invariant {
+    ($holds:expr, $sentence:literal) => {
+        debug_assert!($holds || $crate::mutant::is_any_on(), $sentence)
+    };
+}
+pub(crate) use invariant;
+
 #[cfg(all(test, feature = "mutants"))]
 mod tests {
     use super::*;

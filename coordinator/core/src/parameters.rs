@@ -6,7 +6,7 @@
 
 use crate::ids::InstanceName;
 use crate::level::Level;
-use crate::message::{Report, Role};
+use crate::message::Report;
 use crate::setup::SharedParameters;
 use crate::state::Group;
 use crate::status::{Problem, ProblemKind};
@@ -31,8 +31,7 @@ impl fmt::Display for Refusal {
 
 /// The instances that can try parameters: their PostgreSQL runs, and their agents know how.
 pub fn able<'a>(group: &'a Group, view: &'a GroupView, now: Time) -> impl Iterator<Item = &'a Report> {
-    let runs = |report: &&Report| matches!(report.role, Role::Standby | Role::Primary);
-    view.all_fresh(group, now).filter(runs).filter(|report| report.level >= Level::SECOND)
+    view.all_fresh(group, now).filter(|report| report.role.runs() && report.level >= Level::SECOND)
 }
 
 /// The instances that have not tried the present parameters yet.

@@ -19,8 +19,8 @@ use crate::mutant::{self, Mutant};
 pub fn needed_by<'a>(
     standbys: impl IntoIterator<Item = (&'a InstanceName, Option<bool>)>,
 ) -> Vec<&'a InstanceName> {
-    let needs = |(name, is_current): (&'a InstanceName, Option<bool>)| {
-        (is_current != Some(false) && !mutant::on(Mutant::PasswordChangedEarly)).then_some(name)
-    };
-    standbys.into_iter().filter_map(needs).collect()
+    if mutant::on(Mutant::PasswordChangedEarly) {
+        return Vec::new();
+    }
+    standbys.into_iter().filter(|(_, is_current)| *is_current != Some(false)).map(|(name, _)| name).collect()
 }

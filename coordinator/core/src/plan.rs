@@ -2,20 +2,19 @@
 //! votes when earlier ones decided nothing. It computes each plan anew from the present state, so doing a
 //! thing twice is harmless. No promotion waits for the leader, and safety never depends on it.
 
-use crate::command::{Command, Instance};
+use crate::command::Command;
 use crate::drain;
 use crate::fitness::fitness_for_vote;
-use crate::ids::{Epoch, GroupName, InstanceName, NodeId, RegionName};
+use crate::ids::{Epoch, GroupName, InstanceName, RegionName};
 use crate::level::Level;
 use crate::life;
-use crate::message::{HandOver, Report, Role, Solicit, Step, ToAgent};
+use crate::message::{HandOver, Role, Solicit, Step, ToAgent};
 use crate::mutant::{self, Mutant};
 use crate::quorum::{Electorate, is_majority};
 use crate::removal;
 use crate::state::{Group, State};
 use crate::succession;
 use crate::tags::never_promoted;
-use crate::tail::Tail;
 use crate::time::Time;
 use crate::view::{GroupView, Solicited, View};
 use crate::vote::{Certificate, Reason};
@@ -124,14 +123,14 @@ impl Planner<'_> {
     fn registrations(&self) -> impl Iterator<Item = Action> {
         // Nothing else may wait for an instance that the log would refuse, and proposing it again would only
         // fill the log.
-        let new = |(name, at): &(&InstanceName, &Instance)| {
-            self.group.instances.get(*name) != Some(*at) && self.group.accepts(name, at).is_ok()
-        };
-        self.view.hellos().filter(new).map(|(name, at)| {
+        let newcomers = self.view.hellos().filter(|(name, place)| {
+            self.group.instances.get(*name) != Some(*place) && self.group.accepts(name, place).is_ok()
+        });
+        newcomers.map(|(name, place)| {
             Action::Propose(Command::Register {
                 group: self.group.name.clone(),
                 instance: name.clone(),
-                at: at.clone(),
+                at: place.clone(),
             })
         })
     }
@@ -144,9 +143,9 @@ impl Planner<'_> {
 
     /// Ends the removal of an instance that no majority of witnesses can name any more.
     fn drop_removed(&self) -> Option<Action> {
-        let there = |name: &&InstanceName| self.group.instances.contains_key(*name);
-        let gone = |name: &&InstanceName| removal::obstacle(self.group, self.view, name, self.now).is_none();
-        let instance = self.group.removed.iter().filter(there).find(gone)?.clone();
+        let mut leaving = self.group.removed.iter().filter(|name| self.group.instances.contains_key(*name));
+        let instance =
+            leaving.find(|name| removal::obstacle(self.group, self.view, name, self.now).is_none())?.clone();
         let (group, revision) = (self.group.name.clone(), self.group.revision);
         Some(Action::Propose(Command::DropInstance { group, instance, revision }))
     }
@@ -159,12 +158,15 @@ impl Planner<'_> {
 
     /// Records lost WAL once the log has the change of primary that caused it.
     fn tails(&self) -> impl Iterator<Item = Action> {
-        let (group, known) = (self.group, &self.group.instances);
-        let new = move |tail: &&Tail| {
-            known.contains_key(&tail.instance) && tail.epoch <= group.epoch && !group.knows_tail(tail)
-        };
-        let record = |tail: &Tail| Command::RecordTail { group: group.name.clone(), tail: tail.clone() };
-        self.view.tails().filter(new).map(move |tail| Action::Propose(record(tail)))
+        let group = self.group;
+        let unrecorded = self.view.tails().filter(move |tail| {
+            group.instances.contains_key(&tail.instance)
+                && tail.epoch <= group.epoch
+                && !group.knows_tail(tail)
+        });
+        unrecorded.map(|tail| {
+            Action::Propose(Command::RecordTail { group: group.name.clone(), tail: tail.clone() })
+        })
     }
 
     /// Records a decision of the witnesses. The next step of the electorate goes with it if the votes were
@@ -179,7 +181,7 @@ impl Planner<'_> {
             .collect();
         Some(Action::Propose(Command::Record {
             certificate: certificate.clone(),
-            electorate: self.next_electorate().filter(|_| self.continues(certificate)),
+            electorate: if self.continues(certificate) { self.next_electorate() } else { None },
             positions,
             at_unix_ms: self.at_unix_ms,
         }))
@@ -210,34 +212,37 @@ impl Planner<'_> {
         if self.group.epoch != Epoch(0) {
             return None;
         }
-        let alive = |name: &InstanceName| {
-            let report = self.view.fresh(self.group, name, self.now)?;
-            (report.role != Role::Refused && !self.group.lets_go_of(name)).then_some(report)
-        };
-        let primary = match &self.group.first {
-            Some(first) => {
-                Some(first).filter(|first| self.group.instances.contains_key(first) && alive(first).is_some())
-            }
-            None => {
-                let wanted =
-                    |name: &&InstanceName| alive(name).is_some() && !never_promoted(self.group, name);
-                let known = || self.group.instances.keys().filter(wanted);
-                let with_data =
-                    known().find(|name| alive(name).is_some_and(|report| report.system_id.is_some()));
-                with_data.or_else(|| known().next())
-            }
-        };
+        let primary = self.first_primary()?.clone();
         Some(Action::Propose(Command::Begin {
             group: self.group.name.clone(),
-            primary: primary?.clone(),
+            primary,
             at_unix_ms: self.at_unix_ms,
         }))
     }
 
+    /// The instance that the group has named as its first one. Without that, one with a database is preferred.
+    fn first_primary(&self) -> Option<&InstanceName> {
+        let mut candidates = Vec::new();
+        for name in self.group.instances.keys() {
+            let Some(report) = self.view.fresh(self.group, name, self.now) else { continue };
+            let is_wanted = match &self.group.first {
+                Some(first) => name == first,
+                None => !never_promoted(self.group, name),
+            };
+            if is_wanted && report.role != Role::Refused && !self.group.lets_go_of(name) {
+                candidates.push((name, report));
+            }
+        }
+        let with_data = candidates.iter().find(|(_, report)| report.system_id.is_some());
+        with_data.or(candidates.first()).map(|(name, _)| *name)
+    }
+
     fn identify(&self) -> Option<Action> {
-        let primary = self.group.primary.as_ref().filter(|_| self.group.system_id.is_none())?;
-        let report = self.view.fresh(self.group, primary, self.now)?;
-        let system_id = report.system_id.filter(|_| report.role == Role::Primary && report.leased)?;
+        let report = self.view.fresh(self.group, self.group.primary.as_ref()?, self.now)?;
+        if self.group.system_id.is_some() || report.role != Role::Primary || !report.leased {
+            return None;
+        }
+        let system_id = report.system_id?;
         // Every later epoch must get a number above the present timeline. The timeline of an adopted
         // PostgreSQL can be ahead of its epoch.
         let ahead = u64::from(report.position.timeline).saturating_sub(report.claims?.0);
@@ -274,40 +279,44 @@ impl Planner<'_> {
     /// it then. But the standbys that could take over still can, if it does not start again.
     fn restarts(&self) -> bool {
         let primary = self.view.current(self.group).1;
-        let report = primary.and_then(|primary| self.view.fresh(self.group, primary, self.now));
-        let stops = |report: &Report| {
-            let stopping = report.hand_over.as_ref().is_some_and(|progress| progress.step == Step::Stopping);
-            stopping || report.role == Role::Stopped
+        let Some(report) = primary.and_then(|primary| self.view.fresh(self.group, primary, self.now)) else {
+            return false;
         };
-        report.is_some_and(stops) && !mutant::on(Mutant::RestartEmptiesSuccession)
+        let is_stopping = report.hand_over.as_ref().is_some_and(|progress| progress.step == Step::Stopping);
+        (is_stopping || report.role == Role::Stopped) && !mutant::on(Mutant::RestartEmptiesSuccession)
     }
 
     fn change_electorate(&self) -> Option<Action> {
-        self.next_electorate().filter(|_| self.may_solicit())?;
+        if self.next_electorate().is_none() || !self.may_solicit() {
+            return None;
+        }
         let primary = self.group.primary.as_ref()?;
         Some(self.solicit(self.group.epoch.next(), primary, Reason::Terms))
     }
 
     fn hand_over(&self) -> Option<Action> {
-        let (wish, asked) = self.view.hand_over(self.group)?;
-        let primary = self.view.current(self.group).1.filter(|_| self.now < asked + HAND_OVER_PATIENCE)?;
-        let whom = if wish.restart { &wish.to } else { primary };
-        let heard = self.view.progress(whom).is_some_and(|progress| progress.ticket == wish.ticket);
-        if heard || (self.view.was_begun(wish.ticket) && !mutant::on(Mutant::RestartedTwice)) {
+        let (wish, asked_at) = self.view.hand_over(self.group)?;
+        if self.now >= asked_at + HAND_OVER_PATIENCE {
+            return None;
+        }
+        let primary = self.view.current(self.group).1?;
+        let addressee = wish.change.actor(primary);
+        let has_heard = self.view.progress(addressee).is_some_and(|progress| progress.ticket == wish.ticket);
+        if has_heard || (self.view.was_begun(wish.ticket) && !mutant::on(Mutant::RestartedTwice)) {
             return None;
         }
         let message = ToAgent::HandOver { group: self.group.name.clone(), wish: wish.clone() };
-        Some(Action::Ask(self.group.name.clone(), whom.clone(), message))
+        Some(Action::Ask(self.group.name.clone(), addressee.clone(), message))
     }
 
     /// Acts when a group has not been well for so long that the witnesses themselves should have repaired it.
     fn repair(&self) -> Vec<Action> {
-        let unwell = |times| self.now >= self.view.well_at() + self.group.terms.suspicion * times;
-        if self.group.primary.is_none() || !unwell(1) || !self.may_solicit() {
+        let (well_at, suspicion) = (self.view.well_at(), self.group.terms.suspicion);
+        if self.group.primary.is_none() || self.now < well_at + suspicion || !self.may_solicit() {
             return Vec::new();
         }
         let candidate = self.next_candidate();
-        if !unwell(3) && !self.is_in_vain(candidate.as_ref()) {
+        if self.now < well_at + suspicion * 3 && !self.is_in_vain(candidate.as_ref()) {
             return Vec::new();
         }
         // In a pause, only the primary is named again: votes without effect may have cost it its lease.
@@ -320,14 +329,14 @@ impl Planner<'_> {
             return vec![self.solicit(epoch, &named, Reason::Reaffirmed)];
         }
         let up_to = self.highest_floor();
-        let ask = |name: &InstanceName| {
-            let message = ToAgent::Decline { group: self.group.name.clone(), up_to };
-            Action::Ask(self.group.name.clone(), name.clone(), message)
-        };
-        let news = |name: &&InstanceName| {
-            self.view.fresh(self.group, name, self.now).is_some_and(|report| report.declined < up_to)
-        };
-        self.group.instances.keys().filter(news).map(ask).collect()
+        let mut actions = Vec::new();
+        for name in self.group.instances.keys() {
+            if self.view.fresh(self.group, name, self.now).is_some_and(|report| report.declined < up_to) {
+                let message = ToAgent::Decline { group: self.group.name.clone(), up_to };
+                actions.push(Action::Ask(self.group.name.clone(), name.clone(), message));
+            }
+        }
+        actions
     }
 
     /// Whether undecided votes are the only problem: the primary holds its lease and can be named again.
@@ -354,11 +363,12 @@ impl Planner<'_> {
     /// A witness that had not applied the leader's revision has not answered, and will not answer by itself.
     /// If its vote is needed, the other votes alone would cost the primary its lease for nothing.
     fn solicit_again(&self) -> Option<Action> {
-        let asked = self.view.last_solicited().filter(|asked| self.waits_for(asked))?;
-        let epoch = asked.solicit.epoch;
+        let last_request = self.view.last_solicited().filter(|last_request| self.waits_for(last_request))?;
+        let epoch = last_request.solicit.epoch;
         let undecided = epoch > self.view.current(self.group).0 && epoch >= self.highest_floor();
-        let due = self.now >= asked.last + SOLICIT_AGAIN && !mutant::on(Mutant::SolicitsOnce);
-        (undecided && due && self.still_wanted(asked)).then(|| Action::SolicitAgain(asked.solicit.clone()))
+        let due = self.now >= last_request.last + SOLICIT_AGAIN && !mutant::on(Mutant::SolicitsOnce);
+        (undecided && due && self.still_wanted(last_request))
+            .then(|| Action::SolicitAgain(last_request.solicit.clone()))
     }
 
     /// Whether the named instance has reported since the last request and could still act on it. Safety does
@@ -396,14 +406,14 @@ impl Planner<'_> {
         let declined = self.view.all_fresh(self.group, self.now).map(|report| report.declined).max();
         let epoch = self.highest_floor().max(declined.unwrap_or(Epoch(0))).next();
         let (_, primary) = self.view.current(self.group);
-        let order = primary.into_iter().chain(&self.group.succession).chain(self.group.instances.keys());
-        let nameable = |name: &&InstanceName| {
-            let may = self.view.standings(self.group, self.now).filter(|s| s.may_name.contains(name));
-            let voters: Vec<NodeId> = may.map(|standing| standing.witness).collect();
-            self.usable(name, epoch) && is_majority(&self.group.electorate, &voters)
-        };
-        let found = order.into_iter().find(nameable)?;
-        Some((epoch, found.clone()))
+        for name in primary.into_iter().chain(&self.group.succession).chain(self.group.instances.keys()) {
+            let willing = self.view.standings(self.group, self.now).filter(|one| one.may_name.contains(name));
+            let voters = willing.map(|standing| &standing.witness);
+            if self.usable(name, epoch) && is_majority(&self.group.electorate, voters) {
+                return Some((epoch, name.clone()));
+            }
+        }
+        None
     }
 
     fn usable(&self, name: &InstanceName, epoch: Epoch) -> bool {

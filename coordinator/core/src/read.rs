@@ -17,7 +17,7 @@
 //! - Epoch 1 comes from the log alone, without votes. So "no primary yet" is answered only if every member of
 //!   the electorate says so.
 
-use crate::ids::{Epoch, InstanceName, NodeId};
+use crate::ids::{Epoch, InstanceName};
 use crate::message::Standing;
 use crate::mutant::{self, Mutant};
 use crate::quorum::{Electorate, is_majority, majority};
@@ -71,8 +71,8 @@ pub fn decide(answers: &[Standing], known: Option<&Certificate>) -> Outcome {
     {
         return Outcome::Decided(top, primary);
     }
-    let untouched = |answer: &&Standing| answer.epoch == Epoch(0) && answer.named.is_none();
-    if members.len() == electorate.len() && top <= Epoch(1) && answers.iter().all(|a| untouched(&a)) {
+    let is_untouched = answers.iter().all(|answer| answer.epoch == Epoch(0) && answer.named.is_none());
+    if members.len() == electorate.len() && top <= Epoch(1) && is_untouched {
         return Outcome::NoPrimary;
     }
     Outcome::InTransition(top)
@@ -87,17 +87,17 @@ fn by_votes(
     if let Some(certificate) = known.filter(|certificate| certificate.epoch() == top) {
         return Some(certificate.named().clone());
     }
-    let named = |answer: &&&Standing| answer.floor == top && answer.named.is_some();
-    members.iter().filter(named).filter_map(|answer| answer.named.clone()).find(|name| {
-        let same = |answer: &&&Standing| answer.floor == top && answer.named.as_ref() == Some(name);
-        let voters: Vec<NodeId> = members.iter().filter(same).map(|answer| answer.witness).collect();
-        is_majority(electorate, &voters)
+    let votes = members.iter().filter(|answer| answer.floor == top);
+    votes.clone().filter_map(|answer| answer.named.clone()).find(|name| {
+        let votes_for_name = votes.clone().filter(|answer| answer.named.as_ref() == Some(name));
+        is_majority(electorate, votes_for_name.map(|answer| &answer.witness))
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ids::NodeId;
     use crate::ids::{GroupName, Revision};
     use crate::vote::{Reason, Vote};
     use std::time::Duration;

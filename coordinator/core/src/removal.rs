@@ -2,8 +2,7 @@
 //! it may be the only instance that can take over.
 //! Rule "A removed instance leaves last" in `docs/protocol.md`.
 
-use crate::ids::{Epoch, InstanceName, NodeId};
-use crate::message::Standing;
+use crate::ids::{Epoch, InstanceName};
 use crate::mutant::{self, Mutant};
 use crate::quorum::is_majority;
 use crate::state::Group;
@@ -27,11 +26,10 @@ pub fn obstacle(group: &Group, view: &GroupView, name: &InstanceName, now: Time)
 /// Whether a majority of witnesses has applied this state of the group and has no vote above it. Their next
 /// votes follow from the log, which does not list the instance. Every later certificate needs one of them.
 fn no_majority_names(group: &Group, view: &GroupView, name: &InstanceName, now: Time) -> bool {
-    let settled = |standing: &&Standing| {
-        let applied = standing.revision >= group.revision && standing.floor <= standing.epoch;
-        applied && !standing.may_name.contains(name)
-    };
-    let settled: Vec<NodeId> =
-        view.standings(group, now).filter(settled).map(|standing| standing.witness).collect();
-    is_majority(&group.electorate, &settled) || mutant::on(Mutant::RemovedWhileNamed)
+    let settled = view.standings(group, now).filter(|standing| {
+        let has_applied = standing.revision >= group.revision && standing.floor <= standing.epoch;
+        has_applied && !standing.may_name.contains(name)
+    });
+    is_majority(&group.electorate, settled.map(|standing| &standing.witness))
+        || mutant::on(Mutant::RemovedWhileNamed)
 }

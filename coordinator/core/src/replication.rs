@@ -158,7 +158,39 @@ pub enum Mode {
 /// The `rpo` of `bounded` if none is given.
 const DEFAULT_RPO: Duration = Duration::from_millis(100);
 
+// Every question has a match without a wildcard, so that a new mode has to answer each of them.
 impl Mode {
+    /// Whether a commit may have to wait for standbys.
+    pub fn waits_for_standbys(self) -> bool {
+        match self {
+            Mode::Async => false,
+            Mode::Sync { .. } | Mode::Quorum { .. } | Mode::Bounded { .. } => true,
+        }
+    }
+
+    /// Whether every commit waits for standbys, and not only one that has become old.
+    pub fn confirms_each_commit(self) -> bool {
+        match self {
+            Mode::Async | Mode::Bounded { .. } => false,
+            Mode::Sync { .. } | Mode::Quorum { .. } => true,
+        }
+    }
+
+    /// Whether an instance enters the succession only through an offer of the primary.
+    pub fn succession_needs_offer(self) -> bool {
+        match self {
+            Mode::Async => false,
+            Mode::Sync { .. } | Mode::Quorum { .. } | Mode::Bounded { .. } => true,
+        }
+    }
+
+    /// Whether an heir may lack acknowledged commits, and fetches them from other standbys before its promotion.
+    pub fn heir_gathers(self) -> bool {
+        match self {
+            Mode::Async | Mode::Sync { .. } | Mode::Bounded { .. } => false,
+            Mode::Quorum { .. } => true,
+        }
+    }
     /// How many standbys confirm each commit.
     pub fn count(self) -> usize {
         match self {
@@ -226,13 +258,27 @@ fn span(of: Duration) -> String {
 
 /// Reads what [`span`] writes.
 pub fn parse_span(text: &str) -> Result<Duration, Unknown> {
-    let units = [("ms", Duration::from_millis as fn(u64) -> Duration), ("ns", Duration::from_nanos)];
-    let units = units.into_iter().chain([("s", Duration::from_secs as fn(u64) -> Duration)]);
-    let read = |(unit, of): (&str, fn(u64) -> Duration)| {
-        text.strip_suffix(unit)?.parse().ok().filter(|number| *number <= MOST_UNITS).map(of)
-    };
-    let unknown = || Unknown { expected: "a span of time: 100ms, 2s", got: text.to_owned() };
-    units.into_iter().find_map(read).ok_or_else(unknown)
+    let (digits, unit) = text.split_at(text.find(['m', 'n', 's']).unwrap_or(text.len()));
+    match (digits.parse().ok().filter(|number| *number <= MOST_UNITS), unit) {
+        (Some(number), "s") => Ok(Duration::from_secs(number)),
+        (Some(number), "ms") => Ok(Duration::from_millis(number)),
+        (Some(number), "ns") => Ok(Duration::from_nanos(number)),
+        _ => Err(Unknown { expected: "a span of time: 100ms, 2s", got: text.to_owned() }),
+    }
+}
+
+fn parse_mode(text: &str) -> Option<Mode> {
+    Some(match *text.split(' ').collect::<Vec<_>>() {
+        ["async"] => Mode::Async,
+        ["sync"] => Mode::Sync { count: 1 },
+        ["sync", count] => Mode::Sync { count: count.parse().ok()? },
+        ["quorum"] => Mode::Quorum { count: 1 },
+        ["quorum", count] => Mode::Quorum { count: count.parse().ok()? },
+        ["bounded"] => Mode::Bounded { rpo: DEFAULT_RPO, count: 1 },
+        ["bounded", span] => Mode::Bounded { rpo: parse_span(span).ok()?, count: 1 },
+        ["bounded", span, count] => Mode::Bounded { rpo: parse_span(span).ok()?, count: count.parse().ok()? },
+        _ => return None,
+    })
 }
 
 /// The highest number accepted, in any unit. No useful span is longer.
@@ -253,20 +299,7 @@ impl FromStr for Mode {
     fn from_str(text: &str) -> Result<Mode, Unknown> {
         let expected = "async, sync or quorum with the number of confirming standbys (sync 1), or \
                         bounded with the bound (bounded 100ms)";
-        let unknown = || Unknown { expected, got: text.to_owned() };
-        let number = |count: &str| count.parse().map_err(|_| unknown());
-        let rpo = |span| parse_span(span).map_err(|_| unknown());
-        match *text.split(' ').collect::<Vec<_>>() {
-            ["async"] => Ok(Mode::Async),
-            ["sync"] => Ok(Mode::Sync { count: 1 }),
-            ["sync", count] => Ok(Mode::Sync { count: number(count)? }),
-            ["quorum"] => Ok(Mode::Quorum { count: 1 }),
-            ["quorum", count] => Ok(Mode::Quorum { count: number(count)? }),
-            ["bounded"] => Ok(Mode::Bounded { rpo: DEFAULT_RPO, count: 1 }),
-            ["bounded", span] => Ok(Mode::Bounded { rpo: rpo(span)?, count: 1 }),
-            ["bounded", span, count] => Ok(Mode::Bounded { rpo: rpo(span)?, count: number(count)? }),
-            _ => Err(unknown()),
-        }
+        parse_mode(text).ok_or_else(|| Unknown { expected, got: text.to_owned() })
     }
 }
 
@@ -382,14 +415,13 @@ pub fn number_of_standbys(standbys: usize) -> String {
 /// mode could stop the commits of the group by surprise. A mode that asks for as many standbys as before
 /// always passes.
 pub fn check_change(group: &Group, view: &GroupView, mode: Mode, now: Time) -> Result<(), Rejected> {
-    let standbys = || group.instances.keys().filter(|name| view.current(group).1 != Some(*name));
-    let unfit: Vec<String> = standbys()
-        .filter_map(|name| {
-            let obstacle = fitness(group, view, name, now, Purpose::Confirmation).obstacle()?;
-            Some(format!("{name}: {obstacle}"))
-        })
-        .collect();
-    let fit = standbys().count() - unfit.len();
+    let (mut fit, mut unfit) = (0, Vec::new());
+    for name in group.instances.keys().filter(|name| view.current(group).1 != Some(*name)) {
+        match fitness(group, view, name, now, Purpose::Confirmation).obstacle() {
+            Some(obstacle) => unfit.push(format!("{name}: {obstacle}")),
+            None => fit += 1,
+        }
+    }
     if fit >= mode.count() || mode.count() == group.terms.mode.count() {
         return Ok(());
     }

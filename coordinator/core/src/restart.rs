@@ -4,8 +4,7 @@ use crate::archive;
 use crate::fitness::{Doubt, let_go, outgrown};
 use crate::forecast;
 use crate::ids::{InstanceName, NodeId, RegionName};
-use crate::message::{HandOver, Report, Role};
-use crate::replication::Mode;
+use crate::message::{HandOver, PlannedChange};
 use crate::setup::Setup;
 use crate::state::Group;
 use crate::subscriber::stay_behind;
@@ -52,16 +51,19 @@ pub fn check(
     now: Time,
 ) -> Result<Plan, Refused> {
     if !group.instances.contains_key(instance) {
-        let known = group.instances.iter().map(|(name, at)| format!("{name} in {}", at.region));
-        let known = known.collect::<Vec<_>>().join(", ");
-        return Err(Refused::UnknownTarget { group: group.name.to_string(), got: instance.clone(), known });
+        let instances = group.instances.iter().map(|(name, place)| format!("{name} in {}", place.region));
+        let instances = instances.collect::<Vec<_>>().join(", ");
+        return Err(Refused::UnknownTarget {
+            group: group.name.to_string(),
+            got: instance.clone(),
+            known: instances,
+        });
     }
     group.check_running()?;
     refuse_second(group, view, now)?;
     let (epoch, primary) = view.current(group);
     let report = view.fresh(group, instance, now);
-    let runs = |report: &&Report| matches!(report.role, Role::Primary | Role::Standby);
-    let running = report.filter(|report| runs(report) && !group.stopped.contains(instance));
+    let running = report.filter(|report| report.role.runs() && !group.stopped.contains(instance));
     let Some(report) = running else {
         let let_go = let_go(group, instance).map(|why| why.to_string());
         let why = let_go.unwrap_or_else(|| match report {
@@ -78,15 +80,14 @@ pub fn check(
     let pending = report.pending_restart.clone();
     let restart = HandOver {
         epoch,
-        to: instance.clone(),
+        change: PlannedChange::Restart { instance: instance.clone() },
         ticket: now.0,
         wait: wish.wait,
-        restart: true,
         is_forced: false,
     };
     let mut pause = forecast::restart(group, view, instance, region_of, now);
     if primary != Some(instance) {
-        let confirms = group.terms.mode != Mode::Async && group.succession.contains(instance);
+        let confirms = group.terms.mode.waits_for_standbys() && group.succession.contains(instance);
         return Ok(Plan { how: How::AsStandby, wish: restart, pause: confirms.then_some(pause), pending });
     }
     if !view.well(group, now) {
@@ -98,7 +99,7 @@ pub fn check(
     let away = may_move.then(|| switchover::check(group, view, wish, region_of, now).ok()).flatten();
     match away {
         Some(plan) => Ok(Plan {
-            how: How::AfterSwitchover(plan.wish.to.clone()),
+            how: How::AfterSwitchover(plan.wish.change.target().clone()),
             wish: plan.wish,
             pause: plan.pause,
             pending,

@@ -6,7 +6,7 @@ use crate::fitness::{Fitness, Purpose, fitness};
 use crate::ids::{Epoch, InstanceName};
 use crate::message::Report;
 use crate::mutant::{self, Mutant};
-use crate::replication::{Mode, Offer};
+use crate::replication::Offer;
 use crate::state::{Group, MAX_INSTANCES};
 use crate::switchover::candidates;
 use crate::tags::priority;
@@ -42,12 +42,14 @@ pub(crate) fn followed<'a>(
     report: &'a Report,
     reported: impl Fn(&InstanceName) -> Option<&'a Report>,
 ) -> Epoch {
-    let mut at = report;
+    let mut current = report;
     for _ in 0..MAX_INSTANCES {
-        match at.through.as_ref().map(&reported) {
-            _ if mutant::on(Mutant::ChainIgnoredByCascade) && at.through.is_some() => return Epoch(u64::MAX),
-            None => return at.followed,
-            Some(Some(next)) => at = next,
+        match current.through.as_ref().map(&reported) {
+            _ if mutant::on(Mutant::ChainIgnoredByCascade) && current.through.is_some() => {
+                return Epoch(u64::MAX);
+            }
+            None => return current.followed,
+            Some(Some(next)) => current = next,
             Some(None) => break,
         }
     }
@@ -79,17 +81,21 @@ pub fn lag_bytes(group: &Group, view: &GroupView, report: &Report) -> Option<u64
 /// An instance that is being removed or stopped leaves at once in `async`. In the other modes it leaves when
 /// the primary's offer has another standby: until then it may be the only one that has every commit.
 pub fn desired(group: &Group, view: &GroupView, now: Time) -> Option<(Vec<InstanceName>, Option<Offer>)> {
-    let able = able(group, view, now);
-    let stays = |name: &InstanceName| !group.lets_go_of(name);
-    if group.terms.mode == Mode::Async {
-        return Some((able.into_iter().filter(stays).collect(), None));
+    let mut candidates = able(group, view, now);
+    if !group.terms.mode.succession_needs_offer() {
+        candidates.retain(|name| !group.lets_go_of(name));
+        return Some((candidates, None));
     }
-    let report = view.current(group).1.and_then(|primary| view.fresh(group, primary, now))?;
-    let offer =
-        report.offer.clone().filter(|offer| offer.version > 0 && report.claims == Some(group.epoch))?;
-    let offered: Vec<InstanceName> = able.into_iter().filter(|name| offer.members.contains(name)).collect();
-    let staying: Vec<InstanceName> = offered.iter().filter(|name| stays(name)).cloned().collect();
-    Some((if staying.is_empty() { offered } else { staying }, Some(offer)))
+    let report = view.fresh(group, view.current(group).1?, now)?;
+    let offer = report.offer.as_ref()?;
+    if offer.version == 0 || report.claims != Some(group.epoch) {
+        return None;
+    }
+    candidates.retain(|name| offer.members.contains(name));
+    if candidates.iter().any(|name| !group.lets_go_of(name)) {
+        candidates.retain(|name| !group.lets_go_of(name));
+    }
+    Some((candidates, Some(offer.clone())))
 }
 
 fn able(group: &Group, view: &GroupView, now: Time) -> Vec<InstanceName> {
@@ -132,10 +138,11 @@ fn by_priority<'a>(
 ) -> Vec<&'a InstanceName> {
     let mut placed: Vec<&InstanceName> = Vec::new();
     for name in names {
-        let calm = view.fit_since(name).is_some_and(|since| now >= since + CALM);
-        let lower = |other: &&InstanceName| priority(group, other) < priority(group, name);
-        let place = placed.iter().position(lower).filter(|_| calm);
-        placed.insert(place.unwrap_or(placed.len()), name);
+        let is_calm = view.fit_since(name).is_some_and(|since| now >= since + CALM);
+        match placed.iter().position(|other| priority(group, other) < priority(group, name)) {
+            Some(place) if is_calm => placed.insert(place, name),
+            _ => placed.push(name),
+        }
     }
     placed
 }

@@ -5,7 +5,7 @@ use crate::archive::{self, Archive};
 use crate::fitness::{Doubt, Purpose, fitness};
 use crate::forecast::{needs_old_primary, pause};
 use crate::ids::{InstanceName, NodeId, RegionName};
-use crate::message::{HandOver, Progress, Report, Role, Step};
+use crate::message::{HandOver, PlannedChange, Report, Role, Step};
 use crate::plan::HAND_OVER_PATIENCE;
 use crate::remark::{Remark, remarks};
 use crate::state::{Group, Rejected};
@@ -132,11 +132,10 @@ pub fn check(
 ) -> Result<Plan, Refused> {
     group.check_running()?;
     let (epoch, primary) = view.current(group);
-    let no_primary = || Refused::NoPrimary(group.name.to_string());
-    let primary = primary.ok_or_else(no_primary)?;
+    let Some(primary) = primary else { return Err(Refused::NoPrimary(group.name.to_string())) };
     refuse_second(group, view, now)?;
     if !view.well(group, now) {
-        return Err(no_primary());
+        return Err(Refused::NoPrimary(group.name.to_string()));
     }
     let forced = Wish { is_forced: true, ..wish };
     let to = match successor(group, view, primary, Wish { is_forced: false, ..wish }, now) {
@@ -163,10 +162,9 @@ pub fn check(
         remarks: remarks(group, view, (primary, &to), wish.is_forced),
         wish: HandOver {
             epoch,
-            to,
+            change: PlannedChange::Switchover { to },
             ticket: now.0,
             wait: wish.wait,
-            restart: false,
             is_forced: wish.is_forced,
         },
     })
@@ -197,17 +195,18 @@ pub fn under_way(group: &Group, view: &GroupView, now: Time) -> Option<InstanceN
     }
     let primary = view.current(group).1?;
     let (wish, asked) = view.hand_over(group)?;
-    let progress = view.progress(if wish.restart { &wish.to } else { primary });
+    let progress = view.progress(wish.change.actor(primary));
     let ended =
         progress.is_some_and(|progress| progress.ticket == wish.ticket) || view.was_begun(wish.ticket);
-    (!ended && now < asked + HAND_OVER_PATIENCE).then(|| wish.to.clone())
+    (!ended && now < asked + HAND_OVER_PATIENCE).then(|| wish.change.target().clone())
 }
 
 /// Refuses a request while another switchover or restart of the group is under way.
 pub fn refuse_second(group: &Group, view: &GroupView, now: Time) -> Result<(), Refused> {
     let Some(to) = under_way(group, view, now) else { return Ok(()) };
     let heard = view.changing(group, now).map(|(who, progress)| *who == progress.to);
-    let restart = heard.unwrap_or_else(|| view.hand_over(group).is_some_and(|(wish, _)| wish.restart));
+    let restart =
+        heard.unwrap_or_else(|| view.hand_over(group).is_some_and(|(wish, _)| wish.change.is_restart()));
     let group = group.name.to_string();
     Err(if restart { Refused::Restarting { group, instance: to } } else { Refused::UnderWay { group, to } })
 }
@@ -240,24 +239,28 @@ fn target(
             None => Ok(to.clone()),
         };
     }
-    let there: Vec<&InstanceName> = group
+    let in_region: Vec<&InstanceName> = group
         .instances
         .iter()
-        .filter(|(_, at)| at.region.as_str() == to.as_str())
+        .filter(|(_, place)| place.region.as_str() == to.as_str())
         .map(|(name, _)| name)
         .collect();
-    let Some(region) = there.first().map(|name| group.instances[*name].region.clone()) else {
-        let known = group.instances.iter().map(|(name, at)| format!("{name} in {}", at.region));
-        let known = known.collect::<Vec<_>>().join(", ");
-        return Err(Refused::UnknownTarget { group: group.name.to_string(), got: to.clone(), known });
+    let Some(region) = in_region.first().map(|name| group.instances[*name].region.clone()) else {
+        let instances = group.instances.iter().map(|(name, place)| format!("{name} in {}", place.region));
+        let instances = instances.collect::<Vec<_>>().join(", ");
+        return Err(Refused::UnknownTarget {
+            group: group.name.to_string(),
+            got: to.clone(),
+            known: instances,
+        });
     };
-    if there.contains(&primary) {
+    if in_region.contains(&primary) {
         return Err(Refused::AlreadyPrimary(primary.clone()));
     }
-    let there_in_order = candidates(group).filter(|name| there.contains(name));
+    let there_in_order = candidates(group).filter(|name| in_region.contains(name));
     first_fit(group, view, there_in_order, purpose, now).ok_or_else(|| Refused::NobodyThere {
         region,
-        why: obstacles(group, view, there.iter().copied(), purpose, now),
+        why: obstacles(group, view, in_region.iter().copied(), purpose, now),
     })
 }
 
@@ -311,12 +314,11 @@ pub struct Switching {
 
 impl Switching {
     /// Updates what is known with one more report.
-    pub fn after(known: Option<Switching>, report: &Report, now: Time) -> Option<Switching> {
-        let ticket = known.as_ref().map(|known| known.ticket);
+    pub fn after(change: Option<Switching>, report: &Report, now: Time) -> Option<Switching> {
+        let ticket = change.as_ref().map(|change| change.ticket);
         // A switchover that ended before this node heard of it is not tracked.
-        let begun = |progress: &&Progress| progress.step.under_way() && ticket != Some(progress.ticket);
-        let mut known = match report.hand_over.as_ref().filter(begun) {
-            Some(progress) => Switching {
+        let mut change = match &report.hand_over {
+            Some(progress) if progress.step.under_way() && ticket != Some(progress.ticket) => Switching {
                 ticket: progress.ticket,
                 from: report.instance.clone(),
                 to: progress.to.clone(),
@@ -326,26 +328,27 @@ impl Switching {
                 held: None,
                 passed: None,
             },
-            None => known?,
+            _ => change?,
         };
-        if report.instance == known.from {
-            known.go_on(report, now);
+        if report.instance == change.from {
+            change.go_on(report, now);
         }
         let passes = report.leased && report.role == Role::Primary;
-        let moves = known.from != known.to && known.step != Step::CalledOff;
-        let there = report.instance == known.to && moves && known.held.is_some();
-        let ended = matches!(known.step, Step::CalledOff | Step::Restarted);
-        let here = report.instance == known.from && ended && known.held.is_some();
-        if passes && (there || here) {
-            known.passed.get_or_insert(now);
+        let moves = change.from != change.to && change.step != Step::CalledOff;
+        let has_moved = report.instance == change.to && moves && change.held.is_some();
+        let has_ended = matches!(change.step, Step::CalledOff | Step::Restarted);
+        let has_stayed = report.instance == change.from && has_ended && change.held.is_some();
+        if passes && (has_moved || has_stayed) {
+            change.passed.get_or_insert(now);
         }
-        Some(known)
+        Some(change)
     }
 
     /// Takes over what the agent of the stopping instance reports.
     fn go_on(&mut self, report: &Report, now: Time) {
-        let same = |progress: &&Progress| progress.ticket == self.ticket;
-        if let Some(progress) = report.hand_over.as_ref().filter(same) {
+        if let Some(progress) = &report.hand_over
+            && progress.ticket == self.ticket
+        {
             (self.step, self.why) = (progress.step, progress.why.clone());
             // The restart of a standby holds no commits.
             if progress.step.holds() && report.claims.is_some() {

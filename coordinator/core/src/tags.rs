@@ -74,23 +74,32 @@ pub fn upstream_of<'a>(
     name: &InstanceName,
     primary: &InstanceName,
 ) -> Option<&'a InstanceName> {
-    let wished = |of: &InstanceName| tags(group, of)?.replicate_from.as_ref().filter(|from| *from != primary);
-    let first = wished(name).filter(|from| group.instances.contains_key(*from) && name != primary)?;
-    let mut passed = BTreeSet::from([name]);
-    let mut at = first;
-    loop {
-        if at == name {
+    let first = tagged_upstream(group, name, primary)?;
+    if name == primary || !group.instances.contains_key(first) {
+        return None;
+    }
+    let mut passed = BTreeSet::new();
+    let mut next = Some(first);
+    while let Some(upstream) = next {
+        if upstream == name {
             return None;
         }
         // This circle does not include `name`. Its own members leave it.
-        if !passed.insert(at) {
-            return Some(first);
+        if !passed.insert(upstream) {
+            break;
         }
-        match wished(at) {
-            Some(next) => at = next,
-            None => return Some(first),
-        }
+        next = tagged_upstream(group, upstream, primary);
     }
+    Some(first)
+}
+
+/// The instance in the tag `replicate_from`, unless that is the primary.
+fn tagged_upstream<'a>(
+    group: &'a Group,
+    name: &InstanceName,
+    primary: &InstanceName,
+) -> Option<&'a InstanceName> {
+    tags(group, name)?.replicate_from.as_ref().filter(|upstream| *upstream != primary)
 }
 
 /// Why the `replicate_from` tag of an instance has no effect, as text.
@@ -137,8 +146,8 @@ mod tests {
         ];
         for (who, from) in wishes {
             let tags = Tags { replicate_from: from.map(name), ..Tags::default() };
-            let at = Instance { region: region.clone(), address: format!("{who}:5432"), tags };
-            commands.push(Command::Register { group: group.clone(), instance: name(who), at });
+            let place = Instance { region: region.clone(), address: format!("{who}:5432"), tags };
+            commands.push(Command::Register { group: group.clone(), instance: name(who), at: place });
         }
         commands.push(Command::Begin { group: group.clone(), primary: name("a"), at_unix_ms: 0 });
         commands.iter().for_each(|command| drop(state.apply(command).unwrap()));
@@ -167,11 +176,11 @@ mod tests {
         for (who, expected) in [("b", None), ("c", None), ("d", Some("c")), ("e", None), ("f", None)] {
             assert_eq!(follows(&bent, who).as_deref(), expected, "{who}");
         }
-        let said = |who: &str| unheeded(&group(&bent), &name(who)).unwrap_or_default();
-        assert!(said("b").contains("circle"), "{}", said("b"));
-        assert!(said("e").contains("itself"), "{}", said("e"));
-        assert!(said("f").contains("not an instance"), "{}", said("f"));
-        assert_eq!(said("d"), "");
+        let reason = |who: &str| unheeded(&group(&bent), &name(who)).unwrap_or_default();
+        assert!(reason("b").contains("circle"), "{}", reason("b"));
+        assert!(reason("e").contains("itself"), "{}", reason("e"));
+        assert!(reason("f").contains("not an instance"), "{}", reason("f"));
+        assert_eq!(reason("d"), "");
     }
 
     #[test]
@@ -192,8 +201,8 @@ mod tests {
 
     #[test]
     fn what_was_stored_without_tags_is_read() {
-        let at: Instance = serde_json::from_str(r#"{"region":"r","address":"a:1"}"#).unwrap();
-        assert!(at.tags.is_plain());
-        assert!(!serde_json::to_string(&at).unwrap().contains("tags"), "nor are none written");
+        let place: Instance = serde_json::from_str(r#"{"region":"r","address":"a:1"}"#).unwrap();
+        assert!(place.tags.is_plain());
+        assert!(!serde_json::to_string(&place).unwrap().contains("tags"), "nor are none written");
     }
 }

@@ -55,9 +55,9 @@ pub fn held(span: Duration) -> Duration {
         return span;
     }
     let million = 1_000_000;
-    let kept = million - DRIFT_PPM; // 1 - 2r/(1+r) = (1-r)/(1+r)
+    let share = million - DRIFT_PPM; // 1 - 2r/(1+r) = (1-r)/(1+r)
     let whole = if mutant::on(Mutant::OneDriftMargin) { million } else { million + DRIFT_PPM };
-    scaled(span, kept, whole).saturating_sub(Duration::from_micros(1))
+    scaled(span, share, whole).saturating_sub(Duration::from_micros(1))
 }
 
 /// The shortest time, in whole milliseconds and rounded up, of which [`held`] leaves at least `span`.

@@ -116,16 +116,14 @@ impl View {
     /// Notes whether a witness is heard now and tells each change of its state. If so, what it said last of each
     /// group still holds.
     pub fn set_attentive(&mut self, witness: NodeId, attentive: bool) {
-        let change = |set: &mut BTreeSet<NodeId>| match attentive {
-            true => set.insert(witness),
-            false => set.remove(&witness),
-        };
-        if change(&mut self.attentive) {
+        if attentive && self.attentive.insert(witness) {
             for view in self.groups.values_mut() {
-                change(&mut view.attentive);
+                view.attentive.insert(witness);
             }
-            if attentive {
-                self.news.extend(self.groups.keys().cloned());
+            self.news.extend(self.groups.keys().cloned());
+        } else if !attentive && self.attentive.remove(&witness) {
+            for view in self.groups.values_mut() {
+                view.attentive.remove(&witness);
             }
         }
     }
@@ -178,9 +176,10 @@ impl View {
     /// This node has refused a process beside an instance with its name.
     pub fn refuse_life(&mut self, group: &GroupName, instance: &InstanceName, life: Option<Life>, now: Time) {
         let refused = &mut self.group_mut(group, now).refused_lives;
-        refused.retain(|_, known| now < known.last + STAYS_COPY);
-        let known = refused.entry((instance.clone(), life)).or_insert(RefusedLife { first: now, last: now });
-        known.last = now;
+        refused.retain(|_, refusal| now < refusal.last + STAYS_COPY);
+        let refusal =
+            refused.entry((instance.clone(), life)).or_insert(RefusedLife { first: now, last: now });
+        refusal.last = now;
     }
 
     /// Forgets a deleted group, or the instances that the group no longer accepts. If such a name is accepted
@@ -553,11 +552,10 @@ impl GroupView {
 
     /// The instance that is in a switchover or restart now, and its progress.
     pub fn changing<'a>(&'a self, group: &'a Group, now: Time) -> Option<(&'a InstanceName, &'a Progress)> {
-        let under_way = |report: &'a Report| {
+        self.all_fresh(group, now).find_map(|report| {
             let progress = report.hand_over.as_ref().filter(|progress| progress.step.under_way())?;
             Some((&report.instance, progress))
-        };
-        self.all_fresh(group, now).find_map(under_way)
+        })
     }
 
     /// What an instance last reported about its switchover or restart.

@@ -148,8 +148,8 @@ impl Certificate {
     /// was decided.
     pub fn since(&self) -> Epoch {
         let (_, electorate) = self.basis();
-        let known = self.votes.iter().filter(|vote| electorate.contains(&vote.witness));
-        let mut since: Vec<Epoch> = known.map(|vote| vote.since).collect();
+        let counting = self.votes.iter().filter(|vote| electorate.contains(&vote.witness));
+        let mut since: Vec<Epoch> = counting.map(|vote| vote.since).collect();
         since.sort_unstable();
         since.get(majority(electorate.len()) - 1).copied().unwrap_or(self.epoch())
     }
@@ -170,14 +170,15 @@ impl Certificate {
     /// two majorities share a voter, so the intersection for one majority is part of the union for every
     /// other.
     pub fn rest(&self) -> Vec<InstanceName> {
-        let in_all = |name: &&InstanceName| self.votes.iter().all(|vote| vote.rest.contains(name));
-        self.votes[0].rest.iter().filter(in_all).cloned().collect()
+        let mut rest = self.votes[0].rest.clone();
+        rest.retain(|name| self.votes.iter().all(|vote| vote.rest.contains(name)));
+        rest
     }
 
     /// The reason of the first voter that did not just join another.
     pub fn reason(&self) -> Reason {
-        let own = self.votes.iter().map(|vote| vote.reason).find(|reason| *reason != Reason::Joined);
-        own.unwrap_or(Reason::Joined)
+        let first_reason = self.votes.iter().map(|vote| vote.reason).find(|reason| *reason != Reason::Joined);
+        first_reason.unwrap_or(Reason::Joined)
     }
 }
 

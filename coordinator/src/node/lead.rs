@@ -174,7 +174,7 @@ impl Node {
 
     pub(super) fn restart(&mut self, wish: &Restart, now: Time) -> Result<restart::Plan, Refused> {
         let plan = self.knowledge.plan_restart(wish, now)?;
-        if plan.wish.restart {
+        if plan.wish.change.is_restart() {
             self.begin_hand_over(&wish.group, &plan.wish, now);
         }
         Ok(plan)
@@ -182,10 +182,10 @@ impl Node {
 
     /// Stores the request. The next plan then asks the primary, or the instance that is to be restarted.
     fn begin_hand_over(&mut self, group: &GroupName, asked: &HandOver, now: Time) {
-        let what = if asked.restart { "restart of" } else { "switchover to" };
-        tracing::info!("group {group}: a {what} {} was requested", asked.to);
-        let fields = json!({"group": group, "epoch": asked.epoch, "instance": asked.to});
-        self.audit.note_at(now, if asked.restart { "restart" } else { "switchover" }, fields);
+        let what = if asked.change.is_restart() { "restart of" } else { "switchover to" };
+        tracing::info!("group {group}: a {what} {} was requested", asked.change.target());
+        let fields = json!({"group": group, "epoch": asked.epoch, "instance": asked.change.target()});
+        self.audit.note_at(now, if asked.change.is_restart() { "restart" } else { "switchover" }, fields);
         self.knowledge.view.ask_hand_over(group, asked.clone(), now);
         self.plan_at = now;
     }

@@ -25,7 +25,15 @@ impl Service {
         let Plan { from, wish, lag_bytes, pause, archive, remarks } = plan;
         let remarks = remarks.iter().map(ToString::to_string).collect();
         let archive = archive.map(|archive| archive.to_string()).unwrap_or_default();
-        Ok(SwitchoverPlan { group, from, to: wish.to, lag_bytes, pause, archive, remarks })
+        Ok(SwitchoverPlan {
+            group,
+            from,
+            to: wish.change.target().clone(),
+            lag_bytes,
+            pause,
+            archive,
+            remarks,
+        })
     }
 
     pub(super) async fn switch(
@@ -49,7 +57,8 @@ impl Service {
             Err(Status::deadline_exceeded(format!(
                 "group {}: the switchover to {} did not finish in time, and may still happen; see `regent \
                  status`",
-                wish.group, plan.wish.to
+                wish.group,
+                plan.wish.change.target().clone()
             )))
         })
     }
@@ -67,7 +76,7 @@ impl Service {
             match self.node.ask(look).await {
                 Ok(None) => {}
                 Ok(Some((why, stays))) => {
-                    let HandOver { to, .. } = &plan.wish;
+                    let to = plan.wish.change.target();
                     let stays = if stays { format!("; {} stays primary", plan.from) } else { String::new() };
                     return Status::failed_precondition(format!(
                         "the switchover of group {} to {to} was called off: {why}{stays}",

@@ -6,7 +6,7 @@ use super::field::{ConvertError, fitting, micros, name, optional_name, real_epoc
 use crate::api::{RestartPlan, Switching, SwitchoverPlan};
 use crate::v1;
 use regent_core::ids::GroupName;
-use regent_core::message::{HandOver, Progress, Step, ToAgent};
+use regent_core::message::{HandOver, PlannedChange, Progress, Step, ToAgent};
 use regent_core::restart::How;
 use regent_core::switchover::WAIT;
 use std::time::Duration;
@@ -15,22 +15,26 @@ pub(super) fn asked_of(group: GroupName, wish: HandOver) -> v1::HandOver {
     v1::HandOver {
         group: group.into(),
         epoch: wish.epoch.0,
-        to: wish.to.into(),
+        to: wish.change.target().clone().into(),
         ticket: wish.ticket,
         wait_us: micros(wish.wait),
-        restart: wish.restart,
+        restart: wish.change.is_restart(),
         is_forced: wish.is_forced,
     }
 }
 
 pub(super) fn hand_over(asked: v1::HandOver) -> Result<ToAgent, ConvertError> {
+    let (epoch, to) = (real_epoch("epoch", asked.epoch)?, name("to", asked.to)?);
     let wish = HandOver {
-        epoch: real_epoch("epoch", asked.epoch)?,
-        to: name("to", asked.to)?,
+        epoch,
+        change: if asked.restart {
+            PlannedChange::Restart { instance: to }
+        } else {
+            PlannedChange::Switchover { to }
+        },
         ticket: asked.ticket,
         // An older leader does not send this field.
         wait: if asked.wait_us == 0 { WAIT } else { span("wait_us", asked.wait_us)? },
-        restart: asked.restart,
         is_forced: asked.is_forced,
     };
     Ok(ToAgent::HandOver { group: name("group", asked.group)?, wish })

@@ -12,8 +12,8 @@ use regent_core::ids::{
 };
 use regent_core::level::Level;
 use regent_core::message::{
-    HandOver, KernelFence, Progress, Refusal, Release, Report, Role, Solicit, Standing, Step, ToAgent,
-    ToNode, ToWitness,
+    HandOver, KernelFence, PlannedChange, Progress, Refusal, Release, Report, Role, Solicit, Standing, Step,
+    ToAgent, ToNode, ToWitness,
 };
 use regent_core::quorum::Electorate;
 use regent_core::replication::{Configuration, Mode, Offer, Policy};
@@ -342,10 +342,13 @@ fn hand_over() -> impl Strategy<Value = HandOver> {
     let wish = (epoch(), instance_name(), any::<u64>(), span(), any::<bool>(), any::<bool>());
     wish.prop_map(|(epoch, to, ticket, wait, restart, is_forced)| HandOver {
         epoch,
-        to,
+        change: if restart {
+            PlannedChange::Restart { instance: to }
+        } else {
+            PlannedChange::Switchover { to }
+        },
         ticket,
         wait,
-        restart,
         is_forced,
     })
 }

@@ -6,7 +6,7 @@ use super::interface::{Identity, Upstream};
 use crate::command::Instance;
 use crate::ids::{Epoch, InstanceName, Life};
 use crate::message::{Release, ToWitness};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{self, Mutant, invariant};
 use crate::quorum::Electorate;
 use crate::replication::Policy;
 use crate::state::Group;
@@ -80,8 +80,8 @@ impl Decisions {
     pub fn own_epoch(&self) -> Option<Epoch> {
         let decided = self.decided.as_ref()?;
         let mine = decided.primary == self.me.instance && decided.epoch == self.acted;
-        let kept = self.released < decided.epoch || mutant::on(Mutant::ReleasedClaimedAgain);
-        (mine && kept).then_some(decided.epoch)
+        let is_unreleased = self.released < decided.epoch || mutant::on(Mutant::ReleasedClaimedAgain);
+        (mine && is_unreleased).then_some(decided.epoch)
     }
 
     /// The highest decided epoch that the agent knows.
@@ -140,9 +140,10 @@ impl Decisions {
     /// The electorate that governs the present epoch: that of the log once it has recorded the epoch, else
     /// that of the voters.
     pub fn electorate(&self) -> Option<&Electorate> {
-        let logged = self.group.as_ref().filter(|group| group.epoch >= self.acted);
-        let certified = || self.certificate.as_ref().map(|certificate| certificate.basis().1);
-        logged.map(|group| &group.electorate).or_else(certified)
+        match &self.group {
+            Some(group) if group.epoch >= self.acted => Some(&group.electorate),
+            _ => self.certificate.as_ref().map(|certificate| certificate.basis().1),
+        }
     }
 
     /// The group, if the log has recorded the epoch that this instance is primary of.
@@ -170,10 +171,9 @@ impl Decisions {
     /// Whether this instance shall be stopped, and neither commits nor the next primary depend on it any
     /// more.
     pub fn is_to_stay_stopped(&self) -> bool {
-        let me = &self.me.instance;
-        let needed = |group: &Group| group.counts_on(me) && !mutant::on(Mutant::StoppedAtOnce);
-        let stopped = |group: &Group| group.stopped.contains(me) && !needed(group);
-        self.own_epoch().is_none() && self.group.as_ref().is_some_and(stopped)
+        let Some(group) = &self.group else { return false };
+        let is_needed = group.counts_on(self.me()) && !mutant::on(Mutant::StoppedAtOnce);
+        self.own_epoch().is_none() && group.stopped.contains(self.me()) && !is_needed
     }
 
     /// Whether commits wait while no standby can confirm them. A new primary may be an exception:
@@ -216,16 +216,14 @@ impl Decisions {
 
     /// Accepts a decision, if it is newer. Returns whether the durable state has changed.
     pub fn decide(&mut self, decided: Decided) -> bool {
-        let newer = |known: &Decided| {
-            // More votes for the same decision can show that no other instance was primary since an earlier
-            // epoch.
-            known.epoch < decided.epoch || (known.epoch == decided.epoch && decided.since < known.since)
-        };
-        let news = self.decided.as_ref().is_none_or(newer);
-        if news {
+        // More votes for the same decision can show that no other instance was primary since an earlier epoch.
+        let is_news = self.decided.as_ref().is_none_or(|last| {
+            last.epoch < decided.epoch || (last.epoch == decided.epoch && decided.since < last.since)
+        });
+        if is_news {
             self.decided = Some(decided);
         }
-        news
+        is_news
     }
 
     /// Declines all epochs up to this one. Returns whether the durable state has changed.
@@ -237,6 +235,14 @@ impl Decisions {
     }
 
     pub fn take_over(&mut self, decided: Decided, certificate: Option<Certificate>) {
+        invariant!(
+            decided.primary == self.me.instance,
+            "an instance takes over only by a decision that names it"
+        );
+        invariant!(
+            decided.epoch > self.acted.max(self.released),
+            "no epoch is taken twice, or after its release"
+        );
         self.acted = decided.epoch;
         self.decided = Some(decided);
         self.certificate = certificate;
@@ -245,6 +251,10 @@ impl Decisions {
     /// Steps down from that epoch.
     /// Rule "A release is final" in `docs/protocol.md`.
     pub fn step_down(&mut self, epoch: Epoch, to: Option<InstanceName>, reason: Reason) {
+        invariant!(
+            epoch == self.acted && epoch > self.released,
+            "an instance steps down once, from its present epoch"
+        );
         self.released = epoch;
         self.release = Some((to, reason));
     }

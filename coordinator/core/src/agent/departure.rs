@@ -78,13 +78,13 @@ impl Departure {
         if busy && now < since + LONGEST {
             return None;
         }
-        let Some(open_until) = open_until.filter(|_| why == Leaving::Restart) else {
+        let (Leaving::Restart, Some(open_until)) = (why, open_until) else {
             return Some(Left::Unawaited);
         };
-        let asked = *self.asked.get_or_insert(now);
-        if open_until >= asked + held(ABSENCE) {
+        let asked_at = *self.asked.get_or_insert(now);
+        if open_until >= asked_at + held(ABSENCE) {
             return Some(Left::Awaited);
         }
-        (now >= asked + ANSWER).then_some(Left::Unawaited)
+        (now >= asked_at + ANSWER).then_some(Left::Unawaited)
     }
 }

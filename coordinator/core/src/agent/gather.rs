@@ -63,8 +63,8 @@ fn needed(of: &Configuration) -> usize {
 impl Gathering {
     /// Notes another instance's position, unless a position for a later epoch is known.
     pub fn heard_position(&mut self, instance: InstanceName, epoch: Epoch, position: Position) {
-        let known = self.heard.get(&instance).map_or(Epoch(0), |(known, _)| *known);
-        if epoch >= known {
+        let last_epoch = self.heard.get(&instance).map_or(Epoch(0), |(last_epoch, _)| *last_epoch);
+        if epoch >= last_epoch {
             self.heard.insert(instance, (epoch, position));
         }
     }
@@ -90,22 +90,36 @@ impl Gathering {
 
     /// How many of the members have answered, and how many of those have no more than this instance. This
     /// instance counts in both.
-    fn answers(&self, of: &Configuration, decisions: &Decisions, seen: &Observation) -> (usize, usize) {
-        let own = far(seen.position);
-        let known = of.members.iter().filter_map(|name| match self.heard.get(name) {
+    fn answers(
+        &self,
+        configuration: &Configuration,
+        decisions: &Decisions,
+        seen: &Observation,
+    ) -> (usize, usize) {
+        let own_position = far(seen.position);
+        let comparisons = configuration.members.iter().filter_map(|name| match self.heard.get(name) {
             _ if name == decisions.me() => Some(true),
-            Some((detached, position)) if *detached >= decisions.acted() => Some(far(*position) <= own),
+            Some((detached, position)) if *detached >= decisions.acted() => {
+                Some(far(*position) <= own_position)
+            }
             _ => None,
         });
-        let known: Vec<bool> = known.collect();
-        (known.len(), known.iter().filter(|passed| **passed).count())
+        let comparisons: Vec<bool> = comparisons.collect();
+        (comparisons.len(), comparisons.iter().filter(|passed| **passed).count())
     }
 
     /// The furthest of the members that have answered and have more than this instance.
-    fn furthest(&self, of: &Configuration, decisions: &Decisions, seen: &Observation) -> Option<Upstream> {
-        let own = far(seen.position);
+    fn furthest(
+        &self,
+        configuration: &Configuration,
+        decisions: &Decisions,
+        seen: &Observation,
+    ) -> Option<Upstream> {
+        let own_position = far(seen.position);
         let answered = self.heard.iter().filter(|(name, (detached, position))| {
-            of.members.contains(*name) && *detached >= decisions.acted() && far(*position) > own
+            configuration.members.contains(*name)
+                && *detached >= decisions.acted()
+                && far(*position) > own_position
         });
         let (name, _) = answered.max_by_key(|(_, (_, position))| far(*position))?;
         decisions.locate(name)
@@ -143,7 +157,9 @@ impl Gathering {
     /// Notes since when enough members have answered, and what the heir waits for.
     pub fn watch(&mut self, decisions: &Decisions, seen: &Observation, now: Time, out: &mut Output) {
         let waits = self.hindrance(decisions, seen);
-        if let Some(waits) = waits.as_ref().filter(|_| waits != self.noted) {
+        if waits != self.noted
+            && let Some(waits) = &waits
+        {
             out.note(Note::Gathers(waits.to_string()));
         }
         let missing = matches!(waits, Some(Hindrance::PositionsMissing { .. }));
@@ -166,23 +182,28 @@ impl Gathering {
 
     /// The instance that should take over instead of an heir that could not fetch its WAL.
     pub fn better_heir(&self, decisions: &Decisions, seen: &Observation) -> Option<InstanceName> {
-        let of = configuration(decisions).filter(|_| seen.role == Role::Standby)?;
-        self.furthest(of, decisions, seen).map(|ahead| ahead.instance)
+        if seen.role != Role::Standby {
+            return None;
+        }
+        self.furthest(configuration(decisions)?, decisions, seen).map(|ahead| ahead.instance)
     }
 
     /// What the heir waits for before it is promoted.
     pub fn hindrance(&self, decisions: &Decisions, seen: &Observation) -> Option<Hindrance> {
-        let of = configuration(decisions).filter(|_| seen.role == Role::Standby)?;
-        let (known, needed) = (self.answers(of, decisions, seen).0, needed(of));
-        if known >= needed {
-            let ahead = self.furthest(of, decisions, seen);
+        if seen.role != Role::Standby {
+            return None;
+        }
+        let configuration = configuration(decisions)?;
+        let (answers, needed) = (self.answers(configuration, decisions, seen).0, needed(configuration));
+        if answers >= needed {
+            let ahead = self.furthest(configuration, decisions, seen);
             return ahead.map(|ahead| Hindrance::Behind { fetches_from: ahead.instance });
         }
-        let silent = |name: &&InstanceName| {
-            let heard = self.heard.get(*name).is_some_and(|(detached, _)| *detached >= decisions.acted());
-            !heard && *name != decisions.me()
-        };
-        let silent = of.members.iter().filter(silent).cloned().collect();
-        Some(Hindrance::PositionsMissing { needed: needed - known, silent })
+        let silent = configuration.members.iter().filter(|name| {
+            let has_answered =
+                self.heard.get(*name).is_some_and(|(detached, _)| *detached >= decisions.acted());
+            !has_answered && *name != decisions.me()
+        });
+        Some(Hindrance::PositionsMissing { needed: needed - answers, silent: silent.cloned().collect() })
     }
 }

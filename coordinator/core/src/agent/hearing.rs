@@ -5,7 +5,6 @@ use super::{Agent, Decided, Effect, Note};
 use crate::ids::NodeId;
 use crate::message::{Refusal, ToAgent, ToWitness};
 use crate::quorum::is_majority;
-use crate::state::Group;
 use crate::time::Time;
 
 impl Agent {
@@ -101,8 +100,7 @@ impl Agent {
     /// the group. Until a witness accepts it again, a standby receives nothing, and all else stays as it is.
     pub(super) fn dismissed(&mut self, node: NodeId, out: &mut Output) {
         self.links.dismissed(node);
-        let all = |group: &Group| is_majority(&group.electorate, self.links.dismissals());
-        if self.group().is_some_and(all) {
+        if self.group().is_some_and(|group| is_majority(&group.electorate, self.links.dismissals())) {
             self.decisions.forget_group();
             out.note(Note::Dismissed);
         }

@@ -9,7 +9,6 @@ use crate::fitness::Trouble;
 use crate::ids::{InstanceName, WAL_SEGMENT};
 use crate::message::Role;
 use crate::mutant::{self, Mutant};
-use crate::replication::Mode;
 use crate::status::ProblemKind;
 use std::fmt;
 use std::time::Duration;
@@ -134,7 +133,7 @@ impl From<&Hindrance> for Trouble {
 /// heirs, and their disks take WAL.
 pub(super) fn disk_full(seen: &Observation, decisions: &Decisions) -> Option<Hindrance> {
     let left = seen.room?;
-    let group = decisions.group().filter(|group| group.terms.mode == Mode::Async)?;
+    let group = decisions.group().filter(|group| !group.terms.mode.succession_needs_offer())?;
     // WAL files come and go, and the succession must not change with each. So a member may have less room
     // than a newcomer.
     let member = group.succession.contains(decisions.me());

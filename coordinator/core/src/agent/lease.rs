@@ -62,8 +62,8 @@ impl Lease {
     }
 
     pub fn add_vote(&mut self, vote: Vote, me: &InstanceName) {
-        let newer = |known: &Vote| known.floor < vote.floor;
-        if vote.named == *me && self.votes.get(&vote.witness).is_none_or(newer) {
+        let is_newer = self.votes.get(&vote.witness).is_none_or(|last| last.floor < vote.floor);
+        if vote.named == *me && is_newer {
             self.votes.insert(vote.witness, vote);
         }
     }
@@ -72,8 +72,8 @@ impl Lease {
         for vote in certificate.votes() {
             self.add_vote(vote.clone(), me);
         }
-        let newer = |known: &Certificate| known.epoch() < certificate.epoch();
-        if certificate.named() == me && self.received.as_ref().is_none_or(newer) {
+        let is_newer = self.received.as_ref().is_none_or(|last| last.epoch() < certificate.epoch());
+        if certificate.named() == me && is_newer {
             self.received = Some(certificate);
         }
     }

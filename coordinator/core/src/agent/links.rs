@@ -123,12 +123,12 @@ impl Links {
     /// When that report was sent, if it is of this incarnation.
     /// Rule "An answer counts for one run of the agent" in `docs/protocol.md`.
     pub fn sent_at(&self, seq: Seq) -> Option<Time> {
-        let own = seq.incarnation == self.incarnation || mutant::on(Mutant::OldIncarnationCounts);
-        if !own {
+        let is_own = seq.incarnation == self.incarnation || mutant::on(Mutant::OldIncarnationCounts);
+        if !is_own {
             return None;
         }
-        let at = self.sends.binary_search_by_key(&seq.number, |(number, _)| *number).ok()?;
-        Some(self.sends[at].1)
+        let index = self.sends.binary_search_by_key(&seq.number, |(number, _)| *number).ok()?;
+        Some(self.sends[index].1)
     }
 
     /// A witness has answered a report. Measures the round trip, and returns the time from which a promise in

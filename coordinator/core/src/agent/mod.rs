@@ -65,9 +65,8 @@ pub use unanswered::Unanswered;
 
 use crate::command::Instance;
 use crate::ids::{Epoch, Life};
-use crate::message::{HandOver, KernelFence, Report, Role, ToWitness};
+use crate::message::{HandOver, KernelFence, PlannedChange, Report, Role, ToWitness};
 use crate::mutant::{self, Mutant};
-use crate::replication::Mode;
 use crate::state::Group;
 use crate::switchover::WAIT;
 use crate::time::Time;
@@ -254,7 +253,7 @@ impl Agent {
     /// a commit may have been acknowledged because this instance had it. A backup may lack that commit, and
     /// nothing would show it. A copy of the present primary does not lack it.
     pub fn restorable(&self) -> Option<u64> {
-        self.group().filter(|group| group.terms.mode == Mode::Async)?.system_id
+        self.group().filter(|group| !group.terms.mode.waits_for_standbys())?.system_id
     }
 
     fn persist(&mut self) -> Effect {
@@ -268,15 +267,18 @@ impl Agent {
 
     fn observed(&mut self, seen: Observation, now: Time, out: &mut Output) {
         // Seen before `Event::Exited` came. The data directory may be gone with the server.
-        if !matches!(seen.role, Role::Primary | Role::Standby) {
+        if !seen.role.runs() {
             self.exited(now, out);
         }
-        let known = self.postgres.is_observed();
+        let was_observed = self.postgres.is_observed();
         let heir = self.heir_to_ask().cloned();
         if self.postgres.observe(seen) {
             out.report_now();
             // During a stop, this is a look that began before the end of the process.
-            if let Some(epoch) = self.decisions.own_epoch().filter(|_| known && !self.postgres.stops()) {
+            if was_observed
+                && !self.postgres.stops()
+                && let Some(epoch) = self.decisions.own_epoch()
+            {
                 out.note(Note::Promoted(epoch));
             }
         }
@@ -338,20 +340,26 @@ impl Agent {
         let (Leaving::Shutdown, Some(epoch), Some(to)) = (why, self.decisions.own_epoch(), heir) else {
             return;
         };
-        let wish = HandOver { epoch, to, ticket: now.0, wait: WAIT, restart: false, is_forced: false };
+        let wish = HandOver {
+            epoch,
+            change: PlannedChange::Switchover { to },
+            ticket: now.0,
+            wait: WAIT,
+            is_forced: false,
+        };
         self.planned_stop.request(wish, &self.decisions, &self.postgres, now, out);
     }
 
     /// Ends this agent if it has to and can. Returns whether it does.
     fn ends(&mut self, now: Time, out: &mut Output) -> bool {
-        let asked = self.departure.absence();
+        let absence = self.departure.absence();
         let release = self.decisions.release();
         let hands_over = release.is_some_and(|release| release.reason == Reason::Switchover);
         // The end of this agent may be the end of PostgreSQL, which still archives its last files.
         let stops = self.planned_stop.is_under_way() || self.postgres.ends();
         let open_until = self.lease.open_until(now);
         let left = self.departure.ends(open_until, stops, hands_over, now);
-        if self.departure.absence() != asked {
+        if self.departure.absence() != absence {
             out.report_now();
         }
         let Some(left) = left else { return false };
@@ -375,15 +383,15 @@ impl Agent {
             return;
         }
         // Until it has heard of its group, it cannot tell whether the directory holds the group's database.
-        let known = self.postgres.is_observed() && self.group().is_some();
-        if !known || self.postgres.is_foreign(&self.decisions) {
+        let is_informed = self.postgres.is_observed() && self.group().is_some();
+        if !is_informed || self.postgres.is_foreign(&self.decisions) {
             return;
         }
         let seen = self.postgres.seen();
-        let untouched = seen.role == Role::Standby && seen.is_locked_out();
+        let is_locked_out = seen.role == Role::Standby && seen.is_locked_out();
         let fencing = self.postgres.next_to_fence(&self.decisions);
         let next = fencing.or_else(|| match self.decisions.own_epoch() {
-            _ if untouched => None,
+            _ if is_locked_out => None,
             Some(epoch) => self.next_as_primary(epoch, now),
             None if self.decisions.is_to_stay_stopped() => self.postgres.next_to_stay_stopped(),
             None => {
@@ -393,10 +401,9 @@ impl Agent {
             }
         });
         // A planned stop that was begun before a pause is carried to its end, and so is the start after it.
-        let paused = self.decisions.is_paused() && !self.planned_stop.is_under_way();
-        let again = self.postgres.has_to_run_again();
-        let may_begin = |task: &Task| !paused || task.may_begin_in_pause() || (again && task.is_start());
-        if let Some((task, why)) = next.filter(|(task, _)| may_begin(task)) {
+        let Some((task, why)) = next else { return };
+        let is_paused = self.decisions.is_paused() && !self.planned_stop.is_under_way();
+        if !is_paused || task.may_begin_in_pause() || (self.postgres.has_to_run_again() && task.is_start()) {
             self.postgres.begin(task, why, now, out);
         }
     }
@@ -408,10 +415,12 @@ impl Agent {
             Role::Primary => {
                 // Not while commits are held: nothing is acknowledged then, and the stop must not have to
                 // wait.
-                let holds = self.planned_stop.holds_commits();
-                let confirming = self.confirmation.next_task(seen, decisions).filter(|_| !holds);
-                let ends_anyway = self.departure.is_shutdown();
-                confirming.or_else(|| self.planned_stop.next_task(decisions, seen, ends_anyway, now))
+                if !self.planned_stop.holds_commits()
+                    && let Some(task) = self.confirmation.next_task(seen, decisions)
+                {
+                    return Some(task);
+                }
+                self.planned_stop.next_task(decisions, seen, self.departure.is_shutdown(), now)
             }
             Role::Standby if leased => self.gathering.next_task(epoch, decisions, seen, now),
             Role::Stopped if self.planned_stop.awaits_answer() => None,

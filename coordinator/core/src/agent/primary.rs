@@ -6,7 +6,7 @@ use super::planned_stop::{Next, Parts};
 use super::{Agent, Decided, Note};
 use crate::ids::{Epoch, InstanceName};
 use crate::message::{Role, ToWitness};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{self, Mutant, invariant};
 use crate::time::Time;
 use crate::vote::{Certificate, Reason};
 
@@ -16,8 +16,9 @@ impl Agent {
         if let Some(group) = self.decisions.group() {
             self.lease.drop_old_votes(group);
         }
-        let certificate = self.lease.certificate(&self.decisions);
-        if let Some(certificate) = certificate.filter(|_| !mutant::on(Mutant::HeirAwaitsLog)) {
+        if !mutant::on(Mutant::HeirAwaitsLog)
+            && let Some(certificate) = self.lease.certificate(&self.decisions)
+        {
             self.take_over(Decided::by(&certificate), Some(certificate), now, out);
         }
         // The decision that was made durable is no reason to take over. Its certificate may be lost with a
@@ -104,7 +105,9 @@ impl Agent {
         if self.is_overdue(now) {
             let to = self.gathering.better_heir(&self.decisions, self.postgres.seen());
             let to = to.or_else(|| self.complete_heir());
-            if let Some(heir) = to.clone().filter(|_| self.postgres.ends()) {
+            if self.postgres.ends()
+                && let Some(heir) = to.clone()
+            {
                 self.postgres.hand_to(heir); // nothing was written since it has said so
             }
             return self.step_down(to, Reason::PostgresDied, out);
@@ -142,6 +145,10 @@ impl Agent {
         let ready = ready && (opened || self.confirmation.is_followed(seen, &self.decisions));
         let deadline = self.lease.until(&self.decisions).filter(|deadline| ready && *deadline > now);
         if let Some(deadline) = deadline {
+            invariant!(
+                self.decisions.own_epoch() == Some(epoch),
+                "the gate opens only in the instance's own epoch"
+            );
             let requirement = self.confirmation.requirement(seen, &self.decisions);
             let changed = self.confirmation.ask(requirement);
             self.lease.open(epoch, deadline, requirement, changed, out);
@@ -170,6 +177,8 @@ impl Agent {
         if !mutant::on(Mutant::ReleaseNotDurable) {
             out.push(persist);
         }
+        invariant!(self.decisions.own_epoch().is_none(), "a released epoch is not claimed");
+        invariant!(self.lease.opened().is_none(), "the gate is closed before the release is sent");
         // Noted before it is sent: a witness may vote within the same millisecond, and the audit tells what
         // came first.
         out.note(Note::Released(epoch, reason));

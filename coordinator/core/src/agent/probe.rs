@@ -196,7 +196,8 @@ impl Probes {
         match probe {
             Probe::Committed(filed) => {
                 let denial = if let Filed::Denied(why) = &filed { Some(why.clone()) } else { None };
-                let refusal = self.refusal(filed, now).filter(|_| !mutant::on(Mutant::FullDiskIsFine));
+                let refusal =
+                    if mutant::on(Mutant::FullDiskIsFine) { None } else { self.refusal(filed, now) };
                 self.full = refusal.is_some();
                 if refusal.is_none() {
                     self.flushed = self.flushed.max(began);
@@ -254,8 +255,8 @@ impl Probes {
     /// observation of the standbys the answer is yes.
     fn may_wait_for_standbys(&self, seen: &Observation, bounded: bool, now: Time) -> bool {
         let waits = seen.waits.as_ref().is_none_or(|waits| !waits.places.is_empty());
-        let lately = |at: Time| now < at + CONFIRMED;
-        !bounded && waits && (!lately(seen.at) || self.unconfirmed.is_some_and(lately))
+        let is_look_old = now >= seen.at + CONFIRMED;
+        !bounded && waits && (is_look_old || self.unconfirmed.is_some_and(|time| now < time + CONFIRMED))
     }
 
     /// Whether commits have not reached the disk for too long, as far as clients notice. `excused`: they

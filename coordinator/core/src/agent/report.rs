@@ -7,7 +7,6 @@ use crate::ids::{NodeId, Seq};
 use crate::level::Level;
 use crate::message::Report;
 use crate::mutant::{self, Mutant};
-use crate::replication::Mode;
 use crate::time::Time;
 use std::time::Duration;
 
@@ -38,7 +37,7 @@ impl Agent {
         // The next vote may wait until the witnesses know what this instance has declined.
         let declines = decisions.declined() > group.epoch;
         let is_well = follows && is_current && !declines;
-        let rests = group.primary.is_none() || (group.terms.mode == Mode::Async && is_well);
+        let rests = group.primary.is_none() || (!group.terms.mode.waits_for_standbys() && is_well);
         let longest = match rests {
             false => REPORT_INTERVAL,
             true if group.succession.first() == Some(decisions.me()) => {

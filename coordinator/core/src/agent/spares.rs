@@ -29,9 +29,12 @@ impl Agent {
     /// The connections that this instance should keep for the time after a failover, until it is promoted itself.
     pub fn spares(&self) -> Spares {
         let seen = self.postgres.seen();
-        let (group, setup) = (self.group().filter(|_| seen.role != Role::Primary), seen.setup.as_ref());
-        let me = self.decisions.me();
-        group.zip(setup).map(|(group, setup)| spares(group, me, &setup.capacity)).unwrap_or_default()
+        match (self.group(), &seen.setup) {
+            (Some(group), Some(setup)) if seen.role != Role::Primary => {
+                spares(group, self.decisions.me(), &setup.capacity)
+            }
+            _ => Spares::default(),
+        }
     }
 
     /// Whether commits of a new primary may wait for this instance. PostgreSQL begins to stream from that one only
@@ -50,21 +53,20 @@ impl Agent {
 /// of its server. Others may have less, but seldom much less.
 fn spares(group: &Group, me: &InstanceName, capacity: &Capacity) -> Spares {
     // By the log: the connections to a primary that was just decided are about to be used.
-    let is_standby = |name: &&InstanceName| *name == me || Some(*name) != group.primary.as_ref();
+    let primary = group.primary.as_ref().filter(|primary| *primary != me);
     let others = group.instances.keys().filter(|name| !group.succession.contains(name));
-    let near: Vec<&InstanceName> =
-        group.succession.iter().chain(others).filter(is_standby).take(MOST).collect();
+    let standbys: Vec<&InstanceName> =
+        group.succession.iter().chain(others).filter(|name| Some(*name) != primary).take(MOST).collect();
     let free = capacity.wal_senders().saturating_sub(group.instances.len() + FOR_OTHERS);
     // Each instance has connections from all others of these standbys.
-    let pairs = (free / 2 / near.len().saturating_sub(1).max(1)).min(MOST_PAIRS);
-    if group.terms.mode == Mode::Async || pairs == 0 || !near.contains(&me) {
+    let pairs = (free / 2 / standbys.len().saturating_sub(1).max(1)).min(MOST_PAIRS);
+    if !group.terms.mode.waits_for_standbys() || pairs == 0 || !standbys.contains(&me) {
         return Spares::default();
     }
-    let upstream = |name: &InstanceName| {
+    let heirs = group.succession.iter().take(MOST).filter(|name| *name != me && Some(*name) != primary);
+    let to = heirs.filter_map(|name| {
         let address = group.instances.get(name)?.address.clone();
         Some(Upstream { instance: name.clone(), address })
-    };
-    let others = group.succession.iter().take(MOST).filter(|name| *name != me).filter(is_standby);
-    let to = others.filter_map(upstream).collect();
-    Spares { to, pairs }
+    });
+    Spares { to: to.collect(), pairs }
 }

@@ -12,7 +12,10 @@ const NEW_PRIMARY: Duration = Duration::from_secs(3);
 impl Agent {
     /// The heir of a primary. One that streams from here comes before those that do not.
     pub(super) fn heir_to_ask(&self) -> Option<&InstanceName> {
-        let group = self.group().filter(|_| self.decisions.has_heir())?;
+        if !self.decisions.has_heir() {
+            return None;
+        }
+        let group = self.group()?;
         let standbys = &self.postgres.seen().standbys;
         let streams = group.succession.iter().find(|name| standbys.contains_key(*name));
         streams.or_else(|| group.succession.first())

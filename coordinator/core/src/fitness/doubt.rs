@@ -258,9 +258,9 @@ fn slot_doubt(primary: &Setup, standby: &Setup) -> Option<Doubt> {
 
 fn agent_doubt(group: &Group, view: &GroupView, name: &InstanceName) -> Option<Doubt> {
     let (report, _) = view.last_report(name)?;
-    let leaves = |other: &InstanceName| other != name && group.lets_go_of(other);
-    let old = report.level < Level::SECOND && group.instances.keys().any(leaves);
-    (old && !mutant::on(Mutant::OldAgentIgnored)).then_some(Doubt::OldAgent)
+    let another_leaves = group.instances.keys().any(|other| other != name && group.lets_go_of(other));
+    (report.level < Level::SECOND && another_leaves && !mutant::on(Mutant::OldAgentIgnored))
+        .then_some(Doubt::OldAgent)
 }
 
 fn primary_doubts(view: &GroupView, primary: &InstanceName) -> Vec<Doubt> {
@@ -296,11 +296,14 @@ fn access_doubts(primary: &InstanceName, there: &Setup, here: &Setup) -> Vec<Dou
     clients.into_iter().chain(standbys).collect()
 }
 
-fn archive_doubt(primary: &InstanceName, there: &Setup, here: &Setup) -> Option<Doubt> {
-    let digests = there.archive_parameters.iter().zip(&here.archive_parameters);
-    let values = digests.zip(ARCHIVE_PARAMETERS);
-    let other = |((there, here), _): &((&u64, &u64), &str)| there != here && **there != 0 && **here != 0;
-    let parameters: Vec<&str> = values.filter(other).map(|(_, parameter)| parameter).collect();
+fn archive_doubt(primary: &InstanceName, primary_setup: &Setup, setup: &Setup) -> Option<Doubt> {
+    let digests = primary_setup.archive_parameters.iter().zip(&setup.archive_parameters);
+    let mut parameters = Vec::new();
+    for ((expected, digest), parameter) in digests.zip(ARCHIVE_PARAMETERS) {
+        if expected != digest && *expected != 0 && *digest != 0 {
+            parameters.push(parameter);
+        }
+    }
     let differs = !parameters.is_empty() && !mutant::on(Mutant::ArchiveIgnored);
     differs.then(|| Doubt::OtherArchive { primary: primary.clone(), parameters })
 }
@@ -314,10 +317,13 @@ pub fn outgrown(
     now: Time,
 ) -> Vec<(InstanceName, Vec<TooLow>)> {
     let Some(next) = view.setup(primary).map(|setup| setup.next_capacity) else { return Vec::new() };
-    let standbys = view.all_fresh(group, now).filter(|report| report.role == Role::Standby);
-    let too_low = |name: &InstanceName| {
-        let too_low = view.setup(name)?.capacity.too_low_for(&next);
-        (!too_low.is_empty() && !mutant::on(Mutant::StandbysOutgrown)).then(|| (name.clone(), too_low))
-    };
-    standbys.filter_map(|report| too_low(&report.instance)).collect()
+    let mut standbys = Vec::new();
+    for report in view.all_fresh(group, now).filter(|report| report.role == Role::Standby) {
+        let Some(setup) = view.setup(&report.instance) else { continue };
+        let too_low = setup.capacity.too_low_for(&next);
+        if !too_low.is_empty() && !mutant::on(Mutant::StandbysOutgrown) {
+            standbys.push((report.instance.clone(), too_low));
+        }
+    }
+    standbys
 }

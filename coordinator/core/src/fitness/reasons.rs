@@ -7,7 +7,6 @@ use crate::drain::is_drained;
 use crate::ids::{Epoch, InstanceName, RegionName};
 use crate::message::{Report, Role};
 use crate::mutant::{self, Mutant};
-use crate::replication::Mode;
 use crate::setup::{Replay, Setup};
 use crate::state::Group;
 use crate::succession::{FORGET_AFTER, followed, lag_bytes};
@@ -184,7 +183,7 @@ fn has_not_turned(case: &Case<'_>) -> Option<Obstacle> {
     let followed = followed(report, |name| case.view.last_report(name).map(|(report, _)| report));
     let is_late = followed < case.group.since && !case.is_primary_new();
     match &report.through {
-        Some(through) if case.group.terms.mode != Mode::Async => {
+        Some(through) if case.group.terms.mode.waits_for_standbys() => {
             Some(Obstacle::ConfirmsNothing { through: through.clone() })
         }
         Some(through) if is_late => Some(Obstacle::UpstreamNotTurned { through: through.clone(), epoch }),
@@ -225,13 +224,15 @@ fn is_in_paused_group(case: &Case<'_>) -> Option<Obstacle> {
 }
 
 fn is_not_chosen(case: &Case<'_>) -> Option<Obstacle> {
-    let is_chosen = case.group.succession.contains(case.name) || case.group.terms.mode == Mode::Async;
+    let is_chosen =
+        case.group.succession.contains(case.name) || !case.group.terms.mode.succession_needs_offer();
     (!is_chosen).then_some(Obstacle::NotChosen)
 }
 
 /// In all modes but `async`, the primary lets the instance in when it confirms, before commits are held.
 fn is_not_in_succession(case: &Case<'_>) -> Option<Obstacle> {
-    let is_outside = !case.group.succession.contains(case.name) && case.group.terms.mode == Mode::Async;
+    let is_outside =
+        !case.group.succession.contains(case.name) && !case.group.terms.mode.succession_needs_offer();
     is_outside.then_some(Obstacle::NotInSuccession)
 }
 

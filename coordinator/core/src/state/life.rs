@@ -12,8 +12,7 @@ use crate::mutant::{self, Mutant};
 impl Group {
     /// Whether a process with this name and life is the instance.
     pub fn is_itself(&self, name: &InstanceName, life: Option<Life>) -> bool {
-        let counts = |known: &Life| life == Some(*known);
-        self.lives.get(name).is_none_or(counts) || mutant::on(Mutant::CopySpeaks)
+        self.lives.get(name).is_none_or(|logged| life == Some(*logged)) || mutant::on(Mutant::CopySpeaks)
     }
 
     pub(super) fn set_life(

@@ -194,12 +194,13 @@ impl State {
         if !self.nodes.contains_key(&id) {
             return Err(Rejected::UnknownNode { got: id, known: self.nodes.keys().copied().collect() });
         }
-        let governs = |group: &&Group| {
-            let desired = group.desired_electorate.as_ref().unwrap_or(&group.electorate);
-            group.electorate.contains(&id) || desired.contains(&id)
-        };
-        let governed: Vec<GroupName> =
-            self.groups.values().filter(governs).map(|group| group.name.clone()).collect();
+        let mut governed = Vec::new();
+        for group in self.groups.values() {
+            let is_desired = group.desired_electorate.as_ref().is_some_and(|desired| desired.contains(&id));
+            if is_desired || group.electorate.contains(&id) {
+                governed.push(group.name.clone());
+            }
+        }
         if governed.is_empty() { Ok(()) } else { Err(Rejected::NodeGoverns { node: id, governed }) }
     }
 
@@ -213,8 +214,8 @@ impl State {
     fn drain(&mut self, region: &RegionName, drained: bool) -> Result<Applied, Rejected> {
         // The mark of a drained region can be removed even if nothing is left in the region.
         if !self.regions().contains(region) && !self.drained.contains(region) {
-            let known = self.regions().into_iter().cloned().collect();
-            return Err(Rejected::UnknownRegion { got: region.clone(), known });
+            let regions = self.regions().into_iter().cloned().collect();
+            return Err(Rejected::UnknownRegion { got: region.clone(), known: regions });
         }
         let changed = if drained { self.drained.insert(region.clone()) } else { self.drained.remove(region) };
         Ok(if changed { Applied::Region(region.clone()) } else { Applied::Unchanged })

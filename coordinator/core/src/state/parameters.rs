@@ -41,9 +41,9 @@ impl Group {
 /// Refuses what cannot be written into a configuration file, and too much of it. Whether there are such
 /// parameters, and what they can be, is for PostgreSQL to say.
 pub fn check_parameters(parameters: &BTreeMap<String, String>) -> Result<(), Rejected> {
-    let plain = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'_' || c == b'.';
     for (name, value) in parameters {
-        if name.is_empty() || name.len() > MAX_NAME || !name.bytes().all(plain) {
+        let is_plain = name.bytes().all(|c| matches!(c, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'.'));
+        if name.is_empty() || name.len() > MAX_NAME || !is_plain {
             let shown: String = name.chars().take(MAX_NAME).collect();
             return Err(Rejected::BadTerms(format!("{shown:?} is not the name of a PostgreSQL parameter")));
         }

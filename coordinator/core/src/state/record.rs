@@ -3,7 +3,7 @@
 
 use super::{Applied, Change, Group, HISTORY_LENGTH, Rejected};
 use crate::ids::{InstanceName, Position};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{self, Mutant, invariant};
 use crate::quorum::{Electorate, one_step};
 use crate::tail::{TAILS_KEPT, Tail};
 use crate::vote::{Certificate, Reason};
@@ -36,6 +36,10 @@ impl Group {
         self.removed.remove(certificate.named());
         self.stopped.remove(certificate.named());
         self.succession = certificate.rest();
+        invariant!(
+            !self.succession.contains(certificate.named()),
+            "the primary is not in its own succession"
+        );
         self.offered = 0;
         let applied = self.changed();
         self.remember(Change {
@@ -57,8 +61,8 @@ impl Group {
     /// Rule "The log accepts two electorates" in `docs/protocol.md`.
     fn check_electorate(&self, certificate: &Certificate) -> Result<(), Rejected> {
         let (_, got) = certificate.basis();
-        let near = *got == self.electorate || Some(got) == self.former_electorate.as_ref();
-        if near || mutant::on(Mutant::RecordOfAnyElectorate) {
+        let is_accepted = *got == self.electorate || Some(got) == self.former_electorate.as_ref();
+        if is_accepted || mutant::on(Mutant::RecordOfAnyElectorate) {
             return Ok(());
         }
         Err(Rejected::WrongElectorate {
@@ -106,8 +110,11 @@ impl Group {
         };
         // The history may no longer have the change itself. Then the oldest change that is left is the
         // nearest.
-        let at = self.history.iter().rposition(|change| change.epoch <= tail.epoch).unwrap_or(0);
-        let change = self.history.get_mut(at).filter(|_| tail.epoch <= self.epoch).ok_or(stale)?;
+        let index = self.history.iter().rposition(|change| change.epoch <= tail.epoch).unwrap_or(0);
+        let change = match self.history.get_mut(index) {
+            Some(change) if tail.epoch <= self.epoch => change,
+            _ => return Err(stale),
+        };
         change.tails.push(tail.clone());
         let extra = change.tails.len().saturating_sub(TAILS_KEPT);
         change.tails.drain(..extra);

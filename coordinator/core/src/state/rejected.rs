@@ -231,11 +231,11 @@ mod tests {
 
     #[test]
     fn a_refusal_stays_short_with_any_number_of_groups() {
-        let known = (0..10_000).map(|number| GroupName::new(format!("g{number}")).unwrap()).collect();
-        let said = Rejected::UnknownGroup { got: GroupName::new("x").unwrap(), known }.to_string();
+        let groups = (0..10_000).map(|number| GroupName::new(format!("g{number}")).unwrap()).collect();
+        let text = Rejected::UnknownGroup { got: GroupName::new("x").unwrap(), known: groups }.to_string();
         assert!(
-            said.starts_with("no group x: known are g0, g1, ") && said.ends_with("g31 and 9968 more"),
-            "{said}"
+            text.starts_with("no group x: known are g0, g1, ") && text.ends_with("g31 and 9968 more"),
+            "{text}"
         );
     }
 }

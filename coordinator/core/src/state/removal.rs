@@ -97,7 +97,7 @@ impl Group {
         }
         self.stopped.remove(name);
         self.lives.remove(name);
-        let there = self.instances.remove(name).is_some();
-        Ok(if there { self.changed() } else { Applied::Unchanged })
+        let was_member = self.instances.remove(name).is_some();
+        Ok(if was_member { self.changed() } else { Applied::Unchanged })
     }
 }

@@ -31,7 +31,7 @@ impl Group {
         self.check_offer(succession, offer)?;
         // In `async` an offer does not count: the primary made it before the change of the mode, and no
         // longer makes it.
-        let confirmed = offer.filter(|_| self.terms.mode != Mode::Async);
+        let confirmed = if self.terms.mode.succession_needs_offer() { offer } else { None };
         let before = (self.offered, self.offered_under);
         let (offered, under) = confirmed.map_or(before, |offer| (offer.version, offer.tightened));
         let configuration = confirmed.map(Offer::configuration);
@@ -48,7 +48,7 @@ impl Group {
     /// offered them since the mode was last tightened. `async` guarantees nothing.
     pub fn in_force(&self) -> bool {
         let taken = self.offered > 0 && self.configuration.is_some();
-        self.terms.mode != Mode::Async && taken && self.offered_under == self.tightened
+        self.terms.mode.succession_needs_offer() && taken && self.offered_under == self.tightened
     }
 
     /// Whether this is the last offer taken, and nothing beyond it was taken since.
@@ -61,7 +61,7 @@ impl Group {
     /// is not older than the last. An older offer may contain an instance that commits no longer wait for.
     /// Rule "An old succession is refused" in `docs/protocol.md`.
     fn check_offer(&self, succession: &[InstanceName], offer: Option<&Offer>) -> Result<(), Rejected> {
-        if self.terms.mode == Mode::Async || mutant::on(Mutant::SuccessionBeyondOffer) {
+        if !self.terms.mode.succession_needs_offer() || mutant::on(Mutant::SuccessionBeyondOffer) {
             return Ok(());
         }
         let group = self.name.clone();
@@ -92,7 +92,7 @@ impl Group {
         if (self.terms.mode, self.terms.policy) == (mode, policy) {
             return Ok(Applied::Unchanged);
         }
-        let turned = (self.terms.mode == Mode::Async) != (mode == Mode::Async);
+        let turned = self.terms.mode.succession_needs_offer() != mode.succession_needs_offer();
         let tighter = mode.slack() < self.terms.mode.slack();
         (self.terms.mode, self.terms.policy) = (mode, policy);
         let applied = self.changed();

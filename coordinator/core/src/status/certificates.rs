@@ -56,17 +56,17 @@ mod tests {
         let renewal = |in_ms, needs_renewal| {
             renewal(Expiry { in_ms, needs_renewal }, "node.2").map(|problem| problem.text)
         };
-        let said = |ms| renewal(Some(ms), true).unwrap_or_default();
+        let warning = |ms| renewal(Some(ms), true).unwrap_or_default();
         assert_eq!(renewal(Some(1), false), None);
-        assert_eq!(renewal(Some(0), false), Some(said(0)));
+        assert_eq!(renewal(Some(0), false), Some(warning(0)));
         assert_eq!(renewal(None, false), None);
-        let nearly = said(14 * DAY_MS - 1);
+        let nearly = warning(14 * DAY_MS - 1);
         assert!(
             nearly.starts_with("its certificate expires in 13 days: `regent pki renew node.2`"),
             "{nearly}"
         );
-        assert!(said(2 * DAY_MS - 1).contains(" in 1 day: "));
-        assert!(said(1).contains(" in less than a day: "));
-        assert!(said(0).contains("has expired. Nodes and agents still accept it"));
+        assert!(warning(2 * DAY_MS - 1).contains(" in 1 day: "));
+        assert!(warning(1).contains(" in less than a day: "));
+        assert!(warning(0).contains("has expired. Nodes and agents still accept it"));
     }
 }

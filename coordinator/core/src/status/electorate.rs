@@ -40,11 +40,15 @@ pub fn at_risk(group: &GroupName, voters: &[Voter], all: &[Voter]) -> Option<Str
 /// The regions whose loss leaves no majority, if only these voters can vote.
 fn vital_regions(voters: &[Voter], can_vote: impl Fn(&Voter) -> bool) -> Vec<&str> {
     let regions: BTreeSet<&RegionName> = voters.iter().filter_map(|voter| voter.region.as_ref()).collect();
-    let left = |region: &RegionName| {
-        voters.iter().filter(|voter| can_vote(voter) && voter.region.as_ref() != Some(region)).count()
-    };
-    let needed = majority(voters.len());
-    regions.into_iter().filter(|region| left(region) < needed).map(RegionName::as_str).collect()
+    let mut vital = Vec::new();
+    for region in regions {
+        let survivors =
+            voters.iter().filter(|voter| can_vote(voter) && voter.region.as_ref() != Some(region));
+        if survivors.count() < majority(voters.len()) {
+            vital.push(region.as_str());
+        }
+    }
+    vital
 }
 
 /// The advice to start so many of the nodes that are away.
@@ -104,9 +108,9 @@ mod tests {
         let (orders, all) = (GroupName::new("orders").unwrap(), voters(&["east", "west", "eu"]));
         for (regions, expected) in table {
             let voters = voters(regions);
-            let said = at_risk(&orders, &voters, &all).unwrap_or_default();
+            let warning = at_risk(&orders, &voters, &all).unwrap_or_default();
             let advice = "Let nodes of more regions govern the group: `regent electorate orders NODE,...`";
-            assert_eq!(said.trim_end_matches(advice), expected, "{regions:?}");
+            assert_eq!(warning.trim_end_matches(advice), expected, "{regions:?}");
             // No other electorate would be better.
             let built_so = expected.contains("too few nodes");
             assert_eq!(

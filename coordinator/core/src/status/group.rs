@@ -69,12 +69,12 @@ impl<'a> Look<'a> {
     }
 
     pub fn voters(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> Vec<Voter> {
-        let voter = |id: &NodeId| Voter {
+        let voters = nodes.into_iter().map(|id| Voter {
             id: *id,
             region: self.sight.state.nodes.get(id).map(|node| node.region.clone()),
             reachable: self.sight.reached.contains(id),
-        };
-        nodes.into_iter().map(voter).collect()
+        });
+        voters.collect()
     }
 
     /// After the start of this node, agents first need time to connect.
@@ -199,8 +199,8 @@ impl<'a> Look<'a> {
 
 /// The time until then, in milliseconds. Negative if it has passed.
 pub fn millis_until(then_unix_ms: u64, now_unix_ms: u64) -> i64 {
-    let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
-    signed(then_unix_ms) - signed(now_unix_ms)
+    let [then, now] = [then_unix_ms, now_unix_ms].map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
+    then - now
 }
 
 fn reported<'a>(instance: &'a InstanceName, troubles: &'a [Trouble]) -> impl Iterator<Item = Problem> + 'a {

@@ -121,8 +121,8 @@ kinds! {
 
 impl From<&str> for ProblemKind {
     fn from(word: &str) -> ProblemKind {
-        let known = ProblemKind::ALL.iter().find(|kind| kind.word() == word);
-        known.copied().unwrap_or(ProblemKind::Other)
+        let found = ProblemKind::ALL.iter().find(|kind| kind.word() == word);
+        found.copied().unwrap_or(ProblemKind::Other)
     }
 }
 

@@ -127,11 +127,11 @@ pub fn texts<'a>(
 /// The texts that programs of earlier releases get of a group. They take each of them for a problem, and find those of
 /// pauses and certificates by themselves.
 pub fn troubles(problems: &[Problem]) -> Vec<String> {
-    let has_text = |problem: &&Problem| {
+    let with_text = problems.iter().filter(|problem| {
         let is_found = matches!(problem.kind, ProblemKind::Paused | ProblemKind::CertificateExpires);
         problem.degree == Degree::Problem && !is_found
-    };
-    texts(problems.iter().filter(has_text), Problem::in_words)
+    });
+    texts(with_text, Problem::in_words)
 }
 
 /// What a node knows when it looks for problems.

@@ -14,14 +14,16 @@ use std::time::Duration;
 
 /// When a wait ends that began before a restart of the witness. When it began is not known any more.
 pub(super) fn end_after_restart(absence: Option<&Absence>, now: Time) -> Time {
-    let known = absence.filter(|_| !mutant::on(Mutant::AbsenceForgotten));
-    known.map_or(Time::ZERO, |absence| now + outlived(absence.length))
+    match absence {
+        Some(absence) if !mutant::on(Mutant::AbsenceForgotten) => now + outlived(absence.length),
+        _ => Time::ZERO,
+    }
 }
 
 impl GroupWitness {
     /// The agent that this witness waits for now.
     pub fn absence(&self, now: Time) -> Option<&Absence> {
-        self.durable.absence.as_ref().filter(|_| now < self.absent_until)
+        if now < self.absent_until { self.durable.absence.as_ref() } else { None }
     }
 
     /// Whether this witness casts no vote, because it waits for an agent. A vote for that agent's instance
@@ -41,14 +43,14 @@ impl GroupWitness {
         out: &mut Vec<Effect>,
     ) -> Duration {
         let length = asked.min(*TTL_RANGE.end());
-        let known = self.durable.absence.as_ref();
-        let same = known.is_some_and(|known| {
-            let run = (&known.holder, known.seq.incarnation) == (&report.instance, report.seq.incarnation);
-            run && known.epoch == epoch && known.length >= length
+        let former = self.durable.absence.as_ref();
+        let same = former.is_some_and(|former| {
+            let run = (&former.holder, former.seq.incarnation) == (&report.instance, report.seq.incarnation);
+            run && former.epoch == epoch && former.length >= length
         });
         if !same {
             // An earlier wait may still run, so it is not shortened.
-            let length = known.map_or(length, |known| known.length.max(length));
+            let length = former.map_or(length, |former| former.length.max(length));
             let (holder, seq) = (report.instance.clone(), report.seq);
             self.durable.absence = Some(Absence { epoch, holder, seq, length });
             out.push(self.persist());
@@ -61,12 +63,10 @@ impl GroupWitness {
 
     /// Ends the wait if the agent is back and has written its gate anew.
     pub fn end_wait(&mut self, report: &Report, out: &mut Vec<Effect>) {
-        let renewed = report.gate_renewed || mutant::on(Mutant::AbsenceCutShort);
-        let over = |absence: &Absence| {
-            let later = report.away.is_none() && report.seq > absence.seq;
-            renewed && later && report.instance == absence.holder
-        };
-        if self.durable.absence.as_ref().is_some_and(over) {
+        let Some(absence) = &self.durable.absence else { return };
+        let is_renewed = report.gate_renewed || mutant::on(Mutant::AbsenceCutShort);
+        let is_later = report.away.is_none() && report.seq > absence.seq;
+        if is_renewed && is_later && report.instance == absence.holder {
             self.forget_absence(out);
         }
     }

@@ -41,8 +41,8 @@ impl Basis {
             let others = self.rest.iter().filter(|name| *name != named);
             return Some((self.epoch.next(), others.cloned().collect()));
         }
-        let at = self.rest.iter().position(|name| name == named)?;
-        Some((self.epoch.next(), self.rest[at + 1..].to_vec()))
+        let index = self.rest.iter().position(|name| name == named)?;
+        Some((self.epoch.next(), self.rest[index + 1..].to_vec()))
     }
 }
 
@@ -51,9 +51,11 @@ impl GroupWitness {
     /// Rule "The last vote limits the next" in `docs/protocol.md`.
     pub fn basis(&self) -> Option<Basis> {
         let group = &self.durable.group;
-        let binds = |link: &&Link| link.epoch > group.epoch && !self.void(link);
-        let said = self.durable.chain.iter().rev().find(binds);
-        if let Some(link) = said.filter(|_| !mutant::on(Mutant::ChainIgnored)) {
+        let binding_link =
+            self.durable.chain.iter().rfind(|link| link.epoch > group.epoch && !self.void(link));
+        if let Some(link) = binding_link
+            && !mutant::on(Mutant::ChainIgnored)
+        {
             let Link { epoch, named, since, rest, .. } = link.clone();
             return Some(Basis { epoch, owner: named, since, rest });
         }

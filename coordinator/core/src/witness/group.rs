@@ -147,7 +147,7 @@ pub(super) struct GroupWitness {
 
 impl GroupWitness {
     pub fn new(id: NodeId, durable: Durable, now: Time) -> GroupWitness {
-        let own = durable.chain.last().and_then(|link| link.vote.clone());
+        let own_vote = durable.chain.last().and_then(|link| link.vote.clone());
         let no_wait = mutant::on(Mutant::NoRestartWait);
         let restart_wait = if no_wait { Duration::ZERO } else { outlived(durable.max_ttl) };
         GroupWitness {
@@ -158,7 +158,7 @@ impl GroupWitness {
             pending: None,
             heard: BTreeMap::new(),
             greeted: BTreeMap::new(),
-            votes: own.map(|vote| (id, vote)).into_iter().collect(),
+            votes: own_vote.map(|vote| (id, vote)).into_iter().collect(),
             restless: 0,
             released: None,
             decided: None,
@@ -207,11 +207,11 @@ impl GroupWitness {
     }
 
     pub fn persist(&self) -> Effect {
-        let mut kept = self.durable.clone();
+        let mut record = self.durable.clone();
         if mutant::on(Mutant::FloorNotDurable) {
-            kept.floor = Epoch(1);
+            record.floor = Epoch(1);
         }
-        Effect::Persist(Box::new(kept))
+        Effect::Persist(Box::new(record))
     }
 
     /// Another process than the named instance that holds a running promise, by the name of its instance.
@@ -286,22 +286,24 @@ impl GroupWitness {
 
     /// Confirms a report, and tells its sender what it should know of the primary.
     pub fn answer(&self, report: &Report, refused: Option<Refusal>, now: Time) -> ToAgent {
-        let said = self.owner().and_then(|owner| self.hears(owner, now));
-        let primary = said.filter(|said| said.role == Role::Primary);
+        let owner_report = self.owner().and_then(|owner| self.hears(owner, now));
+        let primary = owner_report.filter(|owner_report| owner_report.role == Role::Primary);
         ToAgent::Heard {
             group: report.group.clone(),
             seq: report.seq,
             refused,
             promoted: self.promoted(),
-            ahead: primary.map_or(Lsn(0), |said| said.position.received),
+            ahead: primary.map_or(Lsn(0), |owner_report| owner_report.position.received),
         }
     }
 
     /// The floor, if the instance named for it has reported that it is primary in that epoch; else 0.
     pub fn promoted(&self) -> Epoch {
-        let said = self.owner().and_then(|owner| self.heard.get(owner)).map(|heard| &heard.report);
+        let owner_report = self.owner().and_then(|owner| self.heard.get(owner)).map(|heard| &heard.report);
         let floor = self.floor();
-        let works = said.is_some_and(|said| said.role == Role::Primary && said.claims == Some(floor));
+        let works = owner_report.is_some_and(|owner_report| {
+            owner_report.role == Role::Primary && owner_report.claims == Some(floor)
+        });
         if works { floor } else { Epoch(0) }
     }
 
@@ -440,8 +442,8 @@ impl GroupWitness {
 
     /// Keeps a decision that is new here, and tells agents and watchers. Returns whether it was new.
     pub fn learn(&mut self, certificate: Certificate, out: &mut Vec<Effect>) -> bool {
-        let known = self.decided.as_ref().map_or(Epoch(0), Certificate::epoch);
-        if certificate.epoch() <= known.max(self.durable.group.last_epoch()) {
+        let decided_epoch = self.decided.as_ref().map_or(Epoch(0), Certificate::epoch);
+        if certificate.epoch() <= decided_epoch.max(self.durable.group.last_epoch()) {
             return false;
         }
         self.decided = Some(certificate.clone());

@@ -19,12 +19,11 @@ pub(super) fn end_after_restart(durable: &Durable, now: Time) -> Time {
 impl GroupWitness {
     /// Compares the lives in a newer state of the group with those that this witness went by.
     pub fn notice_lives(&mut self, newer: &Group, now: Time) {
-        let other = |name: &&InstanceName| {
-            let before = self.durable.group.lives.get(*name);
-            before.is_some() && newer.lives.get(*name).is_some_and(|life| Some(life) != before)
-        };
-        let renewed: Vec<InstanceName> = newer.lives.keys().filter(other).cloned().collect();
-        for name in renewed {
+        for (name, life) in &newer.lives {
+            if self.durable.group.lives.get(name).is_none_or(|former| former == life) {
+                continue;
+            }
+            let name = name.clone();
             // The new process counts its reports by itself.
             self.heard.remove(&name);
             let promise = self.promise.as_ref().filter(|promise| promise.holder == name);
@@ -49,13 +48,14 @@ impl GroupWitness {
 
     /// The greeted processes that do not speak for their instance yet.
     pub fn booted(&self) -> BTreeMap<InstanceName, Life> {
-        let waits = |(name, life): &(&InstanceName, &Life)| !self.durable.group.is_itself(name, Some(**life));
-        self.greeted.iter().filter(waits).map(|(name, life)| (name.clone(), *life)).collect()
+        let waiting =
+            self.greeted.iter().filter(|(name, life)| !self.durable.group.is_itself(name, Some(**life)));
+        waiting.map(|(name, life)| (name.clone(), *life)).collect()
     }
 
     /// The instance with a former life that may still hold a promise.
     pub fn former_life(&self, now: Time) -> Option<&InstanceName> {
-        self.durable.former_life.as_ref().filter(|_| now < self.former_until)
+        if now < self.former_until { self.durable.former_life.as_ref() } else { None }
     }
 
     pub fn expire_former_life(&mut self, now: Time, out: &mut Vec<Effect>) {

@@ -98,8 +98,10 @@ impl Hash for Witness {
 impl Witness {
     /// A witness that has just started, with what it had made durable before.
     pub fn new(id: NodeId, durable: impl IntoIterator<Item = Durable>, now: Time) -> Witness {
-        let group = |durable: Durable| (durable.group.name.clone(), GroupWitness::new(id, durable, now));
-        let groups: BTreeMap<_, _> = durable.into_iter().map(group).collect();
+        let mut groups = BTreeMap::new();
+        for record in durable {
+            groups.insert(record.group.name.clone(), GroupWitness::new(id, record, now));
+        }
         let mut timers = Schedule::default();
         groups.keys().for_each(|group| timers.add(group, now));
         Witness { id, started: now, stepped: now, groups, timers }

@@ -5,7 +5,7 @@ use super::group::{GroupWitness, Link};
 use crate::ids::{Epoch, InstanceName};
 use crate::lease::Promise;
 use crate::message::{Refusal, Report, ToAgent};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{self, Mutant, invariant};
 use crate::time::Time;
 use crate::vote::Certificate;
 
@@ -15,6 +15,10 @@ impl GroupWitness {
         if let Err(refusal) = self.may_promise(report, epoch, now) {
             return self.answer(report, Some(refusal), now);
         }
+        invariant!(
+            self.other_holder(&report.instance, now).is_none(),
+            "promises to two instances never overlap"
+        );
         let mut ttl = self.durable.group.terms.ttl;
         self.promise_until(epoch, &report.instance, now + ttl);
         if let Some(asked) = report.away {
@@ -33,14 +37,18 @@ impl GroupWitness {
     /// shorter, and the instance counts on the one that ends last.
     /// Rule "A shorter ttl ends no promise" in `docs/protocol.md`.
     pub fn promise_until(&mut self, epoch: Epoch, holder: &InstanceName, until: Time) {
-        let earlier = self.promise.as_ref().filter(|promise| promise.holder == *holder);
-        let earlier = earlier.filter(|_| !mutant::on(Mutant::PromiseCutShort));
-        let until = earlier.map_or(until, |promise| promise.until.max(until));
+        invariant!(epoch >= self.floor(), "no promise is for an epoch below the floor");
+        let until = match &self.promise {
+            Some(earlier) if earlier.holder == *holder && !mutant::on(Mutant::PromiseCutShort) => {
+                earlier.until.max(until)
+            }
+            _ => until,
+        };
         self.promise = Some(Promise { epoch, holder: holder.clone(), until });
     }
 
     fn may_promise(&self, report: &Report, epoch: Epoch, now: Time) -> Result<(), Refusal> {
-        let who = &report.instance;
+        let claimant = &report.instance;
         let group = &self.durable.group;
         if !self.is_member() {
             return Err(Refusal::NotInElectorate);
@@ -48,12 +56,12 @@ impl GroupWitness {
         if epoch < self.floor() && !mutant::on(Mutant::StaleEpochGranted) {
             return Err(Refusal::Stale { floor: self.floor() });
         }
-        let log_says = group.epoch == epoch && group.primary.as_ref() == Some(who);
+        let is_logged = group.epoch == epoch && group.primary.as_ref() == Some(claimant);
         let link = self.link().filter(|link| link.epoch == epoch);
         match link {
-            _ if log_says => {}
+            _ if is_logged => {}
             None => return Err(Refusal::NoWord),
-            Some(link) if link.named != *who => {
+            Some(link) if link.named != *claimant => {
                 return Err(Refusal::NamedOther { named: link.named.clone() });
             }
             // After a restart, a forgotten promise may still run. Only the log's decision and the witness's
@@ -61,8 +69,9 @@ impl GroupWitness {
             Some(link) if link.vote.is_none() && self.young(now) => return Err(Refusal::Young),
             Some(_) => {}
         }
-        let other = self.other_holder(who, now);
-        if let Some(holder) = other.filter(|_| !mutant::on(Mutant::PromiseWhileAnotherRuns)) {
+        if let Some(holder) = self.other_holder(claimant, now)
+            && !mutant::on(Mutant::PromiseWhileAnotherRuns)
+        {
             return Err(Refusal::Promised { holder: holder.clone() });
         }
         if self.pending_bars(report, epoch, now) {
@@ -80,12 +89,12 @@ impl GroupWitness {
     /// follow the same rules as all others. This ends one ttl after the vote, so that an instance that never
     /// claims does not hold up others for long.
     pub fn answered_epoch(&self, report: &Report, now: Time) -> Option<Epoch> {
-        let named = || {
-            let link = self.link().filter(|link| link.vote.is_some() && link.named == report.instance)?;
-            let early = self.voted_within(self.durable.group.terms.ttl, now);
-            (early && report.declined < link.epoch).then_some(link.epoch)
-        };
-        report.claims.or_else(named)
+        if report.claims.is_some() {
+            return report.claims;
+        }
+        let link = self.link().filter(|link| link.vote.is_some() && link.named == report.instance)?;
+        let is_early = self.voted_within(self.durable.group.terms.ttl, now);
+        (is_early && report.declined < link.epoch).then_some(link.epoch)
     }
 
     /// A claim without a lease must not keep a requested vote waiting for ever.

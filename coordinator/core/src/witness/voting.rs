@@ -2,11 +2,12 @@
 //! vote goes through `GroupWitness::vote`.
 
 use super::Effect;
+use super::basis::Basis;
 use super::group::{GroupWitness, Link};
 use crate::fitness::fitness_for_vote;
 use crate::ids::{Epoch, InstanceName};
 use crate::message::{Release, Report, Solicit, ToAgent, ToNode};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{self, Mutant, invariant};
 use crate::succession::has_turned;
 use crate::time::Time;
 use crate::vote::{Certificate, Reason, Vote};
@@ -30,6 +31,8 @@ impl GroupWitness {
         out: &mut Vec<Effect>,
     ) -> bool {
         let Some((since, rest)) = self.may_vote(epoch, named, now) else { return false };
+        invariant!(epoch > self.floor(), "a vote raises the floor");
+        invariant!(!rest.contains(named), "the named instance is not its own heir");
         let group = &self.durable.group;
         let vote = Vote {
             group: group.name.clone(),
@@ -66,10 +69,10 @@ impl GroupWitness {
     }
 
     fn may_vote(&self, epoch: Epoch, named: &InstanceName, now: Time) -> Option<(Epoch, Vec<InstanceName>)> {
-        let above = self.is_new(epoch, named);
-        let free = self.other_holder(named, now).is_none() || mutant::on(Mutant::VoteWhilePromiseRuns);
-        let settled = !self.young(now) || Some(named) == self.owner();
-        if !(self.is_member() && above && free && settled) || self.withholds_votes(now) {
+        let is_above = self.is_new(epoch, named);
+        let is_free = self.other_holder(named, now).is_none() || mutant::on(Mutant::VoteWhilePromiseRuns);
+        let is_settled = !self.young(now) || Some(named) == self.owner();
+        if !(self.is_member() && is_above && is_free && is_settled) || self.withholds_votes(now) {
             return None;
         }
         self.basis()?.naming(named)
@@ -120,20 +123,31 @@ impl GroupWitness {
     fn candidate(&self, silent: bool, now: Time) -> Option<InstanceName> {
         let next = self.floor().next();
         let basis = self.basis()?;
-        let owner = self.heard.get(&basis.owner).map(|heard| &heard.report);
-        let turned = |name: &&InstanceName| {
-            let reported = |name: &InstanceName| self.heard.get(name).map(|heard| &heard.report);
-            self.hears(name, now).is_some_and(|report| has_turned(report, basis.since, owner, reported))
-        };
-        let mut able =
-            basis.rest.iter().filter(|name| !fitness_for_vote(self.hears(name, now), next).is_unfit());
-        let first = able.clone().find(turned).or_else(|| able.next());
-        if let Some(name) = first {
+        let mut first_fit = None;
+        for name in &basis.rest {
+            if fitness_for_vote(self.hears(name, now), next).is_unfit() {
+                continue;
+            }
+            if self.has_turned_to_owner(name, &basis, now) {
+                return Some(name.clone());
+            }
+            first_fit.get_or_insert(name);
+        }
+        if let Some(name) = first_fit {
             return Some(name.clone());
         }
-        let usable = |report: &Report| report.declined < next && self.durable.group.holds_data(report.role);
-        let back = self.hears(&basis.owner, now).is_some_and(usable);
-        (silent && back).then_some(basis.owner)
+        let owner = self.hears(&basis.owner, now)?;
+        let is_usable = owner.declined < next && self.durable.group.holds_data(owner.role);
+        (silent && is_usable).then_some(basis.owner)
+    }
+
+    fn has_turned_to_owner(&self, name: &InstanceName, basis: &Basis, now: Time) -> bool {
+        let Some(report) = self.hears(name, now) else { return false };
+        has_turned(report, basis.since, self.last_report(&basis.owner), |other| self.last_report(other))
+    }
+
+    fn last_report(&self, name: &InstanceName) -> Option<&Report> {
+        self.heard.get(name).map(|heard| &heard.report)
     }
 
     pub fn heard_vote(&mut self, vote: Vote, now: Time, out: &mut Vec<Effect>) {
@@ -141,8 +155,7 @@ impl GroupWitness {
         if vote.witness == self.id || !self.durable.group.counts_vote(&vote) {
             return;
         }
-        let newer = |known: &Vote| known.floor < vote.floor;
-        if self.votes.get(&vote.witness).is_none_or(newer) {
+        if self.votes.get(&vote.witness).is_none_or(|last| last.floor < vote.floor) {
             self.count(vote, out);
         }
         self.join(self.silent(now), now, out);
@@ -159,8 +172,8 @@ impl GroupWitness {
             .collect();
         ahead.sort_by(|a, b| b.floor.cmp(&a.floor).then(a.witness.cmp(&b.witness)));
         ahead.into_iter().any(|vote| {
-            let own = self.link().is_some_and(|link| link.named == vote.named);
-            (silent || own) && self.vote(vote.floor, &vote.named, Reason::Joined, now, out)
+            let has_named_it = self.link().is_some_and(|link| link.named == vote.named);
+            (silent || has_named_it) && self.vote(vote.floor, &vote.named, Reason::Joined, now, out)
         })
     }
 

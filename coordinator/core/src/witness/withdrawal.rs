@@ -8,7 +8,6 @@ use crate::ids::{Epoch, InstanceName};
 use crate::level::Level;
 use crate::message::{Report, ToAgent};
 use crate::mutant::{self, Mutant};
-use crate::replication::Mode;
 use crate::state::Group;
 use crate::tags::never_promoted;
 use crate::time::Time;
@@ -29,18 +28,22 @@ impl Withdrawal {
     /// Whether this still limits what the log says.
     pub fn binds(&self, group: &Group) -> bool {
         let logged = group.offered >= self.version || mutant::on(Mutant::OldOfferRestores);
-        group.epoch == self.epoch && group.terms.mode != Mode::Async && !logged
+        group.epoch == self.epoch && group.terms.mode.succession_needs_offer() && !logged
     }
 
     /// The standbys that may take over: first those in the log, in its order. The others have every commit as
     /// well, or the primary would not have offered them.
     pub fn succession(&self, group: &Group) -> Vec<InstanceName> {
-        let logged = group.succession.iter().filter(|name| self.members.contains(*name));
-        let able = |name: &InstanceName| {
-            group.instances.contains_key(name) && !group.lets_go_of(name) && !never_promoted(group, name)
-        };
-        let new = |name: &&InstanceName| !group.succession.contains(name) && able(name);
-        logged.chain(self.members.iter().filter(new)).cloned().collect()
+        let mut succession = group.succession.clone();
+        succession.retain(|name| self.members.contains(name));
+        for name in &self.members {
+            let can_take_over =
+                group.instances.contains_key(name) && !group.lets_go_of(name) && !never_promoted(group, name);
+            if can_take_over && !group.succession.contains(name) {
+                succession.push(name.clone());
+            }
+        }
+        succession
     }
 }
 
@@ -51,7 +54,7 @@ impl GroupWitness {
         let group = &self.durable.group;
         let (epoch, primary) = (group.epoch, group.primary.as_ref());
         let leads = report.claims == Some(epoch) && primary == Some(&report.instance);
-        let confirmed = group.terms.mode != Mode::Async;
+        let confirmed = group.terms.mode.succession_needs_offer();
         if !leads || !confirmed || self.link().is_some() || report.level < Level::THIRD {
             return;
         }
@@ -75,11 +78,12 @@ impl GroupWitness {
     fn withdraw(&mut self, report: &Report, silent: &BTreeSet<InstanceName>, out: &mut Vec<Effect>) {
         let Some(offer) = &report.offer else { return };
         let group = &self.durable.group;
-        let left_out = |name: &InstanceName| silent.contains(name) && !offer.members.contains(name);
+        let drops_silent =
+            group.succession.iter().any(|name| silent.contains(name) && !offer.members.contains(name));
         // In `quorum` the heir goes by a configuration, which only the log has. An offer from another change of
         // the mode may be forgotten when this witness applies that change.
         let fits = offer.count.is_none() && offer.tightened == group.tightened;
-        if !fits || offer.version <= self.durable.offered() || !group.succession.iter().any(left_out) {
+        if !fits || offer.version <= self.durable.offered() || !drops_silent {
             return;
         }
         let (epoch, version, members) = (group.epoch, offer.version, offer.members.clone());

@@ -62,7 +62,7 @@ fn primaries_are_moved_out_a_few_at_a_time() {
         state.apply(&mark(place, true)).expect("as it should be");
     }
     let first = moves(&state, &view, now);
-    let to: Vec<&InstanceName> = first.iter().map(|(_, wish)| &wish.to).collect();
+    let to: Vec<&InstanceName> = first.iter().map(|(_, wish)| wish.change.target()).collect();
     assert_eq!(to, vec![&instance("c"); AT_ONCE], "out of the region, and not into another that is drained");
     for (group, wish) in first {
         view.ask_hand_over(&group, wish, now);

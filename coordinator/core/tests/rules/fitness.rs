@@ -274,7 +274,7 @@ fn a_parameter_is_raised_on_the_standbys_first() {
         let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
         let plan =
             regent_core::restart::check(known, view.group(&group()), &instance(of), wish, |_| None, NOW);
-        plan.map(|plan| plan.wish.to).map_err(|why| why.to_string())
+        plan.map(|plan| plan.wish.change.target().clone()).map_err(|why| why.to_string())
     };
     for (b, c, raise) in [
         (LOW, LOW, "max_connections = 300 on b; max_connections = 300 on c"),

@@ -4,7 +4,7 @@ use super::*;
 use regent_core::agent::Upstream;
 use regent_core::fitness::Trouble;
 use regent_core::ids::Lsn;
-use regent_core::message::{HandOver, Progress, Step};
+use regent_core::message::{HandOver, PlannedChange, Progress, Step};
 use regent_core::restart::{How, check};
 use regent_core::subscriber::SlowSubscribers;
 use regent_core::switchover::{Refused, WAIT, Wish};
@@ -16,10 +16,9 @@ const MS: u64 = 1_000_000;
 fn ask(of: &str, epoch: u64, ticket: u64) -> agent::Event {
     let wish = HandOver {
         epoch: Epoch(epoch),
-        to: instance(of),
+        change: PlannedChange::Restart { instance: instance(of) },
         ticket,
         wait: WAIT,
-        restart: true,
         is_forced: false,
     };
     agent::Event::Heard(NodeId(1), ToAgent::HandOver { group: group(), wish })
@@ -241,7 +240,8 @@ fn a_primary_that_would_keep_commits_waiting_for_too_long_is_moved_first() {
     view.ask_hand_over(&group(), first.clone(), now);
     let second = plan(&state, &view, "b").expect_err("one at a time").to_string();
     assert_eq!(second, "a of group g is being restarted; see `regent status`");
-    let progress = |step| Progress { ticket: first.ticket, to: first.to.clone(), step, why: String::new() };
+    let progress =
+        |step| Progress { ticket: first.ticket, to: first.change.target().clone(), step, why: String::new() };
     for (step, free) in [(Step::Starting, false), (Step::Restarted, true)] {
         let mut heard = report("a", 2);
         (heard.role, heard.claims, heard.leased) = (Role::Primary, Some(Epoch(1)), true);
@@ -267,10 +267,9 @@ fn an_agent_that_restarts_is_not_asked_to_restart_its_postgres_again() {
     let now = Time(60_000 * MS);
     let wish = HandOver {
         epoch: Epoch(1),
-        to: instance("b"),
+        change: PlannedChange::Restart { instance: instance("b") },
         ticket: 7,
         wait: WAIT,
-        restart: true,
         is_forced: false,
     };
     let mut view = View::default();
@@ -281,7 +280,8 @@ fn an_agent_that_restarts_is_not_asked_to_restart_its_postgres_again() {
     };
     assert!(asked(&view), "no agent has begun it");
     for step in [Some(Step::Stopping), Some(Step::Restarted), None] {
-        let progress = |step| Progress { ticket: 7, to: wish.to.clone(), step, why: String::new() };
+        let progress =
+            |step| Progress { ticket: 7, to: wish.change.target().clone(), step, why: String::new() };
         view.report(&Report { hand_over: step.map(progress), ..report("b", 1) }, now);
         assert!(!asked(&view), "{step:?}");
     }

@@ -5,7 +5,7 @@ use super::switchover::{MIB, called_off, closes, done, reached, seen, starts};
 use super::*;
 use regent_core::archive::Archive;
 use regent_core::ids::Lsn;
-use regent_core::message::HandOver;
+use regent_core::message::{HandOver, PlannedChange};
 use regent_core::restart::How;
 use regent_core::setup::{Capacity, Setup};
 use regent_core::subscriber::{SlowSubscribers, Subscriber};
@@ -37,10 +37,12 @@ enum Change {
 /// The agent after its checkpoint, with b up to date, and the effects since the checkpoint.
 fn prepared(change: Change, look: &agent::Event) -> (Agent, Vec<agent::Effect>) {
     let (mut agent, _) = in_office(primary());
-    let restart = change == Change::Restart;
-    let to = instance(if restart { "a" } else { "b" });
-    let wish =
-        HandOver { epoch: Epoch(1), to, ticket: 7, wait: WAIT, restart, is_forced: change == Change::Forced };
+    let is_forced = change == Change::Forced;
+    let planned = match change {
+        Change::Restart => PlannedChange::Restart { instance: instance("a") },
+        _ => PlannedChange::Switchover { to: instance("b") },
+    };
+    let wish = HandOver { epoch: Epoch(1), change: planned, ticket: 7, wait: WAIT, is_forced };
     let request = agent::Event::Heard(NodeId(1), ToAgent::HandOver { group: group(), wish });
     let checkpoint = starts(&agent.step(request, Time::ZERO)).expect("a checkpoint begins");
     if change == Change::Shutdown {

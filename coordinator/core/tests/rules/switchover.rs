@@ -5,7 +5,7 @@ use super::*;
 use regent_core::archive::{self, Archive};
 use regent_core::fitness::Trouble;
 use regent_core::ids::Lsn;
-use regent_core::message::{HandOver, Progress, Step};
+use regent_core::message::{HandOver, PlannedChange, Progress, Step};
 use regent_core::plan::HAND_OVER_PATIENCE;
 use regent_core::subscriber::SlowSubscribers;
 use regent_core::switchover::{Refused, WAIT, Wish, check};
@@ -16,8 +16,13 @@ pub const MIB: u64 = 1 << 20;
 const MS: u64 = 1_000_000;
 
 fn wish(ticket: u64) -> ToAgent {
-    let wish =
-        HandOver { epoch: Epoch(1), to: instance("b"), ticket, wait: WAIT, restart: false, is_forced: false };
+    let wish = HandOver {
+        epoch: Epoch(1),
+        change: PlannedChange::Switchover { to: instance("b") },
+        ticket,
+        wait: WAIT,
+        is_forced: false,
+    };
     ToAgent::HandOver { group: group(), wish }
 }
 
@@ -382,7 +387,7 @@ fn an_instance_that_cannot_take_over_is_refused_with_the_reason() {
         view.report(&claims(name), now);
     }
     for (to, expected) in [(None, "b"), (Some("b"), "b"), (Some("c"), "c")] {
-        assert_eq!(ask(&view, to).expect("as it should be").wish.to, instance(expected));
+        assert_eq!(ask(&view, to).expect("as it should be").wish.change.target().clone(), instance(expected));
     }
     assert_eq!(ask(&view, Some("a")), Err(Refused::AlreadyPrimary(instance("a"))));
     let unknown = ask(&view, Some("nowhere")).expect_err("unknown").to_string();
@@ -395,7 +400,10 @@ fn an_instance_that_cannot_take_over_is_refused_with_the_reason() {
         lagging,
         "b cannot take over now: it has 20971520 bytes to replay, and at most 16777216 are allowed"
     );
-    assert_eq!(ask(&view, None).expect("the next in the succession").wish.to, instance("c"));
+    assert_eq!(
+        ask(&view, None).expect("the next in the succession").wish.change.target().clone(),
+        instance("c")
+    );
 
     // The reason is a clause of its own, whatever it is about.
     let ill = "pg_rewind failed: no space left".to_owned();
@@ -416,7 +424,8 @@ fn an_instance_that_cannot_take_over_is_refused_with_the_reason() {
     view.ask_hand_over(&group(), first.clone(), now);
     let second = ask(&view, Some("b")).expect_err("under way").to_string();
     assert_eq!(second, "a switchover of group g to c is already under way; see `regent status`");
-    let progress = |step| Progress { ticket: first.ticket, to: first.to.clone(), step, why: String::new() };
+    let progress =
+        |step| Progress { ticket: first.ticket, to: first.change.target().clone(), step, why: String::new() };
     view.report(&Report { hand_over: Some(progress(Step::Stopping)), ..claims("a") }, now);
     assert!(matches!(ask(&view, Some("c")), Err(Refused::UnderWay { .. })));
     view.report(&Report { hand_over: Some(progress(Step::CalledOff)), ..claims("a") }, now);
@@ -460,10 +469,9 @@ fn a_request_that_no_agent_takes_up_is_called_off() {
     let (mut view, asked) = (View::default(), Time(60_000 * MS));
     let wish = HandOver {
         epoch: Epoch(1),
-        to: instance("b"),
+        change: PlannedChange::Switchover { to: instance("b") },
         ticket: 7,
         wait: WAIT,
-        restart: false,
         is_forced: false,
     };
     view.ask_hand_over(&group(), wish, asked);
@@ -518,6 +526,6 @@ fn a_region_stands_for_its_first_standby() {
             now,
         )
     };
-    assert_eq!(ask(&west).expect("as it should be").wish.to, instance("c"));
+    assert_eq!(ask(&west).expect("as it should be").wish.change.target().clone(), instance("c"));
     assert_eq!(ask(&home), Err(Refused::AlreadyPrimary(home.clone())));
 }

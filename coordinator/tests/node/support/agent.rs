@@ -215,15 +215,16 @@ fn hear(node: u64, message: ToAgent, instance: &InstanceName, shared: &Mutex<Sha
         }
     }
     if let ToAgent::HandOver { wish, .. } = &message
-        && wish.restart
+        && wish.change.is_restart()
     {
         let why = shared.words.restarts_not.clone();
         let step = if why.is_empty() { Step::Restarted } else { Step::CalledOff };
-        shared.restarted = Some(Progress { ticket: wish.ticket, to: wish.to.clone(), step, why });
+        shared.restarted =
+            Some(Progress { ticket: wish.ticket, to: wish.change.target().clone(), step, why });
     } else if let ToAgent::HandOver { wish, .. } = &message
         && shared.words.hands_over
     {
-        let release = (wish.epoch.0, wish.to.clone());
+        let release = (wish.epoch.0, wish.change.target().clone());
         shared.releases.retain(|known| *known != release);
         shared.releases.push(release);
         shared.words.claims = None;

@@ -23,23 +23,23 @@ impl Confirmation {
             self.forget_what_was_not_offered(primary);
         }
         let offered = self.confirmers.as_ref().map(|confirmers| &confirmers.offer.members);
-        let wanted = self.standbys.choose(count, offered, alone && !primary.is_long_alone(), primary);
+        let chosen = self.standbys.choose(count, offered, alone && !primary.is_long_alone(), primary);
         // The last confirmer stays if there is no replacement and commits wait anyway. It has every commit,
         // and may be the only heir.
-        let last = wanted.is_empty() && decisions.blocks() && some_may_take_over(offered, decisions);
+        let last = chosen.is_empty() && decisions.blocks() && some_may_take_over(offered, decisions);
         let (carried, heeded) = (self.is_carried(decisions), self.heeded(decisions));
         let Confirmation { confirmers: Some(confirmers), offered, confirmed, tightened, .. } = self else {
             return;
         };
         let has_all =
             |name: &InstanceName| confirmed.contains(name) || mutant::on(Mutant::OfferedUnconfirmed);
-        let ready: BTreeSet<InstanceName> = wanted.iter().filter(|name| has_all(name)).cloned().collect();
+        let ready: BTreeSet<InstanceName> = chosen.iter().filter(|name| has_all(name)).cloned().collect();
         // Confirmers are let go of only when all their replacements have everything. A new primary also waits
         // for the full number: more standbys may still connect.
-        let complete = wanted.len() >= count || primary.now >= primary.since + MOST_ABSENCE;
-        let settled = ready.len() == wanted.len() && complete && !last;
+        let complete = chosen.len() >= count || primary.now >= primary.since + MOST_ABSENCE;
+        let settled = ready.len() == chosen.len() && complete && !last;
         confirmers.names_follow |= confirmers.names.is_empty() && !confirmers.joint.is_empty();
-        confirmers.names.extend(wanted.iter().cloned());
+        confirmers.names.extend(chosen.iter().cloned());
         confirmers.drop_what_was_not_offered();
         let before = &confirmers.offer;
         let members: BTreeSet<InstanceName> =
@@ -59,7 +59,7 @@ impl Confirmation {
         if loose && confirmers.offer.version > 0 && confirmers.offer.count.is_none() {
             confirmers.joint.clear();
             confirmers.names_follow = false;
-            confirmers.names = confirmers.offer.members.iter().chain(&wanted).cloned().collect();
+            confirmers.names = confirmers.offer.members.iter().chain(&chosen).cloned().collect();
             confirmers.in_force = true;
             confirmed.retain(|name| confirmers.names.contains(name));
         }

@@ -4,7 +4,6 @@
 use super::standbys::{MOST_ABSENCE, stays};
 use super::{Confirmation, Primary, next_version, proceeds};
 use crate::agent::decisions::Decisions;
-use crate::ids::InstanceName;
 use crate::mutant::{self, Mutant};
 use crate::replication::{Configuration, Offer};
 use crate::tags::never_promoted;
@@ -91,19 +90,22 @@ impl Confirmation {
     fn wanted_configuration(&self, count: usize, primary: &Primary<'_>) -> Option<Configuration> {
         let group = primary.decisions.group()?;
         let me = primary.decisions.me();
-        let member =
-            |name: &&InstanceName| group.instances.contains_key(*name) && *name != me && stays(group, name);
-        let alone = self.confirmers.as_ref().is_some_and(|of| proceeds(of, primary.decisions));
-        let near = alone && !primary.is_long_alone();
-        let fit = |name: &&InstanceName| member(name) && (!near || self.standbys.has_caught_up(name));
-        let mut members: BTreeSet<InstanceName> =
-            self.standbys.present(primary.now).filter(fit).cloned().collect();
-        let new = primary.now < primary.since + MOST_ABSENCE;
-        let more_may_come = new && members.len() + 1 < group.instances.len();
-        let lost =
-            |name: &InstanceName| self.standbys.is_lost(name) && !mutant::on(Mutant::SilentStandbyCounts);
-        if near || members.iter().any(|name| !lost(name) && !never_promoted(group, name)) {
-            members.retain(|name| !lost(name));
+        let is_alone =
+            self.confirmers.as_ref().is_some_and(|confirmers| proceeds(confirmers, primary.decisions));
+        let must_be_near = is_alone && !primary.is_long_alone();
+        let mut members = BTreeSet::new();
+        for name in self.standbys.present(primary.now) {
+            let is_member = group.instances.contains_key(name) && name != me && stays(group, name);
+            if is_member && (!must_be_near || self.standbys.has_caught_up(name)) {
+                members.insert(name.clone());
+            }
+        }
+        let is_new_primary = primary.now < primary.since + MOST_ABSENCE;
+        let more_may_come = is_new_primary && members.len() + 1 < group.instances.len();
+        let has_heir =
+            members.iter().any(|name| !self.standbys.is_lost(name) && !never_promoted(group, name));
+        if (must_be_near || has_heir) && !mutant::on(Mutant::SilentStandbyCounts) {
+            members.retain(|name| !self.standbys.is_lost(name));
         }
         if more_may_come || (members.is_empty() && primary.decisions.blocks()) {
             return None;
@@ -115,8 +117,9 @@ impl Confirmation {
     /// Whether enough members have what was flushed here at some moment after the gate began to ask for them.
     fn holds_for_what_came_before(&self, wanted: &Configuration, decisions: &Decisions) -> bool {
         let words = self.words(decisions);
-        let asked = self.asked.is_some_and(|asked| asked.confirm == words && asked.rpo.is_none());
-        let there = wanted.members.iter().filter(|name| self.reached.contains(*name)).count();
-        (asked && there >= usize::from(wanted.count)) || mutant::on(Mutant::OfferedUnconfirmed)
+        let is_enforced =
+            self.asked.is_some_and(|is_enforced| is_enforced.confirm == words && is_enforced.rpo.is_none());
+        let caught_up = wanted.members.iter().filter(|name| self.reached.contains(*name)).count();
+        (is_enforced && caught_up >= usize::from(wanted.count)) || mutant::on(Mutant::OfferedUnconfirmed)
     }
 }

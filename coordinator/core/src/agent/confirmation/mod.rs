@@ -52,8 +52,8 @@ impl Waits {
 
     /// Whether a commit that ends at `end` waits for no standby any more.
     pub(super) fn have(&self, end: Lsn, standbys: &BTreeMap<InstanceName, Lsn>) -> bool {
-        let reached = |name: &&InstanceName| standbys.get(*name).is_some_and(|flushed| *flushed >= end);
-        self.places.is_empty() || self.places.iter().flatten().filter(reached).count() >= self.needed()
+        let positions = self.places.iter().flatten().filter_map(|name| standbys.get(name));
+        self.places.is_empty() || positions.filter(|flushed| **flushed >= end).count() >= self.needed()
     }
 }
 
@@ -204,7 +204,6 @@ impl Confirmation {
         decisions: &Decisions,
         incarnation: u64,
     ) {
-        let before = self.confirmers.take().filter(|_| continues);
         self.carried.clear();
         self.heeded.clear();
         self.standbys.forget_silence();
@@ -216,10 +215,11 @@ impl Confirmation {
             let (offered, places) = (self.offered, std::mem::take(&mut self.places));
             *self = Confirmation { offered, places, ..Confirmation::default() };
         }
+        let before = self.confirmers.take();
         let votes = certificate.into_iter().flat_map(Certificate::votes);
         let known_from = votes.map(|vote| vote.revision).max().unwrap_or_default();
-        let known = decisions.group().filter(|group| group.revision >= known_from);
-        if before.is_none() && known.is_some_and(|group| group.terms.mode == Mode::Async) {
+        let recent_group = decisions.group().filter(|group| group.revision >= known_from);
+        if before.is_none() && recent_group.is_some_and(|group| !group.terms.mode.waits_for_standbys()) {
             return;
         }
         let mut confirmers = before.unwrap_or(Confirmers { in_force: true, ..Confirmers::default() });
@@ -254,8 +254,8 @@ impl Confirmation {
 
     /// A witness has promised in the present epoch, and had applied the log up to `revision`.
     pub fn carries(&mut self, witness: NodeId, revision: Revision) {
-        let known = self.carried.entry(witness).or_default();
-        *known = revision.max(*known);
+        let highest = self.carried.entry(witness).or_default();
+        *highest = revision.max(*highest);
     }
 
     /// Whether a majority has promised in this epoch with the revision of the log that is known here, or a
@@ -276,8 +276,8 @@ impl Confirmation {
         now: Time,
     ) {
         self.standbys.hear_of_silence(witness, silent, now);
-        let known = self.heeded.entry(witness).or_default();
-        *known = offered.max(*known);
+        let highest = self.heeded.entry(witness).or_default();
+        *highest = offered.max(*highest);
         // An agent that has lost its record must not use the number of an earlier offer again.
         self.offered = self.offered.max(offered);
     }
@@ -305,21 +305,23 @@ impl Confirmation {
     /// Whether a majority would surely follow a release to that instance. In `sync`, the instance may have to
     /// enter the succession first.
     pub fn surely_nameable(&self, name: &InstanceName, decisions: &Decisions) -> bool {
-        decisions.group().is_some_and(|group| {
-            // Witnesses may go by an offer that the log does not have yet.
-            let open = |offer: &Offer| offer.version > 0 && offer.count.is_none() && !group.has_taken(offer);
-            let settled = !self.offer().as_ref().is_some_and(open);
-            let named = group.succession.contains(name) && settled && self.is_carried(decisions);
-            group.terms.mode == Mode::Async || named
-        })
+        let Some(group) = decisions.group() else { return false };
+        if !group.terms.mode.succession_needs_offer() {
+            return true;
+        }
+        // Witnesses may go by an offer that the log does not have yet.
+        let has_open_offer = self
+            .offer()
+            .is_some_and(|offer| offer.version > 0 && offer.count.is_none() && !group.has_taken(&offer));
+        group.succession.contains(name) && !has_open_offer && self.is_carried(decisions)
     }
 
     /// Maintains the confirmers while this instance is primary: adds standbys, offers them, and lets go of
     /// them. Returns whether the durable state has changed.
     pub fn keep(&mut self, primary: &Primary<'_>) -> bool {
-        let known = self.known(primary.decisions);
-        let known = known.map(|group| (group.terms.mode, group.mode_since, group.tightened));
-        if let Some((mode, _, tightened)) = known {
+        let terms =
+            self.known(primary.decisions).map(|group| (group.terms.mode, group.mode_since, group.tightened));
+        if let Some((mode, _, tightened)) = terms {
             self.tighten(mode, tightened);
         }
         if self.asked.is_some() && self.since.is_none() {
@@ -328,9 +330,9 @@ impl Confirmation {
         if let Some(group) = primary.decisions.group() {
             self.standbys.find_lost(group, primary.now);
         }
-        let Some((mode, mode_since, _)) = known else { return false };
+        let Some((mode, mode_since, _)) = terms else { return false };
         let before = (self.confirmers.clone(), self.places.clone());
-        if mode == Mode::Async {
+        if !mode.waits_for_standbys() {
             self.confirm_no_more(primary);
         } else {
             let confirmers = self.confirmers.get_or_insert_default();
@@ -351,9 +353,10 @@ impl Confirmation {
             self.standbys.note_passed_over(&confirmers.offer, group, primary.now);
         }
         self.settle_joint(primary.decisions);
-        match mode {
-            Mode::Quorum { .. } => self.offer_joint(mode.count(), primary),
-            _ => self.offer_all(mode.count(), primary),
+        if mode.heir_gathers() {
+            self.offer_joint(mode.count(), primary);
+        } else {
+            self.offer_all(mode.count(), primary);
         }
     }
 
@@ -375,8 +378,8 @@ impl Confirmation {
     /// Applies a tighter mode once the gate goes by it. Earlier confirmations came under a weaker mode, and
     /// count no more.
     fn tighten(&mut self, mode: Mode, tightened: Revision) {
-        let slack = |asked: &Requirement| asked.rpo.unwrap_or(Duration::ZERO);
-        if self.tightened != tightened && self.asked.as_ref().is_some_and(|of| slack(of) <= mode.slack()) {
+        let is_enforced = self.asked.is_some_and(|asked| asked.rpo.unwrap_or_default() <= mode.slack());
+        if self.tightened != tightened && is_enforced {
             self.tightened = tightened;
             (self.since, self.mark) = (None, None);
             self.confirmed.clear();
@@ -393,12 +396,12 @@ impl Confirmation {
             return;
         }
         let mark = *self.mark.get_or_insert(seen.position.flushed);
-        let asked = self.asked.map(|asked| asked.confirm).unwrap_or_default();
+        let words = self.asked.map(|requirement| requirement.confirm).unwrap_or_default();
         for (name, _) in seen.standbys.iter().filter(|(_, flushed)| **flushed >= mark) {
             let place = self.places.iter().position(|placed| placed == name);
             let Some(place) = place.filter(|place| *place < MOST_PLACES) else { continue };
-            let kept = self.confirmers.as_ref().is_some_and(|of| of.names.contains(name));
-            if kept && asked.of_all() & bit(place) != 0 {
+            let is_confirmer = self.confirmers.as_ref().is_some_and(|of| of.names.contains(name));
+            if is_confirmer && words.of_all() & bit(place) != 0 {
                 self.confirmed.insert(name.clone());
             }
             self.reached.insert(name.clone());
@@ -422,13 +425,18 @@ impl Confirmation {
     /// When all places are given away, that of an instance that has left the group and that the gate does not
     /// ask for any more.
     fn left_place(&self, confirmers: &BTreeSet<InstanceName>, decisions: &Decisions) -> Option<usize> {
-        let group = decisions.group().filter(|_| self.places.len() >= MOST_PLACES)?;
-        let asked = self.asked.map(|asked| asked.confirm).unwrap_or_default();
-        let left = |(place, name): &(usize, &InstanceName)| {
-            let member = group.instances.contains_key(*name) || confirmers.contains(*name);
-            !member && asked.0.iter().all(|word| word & bit(*place) == 0)
-        };
-        self.places.iter().take(MOST_PLACES).enumerate().find(left).map(|(place, _)| place)
+        if self.places.len() < MOST_PLACES {
+            return None;
+        }
+        let group = decisions.group()?;
+        let words = self.asked.map(|asked| asked.confirm).unwrap_or_default();
+        for (place, name) in self.places.iter().take(MOST_PLACES).enumerate() {
+            let is_member = group.instances.contains_key(name) || confirmers.contains(name);
+            if !is_member && words.0.iter().all(|word| word & bit(place) == 0) {
+                return Some(place);
+            }
+        }
+        None
     }
 
     /// Notes what the gate is told. Returns whether that is new. The gate surely goes by it once the effects
@@ -460,10 +468,8 @@ impl Confirmation {
     /// How old an acknowledged commit may be that the confirmers lack. While the mode is not known, this is
     /// as in `sync`. While the confirmers are let go of, it stays as it was.
     fn rpo(&self, decisions: &Decisions) -> Option<Duration> {
-        match self.known(decisions)?.terms.mode {
-            Mode::Async => self.asked.filter(|_| self.confirmers.is_some()).and_then(|asked| asked.rpo),
-            mode => mode.rpo(),
-        }
+        let mode = self.known(decisions)?.terms.mode;
+        if !mode.waits_for_standbys() && self.confirmers.is_some() { self.asked?.rpo } else { mode.rpo() }
     }
 
     /// Whether PostgreSQL waits for the standbys it should. In `async`, a setting that the agent did not make
@@ -477,8 +483,10 @@ impl Confirmation {
 
     /// The task that makes PostgreSQL wait for the standbys it should, if it does not.
     pub fn next_task(&self, seen: &Observation, decisions: &Decisions) -> Option<(Task, &'static str)> {
-        let task = || (Task::Synchronise(self.waits(decisions)), "commits wait for other standbys now");
-        (!self.is_followed(seen, decisions)).then(task)
+        if self.is_followed(seen, decisions) {
+            return None;
+        }
+        Some((Task::Synchronise(self.waits(decisions)), "commits wait for other standbys now"))
     }
 
     /// What PostgreSQL has to wait for: no more than the gate does. A commit that PostgreSQL wakes too early
@@ -521,9 +529,12 @@ impl Confirmation {
 
     /// The places of these instances, as the gate is told.
     fn bits<'a>(&self, names: impl IntoIterator<Item = &'a InstanceName>) -> u64 {
-        let place = |name: &InstanceName| self.places.iter().position(|placed| placed == name);
-        // Every instance that counts was given a place.
-        names.into_iter().fold(0, |bits, name| bits | place(name).map_or(NOBODY, bit))
+        let mut bits = 0;
+        for name in names {
+            // Every instance that counts was given a place.
+            bits |= self.places.iter().position(|placed| placed == name).map_or(NOBODY, bit);
+        }
+        bits
     }
 
     /// Whether there is an offer that a majority does not surely carry yet. Some witnesses may already go by

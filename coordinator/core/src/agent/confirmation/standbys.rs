@@ -52,6 +52,20 @@ pub(super) struct Standbys {
     lost: BTreeSet<InstanceName>,
 }
 
+/// The standby with the lowest rank is chosen first. An earlier field counts more than all later ones.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_not_successor: bool,
+    was_passed_over: bool,
+    /// It receives from the primary only until it can receive from another standby again.
+    cascades: bool,
+    is_beside_primary: bool,
+    priority: Reverse<i64>,
+    /// How often it is behind others. A standby that is not offered yet has to be clearly better.
+    behind: u64,
+    is_new: bool,
+}
+
 impl Standbys {
     /// Notes which standbys receive.
     pub fn observe(&mut self, seen: &Observation, now: Time) {
@@ -87,14 +101,13 @@ impl Standbys {
     /// Notes which standbys seem to be lost with their region: they make no progress, and a majority of
     /// witnesses does not hear them. PostgreSQL alone would notice that seconds later.
     pub fn find_lost(&mut self, group: &Group, now: Time) {
-        self.silent.retain(|_, (_, at)| now < *at + SILENCE_COUNTS);
-        let silent = |name: &InstanceName| {
-            let by = self.silent.iter().filter(|(_, (silent, _))| silent.contains(name));
-            is_majority(&group.electorate, by.map(|(witness, _)| witness))
-        };
-        let stalled = self.progress.iter().filter(|(_, (_, at))| now >= *at + STALLED);
-        let lost = stalled.filter(|(name, _)| silent(name));
-        self.lost.extend(lost.map(|(name, _)| name.clone()));
+        self.silent.retain(|_, (_, heard_at)| now < *heard_at + SILENCE_COUNTS);
+        for (name, (_, moved_at)) in &self.progress {
+            let witnesses = self.silent.iter().filter(|(_, (silent, _))| silent.contains(name));
+            if now >= *moved_at + STALLED && is_majority(&group.electorate, witnesses.map(|(id, _)| id)) {
+                self.lost.insert(name.clone());
+            }
+        }
     }
 
     /// Whether a standby seems to be lost, and has made no progress since.
@@ -140,32 +153,39 @@ impl Standbys {
         &self,
         count: usize,
         offered: Option<&BTreeSet<InstanceName>>,
-        near: bool,
+        must_be_near: bool,
         primary: &Primary<'_>,
     ) -> BTreeSet<InstanceName> {
         let Some(group) = primary.decisions.group() else { return BTreeSet::new() };
-        let (me, now) = (primary.decisions.identity(), primary.now);
-        let place = |name: &&InstanceName| {
-            let passed = self.passed_over.get(*name).is_some_and(|at| now < *at + PASSED_OVER);
-            let beside = group.instances.get(*name).is_some_and(|at| at.region == me.at.region);
-            let new = !offered.is_some_and(|offered| offered.contains(*name));
-            // It receives from the primary only until it can receive from another standby again.
-            let passing = upstream_of(group, name, &me.instance).is_some();
-            let rank = Reverse(priority(group, name));
-            let behind = primary.seen.behind.get(*name).copied().unwrap_or(UNKNOWN);
-            let far = behind + if new { CLEARLY } else { 0 };
-            (primary.successor != Some(*name), passed, passing, beside, rank, far, new, (*name).clone())
-        };
-        let able = |name: &&InstanceName| {
-            let other = group.instances.contains_key(*name) && **name != me.instance;
-            let fit = !never_promoted(group, name) && stays(group, name);
-            other && fit && (!near || self.has_caught_up(name))
-        };
-        let mut able: Vec<&InstanceName> = self.present(now).filter(able).collect();
-        if near || able.iter().any(|name| !self.is_lost(name)) {
-            able.retain(|name| !self.is_lost(name));
+        let mut candidates = Vec::new();
+        for name in self.present(primary.now) {
+            let is_standby = group.instances.contains_key(name) && name != primary.decisions.me();
+            let can_take_over = !never_promoted(group, name) && stays(group, name);
+            if is_standby && can_take_over && (!must_be_near || self.has_caught_up(name)) {
+                candidates.push(name);
+            }
         }
-        able.sort_by_key(place);
-        able.into_iter().take(count).cloned().collect()
+        if must_be_near || candidates.iter().any(|name| !self.is_lost(name)) {
+            candidates.retain(|name| !self.is_lost(name));
+        }
+        candidates.sort_by_key(|name| {
+            let is_new = !offered.is_some_and(|offered| offered.contains(*name));
+            (self.rank(name, is_new, group, primary), *name)
+        });
+        candidates.into_iter().take(count).cloned().collect()
+    }
+
+    fn rank(&self, name: &InstanceName, is_new: bool, group: &Group, primary: &Primary<'_>) -> Rank {
+        let me = primary.decisions.identity();
+        let behind = primary.seen.behind.get(name).copied().unwrap_or(UNKNOWN);
+        Rank {
+            is_not_successor: primary.successor != Some(name),
+            was_passed_over: self.passed_over.get(name).is_some_and(|time| primary.now < *time + PASSED_OVER),
+            cascades: upstream_of(group, name, &me.instance).is_some(),
+            is_beside_primary: group.instances.get(name).is_some_and(|place| place.region == me.at.region),
+            priority: Reverse(priority(group, name).into()),
+            behind: (behind + if is_new { CLEARLY } else { 0 }).into(),
+            is_new,
+        }
     }
 }

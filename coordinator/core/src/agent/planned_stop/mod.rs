@@ -38,7 +38,7 @@ use super::lease::START_PATIENCE;
 use super::postgres::Postgres;
 use crate::archive::Archive;
 use crate::ids::{Epoch, InstanceName, Lsn};
-use crate::message::{HandOver, Progress, Step};
+use crate::message::{HandOver, PlannedChange, Progress, Step};
 use crate::mutant::{self, Mutant};
 use crate::subscriber::{SlowSubscribers, Subscriber, stay_behind};
 use crate::switchover::WAIT;
@@ -137,8 +137,8 @@ impl Request {
     /// Only a switchover that can still be called off waits for subscribers. Their slots keep the rest in a restart, and
     /// so do slots that the successor has too.
     fn slow_subscribers(&self, seen: &Observation, ends_anyway: bool) -> SlowSubscribers {
-        let is_kept =
-            self.wish.restart || (!seen.subscribers().is_empty() && !stay_behind(seen.subscribers()));
+        let is_kept = self.wish.change.is_restart()
+            || (!seen.subscribers().is_empty() && !stay_behind(seen.subscribers()));
         let cannot_wait = self.wish.is_forced || self.is_from_outside || ends_anyway;
         match (is_kept, cannot_wait) {
             (true, _) => SlowSubscribers::Deferred,
@@ -192,7 +192,7 @@ impl PlannedStop {
 
     pub fn progress(&self) -> Option<Progress> {
         self.request.as_ref().map(|request| {
-            let HandOver { ticket, to, .. } = request.wish.clone();
+            let (ticket, to) = (request.wish.ticket, request.wish.change.target().clone());
             Progress { ticket, to, step: request.step, why: request.why.clone() }
         })
     }
@@ -212,14 +212,13 @@ impl PlannedStop {
         now: Time,
         out: &mut Output,
     ) {
-        let known = self.request.as_ref().is_some_and(|known| known.wish.ticket == wish.ticket);
-        if known || self.is_under_way() {
+        let is_repeated = self.request.as_ref().is_some_and(|last| last.wish.ticket == wish.ticket);
+        if is_repeated || self.is_under_way() {
             return;
         }
-        let first = if wish.restart {
-            restart::first_step(&wish, decisions, postgres)
-        } else {
-            switchover::first_step(&wish, decisions, postgres)
+        let first = match wish.change {
+            PlannedChange::Switchover { .. } => switchover::first_step(&wish, decisions, postgres),
+            PlannedChange::Restart { .. } => restart::first_step(&wish, decisions, postgres),
         };
         if let Some(step) = first {
             self.begin(wish, step, now, out);
@@ -227,9 +226,9 @@ impl PlannedStop {
     }
 
     fn begin(&mut self, wish: HandOver, step: Step, now: Time, out: &mut Output) {
-        out.note(match wish.restart {
-            true => Note::Restarting(wish.epoch),
-            false => Note::HandingOver(wish.epoch, wish.to.clone()),
+        out.note(match &wish.change {
+            PlannedChange::Switchover { to } => Note::HandingOver(wish.epoch, to.clone()),
+            PlannedChange::Restart { .. } => Note::Restarting(wish.epoch),
         });
         out.report_now();
         self.request = Some(Request {
@@ -257,10 +256,9 @@ impl PlannedStop {
         if !self.is_under_way() {
             let wish = HandOver {
                 epoch,
-                to: heir.clone(),
+                change: PlannedChange::Switchover { to: heir.clone() },
                 ticket: now.0,
                 wait: WAIT,
-                restart: false,
                 is_forced: false,
             };
             self.begin(wish, Step::Stopping, now, out);
@@ -286,10 +284,10 @@ impl PlannedStop {
                 Some((Task::Checkpoint { within: now.until(request.until) }, "it makes the stop short"))
             }
             Step::Stopping => {
-                let why = match request.wish.restart {
+                let why = match request.wish.change {
                     _ if request.is_from_outside => "another program has told it to stop",
-                    true => "a restart was requested",
-                    false => "a switchover was requested",
+                    PlannedChange::Switchover { .. } => "a switchover was requested",
+                    PlannedChange::Restart { .. } => "a restart was requested",
                 };
                 let subscribers = request.slow_subscribers(seen, ends_anyway);
                 Some((Task::StopFor { without: self.cut_off(decisions), subscribers }, why))
@@ -310,7 +308,7 @@ impl PlannedStop {
     /// commits wait, the heir is no longer exchanged: this one has shown that it receives from here.
     fn awaited<'a>(&'a self, decisions: &'a Decisions) -> Option<&'a InstanceName> {
         match self.running() {
-            Some(request) if !request.wish.restart => Some(&request.wish.to),
+            Some(request) if !request.wish.change.is_restart() => request.wish.change.successor(),
             Some(request) if request.step.holds() => request.heir.as_ref(),
             _ => decisions.group()?.succession.first(),
         }
@@ -319,13 +317,14 @@ impl PlannedStop {
     /// Has the awaited instance asked how far it has flushed, and no other.
     pub fn keep_asking(&mut self, decisions: &Decisions, out: &mut Output) {
         let leads = decisions.own_epoch().is_some() && self.is_under_way();
-        let wanted = self.awaited(decisions).filter(|_| leads).and_then(|name| decisions.locate(name));
-        if self.asked != wanted {
-            self.asked.clone_from(&wanted);
+        let upstream =
+            if leads { self.awaited(decisions).and_then(|name| decisions.locate(name)) } else { None };
+        if self.asked != upstream {
+            self.asked.clone_from(&upstream);
             if let Some(request) = &mut self.request {
                 request.reached = Lsn(0); // that was the answer of another instance
             }
-            out.push(Effect::Ask(wanted));
+            out.push(Effect::Ask(upstream));
         }
     }
 
@@ -389,19 +388,19 @@ impl PlannedStop {
         }
         let Some(request) = &mut self.request else { return };
         (request.end, request.since) = (Some(seen.position.received), now);
-        if request.wish.restart {
+        if request.wish.change.is_restart() {
             self.enter(Step::Starting, now, out);
         }
     }
 
     /// Goes on with what is under way.
     pub fn go_on(&mut self, parts: &Parts<'_>, now: Time, out: &mut Output) -> Next {
-        let Some(HandOver { epoch, restart, .. }) = self.running().map(|request| request.wish.clone()) else {
+        let Some(HandOver { epoch, change, .. }) = self.running().map(|request| request.wish.clone()) else {
             return Next::Nothing;
         };
-        let next = match restart {
-            true => self.go_on_restarting(epoch, parts, now, out),
-            false => self.go_on_switching(epoch, parts, now, out),
+        let next = match change {
+            PlannedChange::Switchover { .. } => self.go_on_switching(epoch, parts, now, out),
+            PlannedChange::Restart { .. } => self.go_on_restarting(epoch, parts, now, out),
         };
         if !matches!(next, Next::StepDown(_)) {
             self.check_time_limit(parts, now, out);
@@ -434,8 +433,8 @@ impl PlannedStop {
     fn is_near(&self, name: &InstanceName, lag: u64, seen: &Observation) -> bool {
         let Some(request) = self.running() else { return false };
         let end = seen.position.received;
-        let near = |at: &Lsn| *at >= request.proof && end.0.saturating_sub(at.0) <= lag;
-        seen.standbys.get(name).is_some_and(near)
+        let Some(flushed) = seen.standbys.get(name) else { return false };
+        *flushed >= request.proof && end.0.saturating_sub(flushed.0) <= lag
     }
 
     /// Whether PostgreSQL has written its last WAL, and the awaited instance has said that it has flushed all the
@@ -467,7 +466,7 @@ impl PlannedStop {
         if now < limit || mutant::on(Mutant::StepWithoutEnd) {
             return;
         }
-        let to = self.awaited(parts.decisions).unwrap_or(&wish.to);
+        let to = self.awaited(parts.decisions).unwrap_or(wish.change.target());
         let obstacle = in_brackets(&parts.hindrances);
         let late = match step {
             Step::Checkpoint => format!("no checkpoint was made{obstacle}"),
@@ -490,18 +489,20 @@ impl PlannedStop {
         };
         let seen = parts.postgres.seen();
         match seen.standbys.get(to) {
-            Some(_) if !wish.restart && !parts.confirmation.surely_nameable(to, parts.decisions) => {
+            Some(_)
+                if !wish.change.is_restart() && !parts.confirmation.surely_nameable(to, parts.decisions) =>
+            {
                 format!("{to} is not in the succession yet")
             }
-            Some(at) if !wish.restart && at >= proof && reached < proof => {
+            Some(flushed) if !wish.change.is_restart() && flushed >= proof && reached < proof => {
                 let why = match refused.as_str() {
                     "" => "its PostgreSQL has to accept the agent's connection, as for a rewind",
                     refused => refused,
                 };
                 format!("{to} has not told its position to this agent: {why}")
             }
-            Some(at) => {
-                let lacks = seen.position.received.0.saturating_sub(at.0);
+            Some(flushed) => {
+                let lacks = seen.position.received.0.saturating_sub(flushed.0);
                 format!("{to} lacks {lacks} bytes of WAL")
             }
             None => format!("{to} does not stream from {}", parts.decisions.me()),
@@ -512,9 +513,9 @@ impl PlannedStop {
         let Some(request) = &mut self.request else { return };
         (request.step, request.why) = (Step::CalledOff, why.clone());
         out.report_now();
-        out.note(match request.wish.restart {
-            true => Note::NotRestarted(why),
-            false => Note::CalledOff(request.wish.to.clone(), why),
+        out.note(match &request.wish.change {
+            PlannedChange::Switchover { to } => Note::CalledOff(to.clone(), why),
+            PlannedChange::Restart { .. } => Note::NotRestarted(why),
         });
     }
 

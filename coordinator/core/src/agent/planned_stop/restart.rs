@@ -48,7 +48,7 @@ use std::time::Duration;
 /// The step that a requested restart begins with; none if this instance cannot take it up. A primary must not
 /// be in the middle of its promotion, and a former one not be about to be stopped.
 pub(super) fn first_step(wish: &HandOver, decisions: &Decisions, postgres: &Postgres) -> Option<Step> {
-    if wish.to != *decisions.me() || !has_role_of(wish.epoch, decisions, postgres) {
+    if wish.change.target().clone() != *decisions.me() || !has_role_of(wish.epoch, decisions, postgres) {
         return None;
     }
     match (decisions.own_epoch(), postgres.seen().role) {
@@ -97,8 +97,8 @@ impl PlannedStop {
             return Next::Nothing;
         }
         let mut next = Next::Nothing;
-        let near = self.at(Step::CatchUp) && self.heir_is_near(LAG_TO_HOLD, parts);
-        if near && self.delay(parts).is_none() {
+        let is_near = self.at(Step::CatchUp) && self.heir_is_near(LAG_TO_HOLD, parts);
+        if is_near && self.delay(parts).is_none() {
             self.hold(parts.decisions, now, out);
             if let Some(request) = &mut self.request {
                 request.stays_until = now + announced_stay(parts.postgres.seen());
@@ -109,8 +109,11 @@ impl PlannedStop {
             self.enter(Step::Stopping, now, out);
         }
         // A primary that does not start steps down, or has no heir and has to start.
-        let failed = parts.postgres.failure().filter(|_| parts.decisions.own_epoch().is_none());
-        if let Some(why) = failed.filter(|_| self.at(Step::Starting)) {
+        let is_standby = parts.decisions.own_epoch().is_none();
+        if is_standby
+            && self.at(Step::Starting)
+            && let Some(why) = parts.postgres.failure()
+        {
             self.call_off(format!("the agent tries again to start PostgreSQL, which failed: {why}"), out);
         }
         if self.at(Step::Starting) && self.is_back(parts) {
@@ -130,23 +133,28 @@ impl PlannedStop {
     /// Whether PostgreSQL has its role again, by a look at the server that was started.
     fn is_back(&self, parts: &Parts<'_>) -> bool {
         let seen = parts.postgres.seen();
-        let role = match parts.decisions.own_epoch() {
+        let has_role = match parts.decisions.own_epoch() {
             Some(_) => seen.role == Role::Primary,
             None => seen.role == Role::Standby && seen.streaming,
         };
-        let late = |since: Time| seen.at < since && !mutant::on(Mutant::LateLookCounts);
-        role && self.running().is_some_and(|request| !late(request.since))
+        has_role
+            && self
+                .running()
+                .is_some_and(|request| seen.at >= request.since || mutant::on(Mutant::LateLookCounts))
     }
 
     fn restarts(&self) -> bool {
-        self.running().is_some_and(|request| request.wish.restart)
+        self.running().is_some_and(|request| request.wish.change.is_restart())
     }
 
     /// The heir that a primary in a restart may step down for, as in a switchover. That heir has everything,
     /// and a majority would surely follow a release to it. Waiting for this PostgreSQL would then only cost
     /// time.
     pub fn complete_heir(&self, decisions: &Decisions, confirmation: &Confirmation) -> Option<InstanceName> {
-        let heir = self.awaited(decisions).filter(|_| self.restarts())?;
+        if !self.restarts() {
+            return None;
+        }
+        let heir = self.awaited(decisions)?;
         let follows = decisions.group()?.succession.contains(heir);
         let follows = follows && confirmation.surely_nameable(heir, decisions);
         let has = self.has_everything() || mutant::on(Mutant::RestartLeavesTail);

@@ -58,8 +58,8 @@ impl PlannedStop {
             return Next::Nothing;
         }
         let mut next = Next::Nothing;
-        let near = self.at(Step::CatchUp) && self.successor_is_near(LAG_TO_HOLD, parts);
-        if near && self.delay(parts).is_none() && self.may_step_down(parts) {
+        let is_near = self.at(Step::CatchUp) && self.successor_is_near(LAG_TO_HOLD, parts);
+        if is_near && self.delay(parts).is_none() && self.may_step_down(parts) {
             self.hold(parts.decisions, now, out);
             next = Next::CloseGate("another instance is to take over");
         }
@@ -74,7 +74,7 @@ impl PlannedStop {
 
     /// The instance that is to take over, while a switchover is under way.
     pub fn successor(&self) -> Option<&InstanceName> {
-        self.running().filter(|request| !request.wish.restart).map(|request| &request.wish.to)
+        self.running()?.wish.change.successor()
     }
 
     /// Whether a majority would surely follow a release to the successor.
@@ -86,12 +86,13 @@ impl PlannedStop {
     /// without its answers, the primary could not step down in the end.
     fn successor_is_near(&self, lag: u64, parts: &Parts<'_>) -> bool {
         self.running().is_some_and(|request| {
-            self.is_near(&request.wish.to, lag, parts.postgres.seen()) && request.reached >= request.proof
+            self.is_near(request.wish.change.target(), lag, parts.postgres.seen())
+                && request.reached >= request.proof
         })
     }
 
     /// Whether PostgreSQL is not started before the successor has answered.
     pub fn awaits_answer(&self) -> bool {
-        self.running().is_some_and(|request| request.end.is_some() && !request.wish.restart)
+        self.running().is_some_and(|request| request.end.is_some() && !request.wish.change.is_restart())
     }
 }

@@ -14,7 +14,6 @@ use crate::agent::interface::Upstream;
 use crate::ids::{InstanceName, Lsn};
 use crate::message::Role;
 use crate::mutant::{self, Mutant};
-use crate::replication::Mode;
 use crate::tags::upstream_of;
 use crate::time::Time;
 use std::time::Duration;
@@ -86,24 +85,30 @@ impl Postgres {
     /// again the standby that this one shall receive through. A copy may need WAL that no instance has any
     /// more, and only the primary can show that.
     pub(super) fn first_upstream(&self, primary: Upstream, decisions: &Decisions) -> Upstream {
-        let again = self.failures.is_multiple_of(2);
-        self.cascades_from(decisions).filter(|_| again).unwrap_or(primary)
+        if self.failures.is_multiple_of(2) {
+            self.cascades_from(decisions).unwrap_or(primary)
+        } else {
+            primary
+        }
     }
 
     /// The standby to receive from now, if not the primary. In `sync`, an instance that confirms commits
     /// stays with the primary. If it left, commits would wait until the primary lets go of it.
     fn cascades_from(&self, decisions: &Decisions) -> Option<Upstream> {
         let group = decisions.group()?;
-        let confirms = group.terms.mode != Mode::Async && group.succession.contains(decisions.me());
-        configured(decisions).filter(|_| !confirms && self.cascade.direct_until.is_none())
+        let confirms = group.terms.mode.waits_for_standbys() && group.succession.contains(decisions.me());
+        if confirms || self.cascade.direct_until.is_some() {
+            return None;
+        }
+        configured(decisions)
     }
 
     /// The standby that PostgreSQL was told to receive through.
     pub fn through(&self, decisions: &Decisions) -> Option<InstanceName> {
-        let told = self.seen.following.as_ref()?;
-        let other = decisions.primary().is_some_and(|primary| primary.instance != told.instance);
-        let standby = other && configured(decisions).as_ref() == Some(told);
-        (standby && self.seen.role == Role::Standby).then(|| told.instance.clone())
+        let followed = self.seen.following.as_ref()?;
+        let other = decisions.primary().is_some_and(|primary| primary.instance != followed.instance);
+        let standby = other && configured(decisions).as_ref() == Some(followed);
+        (standby && self.seen.role == Role::Standby).then(|| followed.instance.clone())
     }
 
     /// A witness tells the primary's position.
@@ -115,11 +120,11 @@ impl Postgres {
     /// it again in time.
     pub(super) fn watch_cascade(&mut self, decisions: &Decisions, now: Time) {
         let seen = &self.seen;
-        let told = seen.role == Role::Standby
+        let has_upstream = seen.role == Role::Standby
             && seen.following.is_some()
             && seen.following == self.cascades_from(decisions);
-        let (asks, silent) = (self.asks(), told && self.gets_nothing(PATIENCE, now));
-        let received = (told && seen.streaming).then_some(seen.position.received);
+        let (asks, silent) = (self.asks(), has_upstream && self.gets_nothing(PATIENCE, now));
+        let received = (has_upstream && seen.streaming).then_some(seen.position.received);
         let cascade = &mut self.cascade;
         // A standby asks for WAL only after it has replayed what it has. Until then it would receive nothing
         // from another upstream either, and stays with the primary.

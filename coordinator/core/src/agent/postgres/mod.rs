@@ -171,8 +171,8 @@ impl Postgres {
 
     /// Whether it is a standby that was told to receive from the instance that it should receive from.
     fn follows(&self, decisions: &Decisions) -> bool {
-        let told = self.seen.role == Role::Standby && self.seen.following.is_some();
-        told && self.seen.following == self.upstream(decisions)
+        let has_upstream = self.seen.role == Role::Standby && self.seen.following.is_some();
+        has_upstream && self.seen.following == self.upstream(decisions)
     }
 
     /// The upstream, with the epoch since which the present primary is primary.
@@ -183,7 +183,7 @@ impl Postgres {
     /// The postmaster is gone. Returns whether PostgreSQL ran until now.
     pub fn exit(&mut self) -> bool {
         let was = self.seen.role;
-        let ran = matches!(was, Role::Primary | Role::Standby);
+        let ran = was.runs();
         if ran {
             self.seen.role = Role::Stopped;
             self.seen.was_primary = was == Role::Primary;

@@ -4,7 +4,7 @@
 use super::Postgres;
 use crate::agent::decisions::Decisions;
 use crate::agent::interface::{Effect, Note, OnRewindFailure, Output, Supply, Task, Upstream};
-use crate::ids::{Epoch, InstanceName};
+use crate::ids::InstanceName;
 use crate::message::Role;
 use crate::mutant::{self, Mutant};
 use crate::replication::Configuration;
@@ -268,14 +268,13 @@ impl Postgres {
 
     /// Whether an operator has to look before anything more is done to the directory.
     pub(super) fn is_halted(&self) -> bool {
-        let wanted = self.on_rewind_failure == OnRewindFailure::Halt;
-        wanted && self.seen.role == Role::Stopped && self.is_not_rewindable()
+        let halts = self.on_rewind_failure == OnRewindFailure::Halt;
+        halts && self.seen.role == Role::Stopped && self.is_not_rewindable()
     }
 
     /// Nothing is rewound before the WAL that only this instance has is kept, and known durably.
     fn rewind(&self, to: Upstream, why: &'static str, decisions: &Decisions) -> (Task, &'static str) {
-        let unsearched = |epoch: &Epoch| self.searched != Some((to.clone(), *epoch));
-        match decisions.since().filter(unsearched) {
+        match decisions.since().filter(|epoch| self.searched != Some((to.clone(), *epoch))) {
             Some(epoch) if !mutant::on(Mutant::RewoundUnkept) => (Task::Keep { from: to, epoch }, why),
             _ => (Task::Rewind(to), why),
         }
@@ -316,18 +315,21 @@ impl Postgres {
     /// because it streams. The last is a primary in another region, which may be far away. After a failure it
     /// is the primary, and after the next failure the first choice again.
     fn nearest(&self, primary: Upstream, decisions: &Decisions) -> Upstream {
-        let Some(group) = decisions.group().filter(|_| self.failures.is_multiple_of(2)) else {
+        let Some(group) = decisions.group() else { return primary };
+        if !self.failures.is_multiple_of(2) {
             return primary;
-        };
+        }
         if let Some(configured) = super::cascade::configured(decisions) {
             return configured;
         }
-        let region = &decisions.identity().at.region;
-        let here = |name: &InstanceName| {
-            let at = group.instances.get(name).filter(|at| at.region == *region)?;
-            Some(Upstream { instance: name.clone(), address: at.address.clone() })
-        };
-        let mut others = group.succession.iter().filter(|name| *name != decisions.me());
-        here(&primary.instance).or_else(|| others.find_map(here)).unwrap_or(primary)
+        let standbys = group.succession.iter().filter(|name| *name != decisions.me());
+        for name in [&primary.instance].into_iter().chain(standbys) {
+            if let Some(place) = group.instances.get(name)
+                && place.region == decisions.identity().at.region
+            {
+                return Upstream { instance: name.clone(), address: place.address.clone() };
+            }
+        }
+        primary
     }
 }
