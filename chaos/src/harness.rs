@@ -11,7 +11,7 @@ use regent_chaos::half_dead::Kind;
 use regent_chaos::live::{self, list};
 use regent_chaos::wan::stand_alone as wan;
 use regent_chaos::{check, model, played_agents, race, sim, wrong_builds};
-use regent_core::replication::{Mode, Policy};
+use regent_core::log::replication::{Mode, Policy};
 
 use super::{Common, Distances, Output, exit, run_until_stopped, until_told_to_stop};
 

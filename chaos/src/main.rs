@@ -10,7 +10,7 @@ use clap::{Parser, Subcommand};
 use regent_chaos::cluster::cleanup;
 use regent_chaos::cluster::topology::RoundTrips;
 use regent_chaos::demo::{self, Plan, fault::Fault};
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Parser)]

@@ -214,7 +214,7 @@ fn only_the_transport_connects_and_listens() {
             ],
         ),
     ];
-    let others = ["proto/src/transport/", "coordinator/src/raft/tests/", "client/agent/src/tasks_tests.rs"];
+    let others = ["proto/src/transport/", "coordinator/src/raft/tests/", "client/agent/src/tasks/tests.rs"];
     for (words, places) in ways {
         let except = [places, &others].concat();
         for dir in [

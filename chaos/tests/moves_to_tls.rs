@@ -15,7 +15,7 @@ use regent_chaos::demo::{figures::longest_silence, setup};
 use regent_chaos::history::History;
 use regent_chaos::invariants::{accounted_rows, one_writable_primary};
 use regent_chaos::workload::{Account, Table, Workload};
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 use regent_proto::transport::TlsMode;
 
 /// No step may stop writes for longer.

@@ -8,7 +8,7 @@
 
 use regent_chaos::bench::stopped_clock::{Figures, Variant, measure};
 use regent_chaos::cluster::topology::RoundTrips;
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 use std::sync::Mutex;
 
 /// One cluster at a time, because this is one machine.

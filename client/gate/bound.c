@@ -4,7 +4,7 @@
  * Keeps the highest end of the commits that were acknowledged in each slot of
  * time.  Slots that are older than the bound are merged into one value.
  * A bound is divided into SLOTS.  The ring has more slots than can be young at a
- * time.  coordinator/core/src/bound.rs has the same arithmetic.
+ * time.  coordinator/core/src/postgres/bound.rs has the same arithmetic.
  */
 #include "postgres.h"
 

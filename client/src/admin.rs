@@ -8,9 +8,9 @@ use crate::error::Error;
 use crate::leadership::Client;
 use crate::wire;
 use regent_core::ids::{GroupName, InstanceName, NodeId, RegionName};
+use regent_core::log::state::{Change, Group};
+use regent_core::majority::quorum::Electorate;
 use regent_core::message::Role;
-use regent_core::quorum::Electorate;
-use regent_core::state::{Change, Group};
 use regent_proto::api::{
     Assignment, Drain, GroupStatus, Halt, InstanceStatus, NewElectorate, NewGroup, NewMode, NewParameters,
     NewPause, NewTerms, NodeStatus, Removal, Restart, RestartPlan, Status, Switchover, SwitchoverOrder,

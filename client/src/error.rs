@@ -1,7 +1,7 @@
 //! The errors of a call. A program can tell them apart, and a person learns what to do.
 
-use regent_core::address::remedy;
 use regent_core::ids::{InstanceName, NodeId};
+use regent_core::process::address::remedy;
 use regent_core::time::in_words;
 use std::fmt;
 use std::time::Duration;

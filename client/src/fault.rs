@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::wire::Fault;
-use regent_core::level::Outdated;
+use regent_core::log::level::Outdated;
 use regent_proto::convert::outdated_in;
 use regent_proto::transport::{NotAccepted, is_of_transport, root_cause};
 use tonic::{Code, Status, transport};

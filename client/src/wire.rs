@@ -3,7 +3,7 @@
 
 use futures::{Stream, StreamExt};
 use regent_core::ids::{GroupName, NodeId, RegionName};
-use regent_core::state::{Change, Group};
+use regent_core::log::state::{Change, Group};
 use regent_proto::api::{
     Assignment, Drain, GroupStatus, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause,
     NewTerms, NodeStatus, PrimaryQuery, Removal, Restart, RestartPlan, Status, SwitchoverOrder,

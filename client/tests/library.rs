@@ -7,7 +7,7 @@ mod fake;
 use fake::{Inner, Node, Script, assignment, event, until};
 use futures::StreamExt;
 use regent_client::{Client, Consistency, Error, Event, GroupName, NewGroup, NodeId, Options, Switchover};
-use regent_core::level::Outdated;
+use regent_core::log::level::Outdated;
 use regent_proto::convert::outdated;
 use regent_proto::transport::Host;
 use std::sync::Arc;

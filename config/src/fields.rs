@@ -1,6 +1,6 @@
 //! Types of values that are typed in several ways, for `#[serde(deserialize_with = "...")]`.
 
-use regent_core::address;
+use regent_core::process::address;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use std::collections::BTreeMap;
 use std::fmt;

@@ -2,9 +2,9 @@
 //! ones.
 
 use crate::config::{Config, Peer};
-use regent_core::command::Node;
 use regent_core::ids::NodeId;
-use regent_core::state::State;
+use regent_core::log::command::Node;
+use regent_core::log::state::State;
 use std::collections::BTreeMap;
 
 /// The nodes as the log should have them. A node that the log knows keeps its address there, unless this

@@ -9,7 +9,7 @@ use crate::node::Handle;
 use crate::raft;
 use crate::rpc::peers::Peers;
 use regent_core::ids::NodeId;
-use regent_core::state::State;
+use regent_core::log::state::State;
 use regent_core::time::in_words;
 use regent_proto::api::Protection;
 use regent_proto::transport::{Dialer, Holder, Identity, MissingKey, PlainPeer, Tls, TlsError, TlsMode};

@@ -4,8 +4,8 @@
 //! whichever comes first. Epochs strictly increase, and an event lists the epochs that it skips.
 
 use regent_core::ids::{Epoch, GroupName, InstanceName, Revision};
-use regent_core::state::{Group, Rejected};
-use regent_core::vote::{Certificate, Reason};
+use regent_core::log::state::{Group, Rejected};
+use regent_core::majority::vote::{Certificate, Reason};
 use regent_proto::api::{Assignment, Primary, Told, WatchQuery};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -264,10 +264,10 @@ fn jumped(from: Epoch, to: Epoch) -> Vec<Epoch> {
 #[cfg(test)]
 pub(crate) mod testing {
     use super::*;
-    use regent_core::command::{Command, Instance, Terms};
     use regent_core::ids::{NodeId, RegionName};
-    use regent_core::state::State;
-    use regent_core::vote::Vote;
+    use regent_core::log::command::{Command, Instance, Terms};
+    use regent_core::log::state::State;
+    use regent_core::majority::vote::Vote;
 
     pub fn group() -> GroupName {
         GroupName::new("g").unwrap()
@@ -308,7 +308,7 @@ pub(crate) mod testing {
     pub fn begun() -> State {
         let mut state = State::new("c");
         let region = RegionName::new("r").unwrap();
-        let node = regent_core::command::Node { region: region.clone(), address: "n:1".into() };
+        let node = regent_core::log::command::Node { region: region.clone(), address: "n:1".into() };
         apply(&mut state, Command::SetNode { id: NodeId(1), node });
         let electorate = [NodeId(1)].into();
         let create =
@@ -337,7 +337,7 @@ pub(crate) mod testing {
 mod tests {
     use super::testing::{begun, certificate, group, record, tell};
     use super::*;
-    use regent_core::state::State;
+    use regent_core::log::state::State;
 
     /// All events so far, each as its epoch and the epochs that it skips.
     fn heard(watch: &mut Watch) -> Vec<(u64, Vec<u64>)> {

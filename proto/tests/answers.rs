@@ -2,10 +2,10 @@
 
 #![allow(clippy::unwrap_used)] // tests
 
-use regent_core::command::Terms;
 use regent_core::ids::{GroupName, InstanceName, NodeId};
-use regent_core::level::{Level, Outdated};
-use regent_core::replication::Policy;
+use regent_core::log::command::Terms;
+use regent_core::log::level::{Level, Outdated};
+use regent_core::log::replication::Policy;
 use regent_proto::api::{
     Assignment, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms,
     PrimaryQuery, Removal, Status, SwitchoverOrder, SwitchoverPlan, Told, WatchQuery,

@@ -3,10 +3,10 @@
 #![allow(clippy::unwrap_used)] // tests
 
 use regent_core::ids::{Epoch, GroupName, InstanceName};
+use regent_core::log::state::{Group, Rejected};
+use regent_core::majority::quorum::Electorate;
+use regent_core::majority::vote::{Certificate, Vote};
 use regent_core::message::{ToAgent, ToNode};
-use regent_core::quorum::Electorate;
-use regent_core::state::{Group, Rejected};
-use regent_core::vote::{Certificate, Vote};
 use regent_proto::api::{Assignment, NewElectorate, NewGroup, PrimaryQuery};
 use regent_proto::convert::{ConvertError, FromAgent, NodeHello, rejection};
 use regent_proto::v1;

@@ -8,8 +8,8 @@ mod samples;
 use proptest::prelude::*;
 use prost::Message;
 use regent_core::ids::{Lsn, NodeId};
+use regent_core::log::state::Group;
 use regent_core::message::{Standing, ToAgent, ToNode, ToWitness};
-use regent_core::state::Group;
 use regent_proto::convert::{
     Addressee, AgentReader, AgentWriter, ConvertError, FromAgent, FromNode, NodeHello, Understood,
     agent_message,

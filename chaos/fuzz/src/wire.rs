@@ -1,8 +1,8 @@
 //! Messages from other processes, and their conversion to the types of the core.
 
 use prost::Message;
+use regent_core::log::state::Group;
 use regent_core::message::{Standing, ToAgent, ToNode};
-use regent_core::state::Group;
 use regent_proto::convert::{ConvertError, FromAgent, FromNode, NodeHello, StandingQuery};
 use regent_proto::{api, v1};
 

@@ -10,9 +10,9 @@ use crate::theorems::Theorems;
 use crate::words::{electorate, group, instance, node};
 use crate::world::{Host, Node, Parts, World};
 use regent_core::agent::Agent;
-use regent_core::command::{self, Command, Terms};
 use regent_core::ids::{Epoch, RegionName};
-use regent_core::state::State;
+use regent_core::log::command::{self, Command, Terms};
+use regent_core::log::state::State;
 use regent_core::time::Time;
 use regent_core::witness::{Event, Witness};
 

@@ -6,10 +6,10 @@ use crate::play::Play;
 use crate::words::{group, inst, instance, node as id_of, number_of, witness};
 use crate::world::World;
 use regent_core::ids::NodeId;
+use regent_core::leader::plan::{Action, plan};
+use regent_core::leader::view::View;
+use regent_core::majority::quorum::is_majority;
 use regent_core::message::{Solicit, Standing, ToNode};
-use regent_core::plan::{Action, plan};
-use regent_core::quorum::is_majority;
-use regent_core::view::View;
 use regent_core::witness::Event;
 
 /// A step of the continuation, in nanoseconds: how often agents report.

@@ -3,8 +3,8 @@
 
 use crate::words::{inst, witness, witnesses};
 use regent_core::ids::{Epoch, InstanceName, NodeId};
-use regent_core::quorum::{Electorate, is_majority};
-use regent_core::vote::{Certificate, Vote};
+use regent_core::majority::quorum::{Electorate, is_majority};
+use regent_core::majority::vote::{Certificate, Vote};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

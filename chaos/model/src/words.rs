@@ -2,7 +2,7 @@
 //! processes.
 
 use regent_core::ids::{GroupName, InstanceName, NodeId};
-use regent_core::quorum::Electorate;
+use regent_core::majority::quorum::Electorate;
 
 /// The group of every configuration.
 pub fn group() -> GroupName {

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 use serde::Serialize;
 
 use super::report::Row;

@@ -19,7 +19,7 @@ mod watch;
 
 use std::path::PathBuf;
 
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 
 use crate::cluster::topology::RoundTrips;
 use crate::half_dead::Kind;

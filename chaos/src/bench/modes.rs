@@ -9,7 +9,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 use serde::Serialize;
 
 use super::plain::Plain;

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 use serde::Serialize;
 
 use super::report::Row;

@@ -13,7 +13,7 @@ use crate::cluster::topology::RoundTrips;
 use crate::demo;
 use crate::demo::fault::Fault;
 use crate::terminal::bold;
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 
 /// The number of callers.
 const CALLERS: usize = 16;

@@ -2,8 +2,8 @@
 //!
 //! A client is *served* while each of its commits takes less than a second.
 
-use regent_core::state::Change;
-use regent_core::vote::Reason;
+use regent_core::log::state::Change;
+use regent_core::majority::vote::Reason;
 
 use super::{Finding, excuse_for_excess};
 use crate::clock::ms_between;

@@ -147,7 +147,7 @@ fn a_gate_that_opened_again_before_the_event_is_not_the_end_of_its_primary() {
 fn nothing_acknowledged_is_lost_by_the_promise_of_the_mode() {
     let vanished = damaged(|record| assert!(record.end.rows.as_mut().unwrap().0.remove(&2000)));
     assert!(broken(&vanished).contains(&"S4/S5 every row accounted for"), "{:?}", broken(&vanished));
-    let in_sync = damaged(|record| record.run.mode = regent_core::replication::Mode::Sync { count: 1 });
+    let in_sync = damaged(|record| record.run.mode = regent_core::log::replication::Mode::Sync { count: 1 });
     assert_eq!(broken(&in_sync), ["S4/S5 lost within the mode's bound"]);
 }
 

@@ -13,7 +13,7 @@ mod verdict;
 
 use std::time::Duration;
 
-use regent_core::state::Change;
+use regent_core::log::state::Change;
 use regent_world::history::Log;
 
 pub use command::{Args, print, run, write};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 
 use super::Finding;
 use crate::cluster::topology::{REGIONS, RoundTrips};

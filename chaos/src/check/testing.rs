@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use regent_core::ids::{Epoch, InstanceName};
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 use regent_world::history::linearizable_assignment::Operation;
 use regent_world::history::watch::{self, What};
 

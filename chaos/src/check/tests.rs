@@ -1,6 +1,6 @@
 //! Judges a correct record of a lost region, and the same record with each kind of damage.
 
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 use regent_world::history::linearizable_assignment::Operation;
 
 use super::testing::{EAST, MS, S, good};

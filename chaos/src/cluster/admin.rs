@@ -8,9 +8,9 @@ use regent_client::{
     Client, Epoch, Error, GroupName, GroupStatus, InstanceName, InstanceStatus, NewGroup, NewMode, NodeId,
 };
 use regent_client::{Options, Status, Switchover};
+use regent_core::log::replication::{Mode, Policy};
+use regent_core::log::state::Change;
 use regent_core::message::Role;
-use regent_core::replication::{Mode, Policy};
-use regent_core::state::Change;
 
 use super::Cluster;
 use super::certificates::Caller;

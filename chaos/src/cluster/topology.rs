@@ -5,9 +5,9 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use regent_core::command::Terms;
-use regent_core::forecast::longer_ttl;
-use regent_core::quorum::majority;
+use regent_core::leader::forecast::longer_ttl;
+use regent_core::log::command::Terms;
+use regent_core::majority::quorum::majority;
 
 /// Regions in the order of their nodes' ids. A cluster has the first ones of them. The first region is home:
 /// the primary and the Raft leader are there before a region is lost.

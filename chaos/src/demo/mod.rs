@@ -14,7 +14,7 @@ use anyhow::Context;
 use crate::cluster::Options;
 use crate::cluster::topology::RoundTrips;
 use fault::Fault;
-use regent_core::replication::{Mode, Policy};
+use regent_core::log::replication::{Mode, Policy};
 use trial::Trials;
 
 pub struct Plan {

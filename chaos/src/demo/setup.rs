@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use regent_client::NewGroup;
-use regent_core::replication::{Mode, Policy};
+use regent_core::log::replication::{Mode, Policy};
 
 use crate::cluster::admin::{Admin, View, group, retry, wait_for};
 use crate::cluster::run_dir::Programs;

@@ -20,7 +20,7 @@ use crate::invariants::{lost_within, one_writable_primary};
 use crate::terminal::Progress;
 use crate::timeline::{self, Step, Track};
 use crate::workload::{Account, Table, Workload};
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 
 /// Rows for each region's clients to write before the fault. A trial with idle clients shows nothing.
 const WARM: usize = 50;

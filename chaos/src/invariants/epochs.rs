@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use regent_core::state::Change;
+use regent_core::log::state::Change;
 
 use crate::history::Write;
 use crate::timeline::Event;

@@ -18,8 +18,8 @@ pub mod testing {
     use std::collections::BTreeMap;
 
     use regent_core::ids::{Epoch, InstanceName, Revision};
-    use regent_core::state::Change;
-    use regent_core::vote::Reason;
+    use regent_core::log::state::Change;
+    use regent_core::majority::vote::Reason;
 
     use crate::history::{Outcome, Receipt, Write};
     use crate::timeline::Event;

@@ -4,8 +4,8 @@
 //! Only changes of the primary in the log count, and only without an admin's request. A new epoch of the same
 //! primary does not count, nor does a switchover.
 
-use regent_core::state::Change;
-use regent_core::vote::Reason;
+use regent_core::log::state::Change;
+use regent_core::majority::vote::Reason;
 
 use crate::cluster::topology::region_of;
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
-use regent_core::replication::{Mode, Policy};
+use regent_core::log::replication::{Mode, Policy};
 use tokio::task::JoinHandle;
 
 use crate::cluster::admin::{Admin, View, retry, wait_for};

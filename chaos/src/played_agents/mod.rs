@@ -23,9 +23,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use regent_core::agent::Identity;
-use regent_core::command::Instance;
 use regent_core::ids::{GroupName, InstanceName, RegionName};
-use regent_core::tags::Tags;
+use regent_core::log::command::Instance;
+use regent_core::log::tags::Tags;
 use regent_core::time::Time;
 use regent_pki::Authority;
 use regent_proto::transport::{Dialer, Tls, TlsFiles, TlsMode};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::ValueEnum;
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 use serde::{Deserialize, Serialize};
 
 use super::auto_failover::AutoFailover;

@@ -17,7 +17,7 @@ use crate::cluster::superuser::as_superuser;
 use crate::cluster::ways::Ways;
 use crate::cluster::{Cluster, Options, Process, Victim};
 use crate::demo::setup;
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 
 pub struct Regent {
     cluster: Cluster,

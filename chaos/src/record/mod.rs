@@ -18,8 +18,8 @@ mod ids;
 
 use std::path::PathBuf;
 
-use regent_core::replication::Mode;
-use regent_core::state::Change;
+use regent_core::log::replication::Mode;
+use regent_core::log::state::Change;
 use regent_world::history::linearizable_assignment::Operation;
 use regent_world::history::watch;
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 use serde::{Deserialize, Serialize};
 
 use super::action::{Action, GENERATED, quoted};

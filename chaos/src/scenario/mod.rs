@@ -16,7 +16,7 @@ mod wrong;
 use std::fmt::{self, Display};
 use std::time::Duration;
 
-use regent_core::replication::{Mode, Policy};
+use regent_core::log::replication::{Mode, Policy};
 use serde::Deserialize;
 
 use day::Day;

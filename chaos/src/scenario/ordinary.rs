@@ -9,7 +9,7 @@
 //! what = "socket-asks-for-password"
 //! ```
 
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 use serde::Deserialize;
 
 use super::action::{Action, ActionEntry, catalogue, regions};

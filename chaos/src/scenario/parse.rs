@@ -14,7 +14,7 @@
 
 use std::time::Duration;
 
-use regent_core::replication::{Mode, Unknown};
+use regent_core::log::replication::{Mode, Unknown};
 use serde::Deserialize;
 
 use super::fault::{self, Fault, Needs, Wants};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 
 use super::fault::{Fault, Kind, Needs, Row, TABLE, Wants};
 use super::place::{Place, Role};

@@ -16,7 +16,7 @@ use regent_chaos::history::{History, Write};
 use regent_chaos::invariants::{accounted_rows, one_writable_primary};
 use regent_chaos::terminal;
 use regent_chaos::workload::{Account, Table, Workload};
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 
 pub const HOME: usize = 0;
 pub const LONG: Duration = Duration::from_secs(90);

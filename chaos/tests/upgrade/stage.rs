@@ -20,7 +20,7 @@ use regent_chaos::history::{History, Write};
 use regent_chaos::invariants::{accounted_rows, one_writable_primary};
 use regent_chaos::pgbench::Server;
 use regent_chaos::workload::{Account, Table, Workload};
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 use serde_json::Value;
 
 /// The region of the primary and the Raft leader, unless a step moves them. It is upgraded last.

@@ -3,14 +3,14 @@
 use crate::links::End;
 use crate::words::inst;
 use crate::world::{Happening, Mail, NodeIndex, Proc, World};
-use regent_core::command::Command;
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId, RegionName, Revision};
+use regent_core::log::command::Command;
+use regent_core::log::replication::{Mode, Offer, Policy, check_change};
+use regent_core::log::tags::Tags;
+use regent_core::majority::vote::Reason;
 use regent_core::message::{Solicit, ToNode};
-use regent_core::replication::{Mode, Offer, Policy, check_change};
-use regent_core::restart;
-use regent_core::switchover::{WAIT, Wish, check};
-use regent_core::tags::Tags;
-use regent_core::vote::Reason;
+use regent_core::planned::restart;
+use regent_core::planned::switchover::{WAIT, Wish, check};
 use std::time::Duration;
 
 impl World {

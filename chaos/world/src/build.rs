@@ -10,12 +10,12 @@ use crate::process::Process;
 use crate::words::{inst, node};
 use crate::world::{Proc, Settings, World};
 use regent_core::agent::{Agent, Identity, Words};
-use regent_core::command::{self, Instance};
 use regent_core::ids::{InstanceName, Life, NodeId, RegionName};
-use regent_core::level::Level;
-use regent_core::state::State;
-use regent_core::tags::Tags;
-use regent_core::view::View;
+use regent_core::leader::view::View;
+use regent_core::log::command::{self, Instance};
+use regent_core::log::level::Level;
+use regent_core::log::state::State;
+use regent_core::log::tags::Tags;
 use regent_core::witness::Witness;
 use std::collections::{BTreeMap, BTreeSet};
 

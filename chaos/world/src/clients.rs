@@ -12,8 +12,8 @@ use crate::host::Host;
 use crate::invariants::HostId;
 use crate::invariants::loss_is_accounted::Row;
 use crate::world::{Happening, NodeIndex, World};
+use regent_core::log::state::Group;
 use regent_core::message::Role;
-use regent_core::state::Group;
 use std::time::Duration;
 
 /// How long a commit waits at the gate for a lease.

@@ -8,7 +8,7 @@ use crate::words::node;
 use crate::world::{Happening, Mail, NodeIndex, Proc, World};
 use regent_core::agent::Leaving;
 use regent_core::ids::{Epoch, NodeId};
-use regent_core::replication::{Mode, Policy};
+use regent_core::log::replication::{Mode, Policy};
 use std::fmt;
 use std::time::Duration;
 

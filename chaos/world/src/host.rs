@@ -12,9 +12,9 @@ use regent_core::agent::{
     Agent, Durable, Effect, Event, Identity, Left, MOST_PLACES, Note, Words, satisfied,
 };
 use regent_core::ids::{Epoch, InstanceName, Life, Lsn, NodeId};
+use regent_core::majority::vote::Reason;
 use regent_core::message::{Role, ToWitness};
 use regent_core::time::Time;
-use regent_core::vote::Reason;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

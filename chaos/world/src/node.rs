@@ -8,13 +8,13 @@ use crate::process::Process;
 use crate::words::{self, inst, node};
 use crate::world::{Happening, Mail, NodeIndex, Proc, World};
 use regent_core::agent::Identity;
-use regent_core::command::Instance;
 use regent_core::ids::{Epoch, GroupName, InstanceName, Life, NodeId};
-use regent_core::life::{is_refused, speaks};
+use regent_core::leader::life::{is_refused, speaks};
+use regent_core::leader::view::View;
+use regent_core::log::command::Instance;
+use regent_core::log::state::State;
+use regent_core::majority::vote::Vote;
 use regent_core::message::{Refusal, ToAgent, ToNode, ToWitness};
-use regent_core::state::State;
-use regent_core::view::View;
-use regent_core::vote::Vote;
 use regent_core::witness::{Durable, Effect, Event, Witness};
 use std::collections::{BTreeMap, BTreeSet};
 

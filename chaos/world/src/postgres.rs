@@ -5,13 +5,13 @@ use crate::clock::MS;
 use crate::invariants::HostId;
 use crate::subscription::Worker;
 use regent_core::agent::{Filed, Observation, Task, Upstream, Waits};
-use regent_core::bound::Bound;
 use regent_core::ids::{Epoch, InstanceName, Lsn, Position};
 use regent_core::message::Role;
-use regent_core::service::parameter::{Concern, Parameter, Value};
-use regent_core::service::{READ_ONLY, Service};
-use regent_core::setup::{Capacity, Replay, Setup};
-use regent_core::subscriber::Subscriber;
+use regent_core::postgres::bound::Bound;
+use regent_core::postgres::service::parameter::{Concern, Parameter, Value};
+use regent_core::postgres::service::{READ_ONLY, Service};
+use regent_core::postgres::setup::{Capacity, Replay, Setup};
+use regent_core::postgres::subscriber::Subscriber;
 use regent_core::time::Time;
 use std::collections::BTreeMap;
 

@@ -5,13 +5,13 @@
 use crate::clock::MS;
 use crate::words::{electorate, inst, insts, node};
 use crate::world::{Happening, Mail, NodeIndex, Proc, World};
-use regent_core::command::Command;
 use regent_core::ids::GroupName;
+use regent_core::leader::plan::{Action, plan};
+use regent_core::log::command::Command;
+use regent_core::log::replication::Mode;
+use regent_core::log::state::{Applied, State};
+use regent_core::log::tail::Tail;
 use regent_core::message::{Solicit, ToNode};
-use regent_core::plan::{Action, plan};
-use regent_core::replication::Mode;
-use regent_core::state::{Applied, State};
-use regent_core::tail::Tail;
 use regent_core::witness;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,8 +5,8 @@ use crate::clock::MS;
 use crate::history::linearizable_assignment::Operation;
 use crate::world::{Happening, Mail, NodeIndex, Proc, World};
 use regent_core::ids::Epoch;
+use regent_core::majority::read::{Outcome, decide};
 use regent_core::message::Standing;
-use regent_core::read::{Outcome, decide};
 
 /// How often a client reads a group's assignment.
 const EVERY: u64 = 200 * MS;

@@ -9,9 +9,9 @@ use crate::invariants::{HostId, Theorem};
 use crate::profile::{Plan, Profile};
 use crate::world::World;
 use regent_core::ids::InstanceName;
+use regent_core::log::replication::Policy;
+use regent_core::majority::quorum::is_majority;
 use regent_core::message::Role;
-use regent_core::quorum::is_majority;
-use regent_core::replication::Policy;
 use std::time::Duration;
 
 /// How long a group may take until it writes again, beyond ten suspicions.

@@ -8,10 +8,10 @@ use crate::profile::{Plan, Profile};
 use crate::schedule::{self, Schedule};
 use crate::topology::{self, Topology};
 use crate::world::{Happening, World};
-use regent_core::command::Command;
 use regent_core::ids::{GroupName, InstanceName};
-use regent_core::replication::Mode;
-use regent_core::tags::Tags;
+use regent_core::log::command::Command;
+use regent_core::log::replication::Mode;
+use regent_core::log::tags::Tags;
 use std::time::Duration;
 
 /// How long a new world may take until all standbys stream.

@@ -6,7 +6,7 @@ use crate::faults::{Fault, Planned};
 use crate::links::{End, Weather};
 use crate::profile::{Class, Durability, Plan, Profile};
 use crate::topology::{Topology, rpo};
-use regent_core::replication::Mode;
+use regent_core::log::replication::Mode;
 
 /// How many epochs an instance misses while it is away. Over 140 ms, fetching their histories one by one takes
 /// longer than an agent waits for a standby that asks in vain.

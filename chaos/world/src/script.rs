@@ -8,11 +8,11 @@ use crate::postgres::Postgres;
 use crate::words::node_id;
 use crate::world::{Mail, NodeIndex, Proc, World};
 use regent_core::agent::{Filed, Leaving};
-use regent_core::command::{Command, Terms};
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
-use regent_core::replication::{Mode, Offer, Policy};
-use regent_core::setup::Replay;
-use regent_core::tags::Tags;
+use regent_core::log::command::{Command, Terms};
+use regent_core::log::replication::{Mode, Offer, Policy};
+use regent_core::log::tags::Tags;
+use regent_core::postgres::setup::Replay;
 
 /// Plays a script. Returns the transcript and the violations.
 pub fn play(text: &str) -> (String, Vec<String>) {

@@ -4,7 +4,7 @@ use crate::invariants::{HostId, Theorem};
 use crate::words::{electorate, inst, insts, node};
 use crate::world::World;
 use regent_core::ids::{Epoch, GroupName, InstanceName};
-use regent_core::state::Group;
+use regent_core::log::state::Group;
 
 impl World {
     /// Adds the state of all witnesses, instances and groups to the transcript.

@@ -5,8 +5,8 @@ use crate::invariants::{HostId, Theorem};
 use crate::postgres::Postgres;
 use crate::world::{Mail, NodeIndex, World};
 use regent_core::ids::{Epoch, GroupName, Lsn};
+use regent_core::log::tail::Tail;
 use regent_core::message::ToAgent;
-use regent_core::tail::Tail;
 
 /// A range of WAL that another server does not have: the timeline that it ends on, its start, its end.
 pub type Part = (u32, u64, u64);

@@ -10,7 +10,7 @@ use regent_core::agent::{Task, Words};
 use regent_core::ids::{Epoch, InstanceName, Lsn};
 use regent_core::message::Role;
 use regent_core::mutant::{self, Mutant};
-use regent_core::subscriber::SlowSubscribers;
+use regent_core::postgres::subscriber::SlowSubscribers;
 use std::collections::BTreeSet;
 
 /// How long an agent tries to stop a server that does not die.

@@ -4,10 +4,10 @@ use crate::chance::Chance;
 use crate::clock::{Clock, MS};
 use crate::profile::{Durability, Plan, Profile};
 use crate::world::Settings;
-use regent_core::command::Terms;
 use regent_core::ids::NodeId;
-use regent_core::quorum::Electorate;
-use regent_core::replication::{Mode, Policy};
+use regent_core::log::command::Terms;
+use regent_core::log::replication::{Mode, Policy};
+use regent_core::majority::quorum::Electorate;
 use std::time::Duration;
 
 /// The largest rate error that the core assumes for a clock, in millionths.

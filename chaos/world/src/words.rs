@@ -2,8 +2,8 @@
 
 use regent_core::agent::Task;
 use regent_core::ids::{InstanceName, NodeId};
+use regent_core::majority::quorum::Electorate;
 use regent_core::message::Refusal;
-use regent_core::quorum::Electorate;
 
 pub fn inst(name: &InstanceName) -> String {
     name.as_str().to_uppercase()

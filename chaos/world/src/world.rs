@@ -13,10 +13,10 @@ use crate::queue::Queue;
 use crate::raft::Raft;
 use crate::reads::Round;
 use regent_core::agent::{Event, Leaving, Task};
-use regent_core::command::Command;
 use regent_core::ids::{GroupName, InstanceName, Lsn, NodeId};
+use regent_core::log::command::Command;
+use regent_core::log::tail::Tail;
 use regent_core::message::{Standing, ToAgent, ToNode, ToWitness};
-use regent_core::tail::Tail;
 use regent_core::time::Time;
 use std::collections::BTreeMap;
 

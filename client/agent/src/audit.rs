@@ -2,9 +2,9 @@
 //!
 //! A separate thread writes the file, so a slow disk delays a line and never a decision.
 
-use super::{AgentError, Config};
+use crate::{AgentError, Config};
 use regent_core::agent::{Left, Note, Task};
-use regent_core::lease::ABSENCE;
+use regent_core::majority::lease::ABSENCE;
 use regent_gate::boottime_ns;
 use serde_json::{Value, json};
 use std::fs::{File, Metadata, OpenOptions};

@@ -3,7 +3,7 @@
 //! The functions panic if a reader does, or if it accepts what would do harm.
 
 use crate::adoption::plan::without_password;
-use crate::config::{Config, EXAMPLES};
+use crate::configuration::config::{Config, EXAMPLES};
 use crate::postgres::fuzz;
 use crate::relay::stream;
 use regent_config::Document;

@@ -5,8 +5,8 @@
 //! No hook can delay the agent's loop, which writes the lease for the gate. `before_promote` is a part of the
 //! task that promotes. The others run one after the other in a task of their own.
 
-use super::Config;
-use crate::program::Running;
+use crate::Config;
+use crate::tasks::program::Running;
 use regent_core::agent::{Event, Note, Task};
 use regent_core::ids::Epoch;
 use regent_core::message::Role;
@@ -218,7 +218,7 @@ impl Notifier {
 mod tests {
     use super::*;
     use regent_core::agent::Observation;
-    use regent_core::vote::Reason;
+    use regent_core::majority::vote::Reason;
     use std::path::Path;
     use std::time::Instant;
 

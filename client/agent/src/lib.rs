@@ -4,68 +4,46 @@
 //! Nothing here decides. The loop owns the clock, the lease file and the durable record. The rest are tasks
 //! of their own, so that a slow one never delays a report or a write to the gate:
 //! - `link`: the streams to the witnesses.
-//! - `monitor`: what PostgreSQL is doing.
-//! - `write_probe`: whether PostgreSQL commits.
-//! - `slots`: the WAL that PostgreSQL keeps for other instances.
-//! - `replication_role`: the role that instances connect to each other as.
-//! - `archive`: the WAL archive.
-//! - `parameters`: the configuration of PostgreSQL.
-//! - `tasks`: the tasks on PostgreSQL.
-//! - `reload`: changes of the agent's own configuration.
+//! - `observe`: what PostgreSQL is doing, and whether it commits.
+//! - `tasks`: what the core orders for PostgreSQL, one task at a time.
+//! - `upkeep`: slots, parameters, the archive, the replication role and the place of the lease file.
+//! - `configuration`: the agent's own settings, and their changes.
+//! - `hooks`: the operator's programs.
 //!
-//! `lease_place` keeps the lease file where PostgreSQL looks for it.
+//! They act through `postgres`, `relay` and `fence`. `store` has the durable record, `audit` what happened, and
+//! `leaving` why the agent ends. `adoption` runs instead of the loop.
 
-mod addresses;
 pub mod adoption;
-mod advertised;
-mod archive;
 mod audit;
-mod check;
-mod config;
-mod copies;
+mod configuration;
 pub mod fence;
 #[doc(hidden)]
 pub mod fuzz;
-mod group_parameters;
 mod hooks;
-mod lease_place;
 mod leaving;
 mod link;
-mod monitor;
-mod nearness;
-mod parameters;
+mod observe;
 pub mod postgres;
-mod program;
-mod reach;
 pub mod relay;
-mod reload;
-mod replaceable;
-mod replication_role;
-mod slots;
 mod store;
-mod supply;
-mod task_result;
 mod tasks;
-mod work;
-mod write_probe;
+mod upkeep;
 
-pub use check::{Finding, check};
-pub use config::{CloneConfig, Config, ConfigError, FenceConfig, LogFormat};
+pub use configuration::check::{Finding, check};
+pub use configuration::config::{CloneConfig, Config, ConfigError, FenceConfig, LogFormat};
 pub use hooks::{HookError, HooksConfig};
 
 use crate::postgres::{Adopted, PostgresError, Server, StreamNames};
-use addresses::AddressKeeper;
 use audit::Audit;
+use configuration::{advertised, check, reload};
 use fence::Fence;
-use group_parameters::GroupParameters;
 use hooks::{Hooks, Notifier};
-use lease_place::LeasePlace;
 use link::Link;
-use monitor::About;
-use parameters::ParameterKeeper;
+use observe::monitor::About;
+use observe::{monitor, write_probe};
 use regent_core::agent::{Agent, Effect, Event, Identity, Unanswered};
 use regent_core::ids::{GroupName, InstanceName, Life, NodeId};
-use regent_core::state::TTL_RANGE;
+use regent_core::log::state::TTL_RANGE;
 use regent_core::time::Time;
 use regent_gate::{CommitsFile, GateError, LeaseFile, boottime_ns};
 use regent_proto::transport::Tls;
@@ -79,6 +57,11 @@ use tasks::{Known, Tasks};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
+use upkeep::addresses::AddressKeeper;
+use upkeep::group_parameters::GroupParameters;
+use upkeep::lease_place::LeasePlace;
+use upkeep::parameters::ParameterKeeper;
+use upkeep::{archive, slots};
 
 /// Why the agent ended.
 #[derive(Debug, thiserror::Error)]

@@ -2,7 +2,7 @@
 //!
 //! When the certificate of the agent has changed, a new stream takes the place of the present one without a gap.
 
-use super::{Config, LINK_PATIENCE};
+use crate::{Config, LINK_PATIENCE};
 use regent_core::agent::Event;
 use regent_core::ids::NodeId;
 use regent_core::message::{ToAgent, ToWitness};
@@ -193,10 +193,10 @@ async fn attend(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use regent_core::command::Instance;
     use regent_core::ids::{Epoch, GroupName, InstanceName};
+    use regent_core::log::command::Instance;
+    use regent_core::majority::vote::Reason;
     use regent_core::message::Release;
-    use regent_core::vote::Reason;
     use regent_pki::{Authority, Names};
     use regent_proto::transport::{Handshakes, Identity, Tls, TlsFiles, TlsMode, accept};
     use regent_proto::v1::witness_server::{Witness, WitnessServer};

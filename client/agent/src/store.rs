@@ -1,6 +1,6 @@
 //! The agent's durable record: one small file, replaced as a whole.
 
-use super::AgentError;
+use crate::AgentError;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::statvfs::statvfs;

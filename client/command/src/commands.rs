@@ -11,10 +11,10 @@ use super::{changes, config, drain, maintenance, pki, recreate, restart};
 use futures::StreamExt;
 use regent_client::{Client, Options, Tls};
 use regent_core::ids::{GroupName, InstanceName, NodeId};
-use regent_core::quorum::Electorate;
-use regent_core::replication::Mode;
-use regent_core::state::Group;
-use regent_core::switchover::WAIT;
+use regent_core::log::replication::Mode;
+use regent_core::log::state::Group;
+use regent_core::majority::quorum::Electorate;
+use regent_core::planned::switchover::WAIT;
 use regent_proto::api::{Consistency, Halt, NewGroup, NewMode, NewTerms, Switchover, SwitchoverOrder};
 use regent_status::view::{
     AssignmentView, ChangeView, DeletedView, GroupView, LeaderView, NodeView, RemovedView, ReplicaView,
@@ -72,7 +72,7 @@ pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
             run.planned_change(&patient, args.timeout).restart(options, confirmation).await
         }
         Command::Drain { region, wait, force } => {
-            let forcing = force.then(|| patient(regent_core::switchover::WAIT)).transpose()?;
+            let forcing = force.then(|| patient(regent_core::planned::switchover::WAIT)).transpose()?;
             drain::drain(&run.client, forcing.as_ref(), run.format, run.session, &region, wait).await
         }
         Command::Undrain { region } => drain::undrain(&run.client, run.format, run.session, &region).await,

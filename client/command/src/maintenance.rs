@@ -6,7 +6,7 @@ use super::exit::Exit;
 use super::print::{Failure, Format, Session};
 use regent_client::Client;
 use regent_core::ids::GroupName;
-use regent_core::lease::ABSENCE;
+use regent_core::majority::lease::ABSENCE;
 use regent_core::message::Role;
 use regent_core::status;
 use regent_proto::api::{Halt, InstanceStatus};

@@ -1,9 +1,9 @@
 //! The commands that make a deleted group again, with its terms and parameters. A new group has the defaults, and its
 //! agents would turn archiving off, for example.
 
-use regent_core::command::Terms;
 use regent_core::ids::InstanceName;
-use regent_core::state::Group;
+use regent_core::log::command::Terms;
+use regent_core::log::state::Group;
 use regent_status::words::clean;
 
 /// Each can be given to a shell. `nodes` is the number of nodes in the cluster.

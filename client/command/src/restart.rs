@@ -7,7 +7,7 @@ use super::planned_change::{Confirmation, POLL, PlannedChange};
 use super::print::Failure;
 use regent_client::Error;
 use regent_core::ids::{GroupName, InstanceName};
-use regent_core::restart::{How, IN_PLACE};
+use regent_core::planned::restart::{How, IN_PLACE};
 use regent_proto::api::{Restart, RestartPlan};
 use regent_status::view::RestartView;
 use regent_status::words;

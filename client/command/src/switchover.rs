@@ -7,7 +7,7 @@ use super::planned_change::{Confirmation, POLL, PlannedChange};
 use super::print::Failure;
 use super::{changes, moment};
 use regent_core::ids::InstanceName;
-use regent_core::restart::IN_PLACE;
+use regent_core::planned::restart::IN_PLACE;
 use regent_proto::api::{Assignment, Consistency, Switchover, SwitchoverOrder, SwitchoverPlan};
 use regent_status::view::{PlanView, SwitchoverView};
 use regent_status::words;

@@ -5,11 +5,11 @@ use crate::problems::in_words;
 use crate::protection::{COLUMN, cell, unprotected};
 use crate::table::{Column, Table, Tone, painted};
 use crate::words::{ago, brief, bytes, clean, list, span};
-use regent_core::command::Terms;
+use regent_core::log::command::Terms;
+use regent_core::log::replication::Mode;
+use regent_core::log::state::Group;
+use regent_core::majority::quorum::is_majority;
 use regent_core::message::{Role, Step};
-use regent_core::quorum::is_majority;
-use regent_core::replication::Mode;
-use regent_core::state::Group;
 use regent_core::status::{Degree, NodeState};
 use regent_proto::api::{GroupStatus, InstanceStatus, NodeStatus, Status, Switching};
 

@@ -6,11 +6,11 @@
 use crate::page::raft_leader;
 use crate::problems;
 use regent_core::ids::Position;
-use regent_core::restart::How;
-use regent_core::state::{Change, Group};
+use regent_core::log::state::{Change, Group};
+use regent_core::log::tags::Tags;
+use regent_core::log::tail::Tail;
+use regent_core::planned::restart::How;
 use regent_core::status::{Degree, Problem};
-use regent_core::tags::Tags;
-use regent_core::tail::Tail;
 use regent_proto::api::{
     Assignment, Forecast, GroupStatus, InstanceStatus, NodeStatus, RestartPlan, Status, Switching,
     SwitchoverPlan,

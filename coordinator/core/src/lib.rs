@@ -18,27 +18,27 @@
 //!
 //! | to learn | read |
 //! |---|---|
-//! | what is decided, and by which messages | [`state`], [`command`], [`message`] |
+//! | what is decided, and by which messages | [`log::state`], [`log::command`], [`message`] |
 //! | what a witness promises, and how it votes | [`witness`] |
-//! | when votes decide | [`vote`], [`quorum`] |
-//! | how promises become a lease with a deadline | [`lease`], [`time`] |
+//! | when votes decide | [`majority::vote`], [`majority::quorum`] |
+//! | how promises become a lease with a deadline | [`majority::lease`], [`time`] |
 //! | how an agent acts on all this | [`agent`] |
-//! | what the Raft leader does | [`plan`], [`succession`], [`view`] |
-//! | which instance may take over | [`fitness`], [`setup`], [`stall`] |
-//! | whether an heir serves the clients of the primary | [`access`], [`service`] |
-//! | the PostgreSQL parameters of a group | [`parameters`] |
-//! | planned changes | [`switchover`], [`restart`], [`drain`], [`removal`], [`remark`] |
-//! | what the stop of a primary waits for | [`archive`], [`subscriber`] |
-//! | a change of the password that instances connect with | [`password`] |
-//! | processes of different releases | [`level`] |
-//! | an instance, and copies of it | [`life`] |
-//! | which of many groups have something to do | [`schedule`] |
-//! | an operator's settings for one instance | [`tags`] |
-//! | lost WAL after a change of primary | [`tail`] |
-//! | when a commit is acknowledged, and which standbys must have it first | [`replication`] |
-//! | the read API | [`forecast`], [`read`] |
+//! | what the Raft leader does | [`leader::plan`], [`leader::succession`], [`leader::view`] |
+//! | which instance may take over | [`fitness`], [`postgres::setup`], [`leader::stall`] |
+//! | whether an heir serves the clients of the primary | [`postgres::access`], [`postgres::service`] |
+//! | the PostgreSQL parameters of a group | [`leader::parameters`] |
+//! | planned changes | [`planned::switchover`], [`planned::restart`], [`planned::drain`], [`planned::removal`], [`planned::remark`] |
+//! | what the stop of a primary waits for | [`postgres::archive`], [`postgres::subscriber`] |
+//! | a change of the password that instances connect with | [`postgres::password`] |
+//! | processes of different releases | [`log::level`] |
+//! | an instance, and copies of it | [`leader::life`] |
+//! | which of many groups have something to do | [`process::schedule`] |
+//! | an operator's settings for one instance | [`log::tags`] |
+//! | lost WAL after a change of primary | [`log::tail`] |
+//! | when a commit is acknowledged, and which standbys must have it first | [`log::replication`] |
+//! | the read API | [`leader::forecast`], [`majority::read`] |
 //! | the proof that the checks can fail | [`mutant`] |
-//! | how names and addresses are read | [`ids`], [`address`] |
+//! | how names and addresses are read | [`ids`], [`process::address`] |
 //!
 //! # Why it is safe
 //!
@@ -62,47 +62,20 @@
 //!   passes time and messages in and carries out the returned effects *in order*: nothing after a `Persist`
 //!   happens before that is durable.
 //! - No wire format. It is in the `proto` crate.
-//! - No configuration. What all processes must agree on is in the [`state`]; the rest belongs to `regentd`
+//! - No configuration. What all processes must agree on is in the [`log::state`]; the rest belongs to `regentd`
 //!   and the agent.
 
-pub mod access;
-pub mod address;
-pub mod admission;
 pub mod agent;
-pub mod archive;
-pub mod bound;
-pub mod command;
-pub mod drain;
 pub mod fitness;
-pub mod forecast;
 pub mod ids;
-pub mod lease;
-pub mod level;
-pub mod life;
+pub mod leader;
+pub mod log;
+pub mod majority;
 pub mod message;
 pub mod mutant;
-pub mod parameters;
-pub mod password;
-pub mod plan;
-pub mod quorum;
-pub mod read;
-pub mod remark;
-pub mod removal;
-pub mod replication;
-pub mod restart;
-pub mod schedule;
-pub mod service;
-pub mod setup;
-pub mod shared_map;
-pub mod stall;
-pub mod state;
+pub mod planned;
+pub mod postgres;
+pub mod process;
 pub mod status;
-pub mod subscriber;
-pub mod succession;
-pub mod switchover;
-pub mod tags;
-pub mod tail;
 pub mod time;
-pub mod view;
-pub mod vote;
 pub mod witness;

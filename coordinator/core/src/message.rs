@@ -1,16 +1,16 @@
 //! The messages between agents, witnesses and nodes. The wire format is in `proto`.
 
-use crate::archive::Archive;
-use crate::command::Instance;
 use crate::fitness::Trouble;
 use crate::ids::{Epoch, GroupName, InstanceName, Life, Lsn, NodeId, Position, Revision, Seq};
-use crate::level::Level;
-use crate::quorum::Electorate;
-use crate::replication::Offer;
-use crate::setup::Setup;
-use crate::state::Group;
-use crate::tail::Tail;
-use crate::vote::{Certificate, Reason, Vote};
+use crate::log::command::Instance;
+use crate::log::level::Level;
+use crate::log::replication::Offer;
+use crate::log::state::Group;
+use crate::log::tail::Tail;
+use crate::majority::quorum::Electorate;
+use crate::majority::vote::{Certificate, Reason, Vote};
+use crate::postgres::archive::Archive;
+use crate::postgres::setup::Setup;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

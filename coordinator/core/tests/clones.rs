@@ -1,11 +1,11 @@
 //! Which instance is copied by one without data, and how the progress of the copy is reported.
 
 use regent_core::agent::{Agent, Effect, Event, Identity, Observation, REPORT_INTERVAL, Task};
-use regent_core::command::{Command, Instance, Node, Terms};
 use regent_core::ids::{GroupName, InstanceName, NodeId, RegionName};
+use regent_core::log::command::{Command, Instance, Node, Terms};
+use regent_core::log::state::{Group, State};
+use regent_core::log::tags::Tags;
 use regent_core::message::{Role, ToAgent, ToWitness};
-use regent_core::state::{Group, State};
-use regent_core::tags::Tags;
 use regent_core::time::Time;
 use std::time::Duration;
 

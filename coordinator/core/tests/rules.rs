@@ -3,21 +3,21 @@
 //! With the feature `mutants`, `MUTANT=name` plays them with that rule switched off (`regent-mutants`).
 
 use regent_core::agent::{self, Agent, Identity, Observation, Task};
-use regent_core::command::{Command, Instance, Node, Terms};
 use regent_core::fitness::{Purpose, fitness};
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId, Position, RegionName, Revision, Seq};
-use regent_core::level::Level;
+use regent_core::leader::plan::{Action, plan};
+use regent_core::leader::succession::desired;
+use regent_core::leader::view::{GroupView, View};
+use regent_core::log::command::{Command, Instance, Node, Terms};
+use regent_core::log::level::Level;
+use regent_core::log::replication::Mode;
+use regent_core::log::state::{Applied, Group, MAX_INSTANCES, Rejected, State};
+use regent_core::log::tags::Tags;
+use regent_core::majority::quorum::Electorate;
+use regent_core::majority::read::{Outcome, decide};
+use regent_core::majority::vote::{Certificate, NoCertificate, Reason, Vote};
 use regent_core::message::{KernelFence, Report, Role, Solicit, Standing, ToAgent, ToNode, ToWitness};
-use regent_core::plan::{Action, plan};
-use regent_core::quorum::Electorate;
-use regent_core::read::{Outcome, decide};
-use regent_core::replication::Mode;
-use regent_core::state::{Applied, Group, MAX_INSTANCES, Rejected, State};
-use regent_core::succession::desired;
-use regent_core::tags::Tags;
 use regent_core::time::{Time, outlived};
-use regent_core::view::{GroupView, View};
-use regent_core::vote::{Certificate, NoCertificate, Reason, Vote};
 use regent_core::witness::{Effect, Event, Witness};
 use std::collections::BTreeMap;
 

@@ -4,13 +4,13 @@
 use regent_core::agent::{
     Agent, Effect, Event, Identity, Observation, OnRewindFailure, REPORT_INTERVAL, Task,
 };
-use regent_core::command::{Command, Instance, Node, Terms};
 use regent_core::fitness::in_words;
 use regent_core::ids::{Epoch, GroupName, InstanceName, Lsn, NodeId, RegionName};
+use regent_core::log::command::{Command, Instance, Node, Terms};
+use regent_core::log::state::{Applied, Rejected, State};
+use regent_core::log::tags::Tags;
+use regent_core::log::tail::{TAILS_KEPT, Tail};
 use regent_core::message::{Role, ToAgent, ToWitness};
-use regent_core::state::{Applied, Rejected, State};
-use regent_core::tags::Tags;
-use regent_core::tail::{TAILS_KEPT, Tail};
 use regent_core::time::Time;
 use std::time::Duration;
 

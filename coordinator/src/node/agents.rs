@@ -1,8 +1,8 @@
 //! The streams of the agents. Sending a message to an agent never waits for that agent.
 
 use regent_core::ids::{GroupName, InstanceName};
+use regent_core::log::state::Group;
 use regent_core::message::ToAgent;
-use regent_core::state::Group;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

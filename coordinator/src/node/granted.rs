@@ -3,9 +3,9 @@
 //! the witness's own state.
 
 use regent_core::ids::{Epoch, GroupName, InstanceName};
+use regent_core::majority::vote::Vote;
 use regent_core::message::ToAgent;
 use regent_core::time::Time;
-use regent_core::vote::Vote;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;

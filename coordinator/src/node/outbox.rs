@@ -204,8 +204,8 @@ impl Waiting {
 mod tests {
     use super::*;
     use regent_core::ids::{Epoch, InstanceName, NodeId, Revision};
+    use regent_core::majority::vote::Reason;
     use regent_core::message::Solicit;
-    use regent_core::vote::Reason;
 
     fn group(name: &str) -> GroupName {
         GroupName::new(name).unwrap()

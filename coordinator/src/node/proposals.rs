@@ -1,7 +1,7 @@
 //! The leader's proposals. The same proposal is never under way twice, and after a failure it is repeated
 //! only after a pause.
 
-use regent_core::command::Command;
+use regent_core::log::command::Command;
 use regent_core::time::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;

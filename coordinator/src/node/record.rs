@@ -62,13 +62,13 @@ fn run(first: Epoch, last: Link) -> impl Iterator<Item = Link> {
 mod tests {
     use super::*;
     use crate::raft::MAX_VALUE;
-    use regent_core::command::{Instance, Terms};
     use regent_core::ids::{GroupName, InstanceName, NodeId, RegionName, Revision};
-    use regent_core::quorum::Electorate;
-    use regent_core::replication::Configuration;
-    use regent_core::state::{Group, MAX_INSTANCES, MAX_PAUSE, MAX_WITNESSES, Pause};
-    use regent_core::tags::Tags;
-    use regent_core::vote::{Reason, Vote};
+    use regent_core::log::command::{Instance, Terms};
+    use regent_core::log::replication::Configuration;
+    use regent_core::log::state::{Group, MAX_INSTANCES, MAX_PAUSE, MAX_WITNESSES, Pause};
+    use regent_core::log::tags::Tags;
+    use regent_core::majority::quorum::Electorate;
+    use regent_core::majority::vote::{Reason, Vote};
     use std::collections::{BTreeMap, BTreeSet};
     use std::time::Duration;
 

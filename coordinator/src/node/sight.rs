@@ -3,10 +3,10 @@
 use super::Node;
 use super::knowledge::Knowledge;
 use crate::clock;
-use regent_core::command;
 use regent_core::ids::{GroupName, NodeId};
-use regent_core::quorum::is_majority;
-use regent_core::state::{Group, State};
+use regent_core::log::command;
+use regent_core::log::state::{Group, State};
+use regent_core::majority::quorum::is_majority;
 use regent_core::status::{
     Expiry, FirstSeen, NodeState, Problem, Sight, caller_renewal, group_problems, millis_until, node_problems,
 };

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use regent_core::ids::GroupName;
-use regent_core::state::{Deleted, Group, State};
+use regent_core::log::state::{Deleted, Group, State};
 use serde::{Deserialize, Serialize};
 
 use super::error::StartError;

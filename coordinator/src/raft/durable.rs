@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use regent_core::level::Level;
+use regent_core::log::level::Level;
 use tokio::sync::oneshot;
 
 use super::contents::record_key;

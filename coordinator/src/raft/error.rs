@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use regent_core::level::Outdated;
+use regent_core::log::level::Outdated;
 use regent_core::time::in_words;
 
 use super::settings::SettingsError;

@@ -5,7 +5,7 @@ use super::snapshot::Kept;
 use super::types::{Entry, SnapshotMeta};
 use super::{changes, record, snapshot, watermark};
 use openraft::EntryPayload;
-use regent_core::state::State;
+use regent_core::log::state::State;
 use std::path::Path;
 use std::sync::Arc;
 

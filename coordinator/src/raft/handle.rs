@@ -7,8 +7,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use openraft::errors::{ClientWriteError, ForwardReason, InitializeError, RaftError};
-use regent_core::command::Command;
-use regent_core::state::{Applied, Rejected};
+use regent_core::log::command::Command;
+use regent_core::log::state::{Applied, Rejected};
 use regent_proto::transport::Dialer;
 use tokio::sync::watch;
 use tokio::time::Instant;

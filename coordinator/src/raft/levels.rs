@@ -1,9 +1,9 @@
 //! Which entries of the log the other nodes can read, as each of them told last. This is durable: a node that
 //! is away for a while does not count as one of the first release.
 
-use regent_core::command::Command;
 use regent_core::ids::NodeId;
-use regent_core::level::{Level, Outdated, check_nodes};
+use regent_core::log::command::Command;
+use regent_core::log::level::{Level, Outdated, check_nodes};
 
 use super::handle::Raft;
 

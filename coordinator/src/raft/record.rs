@@ -3,7 +3,7 @@
 //! sled has checksums of its own, but after a bad one it drops everything that follows. These checksums turn
 //! the damage into an error that names the key.
 
-use regent_core::level::Level;
+use regent_core::log::level::Level;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -9,7 +9,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use regent_core::state::State;
+use regent_core::log::state::State;
 use serde::{Deserialize, Serialize};
 
 use super::changes::{Changes, ChangesFile};

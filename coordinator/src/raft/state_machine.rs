@@ -6,8 +6,8 @@ use std::sync::Arc;
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
-use regent_core::command::Command;
-use regent_core::state::{Applied, Rejected, State};
+use regent_core::log::command::Command;
+use regent_core::log::state::{Applied, Rejected, State};
 use tokio::sync::watch;
 
 use super::snapshot::{Kept, RaftSnapshot, SnapshotData, SnapshotFile};

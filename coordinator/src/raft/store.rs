@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
-use regent_core::level::Level;
+use regent_core::log::level::Level;
 use serde::Serialize;
 
 use super::contents::{self, Contents, entry_key};

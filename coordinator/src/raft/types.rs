@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use regent_core::command::Command;
-use regent_core::state::{Applied, Rejected};
+use regent_core::log::command::Command;
+use regent_core::log::state::{Applied, Rejected};
 use serde::{Deserialize, Serialize};
 
 /// The region and address of a node.

@@ -11,12 +11,12 @@ use crate::membership;
 use crate::node::{Handle, Knowledge};
 use crate::raft::{ProposeError, Raft};
 use crate::watch::Hub;
-use regent_core::command::{Command, Terms};
 use regent_core::ids::{GroupName, NodeId};
-use regent_core::level::Outdated;
-use regent_core::quorum::Electorate;
-use regent_core::replication::{Policy, check_change};
-use regent_core::state::{Group, Rejected};
+use regent_core::log::command::{Command, Terms};
+use regent_core::log::level::Outdated;
+use regent_core::log::replication::{Policy, check_change};
+use regent_core::log::state::{Group, Rejected};
+use regent_core::majority::quorum::Electorate;
 use regent_proto::api::{
     self, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms, Removal, Restart,
     SwitchoverOrder,

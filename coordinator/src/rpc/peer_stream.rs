@@ -8,7 +8,7 @@ use crate::peer_channel::PeerChannel;
 use crate::raft::{Raft, Replicated, Settings};
 use rand::Rng;
 use regent_core::ids::NodeId;
-use regent_core::level::Outdated;
+use regent_core::log::level::Outdated;
 use regent_core::message::ToNode;
 use regent_proto::convert::{FromNode, NodeHello, outdated};
 use regent_proto::transport::{Caller, Dialer, Process, follow_revocations, reason, warn_rarely};

@@ -8,7 +8,7 @@ use crate::membership;
 use crate::node::{Handle, Outbox};
 use crate::raft::{Raft, Settings};
 use regent_core::ids::NodeId;
-use regent_core::level::Level;
+use regent_core::log::level::Level;
 use regent_proto::convert::NodeHello;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use super::accept::room;
 use super::rights::is_between_processes;
 use crate::clock;
-use regent_core::admission::{Admission, Full, Kind};
+use regent_core::process::admission::{Admission, Full, Kind};
 use regent_proto::transport::{Connection, Holder, Identity, warn_rarely};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -4,11 +4,11 @@
 use super::admin::Service;
 use super::stopping;
 use crate::node::Knowledge;
-use regent_core::command::Command;
 use regent_core::ids::InstanceName;
-use regent_core::level::{Level, Outdated, check_agents};
-use regent_core::removal;
-use regent_core::state::Group;
+use regent_core::log::command::Command;
+use regent_core::log::level::{Level, Outdated, check_agents};
+use regent_core::log::state::Group;
+use regent_core::planned::removal;
 use regent_proto::api::Removal;
 use regent_proto::convert::outdated;
 use tokio::time::{Instant, timeout_at};

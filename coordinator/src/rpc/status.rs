@@ -3,14 +3,14 @@
 use crate::clock;
 use crate::node::{Knowledge, Neighbours};
 use regent_core::fitness::{Obstacle, Purpose, fitness, in_words};
-use regent_core::forecast::forecast;
 use regent_core::ids::{GroupName, InstanceName, NodeId, RegionName};
+use regent_core::leader::forecast::forecast;
+use regent_core::leader::succession::lag_bytes;
+use regent_core::leader::view::GroupView;
+use regent_core::log::state::{Group, State};
 use regent_core::message::{KernelFence, Standing};
-use regent_core::state::{Group, State};
 use regent_core::status::{millis_until, troubles};
-use regent_core::succession::lag_bytes;
 use regent_core::time::Time;
-use regent_core::view::GroupView;
 use regent_proto::api::{Forecast, GroupStatus, InstanceStatus, NodeStatus, Status, Switching};
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ pub fn status(knowledge: &Knowledge, groups: &[GroupName], now: Time) -> Status 
 }
 
 fn nodes(knowledge: &Knowledge, neighbours: &Neighbours, now: Time) -> Vec<NodeStatus> {
-    let describe = |(id, node): (&NodeId, &regent_core::command::Node)| {
+    let describe = |(id, node): (&NodeId, &regent_core::log::command::Node)| {
         let heard = if *id == knowledge.me { Some(now) } else { knowledge.heard.get(id).copied() };
         let protection = knowledge.protection.get(id).cloned().unwrap_or_default();
         NodeStatus {
@@ -92,7 +92,7 @@ impl Look<'_> {
         }
     }
 
-    fn switching(&self, known: &regent_core::switchover::Switching) -> Switching {
+    fn switching(&self, known: &regent_core::planned::switchover::Switching) -> Switching {
         let waited = |held| known.passed.unwrap_or(self.now).since(held);
         Switching {
             from: known.from.clone(),
@@ -209,10 +209,10 @@ impl Look<'_> {
 mod tests {
     use super::*;
     use crate::watch::testing::{begun, group};
-    use regent_core::forecast::TooFar;
     use regent_core::ids::Revision;
+    use regent_core::leader::forecast::TooFar;
+    use regent_core::log::replication::{Configuration, Mode, Policy};
     use regent_core::message::{Report, Role};
-    use regent_core::replication::{Configuration, Mode, Policy};
     use regent_core::status::{NO_LEADER, ttl_too_short};
     use regent_core::witness::LINKING;
     use regent_proto::v1;

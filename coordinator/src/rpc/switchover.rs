@@ -4,7 +4,7 @@ use super::admin::Service;
 use super::stopping;
 use crate::node::{Knowledge, Stopping};
 use regent_core::message::HandOver;
-use regent_core::switchover::{Plan, Refused};
+use regent_core::planned::switchover::{Plan, Refused};
 use regent_proto::api::{Assignment, Switchover, SwitchoverOrder, SwitchoverPlan, Told, WatchQuery};
 use regent_proto::convert::rejection;
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use super::stopping;
 use crate::node::{AgentQueue, AgentStream, Gone, Handle, Knowledge};
 use crate::raft::Raft;
 use regent_core::ids::{GroupName, InstanceName, NodeId};
-use regent_core::level::Level;
+use regent_core::log::level::Level;
 use regent_core::message::ToWitness;
 use regent_proto::convert::{Addressee, AgentReader, FromAgent, NodeHello, StandingQuery, rejection};
 use regent_proto::transport::{Process, warn_rarely};

@@ -4,7 +4,7 @@ use super::failover::CALM;
 use super::security::{YEAR, issue};
 use super::support::{Cluster, Node, eventually};
 use regent_core::ids::NodeId;
-use regent_core::level::Level;
+use regent_core::log::level::Level;
 use regent_proto::convert::NodeHello;
 use regent_proto::raft::Envelope;
 use regent_proto::raft::raft_client::RaftClient;

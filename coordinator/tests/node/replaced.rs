@@ -3,7 +3,7 @@
 use super::failover::{CALM, calm};
 use super::support::{Cluster, Node, PATIENCE, eventually, led, patient};
 use regent_core::ids::NodeId;
-use regent_core::level::Level;
+use regent_core::log::level::Level;
 use regent_proto::convert::NodeHello;
 use regent_proto::v1::admin_client::AdminClient;
 use regent_proto::v1::{

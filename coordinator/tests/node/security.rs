@@ -4,9 +4,9 @@ use super::support::{Cluster, PATIENCE, config_text, eventually, free_address, l
 use hyper_util::rt::TokioIo;
 use rcgen::{CertificateParams, Issuer, KeyPair, SanType};
 use regent_coordinator::rpc::rights::{ROLES, Right, TABLE};
-use regent_core::command::Instance;
 use regent_core::ids::NodeId;
-use regent_core::level::Level;
+use regent_core::log::command::Instance;
+use regent_core::log::level::Level;
 use regent_core::message::ToWitness;
 use regent_pki::{Authority, Names};
 use regent_proto::convert::{Addressee, NodeHello, agent_message};

@@ -1,7 +1,7 @@
 //! Answers about the primary of a group, and about planned changes.
 
 use regent_core::ids::{Epoch, GroupName, InstanceName, RegionName, Revision};
-use regent_core::restart::How;
+use regent_core::planned::restart::How;
 use std::time::Duration;
 
 /// The primary of a group in an epoch.

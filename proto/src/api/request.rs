@@ -1,9 +1,9 @@
 //! Requests to a node.
 
-use regent_core::command::Terms;
 use regent_core::ids::{Epoch, GroupName, InstanceName, RegionName};
-use regent_core::quorum::Electorate;
-use regent_core::replication::{Mode, Policy};
+use regent_core::log::command::Terms;
+use regent_core::log::replication::{Mode, Policy};
+use regent_core::majority::quorum::Electorate;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! The status of the cluster, for an admin with an urgent problem.
 
 use regent_core::ids::{Epoch, InstanceName, NodeId, Position, RegionName};
+use regent_core::log::state::Group;
 use regent_core::message::{Role, Step};
-use regent_core::state::Group;
 use regent_core::status::{NodeState, Problem};
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::{MAX_INSTANCES, MAX_SPAN_US, MAX_TEXT, MAX_WITNESSES};
 use regent_core::ids::{BadName, Epoch, NodeId, Revision};
-use regent_core::quorum::Electorate;
+use regent_core::majority::quorum::Electorate;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;

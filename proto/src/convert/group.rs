@@ -11,12 +11,14 @@ use super::status::optional_instance;
 use super::tail::tails;
 use super::vote::{ids, optional_configuration, reason, texts};
 use crate::v1;
-use regent_core::command::{Instance, Terms};
 use regent_core::ids::{Epoch, InstanceName, Life, Position};
-use regent_core::quorum::Electorate;
-use regent_core::replication::{Mode, Policy, Unknown};
-use regent_core::state::{Change, Group, HISTORY_LENGTH, MAX_PAUSE, MAX_REMOVED, Pause, check_parameters};
-use regent_core::tags::Tags;
+use regent_core::log::command::{Instance, Terms};
+use regent_core::log::replication::{Mode, Policy, Unknown};
+use regent_core::log::state::{
+    Change, Group, HISTORY_LENGTH, MAX_PAUSE, MAX_REMOVED, Pause, check_parameters,
+};
+use regent_core::log::tags::Tags;
+use regent_core::majority::quorum::Electorate;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 

@@ -7,8 +7,8 @@ use crate::api::{RestartPlan, Switching, SwitchoverPlan};
 use crate::v1;
 use regent_core::ids::GroupName;
 use regent_core::message::{HandOver, PlannedChange, Progress, Step, ToAgent};
-use regent_core::restart::How;
-use regent_core::switchover::WAIT;
+use regent_core::planned::restart::How;
+use regent_core::planned::switchover::WAIT;
 use std::time::Duration;
 
 pub(super) fn asked_of(group: GroupName, wish: HandOver) -> v1::HandOver {

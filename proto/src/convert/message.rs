@@ -14,14 +14,14 @@ use crate::v1;
 use crate::v1::agent_message::Message as Said;
 use crate::v1::refusal::Kind;
 use crate::v1::witness_message::Message as Answered;
-use regent_core::archive::Archive;
-use regent_core::command::Instance;
 use regent_core::fitness::in_words;
 use regent_core::ids::{Life, Lsn, NodeId};
-use regent_core::level::Level;
+use regent_core::log::command::Instance;
+use regent_core::log::level::Level;
+use regent_core::log::replication::Offer;
 use regent_core::message::{KernelFence, Progress, Refusal, Release, Report, ToAgent, ToWitness};
-use regent_core::replication::Offer;
-use regent_core::setup::Setup;
+use regent_core::postgres::archive::Archive;
+use regent_core::postgres::setup::Setup;
 use std::ops::RangeInclusive;
 
 /// The sizes of WAL files that `initdb` accepts.

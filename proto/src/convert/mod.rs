@@ -30,7 +30,7 @@ pub use short_report::{AgentReader, AgentWriter, Understood};
 pub use status::regions;
 pub use vote::{reason, role};
 
-pub use regent_core::state::{MAX_INSTANCES, MAX_WITNESSES};
+pub use regent_core::log::state::{MAX_INSTANCES, MAX_WITNESSES};
 
 /// The longest free text on the wire, in bytes.
 pub const MAX_TEXT: usize = 1_024;

@@ -12,7 +12,7 @@ use crate::transport::MOST_EXPIRING;
 use crate::v1;
 use crate::v1::node_message::Message as Said;
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
-use regent_core::level::Level;
+use regent_core::log::level::Level;
 use regent_core::message::{Standing, ToNode};
 
 /// The first message on a stream between nodes.

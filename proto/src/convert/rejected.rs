@@ -3,8 +3,8 @@
 
 use super::field::{name, node};
 use regent_core::ids::{InstanceName, NodeId};
-use regent_core::level::Outdated;
-use regent_core::state::Rejected;
+use regent_core::log::level::Outdated;
+use regent_core::log::state::Rejected;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 

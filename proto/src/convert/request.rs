@@ -12,7 +12,7 @@ use crate::api::{
     PrimaryQuery, Removal, Restart, Switchover, SwitchoverOrder, WatchQuery,
 };
 use crate::v1;
-use regent_core::switchover::MOST_WAIT;
+use regent_core::planned::switchover::MOST_WAIT;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 

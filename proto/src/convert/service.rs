@@ -2,8 +2,8 @@
 
 use super::field::{ConvertError, at_most, fitting, text, texts};
 use crate::v1;
-use regent_core::service::parameter::{Concern, Parameter, Value};
-use regent_core::service::{Service, Tls};
+use regent_core::postgres::service::parameter::{Concern, Parameter, Value};
+use regent_core::postgres::service::{Service, Tls};
 
 /// The most entries of each list in a report.
 const MAX_ENTRIES: usize = 1_000;

@@ -2,10 +2,10 @@
 
 use super::field::{ConvertError, at_most, fitting, fitting_micros, revision, span, text, texts};
 use crate::v1;
-use regent_core::access::{Access, Rule};
 use regent_core::ids::Lsn;
-use regent_core::setup::{Capacity, Replay, Setup, SharedParameters};
-use regent_core::subscriber::Subscriber;
+use regent_core::postgres::access::{Access, Rule};
+use regent_core::postgres::setup::{Capacity, Replay, Setup, SharedParameters};
+use regent_core::postgres::subscriber::Subscriber;
 
 /// The most access rules in a report.
 const MAX_RULES: usize = 100;

@@ -7,7 +7,7 @@ use super::vote::role;
 use crate::api::{Forecast, GroupStatus, InstanceStatus, NodeStatus, Status, Switching};
 use crate::v1;
 use regent_core::ids::{InstanceName, NodeId, RegionName};
-use regent_core::level::Level;
+use regent_core::log::level::Level;
 use regent_core::status::NodeState;
 use std::time::Duration;
 

@@ -3,8 +3,8 @@
 use super::field::{ConvertError, at_most, fitting, name, number, real_epoch, required, text};
 use crate::v1;
 use regent_core::ids::{GroupName, Lsn};
+use regent_core::log::tail::{TAILS_KEPT, Tail};
 use regent_core::message::{ToAgent, ToWitness};
-use regent_core::tail::{TAILS_KEPT, Tail};
 
 impl From<Tail> for v1::Tail {
     fn from(tail: Tail) -> v1::Tail {

@@ -7,10 +7,10 @@ use super::field::{
 };
 use crate::v1;
 use regent_core::ids::{Lsn, NodeId, Position, Seq};
+use regent_core::log::replication::Configuration;
+use regent_core::majority::quorum::Electorate;
+use regent_core::majority::vote::{Certificate, NoCertificate, Reason, Vote};
 use regent_core::message::{Role, Solicit};
-use regent_core::quorum::Electorate;
-use regent_core::replication::Configuration;
-use regent_core::vote::{Certificate, NoCertificate, Reason, Vote};
 
 impl From<Seq> for v1::Seq {
     fn from(seq: Seq) -> v1::Seq {

@@ -3,29 +3,29 @@
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
 use proptest::prelude::*;
-use regent_core::access::{Access, Address, Rule};
-use regent_core::archive::Archive;
-use regent_core::command::{Instance, Terms};
 use regent_core::fitness::Trouble;
 use regent_core::ids::{
     Epoch, GroupName, InstanceName, Life, Lsn, NodeId, Position, RegionName, Revision, Seq,
 };
-use regent_core::level::Level;
+use regent_core::log::command::{Instance, Terms};
+use regent_core::log::level::Level;
+use regent_core::log::replication::{Configuration, Mode, Offer, Policy};
+use regent_core::log::state::{Change, Group, Pause};
+use regent_core::log::tags::Tags;
+use regent_core::log::tail::Tail;
+use regent_core::majority::quorum::Electorate;
+use regent_core::majority::vote::{Certificate, Reason, Vote};
 use regent_core::message::{
     HandOver, KernelFence, PlannedChange, Progress, Refusal, Release, Report, Role, Solicit, Standing, Step,
     ToAgent, ToNode, ToWitness,
 };
-use regent_core::quorum::Electorate;
-use regent_core::replication::{Configuration, Mode, Offer, Policy};
-use regent_core::service::parameter::{Concern, Parameter, Value};
-use regent_core::service::{Service, Tls};
-use regent_core::setup::{Capacity, Replay, Setup, SharedParameters};
-use regent_core::state::{Change, Group, Pause};
+use regent_core::postgres::access::{Access, Address, Rule};
+use regent_core::postgres::archive::Archive;
+use regent_core::postgres::service::parameter::{Concern, Parameter, Value};
+use regent_core::postgres::service::{Service, Tls};
+use regent_core::postgres::setup::{Capacity, Replay, Setup, SharedParameters};
+use regent_core::postgres::subscriber::Subscriber;
 use regent_core::status::ProblemKind;
-use regent_core::subscriber::Subscriber;
-use regent_core::tags::Tags;
-use regent_core::tail::Tail;
-use regent_core::vote::{Certificate, Reason, Vote};
 use regent_proto::api::Protection;
 use std::time::Duration;
 

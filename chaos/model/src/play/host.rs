@@ -6,10 +6,10 @@ use crate::mail::Letter;
 use crate::theorems::Opening;
 use crate::words::{group, inst, instance, node as id_of};
 use regent_core::agent::{Agent, Durable, Effect, Event, Identity, Note, Task};
-use regent_core::command::Instance;
 use regent_core::ids::{Epoch, InstanceName, Lsn, NodeId, RegionName};
+use regent_core::log::command::Instance;
+use regent_core::log::tags::Tags;
 use regent_core::message::{ToAgent, ToWitness};
-use regent_core::tags::Tags;
 use regent_core::time::Time;
 use std::time::Duration;
 

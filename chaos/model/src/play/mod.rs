@@ -13,11 +13,11 @@ use crate::configuration::{Config, Delivery, Letters};
 use crate::mail::Letter;
 use crate::words::{group, instance, node as id_of, number_of, place_of};
 use crate::world::{Parts, World};
-use regent_core::command::Command;
 use regent_core::ids::NodeId;
+use regent_core::leader::view::View;
+use regent_core::log::command::Command;
+use regent_core::majority::vote::Certificate;
 use regent_core::message::{ToAgent, ToNode, ToWitness};
-use regent_core::view::View;
-use regent_core::vote::Certificate;
 use regent_core::{agent, witness};
 use std::collections::VecDeque;
 

@@ -4,8 +4,8 @@ use super::Play;
 use crate::mail::Letter;
 use crate::words::{inst, node as id_of, witness as written};
 use regent_core::ids::InstanceName;
+use regent_core::majority::vote::Vote;
 use regent_core::message::{ToAgent, ToNode};
-use regent_core::vote::Vote;
 use regent_core::witness::{Effect, Event, Witness};
 use std::time::Duration;
 

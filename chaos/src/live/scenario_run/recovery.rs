@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use regent_core::state::Change;
-use regent_core::vote::Reason;
+use regent_core::log::state::Change;
+use regent_core::majority::vote::Reason;
 
 use super::{POLL, ScenarioRun};
 use crate::clock::now_ns;

@@ -25,7 +25,7 @@ pub mod watch;
 
 use crate::clock::MS;
 use crate::history::linearizable_assignment::Operation;
-use regent_core::quorum::Electorate;
+use regent_core::majority::quorum::Electorate;
 use std::fmt;
 
 /// An instance, by the order in which it was added.

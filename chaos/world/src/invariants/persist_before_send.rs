@@ -3,8 +3,8 @@
 use super::{Found, Theorem};
 use regent_core::agent;
 use regent_core::ids::{Epoch, GroupName, NodeId};
+use regent_core::majority::vote::{Certificate, Vote};
 use regent_core::message::{ToAgent, ToNode, ToWitness};
-use regent_core::vote::{Certificate, Vote};
 use regent_core::witness;
 use std::collections::BTreeMap;
 
@@ -91,8 +91,8 @@ pub fn agent_says(who: usize, kept: Option<&agent::Durable>, message: &ToWitness
 mod tests {
     use super::*;
     use regent_core::ids::InstanceName;
+    use regent_core::majority::vote::Reason;
     use regent_core::message::Release;
-    use regent_core::vote::Reason;
 
     #[test]
     fn a_release_is_durable_first() {

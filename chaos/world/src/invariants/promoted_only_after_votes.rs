@@ -8,8 +8,8 @@
 use super::epochs::Epochs;
 use super::{Found, HostId, Theorem};
 use regent_core::ids::{Epoch, InstanceName, NodeId};
-use regent_core::quorum::{Electorate, is_majority};
-use regent_core::vote::{Certificate, Reason, Vote};
+use regent_core::majority::quorum::{Electorate, is_majority};
+use regent_core::majority::vote::{Certificate, Reason, Vote};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]

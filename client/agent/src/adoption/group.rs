@@ -3,7 +3,7 @@
 use super::super::Config;
 use crate::postgres::Survey;
 use regent_client::Error;
-use regent_core::state::Group;
+use regent_core::log::state::Group;
 use regent_proto::api::GroupStatus;
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 
 use super::super::{AgentError, Config, fence};
 use super::{AdoptionError, Record, alone, group};
-use crate::group_parameters::GroupParameters;
 use crate::postgres::{Adopted, Back, Server};
+use crate::upkeep::group_parameters::GroupParameters;
 
 /// Gives an instance back to its operator: running if it runs, stopped if it is stopped. An adopted one has
 /// its own configuration again. One that the agent has made keeps the settings that it had, without the gate.

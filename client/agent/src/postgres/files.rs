@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::sys::statvfs::statvfs;
 
-use crate::work::Work;
+use crate::tasks::work::Work;
 
 use super::encoding;
 use super::error::PostgresError;

@@ -36,8 +36,8 @@ use std::sync::{Arc, OnceLock, PoisonError};
 use regent_core::ids::{InstanceName, Life};
 use tokio::sync::{Mutex, watch};
 
+use crate::configuration::replaceable::Replaceable;
 use crate::relay::Relay;
-use crate::replaceable::Replaceable;
 
 use config::Streams;
 use configuration::{capacity, conf, config, configure, names, own, refresh, synchronous};

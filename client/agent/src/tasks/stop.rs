@@ -5,7 +5,7 @@ use crate::postgres::{self, Mode, PostgresError, Stopped};
 use crate::with_causes;
 use regent_core::agent::Event;
 use regent_core::ids::{InstanceName, Lsn};
-use regent_core::subscriber::SlowSubscribers;
+use regent_core::postgres::subscriber::SlowSubscribers;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

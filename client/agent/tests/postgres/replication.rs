@@ -218,12 +218,16 @@ async fn a_standby_has_everything_long_before_a_primary_has_stopped() {
     a.observe().await;
     let mut ended = None;
     let heirs = [InstanceName::new("b").unwrap()];
-    let stopped =
-        a.stop_primary(&heirs, regent_core::subscriber::SlowSubscribers::Awaited, PATIENCE, async |end| {
+    let stopped = a.stop_primary(
+        &heirs,
+        regent_core::postgres::subscriber::SlowSubscribers::Awaited,
+        PATIENCE,
+        async |end| {
             until("the standby has everything", || async { b.observe().await.flushed >= Some(end) }).await;
             ended = Some((end, a.postmaster_pid()));
             std::fs::remove_file(&closed).unwrap();
-        });
+        },
+    );
     assert_eq!(stopped.await.unwrap(), Stopped::By(Mode::Fast));
     let (end, postmaster) = ended.expect("the last WAL is written");
     assert!(postmaster.is_some(), "it waits for its archive");

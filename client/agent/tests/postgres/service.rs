@@ -9,9 +9,9 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use regent_agent::postgres::*;
-use regent_core::service::parameter::Concern;
-use regent_core::service::{Comparison, Difference, Lack, Service, Tls};
-use regent_core::subscriber::SlowSubscribers;
+use regent_core::postgres::service::parameter::Concern;
+use regent_core::postgres::service::{Comparison, Difference, Lack, Service, Tls};
+use regent_core::postgres::subscriber::SlowSubscribers;
 use regent_pki::Authority;
 
 use super::certificates::issue;

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use regent_agent::postgres::*;
-use regent_core::access::Access;
-use regent_core::setup::{Replay, Setup};
+use regent_core::postgres::access::Access;
+use regent_core::postgres::setup::{Replay, Setup};
 
 use super::fixture::*;
 

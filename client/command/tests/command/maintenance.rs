@@ -5,7 +5,7 @@ use super::fake::Script;
 use super::fixture::{PLAIN, regent, regent_at};
 use regent_command::{Exit, Terminal};
 use regent_core::ids::NodeId;
-use regent_core::level::Outdated;
+use regent_core::log::level::Outdated;
 use regent_proto::convert::outdated;
 
 #[tokio::test]

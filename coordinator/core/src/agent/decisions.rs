@@ -3,14 +3,14 @@
 
 use super::durable::{Decided, Durable};
 use super::interface::{Identity, Upstream};
-use crate::command::Instance;
 use crate::ids::{Epoch, InstanceName, Life};
+use crate::log::command::Instance;
+use crate::log::replication::Policy;
+use crate::log::state::Group;
+use crate::majority::quorum::Electorate;
+use crate::majority::vote::{Certificate, Reason};
 use crate::message::{Release, ToWitness};
 use crate::mutant::{self, Mutant, invariant};
-use crate::quorum::Electorate;
-use crate::replication::Policy;
-use crate::state::Group;
-use crate::vote::{Certificate, Reason};
 
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Decisions {

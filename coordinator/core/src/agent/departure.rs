@@ -8,7 +8,7 @@
 //! If PostgreSQL is about to end as well, a wait would only prolong the outage. Then a primary hands over to
 //! its heir first, as in a switchover.
 
-use crate::lease::ABSENCE;
+use crate::majority::lease::ABSENCE;
 use crate::time::{Time, held};
 use std::time::Duration;
 

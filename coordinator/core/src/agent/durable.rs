@@ -2,10 +2,10 @@
 
 use super::confirmation::Confirmers;
 use crate::ids::{Epoch, InstanceName};
-use crate::replication::Configuration;
-use crate::state::Group;
-use crate::tail::Tail;
-use crate::vote::{Certificate, Reason};
+use crate::log::replication::Configuration;
+use crate::log::state::Group;
+use crate::log::tail::Tail;
+use crate::majority::vote::{Certificate, Reason};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]

@@ -1,5 +1,5 @@
 //! Promotion in `quorum`, where each commit is at some of the standbys only. An heir first asks the others
-//! for their positions, and fetches what it lacks. The rules are those of [`crate::replication`].
+//! for their positions, and fetches what it lacks. The rules are those of [`crate::log::replication`].
 //!
 //! The heir stays primary of its epoch meanwhile, so that witnesses name no other instance: another could be
 //! promoted no sooner. It waits without limit until enough others have answered, and reports which ones are
@@ -11,9 +11,9 @@ use super::hindrance::Hindrance;
 use super::interface::{Note, Observation, Output, Task, Upstream};
 use super::timeline::promotion;
 use crate::ids::{Epoch, InstanceName, Lsn, Position};
+use crate::log::replication::Configuration;
 use crate::message::Role;
 use crate::mutant::{self, Mutant};
-use crate::replication::Configuration;
 use crate::time::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;

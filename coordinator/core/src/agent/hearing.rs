@@ -3,8 +3,8 @@
 use super::interface::Output;
 use super::{Agent, Decided, Effect, Note};
 use crate::ids::NodeId;
+use crate::majority::quorum::is_majority;
 use crate::message::{Refusal, ToAgent, ToWitness};
-use crate::quorum::is_majority;
 use crate::time::Time;
 
 impl Agent {

@@ -4,17 +4,17 @@ use super::confirmation::{Waits, Words};
 use super::departure::{Leaving, Left};
 use super::durable::Durable;
 use super::probe::{Answer, Probe};
-use crate::archive::Archive;
-use crate::command::Instance;
 use crate::fitness::Trouble;
 use crate::ids::{Epoch, GroupName, InstanceName, Lsn, NodeId, Position};
+use crate::log::command::Instance;
+use crate::log::tail::Tail;
+use crate::majority::vote::{Certificate, Reason};
 use crate::message::{Role, ToAgent, ToWitness};
 use crate::mutant::{self, Mutant};
-use crate::setup::{Replay, Setup};
-use crate::subscriber::{SlowSubscribers, Subscriber};
-use crate::tail::Tail;
+use crate::postgres::archive::Archive;
+use crate::postgres::setup::{Replay, Setup};
+use crate::postgres::subscriber::{SlowSubscribers, Subscriber};
 use crate::time::Time;
-use crate::vote::{Certificate, Reason};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -186,8 +186,8 @@ pub struct Observation {
     /// `Role::Standby`: it receives from no instance but `following` any more. `position` is the end of all
     /// it has, and not only of what it has replayed since its start.
     pub turned: bool,
-    /// `Role::Standby`: it has replayed all that it has, and asks for more. Until then it asks no upstream,
-    /// for any length of time: a delay may be configured, or a query may hold the replay up.
+    /// `Role::Standby`: it has replayed all local WAL and tries to connect. PostgreSQL does not connect before that,
+    /// however long it takes: a delay may be configured, or a query may hold the replay up.
     pub asks: bool,
     /// `Role::Standby`: whether `following` has the WAL after `position`.
     pub supply: Supply,
@@ -317,7 +317,7 @@ pub enum Task {
         /// The epoch since which that instance is primary. The lost WAL belongs to this change of primary.
         epoch: Epoch,
     },
-    /// Undo what the other instance does not have, and become like it.
+    /// Run `pg_rewind` with the other instance as the source.
     Rewind(Upstream),
     /// Start what was a primary, as a primary.
     StartPrimary,

@@ -5,12 +5,12 @@ use super::decisions::Decisions;
 use super::interface::{Effect, Note, Output};
 use super::links::Links;
 use crate::ids::{Epoch, InstanceName, NodeId};
-use crate::lease::Promises;
+use crate::log::state::Group;
+use crate::majority::lease::Promises;
+use crate::majority::vote::{Certificate, Vote};
 use crate::message::Role;
 use crate::mutant::{self, Mutant};
-use crate::state::Group;
 use crate::time::Time;
-use crate::vote::{Certificate, Vote};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

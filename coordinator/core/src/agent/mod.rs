@@ -54,7 +54,7 @@ mod tails;
 mod timeline;
 mod unanswered;
 
-pub use confirmation::{Confirmers, MOST_PLACES, NOBODY, Waits, Words, satisfied};
+pub use confirmation::{Confirmers, MOST_PLACES, NOBODY, Receipt, Waits, Words, satisfied};
 pub use departure::{Leaving, Left};
 pub use durable::{Decided, Durable};
 pub use interface::{Effect, Event, Identity, Note, Observation, OnRewindFailure, Supply, Task, Upstream};
@@ -63,14 +63,14 @@ pub use probe::{Answer, Filed, PROBE_TIMEOUT, Probe};
 pub use spares::Spares;
 pub use unanswered::Unanswered;
 
-use crate::command::Instance;
 use crate::ids::{Epoch, Life};
+use crate::log::command::Instance;
+use crate::log::state::Group;
+use crate::majority::vote::Reason;
 use crate::message::{HandOver, KernelFence, PlannedChange, Report, Role, ToWitness};
 use crate::mutant::{self, Mutant};
-use crate::state::Group;
-use crate::switchover::WAIT;
+use crate::planned::switchover::WAIT;
 use crate::time::Time;
-use crate::vote::Reason;
 use confirmation::Confirmation;
 use decisions::Decisions;
 use departure::Departure;

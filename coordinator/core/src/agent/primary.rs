@@ -5,10 +5,10 @@ use super::interface::Output;
 use super::planned_stop::{Next, Parts};
 use super::{Agent, Decided, Note};
 use crate::ids::{Epoch, InstanceName};
+use crate::majority::vote::{Certificate, Reason};
 use crate::message::{Role, ToWitness};
 use crate::mutant::{self, Mutant, invariant};
 use crate::time::Time;
-use crate::vote::{Certificate, Reason};
 
 impl Agent {
     /// Takes over if a decision makes this instance primary, and nothing is in the way.

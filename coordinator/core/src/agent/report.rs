@@ -4,7 +4,7 @@ use super::hindrance::Hindrance;
 use super::{Agent, REPORT_INTERVAL};
 use crate::fitness::Trouble;
 use crate::ids::{NodeId, Seq};
-use crate::level::Level;
+use crate::log::level::Level;
 use crate::message::Report;
 use crate::mutant::{self, Mutant};
 use crate::time::Time;

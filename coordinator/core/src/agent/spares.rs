@@ -4,11 +4,11 @@
 use super::Agent;
 use super::interface::Upstream;
 use crate::ids::InstanceName;
+use crate::log::replication::Mode;
+use crate::log::state::Group;
+use crate::log::tags::never_promoted;
 use crate::message::Role;
-use crate::replication::Mode;
-use crate::setup::Capacity;
-use crate::state::Group;
-use crate::tags::never_promoted;
+use crate::postgres::setup::Capacity;
 
 /// The standbys that keep connections: those that the next commits wait for are among them.
 const MOST: usize = 3;

@@ -3,7 +3,7 @@
 
 use super::durable::Durable;
 use crate::ids::Lsn;
-use crate::tail::Tail;
+use crate::log::tail::Tail;
 
 /// The number of reports from one repetition to the next: these take a second, and a few seconds at rest.
 const TELL_EVERY: u64 = 20;

@@ -2,24 +2,24 @@
 
 use super::obstacle::Obstacle;
 use super::{Purpose, Weight, weight};
-use crate::access::Rule;
 use crate::ids::InstanceName;
-use crate::level::Level;
+use crate::leader::stall::Stall;
+use crate::leader::view::GroupView;
+use crate::log::level::Level;
+use crate::log::state::Group;
+use crate::log::tags::never_promoted;
 use crate::message::Role;
 use crate::mutant::{self, Mutant};
-use crate::service::parameter::Concern;
-use crate::service::{Comparison, Difference, Lack, READ_ONLY, listed};
-use crate::setup::{ARCHIVE_PARAMETERS, Replay, Setup, TooLow};
-use crate::stall::Stall;
-use crate::state::Group;
+use crate::postgres::access::Rule;
+use crate::postgres::service::parameter::Concern;
+use crate::postgres::service::{Comparison, Difference, Lack, READ_ONLY, listed};
+use crate::postgres::setup::{ARCHIVE_PARAMETERS, Replay, Setup, TooLow};
 use crate::status::{Degree, ProblemKind};
-use crate::tags::never_promoted;
 use crate::time::Time;
-use crate::view::GroupView;
 use std::fmt;
 use std::time::Duration;
 
-/// A session that holds up the replay for a shorter time is not worth a word.
+/// Shorter delays of the replay are not reported.
 const HELD_UP: Duration = Duration::from_secs(3);
 /// How many missing rules a message names.
 const RULES_NAMED: usize = 3;

@@ -19,10 +19,10 @@ pub(crate) use reasons::let_go;
 pub use trouble::{Trouble, in_words};
 
 use crate::ids::{Epoch, InstanceName, RegionName};
+use crate::leader::view::GroupView;
+use crate::log::state::Group;
 use crate::message::Report;
-use crate::state::Group;
 use crate::time::Time;
-use crate::view::GroupView;
 use std::collections::BTreeSet;
 
 /// What an instance would be chosen for.

@@ -3,9 +3,9 @@
 use super::doubt::Doubt;
 use super::trouble::{Trouble, in_words};
 use crate::ids::{Epoch, GroupName, InstanceName, RegionName};
+use crate::log::state::Rejected;
 use crate::message::Role;
-use crate::setup::TooLow;
-use crate::state::Rejected;
+use crate::postgres::setup::TooLow;
 use std::fmt;
 
 /// Why an instance may not be chosen. The table in `fitness/mod.rs` says for which purpose it counts. The text is a

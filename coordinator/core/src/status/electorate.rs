@@ -1,7 +1,7 @@
 //! Whether enough nodes of an electorate are left to vote, and would be after the loss of a region.
 
 use crate::ids::{GroupName, NodeId, RegionName};
-use crate::quorum::majority;
+use crate::majority::quorum::majority;
 use std::collections::BTreeSet;
 
 /// A node of an electorate, as the node that answers sees it.

@@ -2,7 +2,7 @@
 
 use super::{Problem, ProblemKind};
 use crate::ids::{GroupName, InstanceName, NodeId};
-use crate::state::State;
+use crate::log::state::State;
 use std::collections::BTreeMap;
 
 type Key = (ProblemKind, Option<InstanceName>, Option<NodeId>);

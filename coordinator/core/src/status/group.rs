@@ -3,15 +3,15 @@
 use super::electorate::{Voter, at_risk};
 use super::{Degree, Expiry, Form, NO_LEADER, Problem, ProblemKind, Sight, renewal};
 use crate::fitness::{Trouble, doubts};
-use crate::forecast::{TooFar, too_far};
 use crate::ids::{InstanceName, NodeId};
+use crate::leader::forecast::{TooFar, too_far};
+use crate::leader::parameters;
+use crate::leader::succession::FORGET_AFTER;
+use crate::leader::view::GroupView;
+use crate::log::state::{Group, Pause};
+use crate::log::tags::unheeded;
 use crate::message::{KernelFence, Report};
-use crate::parameters;
-use crate::state::{Group, Pause};
-use crate::succession::FORGET_AFTER;
-use crate::tags::unheeded;
 use crate::time::{in_words, on_wall_clock};
-use crate::view::GroupView;
 
 /// A group, as one node sees it.
 #[derive(Clone, Copy)]

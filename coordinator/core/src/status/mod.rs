@@ -19,9 +19,9 @@ pub use kind::ProblemKind;
 pub use nodes::{NO_LEADER, NodeState, no_leader, node_problems, unreachable};
 
 use crate::ids::{GroupName, InstanceName, NodeId};
-use crate::state::State;
+use crate::leader::view::View;
+use crate::log::state::State;
 use crate::time::Time;
-use crate::view::View;
 use std::collections::BTreeSet;
 
 /// Something that a person should know.

@@ -2,7 +2,7 @@
 
 use super::{Expiry, Problem, ProblemKind, renewal};
 use crate::ids::{NodeId, RegionName};
-use crate::quorum::majority;
+use crate::majority::quorum::majority;
 use std::fmt;
 
 /// The problem of every group while there is no Raft leader. It concerns the whole cluster, so a page that shows all

@@ -4,7 +4,7 @@ use super::group::Look;
 use super::{Problem, ProblemKind};
 use crate::fitness::{Purpose, fitness};
 use crate::ids::InstanceName;
-use crate::replication::Policy;
+use crate::log::replication::Policy;
 
 const NONE_CONFIRMS: &str = "commits wait: no standby confirms them";
 

@@ -4,8 +4,8 @@ use super::electorate::no_majority;
 use super::group::Look;
 use super::{Problem, ProblemKind};
 use crate::ids::InstanceName;
+use crate::log::state::Group;
 use crate::message::Role;
-use crate::state::Group;
 
 impl Look<'_> {
     pub fn stopped(&self) -> Option<Problem> {

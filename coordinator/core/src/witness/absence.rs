@@ -5,10 +5,10 @@
 use super::Effect;
 use super::group::GroupWitness;
 use crate::ids::Epoch;
-use crate::lease::Absence;
+use crate::log::state::TTL_RANGE;
+use crate::majority::lease::Absence;
 use crate::message::Report;
 use crate::mutant::{self, Mutant};
-use crate::state::TTL_RANGE;
 use crate::time::{Time, outlived};
 use std::time::Duration;
 

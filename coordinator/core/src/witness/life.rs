@@ -5,9 +5,9 @@
 use super::Effect;
 use super::group::{Durable, GroupWitness};
 use crate::ids::{InstanceName, Life};
-use crate::lease::ABSENCE;
+use crate::log::state::Group;
+use crate::majority::lease::ABSENCE;
 use crate::mutant::{self, Mutant};
-use crate::state::Group;
 use crate::time::{Time, outlived};
 use std::collections::BTreeMap;
 

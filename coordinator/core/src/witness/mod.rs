@@ -27,12 +27,12 @@ pub use group::{Durable, LINKING, Link};
 pub use withdrawal::Withdrawal;
 
 use crate::ids::{GroupName, InstanceName, Life, NodeId};
+use crate::log::state::Group;
+use crate::majority::vote::{Certificate, Vote};
 use crate::message::{Release, Report, Solicit, Standing, ToAgent, ToNode};
 use crate::mutant::{self, Mutant};
-use crate::schedule::Schedule;
-use crate::state::Group;
+use crate::process::schedule::Schedule;
 use crate::time::Time;
-use crate::vote::{Certificate, Vote};
 use group::GroupWitness;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};

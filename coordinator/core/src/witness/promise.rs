@@ -3,11 +3,11 @@
 use super::Effect;
 use super::group::{GroupWitness, Link};
 use crate::ids::{Epoch, InstanceName};
-use crate::lease::Promise;
+use crate::majority::lease::Promise;
+use crate::majority::vote::Certificate;
 use crate::message::{Refusal, Report, ToAgent};
 use crate::mutant::{self, Mutant, invariant};
 use crate::time::Time;
-use crate::vote::Certificate;
 
 impl GroupWitness {
     /// Answers a report that claims the lease of `epoch`.

@@ -6,11 +6,11 @@ use super::basis::Basis;
 use super::group::{GroupWitness, Link};
 use crate::fitness::fitness_for_vote;
 use crate::ids::{Epoch, InstanceName};
+use crate::leader::succession::has_turned;
+use crate::majority::vote::{Certificate, Reason, Vote};
 use crate::message::{Release, Report, Solicit, ToAgent, ToNode};
 use crate::mutant::{self, Mutant, invariant};
-use crate::succession::has_turned;
 use crate::time::Time;
-use crate::vote::{Certificate, Reason, Vote};
 
 /// A vote that the leader has asked for and that waits for the running promise to end.
 #[derive(Clone, Hash, Debug)]

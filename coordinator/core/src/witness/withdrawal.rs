@@ -5,11 +5,11 @@
 use super::Effect;
 use super::group::GroupWitness;
 use crate::ids::{Epoch, InstanceName};
-use crate::level::Level;
+use crate::log::level::Level;
+use crate::log::state::Group;
+use crate::log::tags::never_promoted;
 use crate::message::{Report, ToAgent};
 use crate::mutant::{self, Mutant};
-use crate::state::Group;
-use crate::tags::never_promoted;
 use crate::time::Time;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

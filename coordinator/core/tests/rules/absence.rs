@@ -2,7 +2,7 @@
 
 use super::*;
 use regent_core::agent::{Leaving, Left};
-use regent_core::lease::ABSENCE;
+use regent_core::majority::lease::ABSENCE;
 use regent_core::time::held;
 use regent_core::witness::Durable;
 use std::time::Duration;

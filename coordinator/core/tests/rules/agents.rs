@@ -2,7 +2,7 @@
 
 use super::*;
 use regent_core::fitness::in_words;
-use regent_core::setup::{Capacity, Setup};
+use regent_core::postgres::setup::{Capacity, Setup};
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@
 use super::*;
 use regent_core::agent::{Answer, Filed, NOBODY, Probe, Waits};
 use regent_core::ids::Lsn;
-use regent_core::replication::{Mode, Offer, Policy};
+use regent_core::log::replication::{Mode, Offer, Policy};
 use std::time::Duration;
 
 pub fn names(all: &[&str]) -> Vec<InstanceName> {

@@ -2,7 +2,7 @@
 //! meanwhile.
 
 use super::*;
-use regent_core::drain::{AT_ONCE, moves, spared};
+use regent_core::planned::drain::{AT_ONCE, moves, spared};
 use std::collections::BTreeSet;
 
 const MS: u64 = 1_000_000;

@@ -2,14 +2,14 @@
 
 use super::restart::starts;
 use super::*;
-use regent_core::access::{Access, Rule};
 use regent_core::agent::{Durable, Effect};
-use regent_core::archive::Archive;
 use regent_core::fitness::{Doubt, Fitness, Obstacle, Trouble, doubts, fitness_for_vote};
 use regent_core::ids::Lsn;
-use regent_core::setup::{Capacity, Replay, Setup};
-use regent_core::state::Pause;
-use regent_core::switchover::{self, WAIT, Wish};
+use regent_core::log::state::Pause;
+use regent_core::planned::switchover::{self, WAIT, Wish};
+use regent_core::postgres::access::{Access, Rule};
+use regent_core::postgres::archive::Archive;
+use regent_core::postgres::setup::{Capacity, Replay, Setup};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -272,8 +272,14 @@ fn a_parameter_is_raised_on_the_standbys_first() {
     let has = |capacity| Setup { capacity, ..usual() };
     let plan = |view: &View, of: &str| {
         let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
-        let plan =
-            regent_core::restart::check(known, view.group(&group()), &instance(of), wish, |_| None, NOW);
+        let plan = regent_core::planned::restart::check(
+            known,
+            view.group(&group()),
+            &instance(of),
+            wish,
+            |_| None,
+            NOW,
+        );
         plan.map(|plan| plan.wish.change.target().clone()).map_err(|why| why.to_string())
     };
     for (b, c, raise) in [

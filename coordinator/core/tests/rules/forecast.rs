@@ -2,9 +2,9 @@
 //! back.
 
 use super::*;
-use regent_core::forecast::{TooFar, forecast, pause, too_far};
 use regent_core::ids::Lsn;
-use regent_core::replication::{Mode, Policy};
+use regent_core::leader::forecast::{TooFar, forecast, pause, too_far};
+use regent_core::log::replication::{Mode, Policy};
 use std::time::Duration;
 
 const NOW: Time = Time(60_000_000_000);

@@ -5,7 +5,7 @@ use super::confirm::{Office, names, set_mode};
 use super::*;
 use regent_core::agent::{Upstream, Waits};
 use regent_core::ids::Lsn;
-use regent_core::replication::{Configuration, Mode, Offer, Policy};
+use regent_core::log::replication::{Configuration, Mode, Offer, Policy};
 use std::time::Duration;
 
 fn any(count: u64, places: u64) -> u64 {

@@ -2,9 +2,9 @@
 
 use super::confirm::names;
 use super::*;
-use regent_core::level::{Outdated, check_agents, check_nodes};
-use regent_core::tail::Tail;
-use regent_core::{ids::Lsn, replication::Mode, replication::Policy};
+use regent_core::log::level::{Outdated, check_agents, check_nodes};
+use regent_core::log::tail::Tail;
+use regent_core::{ids::Lsn, log::replication::Mode, log::replication::Policy};
 
 /// The kinds of entries that the first release reads.
 const FIRST: [&str; 12] = [

@@ -4,9 +4,9 @@ use super::confirm::{names, set_mode};
 use super::restart::starts;
 use super::*;
 use regent_core::agent::Upstream;
+use regent_core::log::state::Pause;
 use regent_core::message::Release;
-use regent_core::state::Pause;
-use regent_core::switchover::{Refused, WAIT, Wish, check};
+use regent_core::planned::switchover::{Refused, WAIT, Wish, check};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! The PostgreSQL parameters that the instances of a group share.
 
 use super::*;
-use regent_core::parameters::{problems, refusals, waiting};
-use regent_core::setup::{Setup, SharedParameters};
-use regent_core::state::MAX_PARAMETERS;
+use regent_core::leader::parameters::{problems, refusals, waiting};
+use regent_core::log::state::MAX_PARAMETERS;
+use regent_core::postgres::setup::{Setup, SharedParameters};
 use regent_core::status::Problem;
 
 const NOW: Time = Time(60_000_000_000);

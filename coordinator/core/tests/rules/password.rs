@@ -1,7 +1,7 @@
 //! A change of the password that instances connect to each other with.
 
 use super::*;
-use regent_core::password::needed_by;
+use regent_core::postgres::password::needed_by;
 
 #[test]
 fn the_role_keeps_its_password_until_no_standby_needs_it() {

@@ -5,8 +5,8 @@ use super::*;
 use regent_core::agent::{Answer, Effect, Filed, Observation, PROBE_TIMEOUT, Probe, Waits};
 use regent_core::fitness::in_words;
 use regent_core::ids::Lsn;
+use regent_core::log::replication::Mode;
 use regent_core::message::ToWitness;
-use regent_core::replication::Mode;
 use std::time::Duration;
 
 #[test]

@@ -3,8 +3,8 @@
 use super::confirm::{Office, names, set_mode};
 use super::restart::starts;
 use super::*;
-use regent_core::replication::{Mode, Offer};
-use regent_core::switchover::{WAIT, Wish, check};
+use regent_core::log::replication::{Mode, Offer};
+use regent_core::planned::switchover::{WAIT, Wish, check};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

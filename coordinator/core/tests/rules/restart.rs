@@ -5,9 +5,9 @@ use regent_core::agent::Upstream;
 use regent_core::fitness::Trouble;
 use regent_core::ids::Lsn;
 use regent_core::message::{HandOver, PlannedChange, Progress, Step};
-use regent_core::restart::{How, check};
-use regent_core::subscriber::SlowSubscribers;
-use regent_core::switchover::{Refused, WAIT, Wish};
+use regent_core::planned::restart::{How, check};
+use regent_core::planned::switchover::{Refused, WAIT, Wish};
+use regent_core::postgres::subscriber::SlowSubscribers;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

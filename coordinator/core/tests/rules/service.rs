@@ -4,11 +4,11 @@ use super::fitness::{NOW, order, said, usual, view};
 use super::*;
 use regent_core::fitness::doubts;
 use regent_core::ids::Lsn;
-use regent_core::service::parameter::{Concern, Parameter, Value};
-use regent_core::service::{LIBRARIES, READ_ONLY, Service, Tls};
-use regent_core::setup::{Replay, Setup};
+use regent_core::planned::switchover::{self, WAIT, Wish};
+use regent_core::postgres::service::parameter::{Concern, Parameter, Value};
+use regent_core::postgres::service::{LIBRARIES, READ_ONLY, Service, Tls};
+use regent_core::postgres::setup::{Replay, Setup};
 use regent_core::status::Degree;
-use regent_core::switchover::{self, WAIT, Wish};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -214,8 +214,14 @@ fn a_server_that_would_not_start_again_is_not_stopped_where_commits_need_it() {
     for name in ["a", "b"] {
         let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
         let known = &state.groups[&group()];
-        let refused =
-            regent_core::restart::check(known, seen.group(&group()), &instance(name), wish, |_| None, NOW);
+        let refused = regent_core::planned::restart::check(
+            known,
+            seen.group(&group()),
+            &instance(name),
+            wish,
+            |_| None,
+            NOW,
+        );
         let refused = refused.expect_err("it would stay down").to_string();
         assert!(refused.ends_with("would not start again: it cannot read server.key"), "{refused}");
     }
@@ -225,7 +231,7 @@ fn a_server_that_would_not_start_again_is_not_stopped_where_commits_need_it() {
             .contains("a: its PostgreSQL runs, but would not start")
     );
     let terms = &mut state.groups.get_mut(&group()).expect("it has begun").terms;
-    (terms.mode, terms.policy) = (Mode::Sync { count: 2 }, regent_core::replication::Policy::Block);
+    (terms.mode, terms.policy) = (Mode::Sync { count: 2 }, regent_core::log::replication::Policy::Block);
     assert!(
         plan(&state, &seen, false)
             .expect_err("b needs a")

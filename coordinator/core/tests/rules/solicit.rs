@@ -3,11 +3,11 @@
 use super::{begun, group, instance, report, standing};
 use regent_core::agent::REPORT_INTERVAL;
 use regent_core::ids::Epoch;
+use regent_core::leader::plan::{Action, plan};
+use regent_core::leader::view::View;
+use regent_core::majority::vote::Reason;
 use regent_core::message::{Report, Solicit};
-use regent_core::plan::{Action, plan};
 use regent_core::time::Time;
-use regent_core::view::View;
-use regent_core::vote::Reason;
 use std::time::Duration;
 
 /// How often a leader looks.

@@ -3,13 +3,13 @@
 use super::fitness::{NOW, said, usual, view};
 use super::switchover::{MIB, called_off, closes, done, reached, seen, starts};
 use super::*;
-use regent_core::archive::Archive;
 use regent_core::ids::Lsn;
 use regent_core::message::{HandOver, PlannedChange};
-use regent_core::restart::How;
-use regent_core::setup::{Capacity, Setup};
-use regent_core::subscriber::{SlowSubscribers, Subscriber};
-use regent_core::switchover::{WAIT, Wish, check};
+use regent_core::planned::restart::How;
+use regent_core::planned::switchover::{WAIT, Wish, check};
+use regent_core::postgres::archive::Archive;
+use regent_core::postgres::setup::{Capacity, Setup};
+use regent_core::postgres::subscriber::{SlowSubscribers, Subscriber};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -159,8 +159,14 @@ fn a_slow_restart_stays_in_place_for_slots_and_for_a_capacity_that_falls() {
         seen.report(&Report { started_in: Some(Duration::from_secs(1)), ..said("a", None) }, NOW);
         let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
         let known = &state.groups[&group()];
-        let plan =
-            regent_core::restart::check(known, seen.group(&group()), &instance("a"), wish, |_| None, NOW);
+        let plan = regent_core::planned::restart::check(
+            known,
+            seen.group(&group()),
+            &instance("a"),
+            wish,
+            |_| None,
+            NOW,
+        );
         assert_eq!(plan.map(|plan| plan.how), Ok(expected));
     }
 }

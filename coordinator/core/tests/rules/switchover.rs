@@ -2,13 +2,13 @@
 //! requests are refused.
 
 use super::*;
-use regent_core::archive::{self, Archive};
 use regent_core::fitness::Trouble;
 use regent_core::ids::Lsn;
+use regent_core::leader::plan::HAND_OVER_PATIENCE;
 use regent_core::message::{HandOver, PlannedChange, Progress, Step};
-use regent_core::plan::HAND_OVER_PATIENCE;
-use regent_core::subscriber::SlowSubscribers;
-use regent_core::switchover::{Refused, WAIT, Wish, check};
+use regent_core::planned::switchover::{Refused, WAIT, Wish, check};
+use regent_core::postgres::archive::{self, Archive};
+use regent_core::postgres::subscriber::SlowSubscribers;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

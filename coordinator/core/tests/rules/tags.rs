@@ -3,8 +3,8 @@
 
 use super::*;
 use regent_core::agent::Upstream;
-use regent_core::replication::Mode;
-use regent_core::succession::CALM;
+use regent_core::leader::succession::CALM;
+use regent_core::log::replication::Mode;
 use std::time::Duration;
 
 /// Registers that instance anew with those tags.

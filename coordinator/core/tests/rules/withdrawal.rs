@@ -2,7 +2,7 @@
 
 use super::confirm::{Office, names, set_mode};
 use super::*;
-use regent_core::replication::{Offer, Policy};
+use regent_core::log::replication::{Offer, Policy};
 use regent_core::witness::Durable;
 use std::time::Duration;
 

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use openraft::vote::RaftLeaderId;
-use regent_core::command::{Command, Node, Terms};
 use regent_core::ids::{GroupName, NodeId};
-use regent_core::state::State;
+use regent_core::log::command::{Command, Node, Terms};
+use regent_core::log::state::State;
 
 use crate::raft::error::StartError;
 use crate::raft::record;

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use regent_core::command::{Command, Node};
 use regent_core::ids::{NodeId, RegionName};
-use regent_core::state::Applied;
+use regent_core::log::command::{Command, Node};
+use regent_core::log::state::Applied;
 use regent_proto::transport::Dialer;
 use tempfile::TempDir;
 use tokio::net::TcpListener;

@@ -7,9 +7,9 @@ use std::path::Path;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, RaftLogReader};
-use regent_core::command::{Command, Node};
 use regent_core::ids::{NodeId, RegionName};
-use regent_core::level::Level;
+use regent_core::log::command::{Command, Node};
+use regent_core::log::level::Level;
 
 use super::{close, open, refused};
 use crate::raft::durable::Record;

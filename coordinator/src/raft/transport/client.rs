@@ -15,7 +15,7 @@ use openraft::raft::{
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use regent_core::ids::NodeId;
-use regent_core::level::Level;
+use regent_core::log::level::Level;
 use regent_proto::raft::raft_client::RaftClient;
 use regent_proto::raft::{Envelope, SnapshotChunk};
 use regent_proto::transport::{Dialer, is_address, reason};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use openraft::errors::{Fatal, RaftError};
 use regent_core::ids::NodeId;
-use regent_core::level::Level;
-use regent_core::state::State;
+use regent_core::log::level::Level;
+use regent_core::log::state::State;
 use regent_proto::raft::raft_server::{Raft, RaftServer};
 use regent_proto::raft::{Envelope, SnapshotChunk};
 use regent_proto::transport::{Caller, Process, warn_rarely};

@@ -3,11 +3,11 @@
 use super::cluster::Cluster;
 use super::lease::Lease;
 use super::{PATIENCE, eventually};
-use regent_core::command::Instance;
 use regent_core::ids::{Epoch, GroupName, InstanceName, Lsn, NodeId, Position, Seq};
-use regent_core::level::Level;
+use regent_core::log::command::Instance;
+use regent_core::log::level::Level;
+use regent_core::majority::vote::Reason;
 use regent_core::message::{KernelFence, Progress, Release, Report, Role, Step, ToAgent, ToWitness};
-use regent_core::vote::Reason;
 use regent_proto::convert::{Addressee, agent_message};
 use regent_proto::transport::{Dialer, Limits, Target};
 use regent_proto::v1;

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use regent_core::setup::{CAPACITY_PARAMETERS, Capacity};
+use regent_core::postgres::setup::{CAPACITY_PARAMETERS, Capacity};
 
 use super::{Cluster, Server};
 

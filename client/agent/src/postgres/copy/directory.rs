@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use regent_core::setup::Capacity;
+use regent_core::postgres::setup::Capacity;
 
 use super::binaries::Binaries;
 use super::error::PostgresError;

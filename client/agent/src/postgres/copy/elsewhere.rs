@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 
-use crate::work;
+use crate::tasks::work;
 
 use super::error::PostgresError;
 use super::settings::{RunAs, Settings, Upstream, sibling};

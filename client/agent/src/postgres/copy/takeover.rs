@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use regent_core::setup::TooLow;
+use regent_core::postgres::setup::TooLow;
 
 use super::error::PostgresError;
 use super::files::off_thread;

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use regent_core::access::Rule;
 use regent_core::ids::Lsn;
-use regent_core::subscriber::Subscriber;
+use regent_core::postgres::access::Rule;
+use regent_core::postgres::subscriber::Subscriber;
 use tokio_postgres::types::PgLsn;
 use tokio_postgres::{Client, Error, Row};
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Instant;
 
-use regent_core::access::{Access, Address, Rule};
-use regent_core::setup::{ARCHIVE_PARAMETERS, CAPACITY_PARAMETERS, Capacity, Replay, Setup};
-use regent_core::subscriber::Subscriber;
+use regent_core::postgres::access::{Access, Address, Rule};
+use regent_core::postgres::setup::{ARCHIVE_PARAMETERS, CAPACITY_PARAMETERS, Capacity, Replay, Setup};
+use regent_core::postgres::subscriber::Subscriber;
 use tokio_postgres::types::PgLsn;
 use tokio_postgres::{Client, Row};
 

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use regent_core::ids::InstanceName;
-use regent_core::subscriber::SlowSubscribers;
+use regent_core::postgres::subscriber::SlowSubscribers;
 
 use super::directory::CONTROL_FILE;
 use super::error::PostgresError;
@@ -28,7 +28,7 @@ use super::process::{Postmaster, end_senders, kill_leftovers, senders};
 use super::run::{Mode, Stopped};
 use super::streams::{Stream, Streams};
 use super::{ControlState, Directory, Server, lockfile, login, session};
-use crate::work;
+use crate::tasks::work;
 
 /// The time between looks at the control file of a PostgreSQL that stops.
 const LOOK: Duration = Duration::from_millis(3);

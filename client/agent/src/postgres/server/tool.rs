@@ -11,8 +11,8 @@ use nix::unistd::{Uid, User};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 
-use crate::program::Running;
-use crate::work;
+use crate::tasks::program::Running;
+use crate::tasks::work;
 
 use super::error::PostgresError;
 use super::settings::RunAs;

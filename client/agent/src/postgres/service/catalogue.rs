@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use regent_core::service::Service;
-use regent_core::service::parameter::{Concern, Parameter, Value};
+use regent_core::postgres::service::Service;
+use regent_core::postgres::service::parameter::{Concern, Parameter, Value};
 use tokio_postgres::{Client, Error, Row};
 
 use super::{digest, spelling};

@@ -9,7 +9,7 @@ mod start;
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
-use regent_core::service::Service;
+use regent_core::postgres::service::Service;
 use tokio::task::JoinHandle;
 
 use super::{Server, Settings, login};

@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
-use regent_core::archive::Archive;
+use regent_core::postgres::archive::Archive;
 
 use super::error::PostgresError;
 use super::lsn::timeline_of_segment;

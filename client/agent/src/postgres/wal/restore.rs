@@ -26,7 +26,7 @@ use super::error::PostgresError;
 use super::settings::{RunAs, Upstream, sibling};
 use super::timelines::HELD;
 use super::{Server, files, process, timelines};
-use crate::program::processes;
+use crate::tasks::program::processes;
 
 /// The script with the operator's command, in the data directory.
 pub(crate) const ARCHIVE_FILE: &str = "regent.archive";

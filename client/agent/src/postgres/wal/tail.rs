@@ -12,7 +12,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::work;
+use crate::tasks::work;
 
 use super::error::PostgresError;
 use super::lineage::{Lineage, fork, is_segment_size, segment, shared};

@@ -4,9 +4,9 @@ use super::standbys::MOST_ABSENCE;
 use super::{Confirmation, Primary, nameable, next_version, proceeds};
 use crate::agent::decisions::Decisions;
 use crate::ids::InstanceName;
+use crate::log::replication::Offer;
+use crate::log::tags::never_promoted;
 use crate::mutant::{self, Mutant};
-use crate::replication::Offer;
-use crate::tags::never_promoted;
 use std::collections::BTreeSet;
 
 impl Confirmation {

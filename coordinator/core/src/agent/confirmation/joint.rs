@@ -4,9 +4,9 @@
 use super::standbys::{MOST_ABSENCE, stays};
 use super::{Confirmation, Primary, next_version, proceeds};
 use crate::agent::decisions::Decisions;
+use crate::log::replication::{Configuration, Offer};
+use crate::log::tags::never_promoted;
 use crate::mutant::{self, Mutant};
-use crate::replication::{Configuration, Offer};
-use crate::tags::never_promoted;
 use std::collections::BTreeSet;
 
 impl Confirmation {

@@ -1,5 +1,5 @@
 //! Which standbys must confirm a commit before the primary acknowledges it. This is the primary's side of
-//! [`crate::replication`], which has the rules and the argument.
+//! [`crate::log::replication`], which has the rules and the argument.
 //!
 //! The set is kept in three places, and the order of changes never lets go of a standby too early:
 //! - durably here;
@@ -12,22 +12,24 @@
 
 mod all;
 mod joint;
+mod receipt;
 mod standbys;
 mod words;
 
+pub use receipt::Receipt;
 pub use words::{MOST_PLACES, NOBODY, Words, satisfied};
 
 use super::decisions::Decisions;
 use super::durable::Durable;
 use super::interface::{Observation, Task};
 use crate::ids::{Epoch, InstanceName, Lsn, NodeId, Revision};
+use crate::log::replication::{Configuration, Mode, Offer};
+use crate::log::state::Group;
+use crate::majority::quorum::{is_majority, majority};
+use crate::majority::vote::Certificate;
 use crate::message::Role;
 use crate::mutant::{self, Mutant};
-use crate::quorum::{is_majority, majority};
-use crate::replication::{Configuration, Mode, Offer};
-use crate::state::Group;
 use crate::time::Time;
-use crate::vote::Certificate;
 use serde::{Deserialize, Serialize};
 use standbys::Standbys;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,11 +3,11 @@
 use super::Primary;
 use crate::agent::interface::Observation;
 use crate::ids::{InstanceName, Lsn, NodeId};
+use crate::log::replication::Offer;
+use crate::log::state::Group;
+use crate::log::tags::{never_promoted, priority, upstream_of};
+use crate::majority::quorum::is_majority;
 use crate::mutant::{self, Mutant};
-use crate::quorum::is_majority;
-use crate::replication::Offer;
-use crate::state::Group;
-use crate::tags::{never_promoted, priority, upstream_of};
 use crate::time::Time;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ const SILENCE_COUNTS: Duration = Duration::from_millis(300);
 const NEAR: Duration = Duration::from_millis(500);
 /// For how long a standby that the leader left out of the succession is the last choice as a confirmer.
 const PASSED_OVER: Duration = Duration::from_secs(30);
-/// A standby of which nothing is known is taken for one that is behind others in half of all looks.
+/// The assumed value for a standby without measurements.
 const UNKNOWN: u8 = 50;
 /// By how much a standby has to be behind less often than one that confirms already, to take its place. Standbys
 /// at the same distance would replace each other again and again otherwise.

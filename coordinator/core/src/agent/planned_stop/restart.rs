@@ -37,11 +37,11 @@ use crate::agent::decisions::Decisions;
 use crate::agent::interface::{Note, Observation, Output};
 use crate::agent::lease::{RESTART_PATIENCE, START_PATIENCE};
 use crate::agent::postgres::Postgres;
-use crate::archive::Archive;
 use crate::ids::{Epoch, InstanceName};
 use crate::message::{HandOver, Role, Step};
 use crate::mutant::{self, Mutant};
-use crate::subscriber::stay_behind;
+use crate::postgres::archive::Archive;
+use crate::postgres::subscriber::stay_behind;
 use crate::time::Time;
 use std::time::Duration;
 

@@ -29,7 +29,7 @@
 //! dies in between, a standby that was cut off lacks at most what was written since, as after any death.
 //! A receiver outside of the group gets the rest from this PostgreSQL if it keeps up. PostgreSQL does not write its
 //! last WAL before each receiver was sent the earlier WAL. So the streams of physical receivers that do not keep up
-//! are ended. They can get the same WAL from the new primary. [`crate::subscriber`] says what is done about subscribers.
+//! are ended. They can get the same WAL from the new primary. [`crate::postgres::subscriber`] says what is done about subscribers.
 
 use super::{LAG_TO_HOLD, LAG_TO_STOP, Next, Parts, PlannedStop};
 use crate::agent::decisions::Decisions;

@@ -1,20 +1,20 @@
-//! Receiving WAL through another standby, as the tag `replicate_from` asks ([`crate::tags`]), and when to
+//! Receiving WAL through another standby, as the tag `replicate_from` asks ([`crate::log::tags`]), and when to
 //! stop that for a while.
 //!
 //! Only this instance's own WAL receiver shows whether that standby lives. While it receives nothing, the
 //! instance follows the primary. It tries the standby again later, at growing intervals. A standby that went
 //! too far to follow is therefore found at the primary, like any other, and is rewound to the primary.
 //!
-//! A living standby may itself receive nothing, and its own receiver does not notice that for a minute. It
-//! shows when nothing comes while the primary moves on. The witnesses tell the primary's position.
+//! The upstream standby can run and still receive no WAL. PostgreSQL notices that only after a minute. This module
+//! notices it earlier: the primary's position grows, and nothing arrives here. The witnesses tell the primary's position.
 
-use super::Postgres;
+use super::{Postgres, Stream};
 use crate::agent::decisions::Decisions;
 use crate::agent::interface::Upstream;
 use crate::ids::{InstanceName, Lsn};
+use crate::log::tags::upstream_of;
 use crate::message::Role;
 use crate::mutant::{self, Mutant};
-use crate::tags::upstream_of;
 use crate::time::Time;
 use std::time::Duration;
 
@@ -146,6 +146,6 @@ impl Postgres {
 
     /// Whether the standby asks its upstream for more, and has got nothing for so long.
     pub(super) fn gets_nothing(&self, patience: Duration, now: Time) -> bool {
-        self.asks() && self.asking.is_some_and(|(_, since)| now >= since + patience)
+        self.asks() && matches!(self.stream, Stream::Waiting { since, .. } if now >= since + patience)
     }
 }

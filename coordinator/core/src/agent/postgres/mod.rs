@@ -2,18 +2,20 @@
 //! it next, and `cascade` where a standby gets its WAL.
 
 mod cascade;
+mod states;
 mod tasks;
 
 use super::decisions::Decisions;
 use super::durable::{Decided, Durable};
 use super::hindrance::{Hindrance, disk_full};
 use super::interface::{Observation, OnRewindFailure, Task, Upstream};
-use crate::ids::{Epoch, InstanceName, Lsn};
+use crate::ids::{Epoch, Lsn};
 use crate::message::Role;
 use crate::mutant::{self, Mutant};
-use crate::setup::Setup;
+use crate::postgres::setup::Setup;
 use crate::time::Time;
 use cascade::Cascade;
+use states::{Directory, Downtime, Stream};
 use std::time::Duration;
 
 /// How often the setup of the server is repeated.
@@ -45,36 +47,23 @@ pub(super) struct Postgres {
     failures: u32,
     /// How many rewinds have failed in a row, whatever was done between them.
     failed_rewinds: u32,
-    rewind_failed: bool,
+    directory: Directory,
     retry_at: Time,
     /// The error of the last task, if it failed.
     error: Option<String>,
-    /// Since when it has asked for more in vain, and how far it had replayed then. If it replays more, it
-    /// gets WAL from elsewhere.
-    asking: Option<(Lsn, Time)>,
-    streams_since: Option<Time>,
+    stream: Stream,
     /// The upstream that it has received from for long enough, and the epoch since which the primary was
     /// primary then. One that is primary again after another may have left behind what is here.
     settled: Option<(Upstream, Epoch)>,
-    /// The standby could not follow, and has to be rewound.
-    needs_rewind: bool,
     /// How often the standby was stopped because it had waited for WAL in vain, since it last received, was
     /// rewound or was copied.
     vain_waits: u32,
     cascade: Cascade,
     /// How much of the present copy is there, in percent.
     copied: Option<u8>,
-    /// The last search for lost WAL since PostgreSQL stopped: the primary it compared with, and the epoch
-    /// since which that is primary.
-    searched: Option<(Upstream, Epoch)>,
-    /// Rewound or copied since it last ran. It has to be started as a standby, whatever it was before.
-    rewound: bool,
-    /// The instance that said, since PostgreSQL stopped for it, that it has everything that is here.
-    handed_to: Option<InstanceName>,
+    downtime: Downtime,
     /// It was told last to receive from no instance.
     is_detached: bool,
-    /// It was stopped for a switchover or restart, and has not run since.
-    has_to_run_again: bool,
     /// It has written its last WAL, and its processes have not ended yet.
     ends: bool,
 }
@@ -119,10 +108,9 @@ impl Postgres {
         if self.ends && seen.role == Role::Primary {
             return false; // its processes are still there
         }
-        self.rewound &= seen.role == Role::Stopped;
-        self.searched.take_if(|_| seen.role != Role::Stopped);
-        self.handed_to.take_if(|_| seen.role != Role::Stopped);
-        self.has_to_run_again &= seen.role == Role::Stopped;
+        if seen.role != Role::Stopped {
+            self.downtime = Downtime::default();
+        }
         self.observed = true;
         let was = std::mem::replace(&mut self.seen, seen).role;
         self.seen.role == Role::Primary && was != Role::Primary
@@ -130,33 +118,23 @@ impl Postgres {
 
     /// The group is no longer paused. That this standby got nothing in the pause says nothing about it.
     pub fn resume(&mut self) {
-        self.asking = None;
+        self.stream.forget_wait();
     }
 
     /// Evaluates the last observation of a standby. Returns whether the durable state has changed.
     pub fn watch_streaming(&mut self, decisions: &Decisions, now: Time) -> bool {
         self.watch_cascade(decisions, now);
-        let seen = &self.seen;
-        let follows = self.follows(decisions);
-        let (lacks, at) = (follows && !seen.streaming, seen.position.replayed);
-        let streams = follows && seen.streaming;
-        self.asking.take_if(|(was_at, _)| !lacks || *was_at != at);
-        if lacks && self.asks() {
-            self.asking.get_or_insert((at, now));
-        }
-        if !streams {
-            self.streams_since = None;
-            return false;
-        }
-        if now >= *self.streams_since.get_or_insert(now) + SETTLED {
+        self.stream = self.next_stream(decisions, now);
+        let Stream::Receiving { since } = self.stream else { return false };
+        if now >= since + SETTLED {
             self.settled = self.settles_on(decisions);
             // Not at the first glimpse: a standby that went too far also seems to receive, between one failed
             // rewind and the next.
             self.failed_rewinds = 0;
             self.cascade.works();
         }
-        (self.needs_rewind, self.vain_waits) = (false, 0);
-        self.failures = 0;
+        self.directory.note_stream();
+        (self.vain_waits, self.failures) = (0, 0);
         if mutant::on(Mutant::GlimpseCounts) {
             self.failed_rewinds = 0;
         }
@@ -167,6 +145,20 @@ impl Postgres {
         let news = self.followed < epoch;
         self.followed = self.followed.max(epoch);
         news
+    }
+
+    fn next_stream(&self, decisions: &Decisions, now: Time) -> Stream {
+        if !self.follows(decisions) {
+            return Stream::Absent;
+        }
+        let (is_streaming, position) = (self.seen.streaming, self.seen.position.replayed);
+        match self.stream {
+            Stream::Receiving { .. } if is_streaming => self.stream,
+            _ if is_streaming => Stream::Receiving { since: now },
+            Stream::Waiting { replayed, .. } if replayed == position => self.stream,
+            _ if self.asks() => Stream::Waiting { since: now, replayed: position },
+            _ => Stream::Absent,
+        }
     }
 
     /// Whether it is a standby that was told to receive from the instance that it should receive from.

@@ -1,13 +1,13 @@
 //! The tasks on PostgreSQL: which one is next for a standby or a former primary, and what the end of a task
 //! means. What a primary and an heir do next is decided in `agent`, `gather` and `planned_stop`.
 
-use super::Postgres;
+use super::{Directory, Postgres};
 use crate::agent::decisions::Decisions;
 use crate::agent::interface::{Effect, Note, OnRewindFailure, Output, Supply, Task, Upstream};
 use crate::ids::InstanceName;
+use crate::log::replication::Configuration;
 use crate::message::Role;
 use crate::mutant::{self, Mutant};
-use crate::replication::Configuration;
 use crate::time::Time;
 use std::time::Duration;
 
@@ -41,12 +41,12 @@ impl Postgres {
     /// Whether the agent has stopped it for a planned change. Then the agent also starts it in a pause.
     /// Rule "A paused group stays as it is" in `docs/protocol.md`.
     pub fn has_to_run_again(&self) -> bool {
-        self.has_to_run_again && !mutant::on(Mutant::PauseKeepsStopped)
+        self.downtime.is_planned && !mutant::on(Mutant::PauseKeepsStopped)
     }
 
     /// That instance has said that it has everything that is here.
     pub fn hand_to(&mut self, successor: InstanceName) {
-        self.handed_to = Some(successor);
+        self.downtime.handed_to = Some(successor);
     }
 
     /// PostgreSQL died while this instance was no primary. A task that runs will report its own result.
@@ -75,7 +75,8 @@ impl Postgres {
             return;
         }
         if task == Task::StopCleanly {
-            (self.needs_rewind, self.vain_waits) = (true, self.vain_waits.saturating_add(1));
+            self.directory.note_divergence();
+            self.vain_waits = self.vain_waits.saturating_add(1);
         }
         (self.task, self.begun, self.is_detached) = (Some(task.clone()), now, false);
         out.note(Note::Begins(task.clone(), why));
@@ -89,7 +90,7 @@ impl Postgres {
         if counts {
             (self.task, self.ends) = (None, false);
         }
-        self.has_to_run_again |= matches!(task, Task::StopFor { .. });
+        self.downtime.is_planned |= matches!(task, Task::StopFor { .. });
         counts
     }
 
@@ -98,12 +99,11 @@ impl Postgres {
         match task {
             Task::StartPrimary | Task::StartStandby(_) => self.started_in = Some(now.since(self.begun)),
             Task::Rewind(_) | Task::Clone(_) => {
-                (self.needs_rewind, self.vain_waits) = (false, 0);
-                (self.rewind_failed, self.failed_rewinds) = (false, 0);
-                self.rewound = true;
+                (self.directory, self.vain_waits, self.failed_rewinds) = (Directory::Usable, 0, 0);
+                self.downtime.is_rewound = true;
             }
-            Task::Keep { from, epoch } => self.searched = Some((from, epoch)),
-            Task::Follow(_) => self.asking = None,
+            Task::Keep { from, epoch } => self.downtime.searched = Some((from, epoch)),
+            Task::Follow(_) => self.stream.forget_wait(),
             Task::Detach => self.is_detached = true,
             _ => {}
         }
@@ -116,17 +116,25 @@ impl Postgres {
         // A process that the kernel does not end says nothing about what works once it is gone.
         let counts = u32::from(*task != Task::StopImmediately);
         self.failures = self.failures.saturating_add(counts);
-        // A rewind that fails again and again is followed by a clone. Not sooner: a lost connection is no
-        // reason to copy everything. Until then the standby tries to follow again. The primary that it should
-        // become like may be dead, and this standby the only heir.
-        let rewind = matches!(task, Task::Rewind(_));
-        self.failed_rewinds = self.failed_rewinds.saturating_add(u32::from(rewind));
-        self.rewind_failed = rewind && self.failed_rewinds >= REWINDS;
-        let copied = matches!(task, Task::Keep { .. } | Task::Rewind(_) | Task::Clone(_));
-        self.needs_rewind &= !copied || self.rewind_failed;
-        // Whatever keeps it from starting, a rewind mends it, or the clone that follows.
-        let starts = matches!(task, Task::StartStandby(_)) && !mutant::on(Mutant::DivergedStartedForEver);
-        self.needs_rewind |= starts && self.vain_waits > 0;
+        if let Task::Rewind(_) = task {
+            self.failed_rewinds = self.failed_rewinds.saturating_add(1);
+        }
+        let has_waited_in_vain = self.vain_waits > 0;
+        self.directory = match task {
+            Task::Rewind(_) if self.failed_rewinds >= REWINDS => Directory::NeedsClone,
+            // A lost connection is no reason to copy everything, so the standby tries to follow again. The primary
+            // may be dead, and this standby the only heir.
+            Task::Keep { .. } | Task::Rewind(_) | Task::Clone(_) => Directory::Usable,
+            // Whatever keeps it from starting, a rewind mends it, or the clone that follows.
+            Task::StartStandby(_) if has_waited_in_vain && !mutant::on(Mutant::DivergedStartedForEver) => {
+                Directory::NeedsRewind
+            }
+            _ => match self.directory {
+                Directory::NeedsClone if has_waited_in_vain => Directory::NeedsRewind,
+                Directory::NeedsClone => Directory::Usable,
+                unchanged => unchanged,
+            },
+        };
     }
 
     pub fn copied(&mut self, percent: u8) {
@@ -199,10 +207,12 @@ impl Postgres {
                 let source = self.source(primary, decisions);
                 Some((Task::Clone(source), "the data directory could not be rewound"))
             }
-            Role::Stopped if seen.was_primary && !self.rewound && !self.was_handed_to(&primary) => {
+            Role::Stopped
+                if seen.was_primary && !self.downtime.is_rewound && !self.was_handed_to(&primary) =>
+            {
                 Some(self.rewind(primary, "this instance was the primary before", decisions))
             }
-            Role::Stopped if self.needs_rewind => {
+            Role::Stopped if self.directory == Directory::NeedsRewind => {
                 Some(self.rewind(primary, "this instance could not follow the primary", decisions))
             }
             Role::Stopped => {
@@ -263,7 +273,7 @@ impl Postgres {
     }
 
     fn is_not_rewindable(&self) -> bool {
-        self.rewind_failed || self.seen.broken
+        self.directory == Directory::NeedsClone || self.seen.broken
     }
 
     /// Whether an operator has to look before anything more is done to the directory.
@@ -274,7 +284,7 @@ impl Postgres {
 
     /// Nothing is rewound before the WAL that only this instance has is kept, and known durably.
     fn rewind(&self, to: Upstream, why: &'static str, decisions: &Decisions) -> (Task, &'static str) {
-        match decisions.since().filter(|epoch| self.searched != Some((to.clone(), *epoch))) {
+        match decisions.since().filter(|epoch| self.downtime.searched != Some((to.clone(), *epoch))) {
             Some(epoch) if !mutant::on(Mutant::RewoundUnkept) => (Task::Keep { from: to, epoch }, why),
             _ => (Task::Rewind(to), why),
         }
@@ -283,7 +293,7 @@ impl Postgres {
     /// Whether that primary has everything that is here, so that there is nothing to keep and to rewind. If
     /// it has lost some of it since, this instance cannot follow, which is noticed as with any standby.
     fn was_handed_to(&self, primary: &Upstream) -> bool {
-        self.handed_to.as_ref() == Some(&primary.instance)
+        self.downtime.handed_to.as_ref() == Some(&primary.instance)
     }
 
     /// Whether this standby has tried in vain for so long to receive that it must have diverged.

@@ -1,0 +1,485 @@
+//! Observes PostgreSQL every 50 ms, and after every task on it.
+
+mod observation;
+
+use crate::observe::copies::Copies;
+use crate::observe::nearness::Nearness;
+use crate::observe::supply::SupplyWatcher;
+use crate::postgres::{self, Directory, Inspection, Inspector, Server, SetupMemory};
+use crate::store::Store;
+use crate::with_causes;
+use observation::{refused, running, stopped};
+use regent_core::agent::{Event, Observation, Supply, Upstream};
+use regent_core::ids::InstanceName;
+use regent_core::message::Role;
+use regent_core::postgres::archive::Archive;
+use regent_core::postgres::setup::{Setup, SharedParameters};
+use regent_core::status::ProblemKind;
+use regent_core::time::Time;
+use regent_gate::boottime_ns;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, mpsc, watch};
+
+/// The time between observations when nothing happens.
+const INTERVAL: Duration = Duration::from_millis(50);
+/// The time between looks at the free space. It is shorter than the time after which a primary with a full
+/// disk steps down.
+const ROOM_INTERVAL: Duration = Duration::from_millis(500);
+/// The time between checks whether the agent's record can be written.
+const RECORD_INTERVAL: Duration = Duration::from_secs(3);
+/// The time between observations of a server that refuses the agent's login. Each costs it a process and a
+/// line in its log.
+const LOCKED_OUT_INTERVAL: Duration = Duration::from_millis(500);
+/// The time between looks at the setup of the server.
+const SETUP_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between looks for a server that was started without the agent.
+const START_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between looks for a stopped server. Its WAL is read if it was stopped at the last two.
+const WAL_END_INTERVAL: Duration = Duration::from_secs(5);
+/// The time after which an unusable data directory is inspected again.
+const RETRY: Duration = Duration::from_secs(3);
+
+/// What a warning to the operator is about. The status shows them in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum About {
+    /// A promotion that takes long.
+    Promotion,
+    /// The agent's configuration, if a change of it is not in force.
+    Reload,
+    /// PostgreSQL's configuration.
+    Parameters,
+    /// The lease file, if another program has removed it.
+    Lease,
+    /// What the WAL archive lacks.
+    Archive,
+    /// The role that instances connect to each other as.
+    Role,
+    /// WAL that is kept for other instances.
+    Slots,
+    /// WAL that is kept for receivers outside of the group.
+    OutsideSlots,
+    /// Nodes that do not promise the lease.
+    Nodes,
+    /// Standbys that the primary does not reach.
+    Reach,
+    /// Copies of instances that stream from this server.
+    Copies,
+    /// Certificates that PostgreSQL needs.
+    Certificates,
+}
+
+impl About {
+    fn kind(self) -> ProblemKind {
+        match self {
+            About::Promotion => ProblemKind::PromotionSlow,
+            About::Reload => ProblemKind::ConfigurationNotInForce,
+            About::Parameters => ProblemKind::ParametersOverruled,
+            About::Lease => ProblemKind::LeaseFileRemoved,
+            About::Archive => ProblemKind::ArchiveIncomplete,
+            About::Role => ProblemKind::ReplicationRole,
+            About::Slots | About::OutsideSlots => ProblemKind::WalKept,
+            About::Nodes => ProblemKind::NodeWithoutPromise,
+            About::Reach => ProblemKind::StandbyUnreachable,
+            About::Copies => ProblemKind::CopyStreams,
+            About::Certificates => ProblemKind::PostgresCertificateExpires,
+        }
+    }
+}
+
+/// Shared with the other tasks of the agent: what they know of PostgreSQL, and a way to request an
+/// observation.
+#[derive(Default)]
+pub(crate) struct Monitor {
+    requested: Notify,
+    completed: Notify,
+    facts: Mutex<Facts>,
+    /// Whether PostgreSQL was primary in the last observation.
+    primary: watch::Sender<bool>,
+}
+
+/// The end of a stopped server's WAL, with the facts of the control file that it was found for.
+type WalEnd = (postgres::Cluster, postgres::Lsn);
+
+#[derive(Default, Clone)]
+struct Facts {
+    following: Option<Followed>,
+    warnings: BTreeMap<About, String>,
+    /// The parameters on the command line of that server that change with a restart.
+    pending_restart: (Option<i32>, Vec<String>),
+    /// Whether the configured replication password is that of the group's role.
+    knows_password: Option<bool>,
+    /// The WAL archive of a primary.
+    archive: Option<Archive>,
+    /// The free space on the disk, in bytes.
+    room: Option<u64>,
+    /// Why the agent's record cannot be written, if that is so.
+    unwritable: Option<String>,
+    /// How the server of that process is set up.
+    setup: Option<(i32, Box<Setup>)>,
+    inspection: Option<Arc<Inspection>>,
+    /// Where the WAL ended when it was last read.
+    wal_end: Option<WalEnd>,
+    /// What became of the parameters of the group.
+    shared: Option<SharedParameters>,
+    /// The instances to which the relay has connections.
+    connected: Vec<InstanceName>,
+    /// The server that was told to stop. A smart stop lets open sessions go on.
+    stops: Option<i32>,
+    /// A task has changed the data directory, so it must be inspected again.
+    stale: bool,
+    /// The number of observations requested so far, and the last of them that was carried out.
+    requested: u64,
+    completed: u64,
+}
+
+/// The upstream that PostgreSQL was told to follow, and the address at which this instance reaches it.
+#[derive(Clone)]
+pub(crate) struct Followed {
+    pub upstream: Upstream,
+    pub at: postgres::Upstream,
+    /// The socket of the relay, if PostgreSQL may stream through it.
+    pub relay: Option<postgres::Upstream>,
+    /// The name under which it was told to stream. With another one, it has to be told again.
+    pub name: String,
+}
+
+impl Monitor {
+    /// Requests an observation that also inspects the data directory. Returns the number of the request.
+    pub fn request(&self) -> u64 {
+        let request = {
+            let mut facts = self.facts();
+            facts.stale = true;
+            facts.requested += 1;
+            facts.requested
+        };
+        self.requested.notify_one();
+        request
+    }
+
+    /// Requests an observation, and returns when its event was sent. No older observation can follow that
+    /// event.
+    pub async fn refresh(&self) {
+        let request = self.request();
+        loop {
+            let mut completed = std::pin::pin!(self.completed.notified());
+            completed.as_mut().enable();
+            if self.facts().completed >= request {
+                return;
+            }
+            completed.await;
+        }
+    }
+
+    fn complete(&self, request: u64) {
+        self.facts().completed = request;
+        self.completed.notify_waiters();
+    }
+
+    /// Sets the upstream that PostgreSQL was told to follow, if there is one.
+    pub fn set_upstream(&self, followed: Option<Followed>) {
+        self.facts().following = followed;
+    }
+
+    /// Sets the instances to which the relay has connections.
+    pub fn set_connected(&self, to: Vec<InstanceName>) {
+        self.facts().connected = to;
+    }
+
+    /// The upstream that PostgreSQL was told to follow, if there is one.
+    pub fn upstream(&self) -> Option<Followed> {
+        self.facts().following.clone()
+    }
+
+    /// Sets the warning about this; empty for none.
+    pub fn set_warning(&self, about: About, warning: String) {
+        self.facts().warnings.insert(about, warning);
+    }
+
+    /// `of` is the server that they were found for: its successor has taken them over.
+    pub fn set_pending_restart(&self, of: Option<i32>, parameters: Vec<String>) {
+        self.facts().pending_restart = (of, parameters);
+    }
+
+    pub fn set_shared_parameters(&self, shared: SharedParameters) {
+        self.facts().shared = Some(shared);
+    }
+
+    pub fn set_knows_password(&self, knows: Option<bool>) {
+        self.facts().knows_password = knows;
+    }
+
+    pub fn set_archive(&self, archive: Option<Archive>) {
+        self.facts().archive = archive;
+    }
+
+    pub fn has_archive(&self) -> bool {
+        self.facts().archive.is_some()
+    }
+
+    /// Whether PostgreSQL is primary, as far as it is known.
+    pub fn primary(&self) -> watch::Receiver<bool> {
+        self.primary.subscribe()
+    }
+
+    fn set_role(&self, role: Role) {
+        let primary = role == Role::Primary;
+        self.primary.send_if_modified(|was| std::mem::replace(was, primary) != primary);
+    }
+
+    fn facts(&self) -> std::sync::MutexGuard<'_, Facts> {
+        self.facts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn take_facts(&self) -> Facts {
+        let mut facts = self.facts();
+        let taken = facts.clone();
+        facts.stale = false;
+        taken
+    }
+}
+
+/// Starts to observe. Every observation is sent as `Event::Observed`, every end of a postmaster as
+/// `Event::Exited`.
+pub(crate) fn start(server: Arc<Server>, state_dir: PathBuf, events: mpsc::Sender<Event>) -> Arc<Monitor> {
+    let monitor = Arc::new(Monitor::default());
+    monitor.request();
+    tokio::spawn(watch_exits(server.clone(), monitor.clone(), events.clone()));
+    tokio::spawn(watch_starts(server.clone(), monitor.clone()));
+    tokio::spawn(watch_free_space(server.clone(), monitor.clone()));
+    tokio::spawn(watch_record(state_dir, monitor.clone()));
+    tokio::spawn(watch_setup(server.clone(), monitor.clone()));
+    tokio::spawn(watch_service(server.clone(), monitor.clone()));
+    tokio::spawn(watch_wal_end(server.clone(), monitor.clone()));
+    tokio::spawn(observe_regularly(server, monitor.clone(), events));
+    monitor
+}
+
+async fn watch_exits(server: Arc<Server>, monitor: Arc<Monitor>, events: mpsc::Sender<Event>) {
+    loop {
+        let exit = server.wait_exit().await;
+        if events.send(Event::Exited).await.is_err() {
+            return;
+        }
+        if !exit.asked {
+            let status =
+                exit.status.map_or("its exit status is not known".to_owned(), |status| status.to_string());
+            tracing::error!(pid = exit.pid, "PostgreSQL has ended, and the agent did not stop it: {status}");
+        }
+        monitor.request();
+    }
+}
+
+/// An operator may start, stop or restart PostgreSQL by `pg_ctl`. This reads a file, so it is a task of its own.
+async fn watch_starts(server: Arc<Server>, monitor: Arc<Monitor>) {
+    loop {
+        tokio::time::sleep(START_INTERVAL).await;
+        if let Some(pid) = server.notice_start().await {
+            tracing::warn!(pid, "PostgreSQL was started without the agent, which supervises it from now on");
+            monitor.request();
+        }
+        let pid = server.postmaster_pid();
+        let stops = if server.is_told_to_stop().await { pid } else { None };
+        monitor.facts().stops = stops;
+    }
+}
+
+/// This is a task of its own, because a disk that hangs answers late or never.
+async fn watch_free_space(server: Arc<Server>, monitor: Arc<Monitor>) {
+    loop {
+        let room = server.room().await;
+        monitor.facts().room = room;
+        tokio::time::sleep(ROOM_INTERVAL).await;
+    }
+}
+
+/// Checks whether the agent's record can be written. Otherwise the agent would notice it only when its instance
+/// has to take over.
+async fn watch_record(state_dir: PathBuf, monitor: Arc<Monitor>) {
+    loop {
+        let dir = state_dir.clone();
+        if let Ok(found) = tokio::task::spawn_blocking(move || Store::obstacle(&dir)).await {
+            monitor.facts().unwritable = found;
+        }
+        tokio::time::sleep(RECORD_INTERVAL).await;
+    }
+}
+
+/// This reads files, so it is a task of its own as well.
+async fn watch_setup(server: Arc<Server>, monitor: Arc<Monitor>) {
+    let mut memory = SetupMemory::default();
+    loop {
+        if let Some((pid, setup)) = server.setup(&mut memory).await {
+            monitor.facts().setup = Some((pid, Box::new(setup)));
+        }
+        tokio::time::sleep(SETUP_INTERVAL).await;
+    }
+}
+
+/// This runs programs, and must not delay the looks at the setup.
+async fn watch_service(server: Arc<Server>, monitor: Arc<Monitor>) {
+    let mut inspector = Inspector::default();
+    loop {
+        if let Some(inspection) = server.inspect(&mut inspector).await {
+            monitor.set_warning(About::Certificates, inspection.expiring.join("; "));
+            monitor.facts().inspection = Some(Arc::new(inspection));
+        }
+        tokio::time::sleep(SETUP_INTERVAL).await;
+    }
+}
+
+/// Finds the end of a stopped server's WAL, which its control file does not tell after a crash. This may take
+/// minutes, so it is a task of its own. It reads once for each stop, and not at once: most servers soon start
+/// again.
+async fn watch_wal_end(server: Arc<Server>, monitor: Arc<Monitor>) {
+    let (mut before, mut read) = (None, None);
+    loop {
+        tokio::time::sleep(WAL_END_INTERVAL).await;
+        let written = match server.postmaster_pid() {
+            Some(_) => None,
+            None => server.control_written().await,
+        };
+        let stays = written.is_some() && written == before;
+        before = written;
+        if !stays || written == read {
+            continue;
+        }
+        let found = tokio::select! {
+            found = server.wal_end() => found,
+            () = until_started(&server) => continue,
+        };
+        read = written;
+        match found {
+            Ok(Some((cluster, end))) => {
+                tracing::info!("PostgreSQL is stopped, and its WAL ends at {end}");
+                monitor.facts().wal_end = Some((cluster, end));
+                monitor.request();
+            }
+            Ok(None) => {}
+            Err(error) => tracing::warn!(
+                "the status may show a position that is too low for this instance, because the WAL of its \
+                 stopped PostgreSQL could not be read: {}",
+                with_causes(&error)
+            ),
+        }
+    }
+}
+
+async fn until_started(server: &Server) {
+    while server.postmaster_pid().is_none() {
+        tokio::time::sleep(START_INTERVAL).await;
+    }
+}
+
+async fn observe_regularly(server: Arc<Server>, monitor: Arc<Monitor>, events: mpsc::Sender<Event>) {
+    let mut observer = Observer {
+        server,
+        last: None,
+        inspected: Instant::now(),
+        nearness: Nearness::default(),
+        copies: Copies::default(),
+        supply: SupplyWatcher::default(),
+    };
+    loop {
+        let facts = monitor.take_facts();
+        let request = facts.requested;
+        let mut interval = INTERVAL;
+        if let Some(seen) = observer.observe(facts).await {
+            if seen.locked_out.is_some() {
+                interval = LOCKED_OUT_INTERVAL;
+            }
+            monitor.set_role(seen.role);
+            if events.send(Event::Observed(seen)).await.is_err() {
+                return;
+            }
+        }
+        monitor.complete(request);
+        let _ = tokio::time::timeout(interval, monitor.requested.notified()).await;
+    }
+}
+
+struct Observer {
+    server: Arc<Server>,
+    last: Option<Observation>,
+    inspected: Instant,
+    nearness: Nearness,
+    copies: Copies,
+    supply: SupplyWatcher,
+}
+
+impl Observer {
+    /// `None` when nothing can be said: the server runs, but has never answered.
+    async fn observe(&mut self, mut facts: Facts) -> Option<Observation> {
+        facts.following.take_if(|followed| followed.name != self.server.own_name());
+        let at = Time(boottime_ns());
+        let mut seen = self.server.observe().await;
+        // A running server does not lose its gate. After its end, no observation has one.
+        seen.gate_armed |=
+            seen.locked_out.is_some() && self.last.as_ref().is_some_and(|last| last.gate_armed);
+        let supply =
+            self.supply.note(&self.server, facts.following.as_ref().map(|followed| &followed.at), &seen);
+        let observed = match (seen.pid, seen.in_recovery) {
+            (None, _) => self.observe_directory(facts.stale, facts.wal_end).await,
+            (Some(_), Some(recovering)) if seen.accepting || seen.locked_out.is_some() => {
+                facts
+                    .warnings
+                    .insert(About::Copies, self.copies.warning(&seen.standbys, self.server.names()));
+                let mut observed = running(seen, recovering, facts, self.server.names(), at);
+                self.nearness.note(&observed.standbys);
+                observed.supply = supply;
+                observed.streaming &= supply != Supply::Removed;
+                observed.behind = self.nearness.percent();
+                Some(observed)
+            }
+            (Some(_), _) => self.unanswered(seen.trouble).await,
+        };
+        self.last = observed.clone().or(self.last.take());
+        observed
+    }
+
+    /// The server runs and does not answer: the last observation counts, with the trouble added.
+    async fn unanswered(&self, trouble: Option<String>) -> Option<Observation> {
+        let last = self.last.clone().filter(|last| last.role.runs())?;
+        let trouble = trouble.unwrap_or_default();
+        let stops = last.role == Role::Primary && self.server.is_told_to_stop().await;
+        Some(Observation { stops, streaming: false, standbys: BTreeMap::new(), trouble, ..last })
+    }
+
+    async fn observe_directory(&mut self, stale: bool, wal_end: Option<WalEnd>) -> Option<Observation> {
+        if !stale
+            && let Some(last) = &self.last
+            && !last.role.runs()
+        {
+            // An unusable directory may have been mended since, or the cause may have passed by itself.
+            let is_due_again = last.role == Role::Refused && self.inspected.elapsed() > RETRY;
+            if !is_due_again {
+                return Some(last.clone());
+            }
+        }
+        self.inspected = Instant::now();
+        if self.server.half_rewound() {
+            return Some(Observation {
+                role: Role::Stopped,
+                was_primary: true,
+                broken: true,
+                ..Observation::default()
+            });
+        }
+        Some(match self.server.directory().await {
+            Ok(Directory::Missing | Directory::Empty) => Observation::default(),
+            Ok(Directory::Cluster(cluster)) => match self.server.expect_given() {
+                Ok(()) => stopped(&cluster, wal_end.as_ref()),
+                Err(error) => {
+                    Observation { system_id: Some(cluster.system_id), ..refused(error.to_string()) }
+                }
+            },
+            Ok(Directory::Foreign { what }) => refused(format!(
+                "{} holds {what}: it is left untouched; point data_dir elsewhere, or move it aside",
+                self.server.settings().data_dir.display()
+            )),
+            Err(error) => refused(with_causes(&error)),
+        })
+    }
+}

@@ -1,0 +1,653 @@
+//! Tasks on PostgreSQL: one at a time, as the core asks. The end of each comes back as an event.
+//!
+//! The end always comes. A task that panics has failed. A task that shows no sign of progress is given up,
+//! and has failed as well. Its programs are then ended, with everything that they have started. Some work
+//! cannot be ended: a file operation on a frozen disk, or a process that waits for one. The next task on the
+//! directory waits for such work, but a stop never does.
+
+pub(crate) mod program;
+pub(crate) mod result;
+mod stop;
+pub(crate) mod work;
+
+use crate::configuration::replaceable::Replaceable;
+use crate::hooks::{self, HookError, Hooks, Occasion};
+use crate::observe::monitor::{About, Followed, Monitor};
+use crate::postgres::{self, CloneCommand, Mode, PostgresError, Rewind, Role, Server};
+use crate::relay::Relay;
+use crate::tasks::result::task_result;
+use crate::tasks::work::Work;
+use crate::{Config, with_causes};
+use regent_core::agent::{Event, Spares, Task, Upstream};
+use regent_core::ids::{Epoch, InstanceName, Lsn};
+use regent_core::log::tail::Tail;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::future::Future;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::sync::{mpsc, watch};
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+
+/// How long a clean stop may take before a harder one follows.
+const CLEAN_STOP: Duration = Duration::from_secs(5);
+/// The same for an immediate stop.
+const HARD_STOP: Duration = Duration::from_secs(1);
+/// The time between questions to a PostgreSQL that starts or is promoted.
+const POLL: Duration = Duration::from_millis(3);
+/// How long a start or a promotion may take.
+const START_LIMIT: Duration = Duration::from_secs(120);
+/// After this time, the operator is told why a promotion has not ended. Most take a tenth of a second.
+const SLOW_PROMOTION: Duration = Duration::from_secs(5);
+
+/// How long sessions on a standby may be ended so that it can follow a new primary. A standby that does not stream
+/// after this time is kept from it by something else.
+const FREE_REPLAY: Duration = Duration::from_secs(10);
+/// The time between two looks whether it streams.
+const LOOK_AT_STREAM: Duration = Duration::from_millis(20);
+
+/// How long a task that copies or rewinds may show no sign of progress. There are few signs while a copy is
+/// flushed to a slow disk.
+const COPY_SILENCE: Duration = Duration::from_secs(600);
+/// The same for a task that starts or promotes: longer than the task's own time limits.
+const START_SILENCE: Duration = Duration::from_secs(300);
+/// The same for a stop with all its steps. Each step has more time than a healthy server needs.
+const STOP_SILENCE: Duration = Duration::from_secs(60);
+/// The same for a task that changes a setting of a running server. While it lasts, no stop begins.
+const SETTING_SILENCE: Duration = Duration::from_secs(30);
+
+/// The time until a failed connection is made again.
+const RECONNECT: Duration = Duration::from_millis(250);
+
+/// The time between two looks at the connections for the time after a failover.
+const LOOK_AT_RELAY: Duration = Duration::from_secs(2);
+/// The pause before a relay that does not work is started again.
+const AFTER_FAILED_RELAY: Duration = Duration::from_secs(60);
+
+pub(super) struct Tasks {
+    runner: Arc<Runner>,
+    /// The task that asks an instance how far it has flushed.
+    tracking: Option<AbortOnDropHandle<()>>,
+    /// The connections that the relay keeps.
+    spares: Option<watch::Sender<Spares>>,
+}
+
+/// What the agent knows when it begins a task.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Known {
+    /// The last epoch that the agent acted on.
+    pub acted: Epoch,
+    /// The system identifier of the group's database, if a backup may restore this instance.
+    pub database: Option<u64>,
+    /// The timeline of the primary.
+    pub timeline: Option<u32>,
+    /// Whether commits of a new primary may wait for this instance.
+    pub may_confirm: bool,
+    /// The instances of the group.
+    pub instances: Vec<InstanceName>,
+}
+
+struct Runner {
+    server: Arc<Server>,
+    instance: InstanceName,
+    /// The directory for lost WAL.
+    lost: PathBuf,
+    options: Replaceable<Options>,
+    events: mpsc::Sender<Event>,
+    monitor: Arc<Monitor>,
+    /// All work under way, including work that was given up.
+    under_way: TaskTracker,
+    patience: fn(&Task) -> Duration,
+    start_limit: Duration,
+    /// The server that this one was just copied from or rewound to. A start as its standby needs no check
+    /// that this one can become consistent.
+    copied_from: Mutex<Option<postgres::Upstream>>,
+    relay: Option<Relay>,
+    /// The task that fetches the timeline histories of the upstream.
+    fetching: Mutex<Option<AbortOnDropHandle<()>>>,
+    /// The task that ends sessions which keep this standby from following a new primary.
+    freeing: Mutex<Option<AbortOnDropHandle<()>>>,
+    /// The task that keeps this standby from an archive that it does not need.
+    preferring: Mutex<Option<AbortOnDropHandle<()>>>,
+}
+
+/// The parts of the configuration that can change between two tasks.
+#[derive(Clone)]
+struct Options {
+    /// The addresses at which this agent reaches other instances, where they differ from the registered ones.
+    routes: BTreeMap<String, String>,
+    hooks: Hooks,
+    /// The program that makes copies, if it is not `pg_basebackup`.
+    copier: Option<CloneCommand>,
+}
+
+impl Options {
+    fn of(config: &Config, hooks: Hooks) -> Options {
+        let copier = config.clone.as_ref().map(|clone| CloneCommand {
+            command: clone.command.clone(),
+            timeout: Duration::from_secs(clone.timeout_s),
+            environment: hooks::environment(config),
+        });
+        Options { routes: config.routes.clone(), hooks, copier }
+    }
+}
+
+impl Tasks {
+    pub fn new(
+        server: Arc<Server>,
+        config: &Config,
+        hooks: Hooks,
+        events: mpsc::Sender<Event>,
+        monitor: Arc<Monitor>,
+    ) -> Tasks {
+        let under_way = TaskTracker::new();
+        under_way.close(); // only a closed tracker can be waited for until it is empty
+        let relay = server.relay().map(|relay| relay.with_log_format(config.log_format));
+        let runner = Runner {
+            server,
+            relay,
+            instance: config.instance.clone(),
+            lost: config.state_dir.join("lost"),
+            options: Replaceable::new(Options::of(config, hooks)),
+            events,
+            monitor,
+            under_way,
+            patience,
+            start_limit: START_LIMIT,
+            copied_from: Mutex::default(),
+            fetching: Mutex::default(),
+            freeing: Mutex::default(),
+            preferring: Mutex::default(),
+        };
+        Tasks { runner: Arc::new(runner), tracking: None, spares: None }
+    }
+
+    /// Carries out the next tasks with this configuration.
+    pub fn reconfigure(&self, config: &Config, hooks: Hooks) {
+        let options = Options::of(config, hooks);
+        self.runner.options.replace(|_| options.clone());
+    }
+
+    /// Asks that instance from now on how far it has flushed, and no longer the one before.
+    pub fn track_flushed(&mut self, of: Option<Upstream>) {
+        let runner = self.runner.clone();
+        self.tracking =
+            of.map(|of| AbortOnDropHandle::new(tokio::spawn(async move { runner.track_flushed(&of).await })));
+    }
+
+    /// Keeps connections to the instances that may become the primary, so that this standby can soon confirm
+    /// commits to them.
+    pub fn keep_connections(&mut self, wanted: Spares) {
+        let runner = &self.runner;
+        let spares = self.spares.get_or_insert_with(|| {
+            let (spares, wanted) = watch::channel(Spares::default());
+            tokio::spawn(runner.clone().keep_connections(wanted));
+            spares
+        });
+        spares.send_if_modified(|spares| std::mem::replace(spares, wanted.clone()) != wanted);
+    }
+
+    /// Begins a task. Its end comes back as `Event::Done`.
+    pub fn begin(&self, task: Task, known: Known) {
+        let runner = self.runner.clone();
+        tokio::spawn(async move {
+            let (doing, what) = (runner.clone(), task.clone());
+            let work = Box::pin(async move {
+                doing.ask_hook(&what, known.acted).await.map_err(|veto| veto.to_string())?;
+                doing.execute(&what, known).await.map_err(|error| with_causes(&error))
+            });
+            runner.run(task, work).await;
+        });
+    }
+}
+
+impl Runner {
+    /// Carries out the work, and reports its end in every case.
+    async fn run(&self, task: Task, work: impl Future<Output = Result<(), String>> + Send + 'static) {
+        let patience = (self.patience)(&task);
+        let result = match self.wait_for_abandoned_work(&task, patience).await {
+            Ok(()) => task_result(Work::new(&self.under_way), patience, work).await,
+            Err(occupied) => Err(occupied),
+        };
+        self.monitor.set_warning(About::Promotion, String::new());
+        // The core must not decide on an observation that is older than the end of the task.
+        self.monitor.refresh().await;
+        let _ = self.events.send(Event::Done(task, result)).await; // this fails only when the agent has ended
+    }
+
+    /// Waits for work that was given up and could not be ended: no other task may change the directory beside
+    /// it. A stop changes nothing there, so it does not wait.
+    async fn wait_for_abandoned_work(&self, task: &Task, patience: Duration) -> Result<(), String> {
+        if stops(task) || matches!(task, Task::Checkpoint { .. }) {
+            return Ok(());
+        }
+        tokio::time::timeout(patience, self.under_way.wait()).await.map_err(|_| {
+            "an earlier task was given up, but some of its work could not be ended: a disk may hang. No \
+             other task begins until that work has ended"
+                .to_owned()
+        })
+    }
+
+    /// Runs the operator's hook, which can refuse a promotion.
+    async fn ask_hook(&self, task: &Task, acted: Epoch) -> Result<(), HookError> {
+        match task {
+            Task::Promote { .. } => {
+                let occasion = Occasion { role: regent_core::message::Role::Primary, epoch: acted };
+                self.options.hooks.before_promote(&occasion).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn execute(&self, task: &Task, known: Known) -> Result<(), PostgresError> {
+        match task {
+            Task::Initialise => self.server.initialise().await,
+            Task::Clone(from) => {
+                self.clone_from(from, known.database).await?;
+                *self.copied_from() = Some(self.route(from)?);
+                Ok(())
+            }
+            Task::Keep { from, epoch } => self.keep_lost_wal(from, *epoch).await,
+            Task::Rewind(from) => {
+                self.rewind(from).await?;
+                *self.copied_from() = Some(self.route(from)?);
+                Ok(())
+            }
+            Task::StartPrimary => self.start(Role::Primary).await,
+            Task::StartStandby(of) => {
+                let followed = of.as_ref().map(|of| self.followed(of)).transpose()?;
+                self.start_standby(followed).await
+            }
+            Task::Promote { timeline } => self.promote(*timeline).await,
+            Task::Synchronise(waits) => {
+                let names = postgres::at_places(waits, self.server.names());
+                self.server.set_synchronous_names(&names).await
+            }
+            Task::Follow(of) => {
+                let mut followed = self.followed(of)?;
+                self.prefer_stream(&followed.at);
+                let relay = self.relay.as_ref().zip(known.timeline);
+                let relay = relay.map(|(relay, timeline)| relay.to(&of.instance, timeline));
+                followed.relay = self.server.follow_by(&followed.at, relay).await?;
+                self.fetch_histories(&followed.at);
+                if known.may_confirm {
+                    self.free_replay();
+                }
+                self.monitor.set_upstream(Some(followed));
+                Ok(())
+            }
+            Task::Detach => {
+                self.server.detach().await?;
+                self.monitor.set_upstream(None);
+                Ok(())
+            }
+            Task::Checkpoint { within } => {
+                self.checkpoint(*within).await?;
+                self.server.end_slow_streams(&known.instances).await;
+                self.server.fill_last_wal_file().await;
+                Ok(())
+            }
+            Task::StopImmediately => self.stop(Mode::Immediate, HARD_STOP).await,
+            Task::StopCleanly => self.stop(Mode::Fast, CLEAN_STOP).await,
+            Task::StopFor { without, subscribers } => {
+                self.stop_for(without, *subscribers, &known.instances).await
+            }
+        }
+    }
+
+    /// Goes on until the sender is dropped. The way to log in may change at any time.
+    async fn keep_connections(self: Arc<Self>, mut wanted: watch::Receiver<Spares>) {
+        let Some(relay) = &self.relay else { return };
+        loop {
+            let Spares { to, pairs } = wanted.borrow_and_update().clone();
+            let conninfo = |of: &Upstream| {
+                let at = self.route(of).ok()?;
+                Some((of.instance.clone(), self.server.relay_conninfo(&at)?))
+            };
+            let connected = relay.keep(to.iter().filter_map(conninfo).collect(), pairs).await;
+            let pause = if connected.is_some() { LOOK_AT_RELAY } else { AFTER_FAILED_RELAY };
+            self.monitor.set_connected(connected.unwrap_or_default());
+            if let Ok(Err(_)) = tokio::time::timeout(pause, wanted.changed()).await {
+                return;
+            }
+        }
+    }
+
+    /// Asks until the task is dropped.
+    async fn track_flushed(&self, of: &Upstream) {
+        loop {
+            let mut report = |flushed: postgres::Lsn| {
+                let reached = Event::Reached { instance: of.instance.clone(), flushed: Lsn(flushed.0) };
+                let _ = self.events.try_send(reached); // the next one will do as well
+            };
+            let ended = match self.route(of) {
+                Ok(at) => self.server.watch_flushed(&at, &of.instance, &mut report).await,
+                Err(error) => Err(error),
+            };
+            if let Err(error) = ended {
+                let why = with_causes(&error);
+                tracing::warn!("{} does not say how much WAL it has flushed: {why}", of.instance);
+                let not_reached = Event::NotReached { instance: of.instance.clone(), why };
+                let _ = self.events.try_send(not_reached); // the next one will do as well
+            }
+            tokio::time::sleep(RECONNECT).await;
+        }
+    }
+
+    fn route(&self, to: &Upstream) -> Result<postgres::Upstream, PostgresError> {
+        let address = self.options.routes.get(to.instance.as_str()).unwrap_or(&to.address);
+        let parsed = address.rsplit_once(':').and_then(|(host, port)| {
+            let host = host.trim_start_matches('[').trim_end_matches(']');
+            Some(postgres::Upstream { host: host.to_owned(), port: port.parse().ok()? })
+        });
+        parsed.ok_or_else(|| PostgresError::Setting {
+            setting: format!("address of {}", to.instance),
+            expected: "host:port",
+            got: address.clone(),
+        })
+    }
+
+    fn followed(&self, upstream: &Upstream) -> Result<Followed, PostgresError> {
+        let name = self.server.own_name();
+        Ok(Followed { upstream: upstream.clone(), at: self.route(upstream)?, relay: None, name })
+    }
+
+    async fn clone_from(&self, from: &Upstream, database: Option<u64>) -> Result<(), PostgresError> {
+        let (instance, events) = (from.instance.clone(), self.events.clone());
+        let mut last = None;
+        let mut progress = move |line: &str| match percent(line) {
+            // The program reports every second. Only a new percentage is worth a line.
+            Some(percent) if last.replace(percent) == Some(percent) => {}
+            Some(percent) => {
+                tracing::info!(from = %instance, "cloning: {line}");
+                let _ = events.try_send(Event::Copied(percent)); // the next one will do as well
+            }
+            None => tracing::info!(from = %instance, "cloning: {line}"),
+        };
+        let at = self.route(from)?;
+        let cloned = match (&self.options.copier, database) {
+            (Some(copier), Some(database)) => {
+                self.server.clone_by(copier, &at, database, &mut progress).await?
+            }
+            (Some(_), None) => {
+                tracing::info!(
+                    "the clone command is not used: in this mode, a backup could lack acknowledged commits"
+                );
+                Server::clone_from(&self.server, &at, &mut progress).await?
+            }
+            (None, _) => Server::clone_from(&self.server, &at, &mut progress).await?,
+        };
+        if let Some(replaced) = cloned.replaced {
+            tracing::warn!(
+                "the copy has replaced the data directory; the old one is kept as {}: delete it when you do \
+                 not need it",
+                replaced.display()
+            );
+        }
+        Ok(())
+    }
+
+    async fn keep_lost_wal(&self, from: &Upstream, epoch: Epoch) -> Result<(), PostgresError> {
+        let upstream = self.route(from)?;
+        let Some(kept) = self.server.keep_lost_wal(&upstream, &self.lost, epoch.0).await? else {
+            return Ok(());
+        };
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let tail = Tail {
+            instance: self.instance.clone(),
+            epoch,
+            timeline: kept.timeline,
+            from: Lsn(kept.from.0),
+            to: Lsn(kept.to.0),
+            commits: kept.commits,
+            kept: kept.path.display().to_string(),
+            found_unix_ms: u64::try_from(now.as_millis()).unwrap_or_default(),
+        };
+        let _ = self.events.send(Event::Kept(tail)).await; // this fails only when the agent has ended
+        Ok(())
+    }
+
+    async fn rewind(&self, from: &Upstream) -> Result<(), PostgresError> {
+        match self.server.rewind_from(&self.route(from)?).await? {
+            Rewind::NotNeeded => tracing::info!("no rewind was needed to follow {}", from.instance),
+            Rewind::Rewound { diverged_at, timeline } => {
+                tracing::warn!(
+                    "rewound to {}: the WAL of timeline {timeline} after {diverged_at} was only on this \
+                     instance",
+                    from.instance
+                );
+            }
+            Rewind::Failed { reason } => {
+                return Err(PostgresError::NotRewound(reason));
+            }
+        }
+        Ok(())
+    }
+
+    async fn start(&self, role: Role) -> Result<(), PostgresError> {
+        // None until the server streams as this instance. If this task fails before that, the server may go
+        // on by itself, and the core then tells it to follow.
+        self.monitor.set_upstream(None);
+        let logged = self.server.logged();
+        match self.server.start(&role).await {
+            // An operator was faster, and the monitor may have noticed that server already.
+            Err(PostgresError::Running { .. })
+                if self.server.notice_start().await.is_some() || self.server.must_run().is_ok() => {}
+            started => drop(started?),
+        }
+        // A server that refuses the agent's login has started, and may serve its clients.
+        let started =
+            self.wait_until(|answer| matches!(answer, Ok(_) | Err(PostgresError::LockedOut { .. }))).await;
+        match started {
+            Err(PostgresError::NotRunning(_)) => Err(self.server.ended_after_start(logged)),
+            answered => answered,
+        }
+    }
+
+    async fn start_standby(&self, followed: Option<Followed>) -> Result<(), PostgresError> {
+        self.server.close_archive().await?;
+        let Some(at) = followed.as_ref().map(|followed| followed.at.clone()) else {
+            return self.start(Role::Standby { upstream: None }).await;
+        };
+        let known = self.copied_from().as_ref() == Some(&at);
+        if !known && let Err(lacks) = self.server.expect_reachable(&at).await {
+            // The server may run since an earlier attempt, and wait without end.
+            self.stop_in(Mode::Immediate, HARD_STOP).await?;
+            return Err(lacks);
+        }
+        self.prefer_stream(&at);
+        let started = self.start(Role::Standby { upstream: Some(at.clone()) });
+        let in_vain = tokio::select! {
+            started = started => {
+                started?;
+                // The server is consistent now: from here on it may confirm commits.
+                if let Err(error) = self.server.follow(&at).await {
+                    self.stop_in(Mode::Immediate, HARD_STOP).await?;
+                    return Err(error);
+                }
+                self.monitor.set_upstream(followed);
+                *self.copied_from() = None;
+                self.fetch_histories(&at);
+                return Ok(());
+            }
+            in_vain = self.server.wait_until_stuck(&at) => in_vain,
+        };
+        // The core may know another upstream by now.
+        self.stop_in(Mode::Immediate, HARD_STOP).await?;
+        Err(in_vain)
+    }
+
+    fn copied_from(&self) -> MutexGuard<'_, Option<postgres::Upstream>> {
+        self.copied_from.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Replaces the task for an earlier upstream.
+    fn fetch_histories(&self, from: &postgres::Upstream) {
+        let (server, from) = (self.server.clone(), from.clone());
+        let fetches = tokio::spawn(async move {
+            if let Err(error) = server.fetch_histories(&from).await {
+                tracing::debug!(
+                    "the agent fetches no timeline histories, so PostgreSQL does: {}",
+                    with_causes(&error)
+                );
+            }
+        });
+        let mut fetching = self.fetching.lock().unwrap_or_else(PoisonError::into_inner);
+        *fetching = Some(AbortOnDropHandle::new(fetches));
+    }
+
+    /// Replaces the task for an earlier upstream.
+    fn prefer_stream(&self, from: &postgres::Upstream) {
+        let (server, from) = (self.server.clone(), from.clone());
+        let prefers = tokio::spawn(async move {
+            if let Err(error) = server.prefer_stream(&from).await {
+                let why = with_causes(&error);
+                tracing::warn!("this standby may wait for its archive before it streams: {why}");
+            }
+        });
+        let mut preferring = self.preferring.lock().unwrap_or_else(PoisonError::into_inner);
+        *preferring = Some(AbortOnDropHandle::new(prefers));
+    }
+
+    /// Ends sessions that hold up the replay, until this standby streams. Before that it confirms no commit.
+    fn free_replay(&self) {
+        let server = self.server.clone();
+        let streams = async move {
+            let streams = async {
+                loop {
+                    let seen = server.observe().await;
+                    let streams = seen.streaming_from.is_some_and(|from| from.status == "streaming");
+                    // A server that refuses the agent's login would note each attempt in its log.
+                    if streams || seen.locked_out.is_some() {
+                        break;
+                    }
+                    tokio::time::sleep(LOOK_AT_STREAM).await;
+                }
+            };
+            tokio::select! {
+                () = streams => {}
+                () = tokio::time::sleep(FREE_REPLAY) => {}
+                never = server.free_replay() => match never {},
+            }
+        };
+        let mut freeing = self.freeing.lock().unwrap_or_else(PoisonError::into_inner);
+        *freeing = Some(AbortOnDropHandle::new(tokio::spawn(streams)));
+    }
+
+    async fn promote(&self, onto: Option<u32>) -> Result<(), PostgresError> {
+        let logged = self.server.logged();
+        match onto {
+            Some(timeline) => self.server.promote_onto(timeline).await?,
+            None => self.server.promote().await?,
+        }
+        let promoted = tokio::select! {
+            promoted = self.wait_until(|answer| matches!(answer, Ok(false))) => promoted,
+            never = self.explain_slow_promotion(logged) => match never {},
+            never = self.server.free_replay() => match never {},
+        };
+        promoted.map_err(|error| match error {
+            PostgresError::NotRunning(_) => self.server.ended_in_promotion(logged),
+            other => other,
+        })?;
+        self.monitor.set_upstream(None);
+        *self.preferring.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        // Other instances can be rewound to this one only after a checkpoint on the new timeline.
+        let server = self.server.clone();
+        tokio::spawn(async move {
+            warn_if_other_timeline(onto, server.observe().await.timeline);
+            if let Err(error) = server.checkpoint().await {
+                tracing::warn!(
+                    "the checkpoint after the promotion failed, so no instance can be rewound to this one \
+                     before the next: {}",
+                    with_causes(&error)
+                );
+            }
+        });
+        Ok(())
+    }
+
+    /// Tells the operator what PostgreSQL has logged since the request.
+    async fn explain_slow_promotion(&self, logged: u64) -> Infallible {
+        tokio::time::sleep(SLOW_PROMOTION).await;
+        let warning = format!(
+            "PostgreSQL is still a standby {} s after it was told to become the primary: {}",
+            SLOW_PROMOTION.as_secs(),
+            self.server.says_since(logged)
+        );
+        tracing::warn!("{warning}");
+        self.monitor.set_warning(About::Promotion, warning);
+        std::future::pending().await
+    }
+
+    /// Asks PostgreSQL whether it is in recovery, until it gets the wanted answer.
+    async fn wait_until(
+        &self,
+        wanted: impl Fn(&Result<bool, PostgresError>) -> bool,
+    ) -> Result<(), PostgresError> {
+        let deadline = tokio::time::Instant::now() + self.start_limit;
+        loop {
+            let answer = self.server.in_recovery().await;
+            if wanted(&answer) {
+                return Ok(());
+            }
+            if let Err(error) = answer {
+                // A server that has died since will not answer any more.
+                self.server.must_run()?;
+                if tokio::time::Instant::now() > deadline {
+                    return Err(error);
+                }
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    async fn checkpoint(&self, within: Duration) -> Result<(), PostgresError> {
+        tokio::time::timeout(within, self.server.checkpoint()).await.unwrap_or_else(|_| {
+            Err(PostgresError::Tool {
+                program: "postgres".into(),
+                status: format!("CHECKPOINT has not ended within {} ms", within.as_millis()),
+                output: "it goes on in the background: try again later, or allow more time".into(),
+            })
+        })
+    }
+}
+
+fn stops(task: &Task) -> bool {
+    matches!(task, Task::StopImmediately | Task::StopCleanly | Task::StopFor { .. })
+}
+
+/// How long a task may show no sign of progress before it is given up.
+fn patience(task: &Task) -> Duration {
+    match task {
+        Task::Initialise | Task::Clone(_) | Task::Keep { .. } | Task::Rewind(_) => COPY_SILENCE,
+        Task::StartPrimary | Task::StartStandby(_) | Task::Promote { .. } => START_SILENCE,
+        Task::StopImmediately | Task::StopCleanly | Task::StopFor { .. } => STOP_SILENCE,
+        Task::Synchronise(_) | Task::Follow(_) | Task::Detach => SETTING_SILENCE,
+        Task::Checkpoint { within } => *within + SETTING_SILENCE,
+    }
+}
+
+/// The numbers differ only if another server has already used the wanted one, or a later one.
+fn warn_if_other_timeline(wanted: Option<u32>, got: Option<u32>) {
+    if let (Some(wanted), Some(got)) = (wanted, got)
+        && wanted != got
+    {
+        tracing::warn!(
+            "PostgreSQL was promoted to timeline {got} instead of {wanted}, which was in use already: \
+             perhaps several clusters share an archive"
+        );
+    }
+}
+
+/// How much of a copy is there, in percent. `pg_basebackup` prints `23456/45678 kB (51%), 0/1 tablespace`;
+/// other programs have other formats.
+fn percent(line: &str) -> Option<u8> {
+    let before = line.split_once('%')?.0.trim_end();
+    let number = before.rsplit(|c: char| !c.is_ascii_digit() && c != '.').next()?;
+    let whole = number.split('.').next()?.parse().ok()?;
+    (whole <= 100).then_some(whole)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,97 @@
+//! The WAL archive of a primary. It must have every timeline history and all WAL up to the primary's timeline,
+//! and planned changes depend on how much it has to do.
+
+use crate::observe::monitor::{About, Monitor};
+use crate::postgres::{ArchiveSeen, Histories, Server};
+use crate::with_causes;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The time between two attempts, and between two looks for a stuck archiver.
+const AGAIN: Duration = Duration::from_secs(10);
+/// After this many failed attempts in a row, the operator is warned. Fewer are normal: a new primary has not
+/// archived anything yet.
+const MANY: u32 = 6;
+/// The time between looks at what waits for the archive.
+const LOOK: Duration = Duration::from_secs(1);
+
+const NOT_SAFE: &str = "the WAL archive may lack timeline histories, and the agent adds none because it cannot \
+    ask the archive for them. Set restore_command as well, or a restore to the latest timeline may end too early";
+const MISSING: &str = "the WAL archive lacks timeline histories or WAL from before the last failover, or \
+    restore_command cannot fetch them: a restore to the latest timeline ends too early. See archive_command and \
+    restore_command in PostgreSQL's log";
+
+/// Fills the gaps of the archive whenever PostgreSQL has become primary, and keeps its archiver from getting
+/// stuck.
+pub(crate) fn start(server: Arc<Server>, monitor: Arc<Monitor>) {
+    let mut primary = monitor.primary();
+    tokio::spawn(async move {
+        loop {
+            let mut gaps = Gaps::default();
+            while *primary.borrow_and_update() {
+                let before = gaps.warning;
+                gaps.fill(&server).await;
+                if gaps.warning != before && !gaps.warning.is_empty() {
+                    tracing::warn!("{}", gaps.warning);
+                }
+                monitor.set_warning(About::Archive, gaps.warning.to_owned());
+                if let Ok(Err(_)) = tokio::time::timeout(AGAIN, primary.changed()).await {
+                    return; // the agent's loop has ended
+                }
+            }
+            monitor.set_warning(About::Archive, String::new());
+            if primary.changed().await.is_err() {
+                return;
+            }
+        }
+    });
+}
+
+/// What the archive of one primary lacks.
+#[derive(Default)]
+struct Gaps {
+    seen: ArchiveSeen,
+    tries: u32,
+    are_filled: bool,
+    /// For the operator; empty if there is nothing to do.
+    warning: &'static str,
+}
+
+impl Gaps {
+    async fn fill(&mut self, server: &Server) {
+        if self.are_filled {
+            if let Err(error) = server.free_stuck_archiver().await {
+                tracing::debug!(%error, "the archiver is not looked at");
+            }
+            return;
+        }
+        match server.archive_histories(&mut self.seen).await {
+            Ok(Histories::Archived) => (self.are_filled, self.warning) = (true, ""),
+            Ok(Histories::NotSafe) => self.warning = NOT_SAFE,
+            Ok(Histories::Missing) => {
+                self.tries += 1;
+                if self.tries >= MANY {
+                    self.warning = MISSING;
+                }
+            }
+            Err(error) => tracing::debug!(%error, "the archive is not complete yet"),
+        }
+    }
+}
+
+/// Starts to look at what waits for the archive, as long as PostgreSQL is primary.
+pub(crate) fn watch(server: Arc<Server>, monitor: Arc<Monitor>) {
+    tokio::spawn(async move {
+        let (mut primary, mut seen) = (monitor.primary(), None);
+        while primary.wait_for(|primary| *primary).await.is_ok() {
+            match server.archiver(seen).await {
+                Ok(found) => seen = found,
+                Err(error) => {
+                    tracing::debug!("what waits for the archive is not known: {}", with_causes(&error))
+                }
+            }
+            monitor.set_archive(seen);
+            tokio::time::sleep(LOOK).await;
+        }
+    });
+}

@@ -1,0 +1,9 @@
+//! Tasks that keep something right in every role, without an order from the core.
+
+pub(crate) mod addresses;
+pub(crate) mod archive;
+pub(crate) mod group_parameters;
+pub(crate) mod lease_place;
+pub(crate) mod parameters;
+pub(crate) mod replication_role;
+pub(crate) mod slots;

@@ -1,0 +1,8 @@
+//! What the replicated log says about nodes and groups, and the commands that change it.
+
+pub mod command;
+pub mod level;
+pub mod replication;
+pub mod state;
+pub mod tags;
+pub mod tail;

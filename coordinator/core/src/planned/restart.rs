@@ -1,0 +1,139 @@
+//! Plans the restart of an instance: how it is done, about how long commits wait, and why it is refused.
+
+use crate::fitness::{Doubt, let_go, outgrown};
+use crate::ids::{InstanceName, NodeId, RegionName};
+use crate::leader::forecast;
+use crate::leader::view::GroupView;
+use crate::log::state::Group;
+use crate::message::{HandOver, PlannedChange};
+use crate::planned::switchover::{self, Refused, refuse_second};
+use crate::postgres::archive;
+use crate::postgres::setup::Setup;
+use crate::postgres::subscriber::stay_behind;
+use crate::time::Time;
+use std::time::Duration;
+
+/// A restart in place may keep commits waiting for this long. If more is expected and another instance can
+/// take over, a switchover is done instead: the gate refuses commits that have waited for a second.
+pub const IN_PLACE: Duration = Duration::from_millis(700);
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum How {
+    /// The instance is a standby. It stops and starts, and commits wait only if it has to confirm them.
+    AsStandby,
+    /// The instance is the primary and stays it. Commits wait until it runs again.
+    InPlace,
+    /// The instance is the primary, and a restart would take too long. It stops, the named instance takes
+    /// over, and it starts as a standby.
+    AfterSwitchover(InstanceName),
+}
+
+/// What a restart would do.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Plan {
+    pub how: How,
+    /// The request to send: the restart, or the switchover instead of it.
+    pub wish: HandOver,
+    /// About how long commits will wait. `None` if they do not, or if the round trips of a switchover are not
+    /// known.
+    pub pause: Option<Duration>,
+    /// Changed parameters that take effect with this restart.
+    pub pending: Vec<String>,
+}
+
+/// Checks a request for a restart and plans it. `region_of` gives the region of each witness.
+pub fn check(
+    group: &Group,
+    view: &GroupView,
+    instance: &InstanceName,
+    wish: switchover::Wish<'_>,
+    region_of: impl Fn(NodeId) -> Option<RegionName> + Copy,
+    now: Time,
+) -> Result<Plan, Refused> {
+    if !group.instances.contains_key(instance) {
+        let instances = group.instances.iter().map(|(name, place)| format!("{name} in {}", place.region));
+        let instances = instances.collect::<Vec<_>>().join(", ");
+        return Err(Refused::UnknownTarget {
+            group: group.name.to_string(),
+            got: instance.clone(),
+            known: instances,
+        });
+    }
+    group.check_running()?;
+    refuse_second(group, view, now)?;
+    let (epoch, primary) = view.current(group);
+    let report = view.fresh(group, instance, now);
+    let running = report.filter(|report| report.role.runs() && !group.stopped.contains(instance));
+    let Some(report) = running else {
+        let let_go = let_go(group, instance).map(|why| why.to_string());
+        let why = let_go.unwrap_or_else(|| match report {
+            Some(report) => {
+                format!("its PostgreSQL is {}, and its agent starts it when that is possible", report.role)
+            }
+            None => "it does not report".to_owned(),
+        });
+        return Err(Refused::NotRunning { instance: instance.clone(), why });
+    };
+    if let Some(doubt) = view.setup(instance).and_then(Doubt::of_start) {
+        return Err(Refused::NotRunning { instance: instance.clone(), why: doubt.to_string() });
+    }
+    let pending = report.pending_restart.clone();
+    let restart = HandOver {
+        epoch,
+        change: PlannedChange::Restart { instance: instance.clone() },
+        ticket: now.0,
+        wait: wish.wait,
+        is_forced: false,
+    };
+    let mut pause = forecast::restart(group, view, instance, region_of, now);
+    if primary != Some(instance) {
+        let confirms = group.terms.mode.waits_for_standbys() && group.succession.contains(instance);
+        return Ok(Plan { how: How::AsStandby, wish: restart, pause: confirms.then_some(pause), pending });
+    }
+    if !view.well(group, now) {
+        let why = "it is the primary and holds no lease; see `regent status`".to_owned();
+        return Err(Refused::NotRunning { instance: instance.clone(), why });
+    }
+    pause += archive::pause(view, instance);
+    let may_move = pause > IN_PLACE && !view.setup(instance).is_some_and(has_to_stay);
+    let away = may_move.then(|| switchover::check(group, view, wish, region_of, now).ok()).flatten();
+    match away {
+        Some(plan) => Ok(Plan {
+            how: How::AfterSwitchover(plan.wish.change.target().clone()),
+            wish: plan.wish,
+            pause: plan.pause,
+            pending,
+        }),
+        None => {
+            expect_high_standbys(group, view, instance, now)?;
+            Ok(Plan { how: How::InPlace, wish: restart, pause: Some(pause), pending })
+        }
+    }
+}
+
+/// Whether a switchover would be worse than a longer pause. Subscribers would lose their slots by it. And a standby
+/// keeps the capacity of its primary, so that can fall only in a restart in place.
+fn has_to_stay(primary: &Setup) -> bool {
+    stay_behind(&primary.subscribers) || !primary.next_capacity.too_low_for(&primary.capacity).is_empty()
+}
+
+/// Refuses the restart of a primary that would start with higher parameters than its standbys can replay
+/// with. They would all stop at the same time, and the group would have no heir.
+fn expect_high_standbys(
+    group: &Group,
+    view: &GroupView,
+    primary: &InstanceName,
+    now: Time,
+) -> Result<(), Refused> {
+    let raise: Vec<String> = outgrown(group, view, primary, now)
+        .into_iter()
+        .map(|(name, too_low)| {
+            let values = too_low.iter().map(|one| format!("{} = {}", one.parameter, one.needed));
+            format!("{} on {name}", values.collect::<Vec<_>>().join(", "))
+        })
+        .collect();
+    if raise.is_empty() {
+        return Ok(());
+    }
+    Err(Refused::StandbysFirst { instance: primary.clone(), raise: raise.join("; ") })
+}

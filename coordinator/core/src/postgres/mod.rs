@@ -1,0 +1,9 @@
+//! What the decisions know of PostgreSQL. Agents report these values, and nodes compare them.
+
+pub mod access;
+pub mod archive;
+pub mod bound;
+pub mod password;
+pub mod service;
+pub mod setup;
+pub mod subscriber;
