@@ -68,6 +68,14 @@ async fn all_follow_over_leaps() {
     shows_rows(&e, 1).await;
     kill_server(&b).await;
     promote(&c, 9).await;
+    let late_copy = bench.standby("f", &c).await;
+    let [copied, original] =
+        [&late_copy, &c].map(|server| std::fs::read_to_string(history(server, 5)).unwrap());
+    assert!(
+        copied == original && !copied.starts_with('#'),
+        "a copy has the real histories of its ancestors: {copied}"
+    );
+    late_copy.stop(Mode::Fast, PATIENCE).await.unwrap();
     sql(&c, "insert into t values (2)").await;
     for server in [&a, &e] {
         server.follow(&at(&c)).await.unwrap();

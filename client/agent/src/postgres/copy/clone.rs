@@ -59,6 +59,10 @@ impl Server {
             Ok(()) => self.inherit_defaults(upstream, &scratch).await,
             failed => failed,
         };
+        let copied = match copied {
+            Ok(()) => self.inherit_histories(upstream, &scratch).await,
+            failed => failed,
+        };
         let (settings, upstream) = (self.settings_for_upstream(), upstream.clone());
         files::off_thread(move || {
             let placed = copied.and_then(|()| settle(&settings, &upstream, &scratch));

@@ -4,6 +4,7 @@
 //! primary's, one after the other. With 28 promotions and 140 ms of latency that takes 4 s. Meanwhile the
 //! standby looks like one that cannot follow.
 
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -39,6 +40,27 @@ impl Server {
         // Until the histories are there, the standby's requests do not count as being in vain.
         let _taking = Taking::begin(&self.takes_histories);
         self.take_from(upstream).await
+    }
+
+    /// Gives a finished copy the histories below its own. It would get placeholders for them, and a WAL receiver that has
+    /// the real ones would find a conflict. Without an answer it does get placeholders.
+    pub(crate) async fn inherit_histories(
+        &self,
+        upstream: &Upstream,
+        copy: &Path,
+    ) -> Result<(), PostgresError> {
+        let Ok(answer) = self.query_upstream(upstream, QUESTION).await else { return Ok(()) };
+        let (pg_wal, owner) = (copy.join("pg_wal"), self.settings.run_as);
+        files::off_thread(move || {
+            let histories: Vec<_> = answer.lines().filter_map(read).collect();
+            let numbers = histories.iter().map(|(timeline, _)| *timeline);
+            let newest = numbers.filter(|timeline| path_of(&pg_wal, *timeline).exists()).max().unwrap_or(0);
+            for (timeline, text) in histories.iter().filter(|(timeline, _)| *timeline < newest) {
+                put(&path_of(&pg_wal, *timeline), text, owner)?;
+            }
+            Ok(())
+        })
+        .await
     }
 
     async fn take_from(&self, upstream: &Upstream) -> Result<(), PostgresError> {

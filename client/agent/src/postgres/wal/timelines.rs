@@ -14,7 +14,7 @@
 //!   own timeline are removed before every start. They are not needed again: the next promotion writes its
 //!   own.
 //! - A standby of a new primary fetches every history between its timeline and the primary's, and fails if
-//!   one is missing. It gets the placeholders. A copy of a primary has only the newest history. So the agent
+//!   one is missing. It gets the placeholders. A copy may have only the newest history. So the agent
 //!   adds the missing ones below it, before every start and before a promotion.
 //!
 //! These files are not flushed: that would cost a promotion some milliseconds for each number. PostgreSQL
