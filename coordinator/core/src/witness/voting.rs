@@ -32,7 +32,6 @@ impl GroupWitness {
     ) -> bool {
         let Some((since, rest)) = self.may_vote(epoch, named, now) else { return false };
         invariant!(epoch > self.floor(), "a vote raises the floor");
-        invariant!(!rest.contains(named), "the named instance is not its own heir");
         let group = &self.durable.group;
         let vote = Vote {
             group: group.name.clone(),

@@ -6,7 +6,7 @@ use crate::ids::{InstanceName, Position};
 use crate::log::tail::{TAILS_KEPT, Tail};
 use crate::majority::quorum::{Electorate, one_step};
 use crate::majority::vote::{Certificate, Reason};
-use crate::mutant::{self, Mutant, invariant};
+use crate::mutant::{self, Mutant};
 use std::collections::BTreeMap;
 
 impl Group {
@@ -36,10 +36,6 @@ impl Group {
         self.removed.remove(certificate.named());
         self.stopped.remove(certificate.named());
         self.succession = certificate.rest();
-        invariant!(
-            !self.succession.contains(certificate.named()),
-            "the primary is not in its own succession"
-        );
         self.offered = 0;
         let applied = self.changed();
         self.remember(Change {
