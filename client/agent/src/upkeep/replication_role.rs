@@ -79,6 +79,10 @@ impl RoleKeeper {
     /// Gives the role the configured password, if that is new. Returns why the role keeps the old one, if it
     /// does.
     async fn change_password(&self, role: &ReplicationRole, standbys: &[&InstanceStatus]) -> Option<String> {
+        if role.knows_password == Some(true) {
+            // The role may have changed just before the promotion. A primary logs in at its successor, too.
+            self.server.use_configured_password();
+        }
         if role.knows_password != Some(false) {
             return None;
         }
