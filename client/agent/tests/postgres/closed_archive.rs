@@ -44,15 +44,16 @@ async fn a_failover_does_not_wait_for_an_archive_that_does_not_answer() {
     open_archive(&b);
     open_archive(&c);
     a.stop(Mode::Immediate, PATIENCE).await.unwrap();
-    until("both ask the archive", || async { heir_asked.exists() && other_asked.exists() }).await;
+    let has_line = |path: &Path| std::fs::read_to_string(path).is_ok_and(|text| text.ends_with('\n'));
+    until("both ask the archive", || async { has_line(&heir_asked) && has_line(&other_asked) }).await;
 
     b.promote_onto(3).await.unwrap();
     until("it is primary", || async { matches!(b.in_recovery().await, Ok(false)) }).await;
     let questions = std::fs::read_to_string(heir_asked).unwrap();
     assert_eq!(questions.lines().count(), 1, "{questions}");
     let program = |pid: &i32| std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-    let left = processes_below(&b.settings().data_dir).iter().map(program).collect::<String>();
-    assert!(!left.contains("sleep"), "{left}");
+    let left = || processes_below(&b.settings().data_dir).iter().map(program).collect::<String>();
+    until("the child of the command has ended", || async { !left().contains("sleep") }).await;
 
     let upstream = at(&b);
     tokio::select! {

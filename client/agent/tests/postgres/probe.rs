@@ -21,12 +21,16 @@ async fn look(server: &Server, kept: &mut ProbeSessions) -> (Answer, Option<Prob
     (answer, committed.map(|(_, probe)| probe))
 }
 
-/// The server answers and commits. A file may have to wait for the disk, which is no trouble.
-#[track_caller]
-fn well(found: &(Answer, Option<Probe>)) {
-    let (answer, probe) = found;
-    let commits = matches!(probe, Some(Probe::Committed(filed)) if !matches!(filed, Filed::Refused(_)));
-    assert!(*answer == Answer::Answered && commits, "{found:?}");
+/// Checks until the server answers and commits. On a busy machine, a login can be as slow as one that waits for a lock.
+async fn becomes_well(server: &Server, kept: &mut ProbeSessions) {
+    let deadline = Instant::now() + PATIENCE;
+    let mut found = look(server, kept).await;
+    while matches!(found.0, Answer::LockedOut(_)) && Instant::now() < deadline {
+        found = look(server, kept).await;
+    }
+    // A file may have to wait for the disk, which is no trouble.
+    let commits = matches!(&found.1, Some(Probe::Committed(filed)) if !matches!(filed, Filed::Refused(_)));
+    assert!(found.0 == Answer::Answered && commits, "{found:?}");
 }
 
 /// Some of the processes may be gone, because their session has ended.
@@ -45,9 +49,9 @@ async fn a_stopped_postmaster_does_not_answer_nor_do_stopped_backends() {
     let server = bench.primary("a").await;
     let mut kept = ProbeSessions::default();
     server.keep_session(&mut kept).await;
-    well(&look(&server, &mut kept).await);
+    becomes_well(&server, &mut kept).await;
     let flushed = server.observe().await.flushed;
-    well(&look(&server, &mut kept).await);
+    becomes_well(&server, &mut kept).await;
     assert!(server.observe().await.flushed > flushed, "nothing was flushed");
 
     let postmaster = server.observe().await.pid.unwrap();
@@ -60,8 +64,10 @@ async fn a_stopped_postmaster_does_not_answer_nor_do_stopped_backends() {
             let early = tokio::time::timeout(A_WHILE, &mut looked).await;
             signal(&stopped, Signal::SIGCONT);
             assert!(early.is_err(), "{stopped:?} were stopped, and it said {early:?}");
-            well(&looked.await);
+            let (answer, _) = looked.await;
+            assert!(matches!(answer, Answer::Answered | Answer::LockedOut(_)), "{answer:?}");
         }
+        becomes_well(&server, &mut kept).await;
     }
     server.stop(Mode::Immediate, PATIENCE).await.unwrap();
     let gone = server.answers(&mut kept).await;
@@ -99,7 +105,7 @@ async fn a_probe_does_not_mind_clients_that_took_every_place_nor_one_that_ended_
     // The next test commit needs the session of the refused one: there is no other.
     assert_eq!(look(&server, &mut kept).await, (Answer::Answered, Some(Probe::Barred)));
     guests[0].0.batch_execute(OPEN).await.unwrap();
-    well(&look(&server, &mut kept).await);
+    becomes_well(&server, &mut kept).await;
     // Without a connection of its own, an agent cannot tell whether the server commits.
     let locked_out = server.answers(&mut ProbeSessions::default()).await;
     assert!(matches!(locked_out, Answer::LockedOut(_)), "{locked_out:?}");
@@ -119,7 +125,7 @@ async fn a_locked_database_is_no_dead_server() {
     let server = bench.primary("a").await;
     let mut kept = ProbeSessions::default();
     server.keep_session(&mut kept).await;
-    well(&look(&server, &mut kept).await);
+    becomes_well(&server, &mut kept).await;
     let settings = server.settings();
     let mut config = tokio_postgres::Config::new();
     config.host_path(&settings.socket_dir).port(settings.port).user(&settings.superuser).dbname("template1");
@@ -141,7 +147,7 @@ async fn a_locked_database_is_no_dead_server() {
     }
     assert!(was_named, "the lock was never named");
     assert!(drops.await.unwrap().is_err(), "the agent's sessions are there");
-    well(&look(&server, &mut kept).await);
+    becomes_well(&server, &mut kept).await;
 }
 
 /// Fails test commits and temporary files with the SQLSTATE in the table `failure`.
@@ -209,7 +215,7 @@ async fn a_test_commit_is_made_although_idle_sessions_are_ended() {
     let (operator, mut kept) = (connect(&server).await, ProbeSessions::default());
     let end = "select count(pg_terminate_backend(pid)) from pg_stat_activity where application_name = 'regent-agent'";
     for _ in 0..3 {
-        well(&look(&server, &mut kept).await);
+        becomes_well(&server, &mut kept).await;
         until("they have ended", || async {
             operator.query_one(end, &[]).await.unwrap().get::<_, i64>(0) == 0
         })

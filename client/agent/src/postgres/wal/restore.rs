@@ -260,14 +260,40 @@ fn end_call(data_dir: &Path) {
     let Some(script) = read_script(data_dir) else { return };
     let deadline = Instant::now() + END;
     while is_script(script, data_dir) && Instant::now() < deadline {
-        let all: Processes = processes().map(|one| (one.pid, (one.parent, one.session))).collect();
-        // The agent calls the script too. Its session may be that of a terminal, with any other programs.
-        let session = all.get(&script).map(|(_, session)| *session);
-        let replay = session.filter(|leader| process::works_in(*leader, data_dir).unwrap_or(false));
-        for pid in started_by(script, replay, &all) {
-            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL); // it may have ended
-        }
+        signal(&stop_call(script, data_dir, deadline), Signal::SIGKILL);
         std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+/// Stops all processes of the call, and returns them. A process that is killed while it runs may have just started
+/// another one, which would outlive the call.
+fn stop_call(script: i32, data_dir: &Path, deadline: Instant) -> BTreeSet<i32> {
+    let mut stopped = BTreeSet::new();
+    loop {
+        let running = &processes_of_call(script, data_dir) - &stopped;
+        signal(&running, Signal::SIGSTOP);
+        stopped.extend(&running);
+        if running.is_empty() || Instant::now() >= deadline {
+            return stopped;
+        }
+    }
+}
+
+fn processes_of_call(script: i32, data_dir: &Path) -> BTreeSet<i32> {
+    let all: Processes = processes().map(|one| (one.pid, (one.parent, one.session))).collect();
+    // If the script has ended meanwhile, the list may have the script of the next call. That must not get a signal.
+    if !is_script(script, data_dir) {
+        return BTreeSet::new();
+    }
+    // The agent calls the script too. Its session may be that of a terminal, with any other programs.
+    let session = all.get(&script).map(|(_, session)| *session);
+    let replay = session.filter(|leader| process::works_in(*leader, data_dir).unwrap_or(false));
+    started_by(script, replay, &all).into_iter().collect()
+}
+
+fn signal(pids: &BTreeSet<i32>, signal: Signal) {
+    for pid in pids {
+        let _ = kill(Pid::from_raw(*pid), signal); // it may have ended
     }
 }
 
