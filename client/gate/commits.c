@@ -29,12 +29,14 @@ typedef struct Commits
 	uint64		ended;			/* ... and those of them that are over */
 	uint64		flushed_ns;		/* CLOCK_BOOTTIME when the newest commit on disk began */
 	uint64		postmaster;		/* process that has reset the counts: an older gate leaves a page as it is */
+	uint64		counts[COUNTED_KINDS];	/* never reset: they are counters for Prometheus */
 } Commits;
 
 StaticAssertDecl(offsetof(Commits, begun) == 8, "commits layout: begun");
 StaticAssertDecl(offsetof(Commits, ended) == 16, "commits layout: ended");
 StaticAssertDecl(offsetof(Commits, flushed_ns) == 24, "commits layout: flushed");
 StaticAssertDecl(offsetof(Commits, postmaster) == 32, "commits layout: postmaster");
+StaticAssertDecl(offsetof(Commits, counts) == 40, "commits layout: counts");
 
 static Commits *commits = NULL;
 
@@ -128,4 +130,12 @@ commit_ends(XLogRecPtr end)
 	began_ns = 0;
 	if (counted)
 		__atomic_fetch_add(&commits->ended, 1, __ATOMIC_SEQ_CST);
+}
+
+/* regent_gate() shows the same counts, but only in a database that has the extension. */
+void
+count_for_agent(Counted what)
+{
+	if (commits != NULL)
+		__atomic_fetch_add(&commits->counts[what], 1, __ATOMIC_SEQ_CST);
 }

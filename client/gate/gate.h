@@ -101,9 +101,19 @@ extern void look_for_restore(void);
 
 /* ---------- commits.c ---------- */
 
+/* What the agent exports as metrics, in the order of the file. */
+typedef enum Counted
+{
+	COUNTED_WAITS,
+	COUNTED_REFUSED,
+	COUNTED_SEVERED,
+	COUNTED_KINDS
+} Counted;
+
 extern int	commits_postmaster(void);
 extern void commits_startup(void);
 extern void commit_begins(void);
+extern void count_for_agent(Counted what);
 extern void commit_ends(XLogRecPtr end);
 
 /* ---------- agent_wal.c ---------- */

@@ -168,6 +168,7 @@ wait_for_lease(const char *what, bool durable, XLogRecPtr end, bool *confirmed)
 		return true;
 
 	pg_atomic_fetch_add_u64(&counters->waits, 1);
+	count_for_agent(COUNTED_WAITS);
 	began = boottime_ns();
 	give_up = began + patience;
 	for (;;)
@@ -241,6 +242,7 @@ require_lease(const char *what)
 		return;
 	}
 	pg_atomic_fetch_add_u64(&counters->refused, 1);
+	count_for_agent(COUNTED_REFUSED);
 	ereport(is_former_primary() ? FATAL : ERROR,
 			(errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
 			 errmsg("%s refused: this server holds no lease to be primary", what),
@@ -270,6 +272,7 @@ static void
 sever(const char *what, bool confirmed)
 {
 	pg_atomic_fetch_add_u64(&counters->severed, 1);
+	count_for_agent(COUNTED_SEVERED);
 	if (MyProcPort != NULL)
 		(void) shutdown(MyProcPort->sock, SHUT_RDWR);
 	whereToSendOutput = DestNone;

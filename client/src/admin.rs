@@ -12,9 +12,9 @@ use regent_core::log::state::{Change, Group};
 use regent_core::majority::quorum::Electorate;
 use regent_core::message::Role;
 use regent_proto::api::{
-    Assignment, Drain, GroupStatus, Halt, InstanceStatus, NewElectorate, NewGroup, NewMode, NewParameters,
-    NewPause, NewTerms, NodeStatus, Removal, Restart, RestartPlan, Status, Switchover, SwitchoverOrder,
-    SwitchoverPlan,
+    Assignment, Drain, GroupStatus, Halt, History, InstanceStatus, NewElectorate, NewGroup, NewMode,
+    NewParameters, NewPause, NewTerms, NodeStatus, Removal, Restart, RestartPlan, Status, Switchover,
+    SwitchoverOrder, SwitchoverPlan,
 };
 use std::time::Duration;
 
@@ -71,6 +71,14 @@ impl Client {
     /// # Errors
     /// [`Error::NotFound`] names the groups that exist.
     pub async fn history(&self, group: &GroupName) -> Result<Vec<Change>, Error> {
+        Ok(self.explained_history(group).await?.changes)
+    }
+
+    /// The same, with what the asked node has heard and measured during the last changes.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] names the groups that exist.
+    pub async fn explained_history(&self, group: &GroupName) -> Result<History, Error> {
         self.connection.read(|attempt| wire::history(attempt, group.clone())).await
     }
 

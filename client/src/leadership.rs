@@ -109,7 +109,23 @@ impl Client {
     /// [`Error::NotFound`] names the groups that exist; [`Error::InTransition`] and [`Error::Unavailable`]
     /// when the deadline passed; [`Error::NotAccepted`] as soon as every node has refused the certificate.
     pub async fn primary(&self, group: &GroupName, consistency: Consistency) -> Result<Assignment, Error> {
-        let query = PrimaryQuery { group: group.clone(), consistency };
+        self.ask_for(PrimaryQuery { group: group.clone(), consistency, awaits_writes: false }).await
+    }
+
+    /// The same, but the answer waits until the primary has accepted writes in its epoch. That is up to a second after
+    /// the decision. Nodes of earlier releases do not wait.
+    ///
+    /// # Errors
+    /// As for [`primary`](Self::primary). [`Error::InTransition`] if the primary has not accepted writes in time.
+    pub async fn writable_primary(
+        &self,
+        group: &GroupName,
+        consistency: Consistency,
+    ) -> Result<Assignment, Error> {
+        self.ask_for(PrimaryQuery { group: group.clone(), consistency, awaits_writes: true }).await
+    }
+
+    async fn ask_for(&self, query: PrimaryQuery) -> Result<Assignment, Error> {
         self.connection.read(|attempt| wire::primary(attempt, query.clone())).await
     }
 
@@ -123,9 +139,24 @@ impl Client {
         &self,
         groups: impl IntoIterator<Item = GroupName>,
     ) -> BoxStream<'static, Result<Event, Error>> {
-        let connection = Arc::clone(&self.connection);
-        let groups = groups.into_iter().collect();
-        watch(connection, Progress { query: WatchQuery { groups, from: BTreeMap::new() } }).boxed()
+        self.watch_for(WatchQuery { groups: groups.into_iter().collect(), ..WatchQuery::default() })
+    }
+
+    /// The same, but an epoch has its event when its primary accepts writes. If it never does, a later event names the
+    /// epoch as jumped. Nodes of earlier releases tell each epoch when it is decided.
+    pub fn watch_writable(
+        &self,
+        groups: impl IntoIterator<Item = GroupName>,
+    ) -> BoxStream<'static, Result<Event, Error>> {
+        self.watch_for(WatchQuery {
+            groups: groups.into_iter().collect(),
+            from: BTreeMap::new(),
+            awaits_writes: true,
+        })
+    }
+
+    fn watch_for(&self, query: WatchQuery) -> BoxStream<'static, Result<Event, Error>> {
+        watch(Arc::clone(&self.connection), Progress { query }).boxed()
     }
 }
 

@@ -68,14 +68,15 @@ mod wire;
 pub use connection::Options;
 pub use error::{Error, Tried};
 pub use leadership::{Client, Event};
+pub use regent_core::explanation::Explanation;
 pub use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId, RegionName, Revision};
 pub use regent_core::log::replication::{Mode, Policy};
 pub use regent_core::log::state::{Change, Group, Pause};
 pub use regent_core::majority::quorum::Electorate;
 pub use regent_core::planned::restart::How;
 pub use regent_proto::api::{
-    Assignment, Consistency, Forecast, GroupStatus, InstanceStatus, NewGroup, NewMode, NewParameters,
-    NewTerms, NodeStatus, Primary, Restart, RestartPlan, Status, Switching, Switchover, SwitchoverOrder,
-    SwitchoverPlan,
+    Assignment, Consistency, Forecast, GroupStatus, History, InstanceStatus, NewGroup, NewMode,
+    NewParameters, NewTerms, NodeStatus, Primary, Restart, RestartPlan, Status, Switching, Switchover,
+    SwitchoverOrder, SwitchoverPlan,
 };
 pub use regent_proto::transport::{Tls, TlsError, TlsFiles, TlsMode};

@@ -3,9 +3,9 @@
 
 use futures::{Stream, StreamExt};
 use regent_core::ids::{GroupName, NodeId, RegionName};
-use regent_core::log::state::{Change, Group};
+use regent_core::log::state::Group;
 use regent_proto::api::{
-    Assignment, Drain, GroupStatus, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause,
+    Assignment, Drain, GroupStatus, Halt, History, NewElectorate, NewGroup, NewMode, NewParameters, NewPause,
     NewTerms, NodeStatus, PrimaryQuery, Removal, Restart, RestartPlan, Status, SwitchoverOrder,
     SwitchoverPlan, Told, WatchQuery,
 };
@@ -99,11 +99,10 @@ pub(crate) async fn status(attempt: Attempt, groups: Vec<GroupName>) -> Result<S
     Ok(answer.into_inner().try_into()?)
 }
 
-pub(crate) async fn history(attempt: Attempt, group: GroupName) -> Result<Vec<Change>, Fault> {
+pub(crate) async fn history(attempt: Attempt, group: GroupName) -> Result<History, Fault> {
     let request = GetHistoryRequest { group: group.into() };
     let answer = attempt.admin().get_history(attempt.request(request)).await?;
-    let changes = answer.into_inner().changes.into_iter().map(Change::try_from);
-    Ok(changes.collect::<Result<_, _>>()?)
+    Ok(answer.into_inner().try_into()?)
 }
 
 pub(crate) async fn switchover(attempt: Attempt, wish: SwitchoverOrder) -> Result<Assignment, Fault> {

@@ -7,7 +7,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 /// A text that is no name.
-struct Text;
+pub(crate) struct Text;
 
 impl Visitor<'_> for Text {
     type Value = String;
@@ -54,6 +54,22 @@ pub fn socket<'de, D: Deserializer<'de>>(from: D) -> Result<SocketAddr, D::Error
 pub fn parse_socket(text: &str) -> Result<SocketAddr, String> {
     let wrong = |_| format!("expected an IP address and a port, like 10.1.0.10:7400, got {text:?}");
     address::bare(text).parse().map_err(wrong)
+}
+
+/// A number of bytes, as the status and PostgreSQL's parameters show it: 16777216, 16MiB or 16 MB.
+pub fn parse_bytes(text: &str) -> Result<u64, String> {
+    let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(end);
+    let factor = match unit.trim().to_ascii_lowercase().as_str() {
+        "" | "b" => Some(1),
+        "kb" | "kib" => Some(1 << 10),
+        "mb" | "mib" => Some(1 << 20),
+        "gb" | "gib" => Some(1 << 30),
+        _ => None,
+    };
+    let bytes =
+        number.parse::<u64>().ok().zip(factor).and_then(|(number, factor)| number.checked_mul(factor));
+    bytes.ok_or_else(|| "expected a number of bytes, such as 16777216 or 16MB".to_owned())
 }
 
 /// A list, or one text with commas.

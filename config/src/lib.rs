@@ -7,13 +7,15 @@
 
 mod fields;
 mod file;
+mod http;
 mod inline;
 mod problem;
 mod read;
 mod value;
 pub mod variables;
 
-pub use fields::{address, addresses, list, optional_address, parameters, parse_socket, socket};
+pub use fields::{address, addresses, list, optional_address, parameters, parse_bytes, parse_socket, socket};
+pub use http::HttpListen;
 pub use problem::{Places, Problem, Problems};
 
 use read::{What, Wrong};

@@ -28,6 +28,8 @@ pub const NODE: Keys = Keys {
         "audit",
         "log_format",
         "insecure",
+        "http_listen",
+        "http_token_file",
     ],
     tables: &[],
 };
@@ -44,6 +46,8 @@ pub const AGENT: Keys = Keys {
         "log_format",
         "nodes",
         "routes",
+        "http_listen",
+        "http_token_file",
     ],
     tables: &["postgres", "hooks", "clone", "tags", "fence"],
 };

@@ -6,6 +6,7 @@ use crate::config::Config;
 use crate::security;
 use crate::server::{ServeError, raft_config};
 use regent_config::variables;
+use regent_proto::http::Tokens;
 use regent_proto::transport::Dialer;
 use std::io::ErrorKind;
 use std::net::TcpListener;
@@ -35,6 +36,8 @@ pub fn faults(config: &Config) -> Vec<String> {
             faults.push(format!("peers: nodes {one} and {other} have one address, {address}: correct it"));
         }
     }
+    let tokens = Tokens::check(config.http_token_file.as_deref(), config.tls_cert.is_some());
+    faults.extend(tokens.err().map(|error| error.to_string()));
     faults
 }
 

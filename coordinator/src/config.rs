@@ -3,7 +3,7 @@
 //! The source is a TOML file. Environment variables (`REGENT_LISTEN` and so on) override the file, and flags
 //! override both.
 
-use regent_config::{Document, Examples, Places, Problem, Problems, variables};
+use regent_config::{Document, Examples, HttpListen, Places, Problem, Problems, variables};
 use regent_core::ids::{GroupName, RegionName};
 use regent_proto::transport::{MissingKey, TlsFiles, TlsKeys, TlsMode};
 use serde::Deserialize;
@@ -50,6 +50,12 @@ pub struct Config {
     /// A new cluster may use a network without TLS, and a node that has used TLS may go on without it.
     #[serde(default)]
     pub insecure: bool,
+    /// Where the node answers HTTP. Default: on the address of `listen`, and port 7408.
+    #[serde(default)]
+    pub http_listen: HttpListen,
+    /// The tokens with which browsers and scrapers read without a certificate.
+    #[serde(default)]
+    pub http_token_file: Option<PathBuf>,
     /// All nodes, including this one.
     pub peers: Vec<Peer>,
 }
@@ -128,6 +134,12 @@ pub struct Flags {
     /// Allow a new cluster on a network, or a node that has used TLS, to go without TLS
     #[arg(long)]
     pub insecure: bool,
+    /// Where to answer HTTP: a port, ip:port, or off
+    #[arg(long)]
+    pub http_listen: Option<String>,
+    /// The tokens with which browsers and scrapers read without a certificate
+    #[arg(long)]
+    pub http_token_file: Option<PathBuf>,
 }
 
 pub(crate) const EXAMPLES: Examples = &[
@@ -168,6 +180,7 @@ impl Config {
         config.tls_cert = flags.tls_cert.clone().or(config.tls_cert);
         config.tls_key = flags.tls_key.clone().or(config.tls_key);
         config.tls_revoked = flags.tls_revoked.clone().or(config.tls_revoked);
+        config.http_token_file = flags.http_token_file.clone().or(config.http_token_file);
         let problems = config.problems(&document.places());
         if problems.is_empty() { Ok(config) } else { Err(Problems(problems)) }
     }
@@ -259,6 +272,8 @@ impl Flags {
             ("tls_key", self.tls_key.as_ref().map(path)),
             ("tls_revoked", self.tls_revoked.as_ref().map(path)),
             ("insecure", self.insecure.then(|| "true".to_owned())),
+            ("http_listen", self.http_listen.clone()),
+            ("http_token_file", self.http_token_file.as_ref().map(path)),
         ];
         all.into_iter().filter_map(|(key, text)| Some((key, text?))).collect()
     }

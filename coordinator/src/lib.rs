@@ -9,7 +9,9 @@ pub mod clock;
 pub mod config;
 #[doc(hidden)]
 pub mod fuzz;
+mod http;
 mod membership;
+mod metrics;
 pub mod node;
 mod peer_channel;
 pub mod raft;

@@ -58,6 +58,8 @@ fn changed(present: &Config, new: &Config) -> Vec<&'static str> {
         tls_key,
         tls_revoked,
         insecure,
+        http_listen,
+        http_token_file,
         peers,
     } = new;
     let keys = [
@@ -75,6 +77,8 @@ fn changed(present: &Config, new: &Config) -> Vec<&'static str> {
         ("tls_key", *tls_key != present.tls_key),
         ("tls_revoked", *tls_revoked != present.tls_revoked),
         ("insecure", *insecure != present.insecure),
+        ("http_listen", *http_listen != present.http_listen),
+        ("http_token_file", *http_token_file != present.http_token_file),
         ("peers", *peers != present.peers),
     ];
     keys.into_iter().filter(|(_, changed)| *changed).map(|(key, _)| key).collect()

@@ -2,13 +2,13 @@
 
 use crate::audit::{Audit, Writer};
 use crate::config::{Config, Peer};
-use crate::membership;
 use crate::node::{self, Node, NodeError, listen_to_log};
 use crate::raft::{Member, Raft, RaftConfig, StartError};
 use crate::rpc::peers::Peers;
 use crate::rpc::{self, MountError, PeerStreams, Places};
 use crate::security::{self, SecurityError};
 use crate::watch::Hub;
+use crate::{http, membership};
 use futures::FutureExt;
 use futures::future::{Fuse, FusedFuture};
 use regent_core::ids::NodeId;
@@ -133,7 +133,7 @@ async fn serve(
     tokio::spawn(security::observe(config.clone(), tls.clone(), handle.clone(), end.clone()));
     let parts = rpc::Parts {
         config: config.clone(),
-        node: handle,
+        node: handle.clone(),
         raft: raft.clone(),
         hub,
         peers: peers.clone(),
@@ -143,6 +143,14 @@ async fn serve(
         stop: end.clone(),
     };
     let (services, health) = rpc::mount(parts).await?;
+    let parts = http::Parts {
+        config: config.clone(),
+        node: handle,
+        raft: raft.clone(),
+        tls: tls.clone(),
+        places: places.clone(),
+    };
+    services.readers().spawn(http::run(parts, end.clone()));
     let address = listener.local_addr().unwrap_or(config.listen);
     let server = tokio::spawn(rpc::serve(services, listener, tls, places, end.clone()));
     let (abort_server, mut server) = (server.abort_handle(), server.fuse());

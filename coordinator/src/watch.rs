@@ -3,14 +3,17 @@
 //! This node learns of a decision twice: at once from a certificate, and later from the log. Watchers get
 //! whichever comes first. Epochs strictly increase, and an event lists the epochs that it skips.
 
+mod writable;
+
 use regent_core::ids::{Epoch, GroupName, InstanceName, Revision};
 use regent_core::log::state::{Group, Rejected};
 use regent_core::majority::vote::{Certificate, Reason};
 use regent_proto::api::{Assignment, Primary, Told, WatchQuery};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::broadcast;
+use writable::Writable;
 
 /// The most events that a watcher may be behind. The stream of a slower watcher ends, and it has to watch
 /// again.
@@ -22,6 +25,8 @@ const JUMPS: u64 = 1_024;
 pub struct Hub {
     groups: Mutex<BTreeMap<GroupName, Known>>,
     news: broadcast::Sender<Arc<Told>>,
+    /// For watchers that wait for writes.
+    writable_news: broadcast::Sender<Arc<Told>>,
 }
 
 struct Known {
@@ -32,6 +37,7 @@ struct Known {
     told: Epoch,
     /// What a new watcher is told first. All of them share it, because each may watch thousands of groups.
     present: Arc<Told>,
+    writable: Writable,
 }
 
 /// Why a watch cannot begin.
@@ -59,11 +65,14 @@ pub struct Watch {
     pub first: Vec<Arc<Told>>,
     /// All later events, of all groups. Their epochs are above those in `first`.
     pub news: broadcast::Receiver<Arc<Told>>,
+    /// The groups whose present is not in `first`, because their primary has not accepted writes yet.
+    pub awaited: BTreeSet<GroupName>,
 }
 
 impl Default for Hub {
     fn default() -> Self {
-        Hub { groups: Mutex::default(), news: broadcast::channel(QUEUE).0 }
+        let [news, writable_news] = [QUEUE; 2].map(broadcast::Sender::new);
+        Hub { groups: Mutex::default(), news, writable_news }
     }
 }
 
@@ -82,13 +91,20 @@ impl Hub {
         let Some(known) = groups.get_mut(&group.name) else {
             // `catch_up` replaces it.
             let present = Arc::new(no_primary(group));
-            let known = Known { group: group.clone(), ahead: Vec::new(), told: group.above, present };
+            let known = Known {
+                group: group.clone(),
+                ahead: Vec::new(),
+                told: group.above,
+                present,
+                writable: Writable::default(),
+            };
             groups.entry(group.name.clone()).or_insert(known).catch_up(&self.news);
             return;
         };
         if group.revision >= known.group.revision {
             known.group = group.clone();
             known.catch_up(&self.news);
+            known.announce(&self.writable_news);
         }
     }
 
@@ -103,6 +119,7 @@ impl Hub {
             known.ahead.push(event.clone());
             known.present = Arc::new(known.as_present());
             known.tell(event, &self.news);
+            known.announce(&self.writable_news);
         }
     }
 
@@ -127,10 +144,18 @@ impl Hub {
         if let Some(stranger) = names.into_iter().find(|name| !groups.contains_key(*name)) {
             return Err(unknown(stranger, &groups).into());
         }
-        let mut watch = Watch { first: Vec::new(), news: self.news.subscribe() };
+        let news = if query.awaits_writes { &self.writable_news } else { &self.news };
+        let mut watch = Watch { first: Vec::new(), news: news.subscribe(), awaited: BTreeSet::new() };
         let wanted = |name: &GroupName| query.groups.is_empty() || query.groups.contains(name);
         for (name, known) in groups.iter().filter(|(name, _)| wanted(name)) {
             match query.from.get(name) {
+                from if query.awaits_writes => {
+                    let first = known.first_writable(from.copied())?;
+                    if from.is_none() && first.is_empty() {
+                        watch.awaited.insert(name.clone());
+                    }
+                    watch.first.extend(first);
+                }
                 None => watch.first.push(known.present.clone()),
                 Some(from) => watch.first.extend(known.since(*from)?),
             }

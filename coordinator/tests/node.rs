@@ -14,6 +14,8 @@ mod failover;
 mod fleet;
 #[path = "node/floods.rs"]
 mod floods;
+#[path = "node/http.rs"]
+mod http;
 #[path = "node/leadership.rs"]
 mod leadership;
 #[path = "node/maintenance.rs"]

@@ -2,6 +2,8 @@
 
 pub mod api;
 pub mod convert;
+pub mod http;
+pub mod rights;
 pub mod transport;
 
 /// The services Leadership, Witness and Admin, and their messages.

@@ -74,10 +74,18 @@ fn a_leader_is_named() {
 #[test]
 fn what_is_asked() {
     for consistency in [0, 1] {
-        unchanged::<_, PrimaryQuery>(v1::GetPrimaryRequest { group: "orders".into(), consistency });
+        unchanged::<_, PrimaryQuery>(v1::GetPrimaryRequest {
+            group: "orders".into(),
+            consistency,
+            awaits_writes: consistency == 1,
+        });
     }
     let from = [("orders".to_owned(), 7)].into();
-    unchanged::<_, WatchQuery>(v1::WatchRequest { groups: vec!["billing".into(), "orders".into()], from });
+    unchanged::<_, WatchQuery>(v1::WatchRequest {
+        groups: vec!["billing".into(), "orders".into()],
+        from,
+        awaits_writes: true,
+    });
     for (to, wait_ms) in [(Some("west".to_owned()), None), (None, Some(50_000))] {
         let force = to.is_some();
         unchanged::<_, SwitchoverOrder>(v1::SwitchoverRequest { group: "orders".into(), to, wait_ms, force });

@@ -258,7 +258,7 @@ fn a_group_that_contradicts_itself() {
 
 #[test]
 fn requests_that_cannot_be_meant() {
-    let query = v1::GetPrimaryRequest { group: "orders".into(), consistency: 0 };
+    let query = v1::GetPrimaryRequest { group: "orders".into(), ..Default::default() };
     refused::<_, PrimaryQuery>(
         query,
         |q| q.consistency = 2,

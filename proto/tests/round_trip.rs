@@ -68,13 +68,20 @@ proptest! {
     fn what_a_node_says_of_many_groups(
         messages in prop::collection::vec(samples::to_node(), 0..3),
         protection in prop::option::of(samples::protection()),
+        testimonies in prop::collection::vec(samples::testimony(), 0..3),
     ) {
-        let several = FromNode::Several { messages, protection };
+        let several = FromNode::Several { messages, protection, testimonies };
         let wire = v1::NodeMessage::from(several.clone());
         prop_assert_eq!(FromNode::try_from(over_the_wire(&wire)).unwrap(), several);
-        let nested = v1::NodeMessages { messages: vec![wire], protection: None };
+        let nested = v1::NodeMessages { messages: vec![wire], ..Default::default() };
         let nested = v1::NodeMessage { message: Some(v1::node_message::Message::Several(nested)) };
         prop_assert!(FromNode::try_from(nested).is_err());
+    }
+
+    #[test]
+    fn what_a_node_has_heard_of_a_change(explanation in samples::explanation()) {
+        let wire = v1::Explanation::from(explanation.clone());
+        prop_assert_eq!(over_the_wire(&wire).try_into(), Ok(explanation));
     }
 
     #[test]

@@ -11,6 +11,8 @@ mod memory;
 mod own_authority;
 #[path = "transport/revocations.rs"]
 mod revocations;
+#[path = "transport/rights.rs"]
+mod rights;
 
 use rcgen::{CertificateParams, CertificateRevocationListParams, ExtendedKeyUsagePurpose, Issuer, KeyPair};
 use regent_core::ids::NodeId;

@@ -9,6 +9,7 @@
 //! - `upkeep`: slots, parameters, the archive, the replication role and the place of the lease file.
 //! - `configuration`: the agent's own settings, and their changes.
 //! - `hooks`: the operator's programs.
+//! - `http`: the checks of load balancers, and metrics.
 //!
 //! They act through `postgres`, `relay` and `fence`. `store` has the durable record, `audit` what happened, and
 //! `leaving` why the agent ends. `adoption` runs instead of the loop.
@@ -20,6 +21,7 @@ pub mod fence;
 #[doc(hidden)]
 pub mod fuzz;
 mod hooks;
+mod http;
 mod leaving;
 mod link;
 mod observe;
@@ -32,16 +34,18 @@ mod upkeep;
 pub use configuration::check::{Finding, check};
 pub use configuration::config::{CloneConfig, Config, ConfigError, FenceConfig, LogFormat};
 pub use hooks::{HookError, HooksConfig};
+pub use http::stand_in;
 
 use crate::postgres::{Adopted, PostgresError, Server, StreamNames};
 use audit::Audit;
 use configuration::{advertised, check, reload};
 use fence::Fence;
 use hooks::{Hooks, Notifier};
+use http::{Http, Readings};
 use link::Link;
 use observe::monitor::About;
 use observe::{monitor, write_probe};
-use regent_core::agent::{Agent, Effect, Event, Identity, Unanswered};
+use regent_core::agent::{Agent, Effect, Event, Identity, Leaving, Unanswered};
 use regent_core::ids::{GroupName, InstanceName, Life, NodeId};
 use regent_core::log::state::TTL_RANGE;
 use regent_core::time::Time;
@@ -283,6 +287,8 @@ where
         monitor.set_warning(About::Reload, waiting);
     }
     let (in_force, configs) = watch::channel(Arc::new(config.clone()));
+    let readings = Arc::new(Readings::new(agent.health(Time(lease.read().deadline_ns), now())));
+    let http = Http::start(configs.clone(), readings.clone());
     write_probe::start(server.clone(), monitor.primary(), configs.clone(), events.clone());
     let (lease_file, run_as) =
         (config.lease_file()?, server.settings().run_as.map(|run_as| (run_as.uid, run_as.gid)));
@@ -299,7 +305,7 @@ where
     archive::start(server.clone(), monitor.clone());
     archive::watch(server.clone(), monitor.clone());
     let (told, shared) = watch::channel(shared);
-    slots::start(server.clone(), configs.clone(), monitor.clone(), told);
+    slots::start(server.clone(), configs.clone(), monitor.clone(), told, readings.clone());
     tokio::spawn(check::report(config.clone(), server.clone(), known));
     let parameters = ParameterKeeper::new(server.clone(), monitor.clone(), configs.clone(), shared);
     tokio::spawn(parameters.run());
@@ -327,6 +333,9 @@ where
         links,
         unanswered,
         notifier,
+        readings,
+        http,
+        restarts: false,
         configs,
         events,
     };
@@ -347,6 +356,10 @@ struct Shell {
     links: BTreeMap<NodeId, Link>,
     unanswered: Unanswered,
     notifier: Notifier,
+    readings: Arc<Readings>,
+    http: Option<Http>,
+    /// Whether this agent was told to end, and only restarts.
+    restarts: bool,
     /// The configuration that is in force.
     configs: watch::Receiver<Arc<Config>>,
     /// For the links of new nodes.
@@ -375,9 +388,16 @@ impl Shell {
             };
             self.notifier.observed(&event, self.agent.durable().seen());
             self.unanswered.follow(&event, self.agent.durable().incarnation);
+            match event {
+                Event::Unlinked(node) => self.readings.unlinked(node),
+                Event::Leaving(why) => self.restarts = why == Leaving::Restart,
+                _ => {}
+            }
             let seen = Fence::seen_in(&event);
             self.place.watch(&mut self.lease);
             let effects = self.agent.step(event, now());
+            // Before the effects, which may wait for the disk: an instance that has stepped down passes no check.
+            self.readings.set_health(|gate_until| self.agent.health(gate_until, now()));
             self.follow_lives();
             self.addresses.set_group(self.agent.group());
             let leaves = self.carry_out(effects).await?;
@@ -388,6 +408,9 @@ impl Shell {
                 self.agent.set_kernel_fence(fence.standing());
             }
             if leaves {
+                if let (Some(http), true) = (&self.http, self.restarts) {
+                    http.hand_over(self.readings.health(), self.server.postmaster_pid()).await;
+                }
                 return Ok(());
             }
             let leased = self.agent.leased_until().is_some_and(|until| now() < until);
@@ -469,8 +492,13 @@ impl Shell {
     /// whether the agent has to end now.
     async fn carry_out(&mut self, effects: Vec<Effect>) -> Result<bool, AgentError> {
         for effect in effects {
+            self.readings.note(&effect, now());
             match effect {
-                Effect::Persist(durable) => self.store.save(&durable).await?,
+                Effect::Persist(durable) => {
+                    let begun = now();
+                    self.store.save(&durable).await?;
+                    self.readings.flushes.observe(&[], now().since(begun));
+                }
                 Effect::Open { epoch, deadline, confirm, rpo } => {
                     self.lease.set_rpo(rpo);
                     self.name_places();

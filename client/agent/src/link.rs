@@ -298,6 +298,7 @@ mod tests {
             epoch: Epoch(1),
             to: None,
             reason: Reason::Switchover,
+            symptom: None,
         });
         assert!(matches!(inbox.recv().await, Some(Event::Linked(NodeId(1)))));
         queue.send(hello.clone()).await.unwrap();

@@ -4,7 +4,7 @@
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use regent_agent::adoption::{AdoptionError, Plan, adopt, release};
-use regent_agent::{Config, Finding, LogFormat, check, relay, run};
+use regent_agent::{Config, Finding, LogFormat, check, relay, run, stand_in};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -61,6 +61,9 @@ enum Command {
         #[arg(long)]
         json_log: bool,
     },
+    /// The process that answers health checks while the agent restarts.
+    #[command(hide = true)]
+    StandIn,
 }
 
 /// Bad usage or configuration.
@@ -77,6 +80,11 @@ fn main() -> ExitCode {
             log(if *json_log { LogFormat::Json } else { LogFormat::Text }, false);
             relay::run(libraries.as_deref());
             return ExitCode::SUCCESS;
+        }
+        Some(Command::StandIn) => {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            let ended = runtime.and_then(|runtime| runtime.block_on(Box::pin(stand_in::run())));
+            return ended.map_or_else(|error| fail(&error, 1), |()| ExitCode::SUCCESS);
         }
     };
     let Some(path) = given.path.clone() else {
@@ -122,7 +130,7 @@ fn main() -> ExitCode {
         Some(Command::Release { yes, .. }) => {
             ended(runtime.block_on(release(&config, yes, &mut |done| println!("{done}"))))
         }
-        Some(Command::Relay { .. }) => ExitCode::SUCCESS, // it has run already
+        Some(Command::Relay { .. } | Command::StandIn) => ExitCode::SUCCESS, // it has run already
     }
 }
 

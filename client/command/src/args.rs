@@ -4,6 +4,7 @@ use super::pki::PkiCommand;
 use super::planned_change::Confirmation;
 use super::print::Format;
 use clap::{Parser, Subcommand};
+use regent_config::parse_bytes;
 use regent_core::ids::{GroupName, InstanceName, RegionName};
 use regent_core::log::replication::{Mode, Policy, Unknown};
 use regent_core::log::state::MAX_PAUSE;
@@ -21,7 +22,7 @@ const EXIT_CODES: &str = "Exit codes:
      after `switchover` another instance is primary than the one that was asked for, or
      `config --restart` could not restart an instance
   2  the command line or its input is wrong
-  3  there is no such group, instance or node
+  3  there is no such group, instance, node or epoch
   4  no node could be reached, none was able to answer, or none accepts your certificate;
      nothing was changed
   5  between two primaries, not answered in time, or a node failed; a change may have taken effect
@@ -117,29 +118,54 @@ pub enum Command {
     Status {
         /// Show only this group.
         group: Option<GroupName>,
+        /// Wait until there is no problem and every standby streams, at most this long. Default: 5m.
+        #[arg(long, value_name = "SPAN", value_parser = optional_span, num_args = 0..=1, default_missing_value = "5m")]
+        wait: Option<Duration>,
+        /// Show the status again every second, in place, until interrupted.
+        #[arg(long, conflicts_with = "wait")]
+        watch: bool,
     },
-    /// Prints the address of the primary of a group, as host:port.
+    /// Prints the address of the primary of a group, as host:port, as soon as it has accepted writes.
     Primary {
         /// The group.
         group: GroupName,
-        /// Answer at once with what one node knows, which may be old. Default: a majority confirms it.
+        /// Answer with what one node knows, which may be old. Default: a majority confirms it.
         #[arg(long)]
         local: bool,
+        /// Do not wait for writes: name the primary as soon as it is decided.
+        #[arg(long)]
+        decided: bool,
     },
     /// Prints the addresses of the standbys for reads, one per line, the one least behind first.
     Replicas {
         /// The group.
         group: GroupName,
     },
-    /// Prints every change of primary as it happens, one per line, until interrupted.
+    /// Prints every change of primary when the new one accepts writes, one per line, until interrupted.
     Watch {
         /// Watch only these groups.
         groups: Vec<GroupName>,
+        /// Do not wait for writes: name each primary as soon as it is decided.
+        #[arg(long)]
+        decided: bool,
     },
     /// Lists the changes of primary of a group, oldest first, each with its time, reason and votes.
     History {
         /// The group.
         group: GroupName,
+    },
+    /// Says why a primary changed: what was seen first, the votes, the time of each phase, and what was lost.
+    Explain {
+        /// The group.
+        group: GroupName,
+        /// The epoch of the change. Default: the last one with another primary.
+        epoch: Option<u64>,
+    },
+    /// Prints the status, and the configuration and logs of this machine, without secrets.
+    Report {
+        /// The configuration of a node or an agent. Default: those that run, and those in /etc/regent.
+        #[arg(long = "config", value_name = "FILE")]
+        configs: Vec<PathBuf>,
     },
     /// Moves the primary of a group. Commits wait meanwhile, and none is lost.
     Switchover {
@@ -284,7 +310,7 @@ pub enum GroupCommand {
         #[arg(long, value_name = "MS", value_parser = milliseconds)]
         suspicion_ms: Option<u64>,
         /// How far behind a standby may be and still take over, in bytes of WAL. Default: 16777216.
-        #[arg(long, value_name = "BYTES", value_parser = bytes)]
+        #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
         max_promotion_lag: Option<u64>,
         /// When commits are acknowledged: async, sync, bounded, or quorum. Default: async.
         #[arg(long, value_name = "MODE")]
@@ -353,7 +379,7 @@ pub struct Terms {
     #[arg(long, value_name = "MS", value_parser = milliseconds)]
     pub suspicion_ms: Option<u64>,
     /// How far behind a standby may be and still take over, in bytes of WAL.
-    #[arg(long, value_name = "BYTES", value_parser = bytes)]
+    #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     pub max_promotion_lag: Option<u64>,
     /// The first primary, while the group has none.
     #[arg(long, value_name = "INSTANCE")]
@@ -475,26 +501,15 @@ fn node_id(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| "expected the id of a node, such as 2: `regent status` shows them".to_owned())
 }
 
-/// A number of bytes, as the status and PostgreSQL's parameters show it: 16777216, 16MiB or 16 MB.
-fn bytes(text: &str) -> Result<u64, String> {
-    let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(end);
-    let factor = match unit.trim().to_ascii_lowercase().as_str() {
-        "" | "b" => Some(1),
-        "kb" | "kib" => Some(1 << 10),
-        "mb" | "mib" => Some(1 << 20),
-        "gb" | "gib" => Some(1 << 30),
-        _ => None,
-    };
-    let bytes =
-        number.parse::<u64>().ok().zip(factor).and_then(|(number, factor)| number.checked_mul(factor));
-    bytes.ok_or_else(|| "expected a number of bytes, such as 16777216 or 16MB".to_owned())
-}
-
 fn span(text: &str) -> Result<Duration, String> {
     let span = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     let range = Duration::from_millis(1)..=Duration::from_secs(3_600);
     if range.contains(&span) { Ok(span) } else { Err("expected 1ms to 1h".to_owned()) }
+}
+
+/// A flag with an optional value takes the next word for it.
+fn optional_span(text: &str) -> Result<Duration, String> {
+    span(text).map_err(|_| "expected a time from 1ms to 1h. A group comes before this flag".to_owned())
 }
 
 fn pause(text: &str) -> Result<Duration, String> {

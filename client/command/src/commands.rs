@@ -7,10 +7,10 @@ use super::args::{
 use super::exit::Exit;
 use super::planned_change::PlannedChange;
 use super::print::{Failure, Format, Session};
-use super::{changes, config, drain, maintenance, pki, recreate, restart};
+use super::{changes, config, drain, explain, maintenance, pki, recreate, report, restart, status};
 use futures::StreamExt;
 use regent_client::{Client, Options, Tls};
-use regent_core::ids::{GroupName, InstanceName, NodeId};
+use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
 use regent_core::log::replication::Mode;
 use regent_core::log::state::Group;
 use regent_core::majority::quorum::Electorate;
@@ -18,9 +18,8 @@ use regent_core::planned::switchover::WAIT;
 use regent_proto::api::{Consistency, Halt, NewGroup, NewMode, NewTerms, Switchover, SwitchoverOrder};
 use regent_status::view::{
     AssignmentView, ChangeView, DeletedView, GroupView, LeaderView, NodeView, RemovedView, ReplicaView,
-    StatusView,
 };
-use regent_status::{page, problems, words};
+use regent_status::{page, words};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub(super) type Outcome = Result<Exit, Failure>;
@@ -41,12 +40,21 @@ pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
     if let Some(advice) = tls.as_ref().and_then(Tls::advice).filter(|_| session.terminal.interactive) {
         session.remark(&format!("regent: {advice}"))?;
     }
-    let client = |options: Options| match &tls {
-        Some(tls) => Client::with_tls(endpoints.clone(), options, tls.clone()),
-        None => Client::with_options(endpoints.clone(), options),
+    let connect = |endpoints: Vec<String>, options: Options| match &tls {
+        Some(tls) => Client::with_tls(endpoints, options, tls.clone()),
+        None => Client::with_options(endpoints, options),
     };
-    let patient = |longer: Duration| client(Options { timeout: args.timeout + longer, ..options.clone() });
-    let client = client(options.clone())?;
+    let patient = |longer: Duration| {
+        connect(endpoints.clone(), Options { timeout: args.timeout + longer, ..options.clone() })
+    };
+    let each_node = || {
+        endpoints.iter().map(|one| connect(vec![one.clone()], options.clone())).collect::<Result<Vec<_>, _>>()
+    };
+    let client = patient(Duration::ZERO);
+    if let Command::Report { configs } = &args.command {
+        return report::report(client.and_then(|client| Ok((client, each_node()?))), session, configs).await;
+    }
+    let client = client?;
     // These say it themselves.
     let says =
         matches!(args.command, Command::Status { .. } | Command::Pause { .. } | Command::Resume { .. });
@@ -55,10 +63,21 @@ pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
     }
     let mut run = Run { client, format: args.output, session };
     match args.command {
-        Command::Status { group } => run.status(group).await,
-        Command::Primary { group, local } => run.primary(&group, local).await,
+        Command::Status { group, wait, watch } => {
+            let (client, groups) = (&run.client, group.as_slice());
+            match wait {
+                Some(limit) => status::wait(client, run.format, run.session, groups, limit).await,
+                None if watch => status::watch(client, run.format, run.session, groups).await,
+                None => status::once(client, run.format, run.session, groups).await,
+            }
+        }
+        Command::Explain { group, epoch } => {
+            explain::explain(&each_node()?, run.format, run.session, &group, epoch.map(Epoch)).await
+        }
+        Command::Report { .. } => Ok(Exit::Ok), // it has run already
+        Command::Primary { group, local, decided } => run.primary(&group, local, decided).await,
         Command::Replicas { group } => run.replicas(&group).await,
-        Command::Watch { groups } => run.watch(groups).await,
+        Command::Watch { groups, decided } => run.watch(groups, decided).await,
         Command::History { group } => run.history(&group).await,
         Command::Switchover { group, to, at, wait, force, confirmation } => {
             let (patient, wish) = (patient(wait)?, Switchover { group, to, wait: Some(wait) });
@@ -187,17 +206,12 @@ impl<'b> Run<'_, 'b> {
         PlannedChange { client: &self.client, patient, patience, format: self.format, session: self.session }
     }
 
-    async fn status(&mut self, group: Option<GroupName>) -> Outcome {
-        let groups: Vec<GroupName> = group.into_iter().collect();
-        let found = self.client.status(&groups).await?;
-        let terminal = self.session.terminal;
-        self.session.answer(self.format, &StatusView::from(&found), || page::page(&found, terminal))?;
-        Ok(if problems::is_healthy(&found) { Exit::Ok } else { Exit::Unwell })
-    }
-
-    async fn primary(&mut self, group: &GroupName, local: bool) -> Outcome {
+    async fn primary(&mut self, group: &GroupName, local: bool, decided: bool) -> Outcome {
         let consistency = if local { Consistency::Local } else { Consistency::Linearizable };
-        let found = self.client.primary(group, consistency).await?;
+        let found = match decided {
+            true => self.client.primary(group, consistency).await?,
+            false => self.client.writable_primary(group, consistency).await?,
+        };
         let address = found.primary.as_ref().map(|primary| format!("{}\n", words::clean(&primary.address)));
         let none = address.is_none();
         self.session.answer(self.format, &AssignmentView::from(&found), || address.unwrap_or_default())?;
@@ -217,8 +231,8 @@ impl<'b> Run<'_, 'b> {
         Ok(if found.is_empty() { Exit::Unwell } else { Exit::Ok })
     }
 
-    async fn watch(&mut self, groups: Vec<GroupName>) -> Outcome {
-        let mut events = self.client.watch(groups);
+    async fn watch(&mut self, groups: Vec<GroupName>, decided: bool) -> Outcome {
+        let mut events = if decided { self.client.watch(groups) } else { self.client.watch_writable(groups) };
         while let Some(event) = events.next().await {
             let event = event?;
             let Some(view) = changes::event_view(&event) else { continue };
@@ -384,7 +398,7 @@ impl<'b> Run<'_, 'b> {
     }
 }
 
-fn now_unix_ms() -> u64 {
+pub(super) fn now_unix_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }

@@ -6,13 +6,16 @@ mod commands;
 mod config;
 mod drain;
 mod exit;
+mod explain;
 mod maintenance;
 mod moment;
 mod pki;
 mod planned_change;
 mod print;
 mod recreate;
+mod report;
 mod restart;
+mod status;
 mod switchover;
 
 pub use exit::{Exit, exit_for};

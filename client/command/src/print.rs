@@ -94,7 +94,26 @@ impl Session<'_> {
         }
     }
 
-    fn write(&mut self, text: &str) -> Result<(), Failure> {
+    /// Replaces the last picture on a terminal, without flickering. Elsewhere one follows the other.
+    pub(super) fn redraw(&mut self, text: &str) -> Result<(), Failure> {
+        if self.terminal.width.is_none() {
+            return self.write(&format!("{text}\n"));
+        }
+        // Problems come first, and must not scroll away.
+        let rows = terminal_size::terminal_size().map_or(usize::MAX, |(_, height)| usize::from(height.0));
+        let width = self.terminal.width.unwrap_or(usize::MAX).max(1);
+        let (mut picture, mut used) = (String::from("\u{1b}[H"), 0);
+        for line in text.lines() {
+            used += line.chars().count().div_ceil(width).max(1);
+            if used >= rows {
+                break;
+            }
+            picture += &format!("{line}\u{1b}[K\n");
+        }
+        self.write(&(picture + "\u{1b}[J"))
+    }
+
+    pub(super) fn write(&mut self, text: &str) -> Result<(), Failure> {
         self.out.write_all(text.as_bytes())?;
         Ok(self.out.flush()?)
     }

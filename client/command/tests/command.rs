@@ -13,6 +13,8 @@ mod cluster;
 mod command_line;
 #[path = "command/config.rs"]
 mod config;
+#[path = "command/explain.rs"]
+mod explain;
 #[path = "../../tests/fake/mod.rs"]
 mod fake;
 #[path = "command/fixture.rs"]
@@ -25,6 +27,8 @@ mod maintenance;
 mod pki;
 #[path = "command/reading.rs"]
 mod reading;
+#[path = "command/report.rs"]
+mod report;
 #[path = "command/restart.rs"]
 mod restart;
 #[path = "command/switchover.rs"]

@@ -10,18 +10,21 @@
 //!        16  u64  ended     those of them that are over
 //!        24  u64  flushed   ns of CLOCK_BOOTTIME: the start of the newest commit that is on disk
 //!        32  u64  postmaster  the process that has reset the counts
+//!        40  u64  waits     commits that began to wait at the gate, since the file was made
+//!        48  u64  refused   transactions and reads that the gate refused
+//!        56  u64  severed   sessions that it ended
 //! ```
 
 use std::fs::OpenOptions;
 use std::io;
 use std::os::unix::fs::{OpenOptionsExt, fchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use memmap2::{MmapOptions, MmapRaw};
 use regent_core::time::Time;
 
-use super::reserve;
+use super::{read_words, reserve};
 
 const SIZE: u64 = 4096;
 const MAGIC: u64 = u64::from_le_bytes(*b"RGNTCMT1");
@@ -58,8 +61,7 @@ impl CommitsFile {
     /// Opens the file that belongs to this lease file, or makes it. PostgreSQL runs as `owner`, or as this
     /// user.
     pub fn open(lease_file: &Path, owner: Option<(u32, u32)>) -> io::Result<CommitsFile> {
-        let mut path = lease_file.as_os_str().to_owned();
-        path.push(".commits");
+        let path = beside(lease_file);
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
         if let Some((user, group)) = owner {
@@ -80,4 +82,23 @@ impl CommitsFile {
             waiting: page.ended.load(SeqCst) != page.begun.load(SeqCst),
         })
     }
+}
+
+/// What the gate has done to clients. An older gate counts nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct GateCounts {
+    pub waits: u64,
+    pub refused: u64,
+    pub severed: u64,
+}
+
+pub fn gate_counts(lease_file: &Path) -> io::Result<GateCounts> {
+    let [.., waits, refused, severed] = read_words::<8>(&beside(lease_file))?;
+    Ok(GateCounts { waits, refused, severed })
+}
+
+fn beside(lease_file: &Path) -> PathBuf {
+    let mut path = lease_file.as_os_str().to_owned();
+    path.push(".commits");
+    path.into()
 }

@@ -55,7 +55,7 @@ use regent_core::agent::{MOST_PLACES, Words};
 use regent_core::ids::Life;
 use thiserror::Error;
 
-use super::{make_directory, reserve};
+use super::{make_directory, read_words, reserve};
 
 /// A commit must be confirmed itself. The value is not 0, which an older gate would take for closed.
 pub const NO_RPO: u64 = u64::MAX;
@@ -362,6 +362,12 @@ impl LeaseFile {
         // accessed in it is atomic.
         unsafe { &*self.page.as_ptr().cast::<Page>() }
     }
+}
+
+/// The deadline in a lease file, for a process that is not its agent. 0 if the gate is closed.
+pub fn deadline_in(path: &Path) -> io::Result<u64> {
+    let [magic, _epoch, deadline] = read_words(path)?;
+    Ok(if magic == MAGIC { deadline } else { 0 })
 }
 
 /// Nanoseconds of `CLOCK_BOOTTIME`, the clock of every deadline in the file. The agent and PostgreSQL must be

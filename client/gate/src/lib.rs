@@ -4,8 +4,8 @@
 mod commits;
 mod lease_file;
 
-pub use commits::{Commits, CommitsFile};
-pub use lease_file::{GateError, Lease, LeaseFile, NO_RPO, boottime_ns};
+pub use commits::{Commits, CommitsFile, GateCounts, gate_counts};
+pub use lease_file::{GateError, Lease, LeaseFile, NO_RPO, boottime_ns, deadline_in};
 
 use nix::errno::Errno;
 use nix::fcntl::posix_fallocate;
@@ -13,6 +13,7 @@ use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Makes the directory of the lease file, if it is missing. Whatever the umask is, PostgreSQL can look into
 /// it, even if it runs as another user than the agent.
@@ -38,6 +39,19 @@ fn reserve(file: &File, size: u64) -> io::Result<()> {
             done => return Ok(done?),
         }
     }
+}
+
+/// The first words of a file that another process writes. `read` could return half of one.
+fn read_words<const N: usize>(path: &Path) -> io::Result<[u64; N]> {
+    let (file, size) = (File::open(path)?, size_of::<[u64; N]>());
+    if file.metadata()?.len() < size as u64 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    let page = memmap2::MmapOptions::new().len(size).map_raw_read_only(&file)?;
+    // SAFETY: the mapping is page-aligned and has this size, and neither side shortens the file. A relaxed load of
+    // eight bytes does not write.
+    let words = unsafe { &*page.as_ptr().cast::<[AtomicU64; N]>() };
+    Ok(words.each_ref().map(|word| word.load(Ordering::Relaxed)))
 }
 
 #[cfg(test)]

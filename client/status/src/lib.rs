@@ -1,7 +1,9 @@
 //! The status of a cluster as text for people and as JSON for programs. The command `regent` prints both, and a
-//! node can serve them.
+//! node serves them on its page.
 
+pub mod explanation;
 pub mod page;
+pub mod picture;
 pub mod problems;
 mod protection;
 pub mod table;

@@ -36,3 +36,10 @@ pub fn of_instance(status: &GroupStatus, instance: &InstanceName) -> Vec<String>
     });
     texts(own, |problem| problem.text.clone())
 }
+
+/// Whether there is no problem, and no standby is without a stream or behind. That is only a note at first.
+pub fn is_settled(status: &Status) -> bool {
+    let may_last =
+        all(status).iter().any(|note| matches!(note.kind, ProblemKind::NoStream | ProblemKind::StandbyLags));
+    is_healthy(status) && !may_last
+}

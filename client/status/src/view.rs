@@ -39,7 +39,7 @@ pub struct StatusView {
 
 /// A problem or a note.
 #[derive(Debug, Serialize)]
-struct ProblemView {
+pub(crate) struct ProblemView {
     degree: &'static str,
     kind: &'static str,
     group: Option<String>,
@@ -65,7 +65,7 @@ pub struct NodeView {
 }
 
 #[derive(Debug, Serialize)]
-struct GroupStatusView {
+pub(crate) struct GroupStatusView {
     #[serde(flatten)]
     group: GroupView,
     decided_epoch: u64,
@@ -265,7 +265,7 @@ pub struct ChangeView {
 }
 
 #[derive(Debug, Serialize)]
-struct TailView {
+pub(crate) struct TailView {
     instance: String,
     timeline: u32,
     from: String,
@@ -320,7 +320,7 @@ pub struct RemovedView {
     pub removed: u64,
 }
 
-fn millis(span: Duration) -> u64 {
+pub(crate) fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 

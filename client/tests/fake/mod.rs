@@ -34,6 +34,7 @@ pub struct Inner {
     pub status: v1::Status,
     pub groups: Vec<v1::Group>,
     pub changes: Vec<v1::Change>,
+    pub explanations: Vec<v1::Explanation>,
     /// The names of the calls that came.
     pub calls: Vec<String>,
     /// The `from` of each watch that came.
@@ -275,7 +276,13 @@ impl Admin for Service {
         _: Request<v1::GetHistoryRequest>,
     ) -> Result<Response<v1::GetHistoryResponse>, Status> {
         self.called("history").await?;
-        Ok(Response::new(v1::GetHistoryResponse { changes: self.0.lock().unwrap().changes.clone() }))
+        let inner = self.0.lock().unwrap();
+        let (changes, explanations) = (inner.changes.clone(), inner.explanations.clone());
+        Ok(Response::new(v1::GetHistoryResponse {
+            changes,
+            node: Some(inner.status.node).filter(|id| *id > 0),
+            explanations,
+        }))
     }
 
     async fn switchover(

@@ -1,5 +1,6 @@
 //! The messages between agents, witnesses and nodes. The wire format is in `proto`.
 
+use crate::explanation::Symptom;
 use crate::fitness::Trouble;
 use crate::ids::{Epoch, GroupName, InstanceName, Life, Lsn, NodeId, Position, Revision, Seq};
 use crate::log::command::Instance;
@@ -146,6 +147,12 @@ pub struct Report {
     /// Whether the agent's certificate should be renewed. Only people are told.
     #[serde(default)]
     pub certificate_needs_renewal: bool,
+    /// The gate was opened in the claimed epoch, and has not been closed since. Only watchers are told.
+    #[serde(default)]
+    pub writable: bool,
+    /// With `falters`: what the agent has measured. Only people are told.
+    #[serde(default)]
+    pub symptom: Option<Symptom>,
 }
 
 /// The fence in the kernel, in addition to the gate: it opens the port of a primary only while its lease
@@ -285,6 +292,9 @@ pub struct Release {
     /// The successor; without it the heir.
     pub to: Option<InstanceName>,
     pub reason: Reason,
+    /// What the agent has measured. It is not durable, and only people are told.
+    #[serde(default)]
+    pub symptom: Option<Symptom>,
 }
 
 /// A message from an agent to a witness.

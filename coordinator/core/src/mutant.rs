@@ -81,6 +81,7 @@ mutants! {
     ElectorateInOneLeap: "The electorate changes by more than one witness at a time.",
     RecordOfAnyElectorate: "The log accepts a certificate of any earlier electorate.",
     ChangeForgotten: "The history lacks changes of the primary, so a watch that resumes misses them.",
+    AnnouncedUnwritable: "A primary counts as writable as soon as it claims its epoch, before its gate is open.",
 
     // The length of a lease.
     NoDriftMargin: "A primary counts on a promise for its whole length, without a margin for clock drift.",

@@ -31,6 +31,8 @@ mod confirm;
 mod deletion;
 #[path = "rules/drain.rs"]
 mod drain;
+#[path = "rules/explanation.rs"]
+mod explanation;
 #[path = "rules/fitness.rs"]
 mod fitness;
 #[path = "rules/forecast.rs"]
@@ -206,6 +208,8 @@ fn report(name: &str, number: u64) -> Report {
         gate_renewed: false,
         certificate_expires_unix_ms: None,
         certificate_needs_renewal: false,
+        writable: false,
+        symptom: None,
     }
 }
 

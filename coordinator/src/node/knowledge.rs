@@ -4,6 +4,7 @@
 use crate::config::Config;
 use crate::membership;
 use crate::raft::{Leadership, Replicated};
+use regent_core::explanation::Chronicle;
 use regent_core::ids::{GroupName, InstanceName, NodeId};
 use regent_core::leader::life;
 use regent_core::leader::view::View;
@@ -25,6 +26,8 @@ pub struct Knowledge {
     pub witness: Witness,
     /// What agents and nodes reported lately.
     pub view: View,
+    /// What this node has heard of the last changes of primary.
+    pub chronicle: Chronicle,
     /// When each other node was last heard.
     pub heard: BTreeMap<NodeId, Time>,
     /// The number of open streams from each other node.
@@ -114,6 +117,8 @@ impl Knowledge {
             tls_key: None,
             tls_revoked: None,
             insecure: false,
+            http_listen: regent_config::HttpListen::Off,
+            http_token_file: None,
             peers: Vec::new(),
         };
         let state = Arc::new(state);
@@ -122,6 +127,7 @@ impl Knowledge {
             config: Arc::new(config),
             witness: Witness::new(me, [], Time::ZERO),
             view: View::default(),
+            chronicle: Chronicle::default(),
             heard: BTreeMap::new(),
             open: BTreeMap::new(),
             protection: BTreeMap::new(),

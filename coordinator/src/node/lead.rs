@@ -2,9 +2,9 @@
 
 use super::proposals::{Ending, Subject, subject};
 use super::{AgentStream, Event, Knowledge, Node};
-use crate::clock;
 use crate::node::handle::Input;
 use crate::raft::ProposeError;
+use crate::{clock, metrics};
 use regent_core::ids::{Epoch, GroupName, InstanceName, Life, NodeId};
 use regent_core::leader::life::{is_known_copy, is_refused};
 use regent_core::leader::plan::{Action, next_look, plan_drain, plan_group, plan_nodes};
@@ -99,6 +99,9 @@ impl Node {
             return;
         }
         let (leader, term, ready) = (leadership.leader, leadership.term, leadership.ready);
+        if leader.is_some() && (leader, term) != (self.led.leader, self.led.term) {
+            metrics::ELECTIONS.add();
+        }
         if ready && !(self.led.ready && self.led.term == term) {
             tracing::info!(term, "this node leads Raft");
             self.audit.note_at(now, "leader", json!({ "term": term }));

@@ -9,6 +9,7 @@
 //! Nothing that happens often may cost more with more groups: a turn touches only the groups that it is about.
 
 mod agents;
+mod changes;
 mod granted;
 mod handle;
 mod knowledge;
@@ -28,9 +29,9 @@ pub use sight::Neighbours;
 use crate::audit::Audit;
 use crate::clock;
 use crate::config::Config;
-use crate::membership;
 use crate::raft::{Change, Durable as Store, Leadership, OnChange, PutError, REPLACE_NODE, Raft};
 use crate::watch::Hub;
+use crate::{membership, metrics};
 use agents::Agents;
 use granted::Granted;
 use handle::{Input, Question};
@@ -146,6 +147,7 @@ pub struct Node {
     drain_at: Time,
     beat_at: Time,
     next_look: NextLook,
+    storing: changes::Storing,
     turn: Turn,
 }
 
@@ -167,6 +169,7 @@ impl Node {
             config,
             witness: Witness::new(me, records, clock::now()),
             view,
+            chronicle: changes::restore(&store),
             heard: BTreeMap::new(),
             open: BTreeMap::new(),
             protection: BTreeMap::new(),
@@ -198,6 +201,7 @@ impl Node {
             drain_at: Time::ZERO,
             beat_at: Time::ZERO,
             next_look: NextLook::default(),
+            storing: changes::Storing::default(),
             turn: Turn::default(),
         };
         Ok((node, handle))
@@ -215,7 +219,10 @@ impl Node {
             let (rest, mut question) = (self.rest(), None);
             tokio::select! {
                 biased;
-                () = stop.cancelled() => return Ok(()),
+                () = stop.cancelled() => {
+                    self.store_changes(usize::MAX);
+                    return Ok(());
+                }
                 taken = self.inputs.recv_many(&mut messages, MESSAGES) => {
                     if taken == 0 {
                         return Ok(());
@@ -240,7 +247,9 @@ impl Node {
             self.beat(now);
             self.lead();
             self.look_for_problems(now);
+            self.pass_on_changes();
             self.end_turn().await?;
+            self.store_changes_if_quiet(now);
             self.answer(question);
         }
     }
@@ -310,10 +319,13 @@ impl Node {
                 self.knowledge.heard.insert(id, now);
                 match messages {
                     FromNode::One(message) => self.node(message, now),
-                    FromNode::Several { messages, protection } => {
+                    FromNode::Several { messages, protection, testimonies } => {
                         self.knowledge.view.set_attentive(id, true);
                         self.knowledge.protection.extend(protection.map(|protection| (id, protection)));
                         messages.into_iter().for_each(|message| self.node(message, now));
+                        for testimony in &testimonies {
+                            self.knowledge.chronicle.testified(id, testimony, self.knowledge.me, now);
+                        }
                     }
                 }
             }
@@ -377,9 +389,13 @@ impl Node {
         match message {
             ToWitness::Report(report) => {
                 self.knowledge.view.report(&report, now);
+                self.knowledge.chronicle.reported(&report, self.knowledge.me, now);
                 self.step(Event::Report(report));
             }
-            ToWitness::Release(release) => self.step(Event::Release(release)),
+            ToWitness::Release(release) => {
+                self.chronicle(&release.group, now, |chronicle, scene| chronicle.released(scene, &release));
+                self.step(Event::Release(release));
+            }
             ToWitness::Tail { group, tail } => self.tail(&group, tail, now),
             ToWitness::Hello { .. } | ToWitness::Show(_) => {}
         }
@@ -400,7 +416,10 @@ impl Node {
         match &message {
             ToNode::Standing(standing) => return self.knowledge.view.standing(standing, now),
             ToNode::Decided(certificate) => self.knowledge.view.decided(certificate.clone(), now),
-            ToNode::Vote(_) | ToNode::Solicit(_) => {}
+            ToNode::Vote(vote) => {
+                self.chronicle(&vote.group, now, |chronicle, scene| chronicle.voted(scene, vote))
+            }
+            ToNode::Solicit(_) => {}
         }
         self.step(Event::Node(message));
     }
@@ -413,6 +432,7 @@ impl Node {
         let seen = known.is_some_and(|known| known.revision >= group.revision);
         // This rests on the log alone, and a majority of the nodes has stored that.
         self.hub.applied(group);
+        self.hub.opened(&group.name, self.knowledge.chronicle.writable(&group.name));
         if !seen {
             self.note_applied(group, before.as_ref());
             self.agents.end_refused(group);
@@ -427,11 +447,17 @@ impl Node {
         }
         // The witness does not use the history, the parameters, nor the names of instances that are gone, and
         // a record must stay small. Agents hear of the parameters in the status.
-        let mut group = Group::clone(group);
+        let (name, mut group) = (&group.name, Group::clone(group));
+        let is_deleted = group.deleted;
         group.history.clear();
         group.parameters.clear();
         group.removed.retain(|name| group.instances.contains_key(name));
         self.step(Event::Applied(Box::new(group)));
+        match (seen, is_deleted) {
+            (true, _) => {}
+            (false, true) => self.knowledge.chronicle.forget(name),
+            (false, false) => self.chronicle(name, clock::now(), |chronicle, scene| chronicle.applied(scene)),
+        }
     }
 
     fn step(&mut self, event: Event) {
@@ -447,6 +473,9 @@ impl Node {
             Effect::Persist(durable) => self.turn.store(durable),
             Effect::Tell(instance, message) => {
                 let group = message.group().clone();
+                if matches!(message, ToAgent::Promised { .. }) {
+                    metrics::PROMISES.add();
+                }
                 let longest = self.knowledge.witness.group(&group).map(Group::longest_ttl);
                 self.granted.told(&instance, &message, longest.unwrap_or_default(), now);
                 self.tell_agent(&group, &instance, message);
@@ -463,10 +492,16 @@ impl Node {
                 self.turn.tell_nodes(message);
             }
             Effect::Voted(vote) => {
+                metrics::VOTES.add();
+                self.chronicle(&vote.group, now, |chronicle, scene| chronicle.voted(scene, &vote));
                 let promised = self.granted.voted(&vote, now);
                 self.turn.then(move |node| node.note_vote(&vote, now, promised));
             }
             Effect::Decided(certificate) => {
+                metrics::DECISIONS.add();
+                self.chronicle(certificate.group(), now, |chronicle, scene| {
+                    chronicle.decided(scene, &certificate)
+                });
                 self.knowledge.view.decided(certificate.clone(), now);
                 self.turn.then(move |node| {
                     node.note_decision(&certificate);

@@ -4,11 +4,12 @@
 //! A standing that has not changed is seldom sent again while the stream lasts. A node of the first release does not
 //! know that, so it gets all of them.
 
+use regent_core::explanation::Testimony;
 use regent_core::ids::GroupName;
 use regent_core::message::{Standing, ToNode};
 use regent_proto::api::Protection;
 use regent_proto::convert::FromNode;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
@@ -39,6 +40,9 @@ struct Waiting {
     urgent_order: VecDeque<Subject>,
     standings: BTreeMap<GroupName, Last>,
     standings_order: VecDeque<GroupName>,
+    /// The last testimony of each group, and the groups for which it waits to be sent.
+    testimonies: BTreeMap<GroupName, Testimony>,
+    unsent_testimonies: BTreeSet<GroupName>,
     /// Whether the other node takes several messages in one.
     takes_several: bool,
     /// Whether the other node shall hear that this one is alive.
@@ -57,6 +61,15 @@ impl Outbox {
             ToNode::Solicit(solicit) => waiting.urgent((2, solicit.group.clone()), message.clone()),
             ToNode::Standing(standing) => waiting.standing(standing),
         }
+        drop(waiting);
+        self.filled.notify_one();
+    }
+
+    /// Replaces the testimony of a group. It leaves after the votes that wait.
+    pub fn testify(&self, testimony: &Testimony) {
+        let mut waiting = self.locked();
+        waiting.testimonies.insert(testimony.group.clone(), testimony.clone());
+        waiting.unsent_testimonies.insert(testimony.group.clone());
         drop(waiting);
         self.filled.notify_one();
     }
@@ -85,14 +98,17 @@ impl Outbox {
         let mut waiting = self.locked();
         waiting.protection.1 = true;
         waiting.standings_order = waiting.standings.keys().cloned().collect();
+        waiting.unsent_testimonies = waiting.testimonies.keys().cloned().collect();
         waiting.standings.values_mut().for_each(|last| last.waits = true);
         drop(waiting);
         self.filled.notify_one();
     }
 
-    /// Forgets the standing of a deleted group.
+    /// Forgets the standing and the testimony of a deleted group.
     pub fn forget(&self, group: &GroupName) {
-        self.locked().standings.remove(group);
+        let mut waiting = self.locked();
+        waiting.standings.remove(group);
+        waiting.testimonies.remove(group);
     }
 
     /// Waits for the next messages.
@@ -180,9 +196,20 @@ impl Waiting {
             messages.push(message);
         }
         let alive = std::mem::take(&mut self.alive);
-        (alive || !messages.is_empty()).then(|| {
+        let mut testimonies = Vec::new();
+        while self.urgent.is_empty()
+            && testimonies.len() < MOST
+            && let Some(group) = self.unsent_testimonies.pop_first()
+        {
+            testimonies.extend(self.testimonies.get(&group).cloned());
+        }
+        (alive || !messages.is_empty() || !testimonies.is_empty()).then(|| {
             let changed = std::mem::take(&mut self.protection.1);
-            FromNode::Several { messages, protection: changed.then(|| self.protection.0.clone()) }
+            FromNode::Several {
+                messages,
+                protection: changed.then(|| self.protection.0.clone()),
+                testimonies,
+            }
         })
     }
 
@@ -251,7 +278,8 @@ mod tests {
         {
             outbox.put(&message);
         }
-        let several = |messages| Some(FromNode::Several { messages, protection: None });
+        let several =
+            |messages| Some(FromNode::Several { messages, protection: None, testimonies: Vec::new() });
         assert_eq!(take(&outbox), several(vec![solicit("b"), standing("a", 2), standing("b", 1)]));
         outbox.put(&standing("b", 1));
         assert_eq!(take(&outbox), None, "nothing has changed");
@@ -260,7 +288,7 @@ mod tests {
         outbox.forget(&group("a"));
         outbox.begin();
         let protection = Some(Protection::default());
-        let all = FromNode::Several { messages: vec![standing("b", 1)], protection };
+        let all = FromNode::Several { messages: vec![standing("b", 1)], protection, testimonies: Vec::new() };
         assert_eq!(take(&outbox), Some(all), "a new stream");
     }
 

@@ -8,7 +8,8 @@ use regent_core::log::command;
 use regent_core::log::state::{Group, State};
 use regent_core::majority::quorum::is_majority;
 use regent_core::status::{
-    Expiry, FirstSeen, NodeState, Problem, Sight, caller_renewal, group_problems, millis_until, node_problems,
+    Expiry, FirstSeen, NodeState, Problem, ProblemKind, Sight, caller_renewal, group_problems, millis_until,
+    node_problems,
 };
 use regent_core::time::Time;
 use regent_core::witness::LINKING;
@@ -34,6 +35,11 @@ pub struct Neighbours {
 }
 
 impl Neighbours {
+    /// Whether this node reaches a majority of the nodes.
+    pub fn has_majority(&self) -> bool {
+        is_majority(&self.members.keys().copied().collect(), &self.reached)
+    }
+
     pub fn state_of(&self, node: NodeId) -> NodeState {
         match self.reached.contains(&node) {
             false => NodeState::Unreachable,
@@ -116,6 +122,11 @@ impl Knowledge {
         problems
     }
 
+    /// The number of problems of each kind, as of the last look.
+    pub fn count_problems(&self) -> BTreeMap<ProblemKind, usize> {
+        self.first_seen().count()
+    }
+
     fn first_seen(&self) -> MutexGuard<'_, FirstSeen> {
         self.first_seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -163,7 +174,6 @@ fn present_leader(
 mod tests {
     use super::*;
     use crate::watch::testing::{begun, group};
-    use regent_core::status::ProblemKind;
 
     #[test]
     fn a_raft_leader_that_cannot_lead_any_more_is_not_shown_as_one() {

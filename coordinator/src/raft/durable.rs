@@ -45,6 +45,11 @@ impl Durable {
         Ok(())
     }
 
+    /// Queues records whose loss harms nothing.
+    pub fn put_without_waiting(&self, new: Vec<Record>) -> Result<(), PutError> {
+        self.queue(&mut self.locked(), new).map(drop)
+    }
+
     /// Stores a record like [`Durable::put`], unless there is one with that name. Then nothing changes, and
     /// the existing record is returned. Of several concurrent calls, one stores its record.
     pub async fn put_new(&self, name: &str, value: Vec<u8>) -> Result<Option<Vec<u8>>, PutError> {

@@ -72,6 +72,7 @@ pub use handle::{Raft, RaftConfig};
 pub use identity::is_unused;
 pub use leadership::Leadership;
 pub use members::Members;
+pub use parts::PART;
 pub use record::MAX_VALUE;
 pub use settings::{Settings, SettingsError};
 pub use state_machine::{Change, OnChange, Replicated};

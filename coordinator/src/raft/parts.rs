@@ -22,7 +22,7 @@ use std::path::Path;
 use super::engine::{LogEngine, Op, Pair};
 
 /// 20 values of this size and their keys stay below 128 KiB.
-const PART: usize = 6 * 1024;
+pub const PART: usize = 6 * 1024;
 /// The first byte of a value that continues in other keys. No other value begins with it (`record`).
 const SPLIT: u8 = 2;
 const HEADER: usize = 3;

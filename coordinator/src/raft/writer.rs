@@ -6,6 +6,7 @@
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 use tokio::sync::oneshot;
 
@@ -125,12 +126,14 @@ fn commit(
     if waiting.is_empty() && !last {
         return;
     }
+    let begun = Instant::now();
     if let Err(e) = engine.sync() {
         fatal::end_for_io(engine.file(), e);
     }
     if let Err(e) = watermark.record() {
         fatal::end_for_io(watermark.file(), e);
     }
+    crate::metrics::FLUSHES.observe(&[], begun.elapsed());
     for done in waiting {
         done();
     }

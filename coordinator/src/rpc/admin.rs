@@ -3,7 +3,7 @@
 use super::content::{Auditable, Content};
 use super::guard::{IN_THE_NAME_OF, Permit};
 use super::peers::Peers;
-use super::status::status;
+use super::status::{STATUS_PART, status};
 use super::witness::wrong_cluster;
 use super::{PATIENCE, patience, stopping};
 use crate::config::Config;
@@ -36,9 +36,6 @@ use tonic::{Code, Request, Response, Status};
 /// The metadata key of a call that another node has passed on. The value is the cluster that the call is for.
 /// Such a call is not passed on again.
 const PASSED_ON: &str = "regent-passed-on-bin";
-
-/// The main loop answers for so many groups at a time. In between it renews leases.
-const STATUS_PART: usize = 100;
 
 pub struct Service {
     pub config: Arc<Config>,
@@ -127,8 +124,12 @@ impl Admin for Service {
         request: Request<v1::GetHistoryRequest>,
     ) -> Result<Response<v1::GetHistoryResponse>, Status> {
         let group = self.group(&name("group", request.into_inner().group)?)?;
-        let changes = group.history.into_iter().map(Into::into).collect();
-        Ok(Response::new(v1::GetHistoryResponse { changes }))
+        let explanations =
+            self.node.ask(move |knowledge, _| knowledge.chronicle.explanations(&group.name).to_vec());
+        let explanations = explanations.await.map_err(stopping)?;
+        let history =
+            api::History { changes: group.history, node: Some(NodeId(self.config.node)), explanations };
+        Ok(Response::new(history.into()))
     }
 
     async fn switchover(

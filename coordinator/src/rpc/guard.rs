@@ -5,11 +5,11 @@
 
 use super::calls::{Call, Change, Records};
 use super::places::{CallPlace, Places};
-use super::rights::{Right, allowed_roles, column, is_between_nodes, rights};
 use crate::raft::Raft;
 use futures::future::BoxFuture;
 use http_body_util::BodyExt;
 use regent_core::ids::{GroupName, NodeId};
+use regent_proto::rights::{Right, allowed_roles, column, is_between_nodes, rights};
 use regent_proto::transport::{Caller, Holder, Identity, TlsMode};
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -11,10 +11,12 @@ use regent_proto::api::{Assignment, Consistency, PrimaryQuery, Told, WatchQuery}
 use regent_proto::convert::rejection;
 use regent_proto::v1;
 use regent_proto::v1::leadership_server::Leadership;
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
+use tokio::time::{Instant, timeout_at};
 use tokio_stream::Stream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
@@ -34,13 +36,9 @@ impl Leadership for Service {
         request: Request<v1::GetPrimaryRequest>,
     ) -> Result<Response<v1::Assignment>, Status> {
         let (patience, permit) = (patience(&request), Permit::of(&request)?);
-        let PrimaryQuery { group, consistency } = request.into_inner().try_into()?;
-        permit.allow([&group])?;
-        let assignment = match consistency {
-            Consistency::Local => self.local(&group).await?,
-            Consistency::Linearizable => self.reads.primary(&group, patience).await.map_err(read_failed)?,
-        };
-        Ok(Response::new(assignment.into()))
+        let query: PrimaryQuery = request.into_inner().try_into()?;
+        permit.allow([&query.group])?;
+        Ok(Response::new(self.primary(&query, Instant::now() + patience).await?.into()))
     }
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<v1::WatchEvent, Status>> + Send>>;
@@ -55,6 +53,34 @@ impl Leadership for Service {
 }
 
 impl Service {
+    async fn primary(&self, query: &PrimaryQuery, deadline: Instant) -> Result<Assignment, Status> {
+        let group = &query.group;
+        loop {
+            let patience = deadline.saturating_duration_since(Instant::now());
+            let assignment = match query.consistency {
+                Consistency::Local => self.local(group).await?,
+                Consistency::Linearizable => {
+                    self.reads.primary(group, patience).await.map_err(read_failed)?
+                }
+            };
+            let (Some(primary), true) = (&assignment.primary, query.awaits_writes) else {
+                return Ok(assignment);
+            };
+            match timeout_at(deadline, self.hub.until_writable(group, assignment.epoch)).await {
+                Ok(epoch) if epoch == Some(assignment.epoch) => return Ok(assignment),
+                // A later primary has accepted writes, or the group is gone.
+                Ok(_) if Instant::now() < deadline => {}
+                _ => {
+                    return Err(Status::aborted(format!(
+                        "{} is the primary of group {group} in epoch {}, but this node has not heard that it accepts \
+                         writes; ask again, or ask for the decided primary (`--decided`)",
+                        primary.instance, assignment.epoch
+                    )));
+                }
+            }
+        }
+    }
+
     async fn local(&self, group: &GroupName) -> Result<Assignment, Status> {
         let assignment = self.hub.present(group).map_err(|unknown| rejection(&unknown))?;
         let Some(primary) = assignment.primary.as_ref().map(|primary| primary.instance.clone()) else {
@@ -91,12 +117,15 @@ fn watch_failed(error: WatchError) -> Status {
 /// the node stops.
 fn events(
     watch: Watch,
-    query: WatchQuery,
+    mut query: WatchQuery,
     stop: CancellationToken,
 ) -> impl Stream<Item = Result<v1::WatchEvent, Status>> {
-    let Watch { first, mut news } = watch;
+    let Watch { first, mut news, mut awaited } = watch;
     async_stream::stream! {
         for told in first {
+            if query.awaits_writes {
+                query.from.insert(told.assignment.group.clone(), told.assignment.epoch);
+            }
             yield Ok(Told::clone(&told).into());
         }
         loop {
@@ -114,7 +143,7 @@ fn events(
                     let known = query.from.get(group).copied().unwrap_or_default();
                     let wanted = query.groups.is_empty() || query.groups.contains(group);
                     if wanted && told.assignment.epoch > known {
-                        yield Ok(Told::clone(&told).into());
+                        yield Ok(for_watcher(&told, &mut query, &mut awaited).into());
                     }
                 }
                 Err(RecvError::Lagged(missed)) => {
@@ -129,6 +158,17 @@ fn events(
             }
         }
     }
+}
+
+/// A watcher that waits for writes may have had no first event of the group, or one that the node had not announced.
+fn for_watcher(event: &Told, query: &mut WatchQuery, awaited: &mut BTreeSet<GroupName>) -> Told {
+    let mut event = event.clone();
+    if query.awaits_writes {
+        let last = query.from.insert(event.assignment.group.clone(), event.assignment.epoch);
+        event.present = awaited.remove(&event.assignment.group);
+        event.jumped.retain(|epoch| !event.present && Some(*epoch) > last);
+    }
+    event
 }
 
 #[cfg(test)]

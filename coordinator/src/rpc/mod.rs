@@ -17,12 +17,12 @@ mod places;
 mod removal;
 mod restart;
 mod revocations;
-pub mod rights;
 mod serve;
-mod status;
+pub(crate) mod status;
 mod switchover;
 mod witness;
 
+pub(crate) use accept::room;
 pub use peer_streams::PeerStreams;
 pub use places::Places;
 pub use serve::serve;
@@ -96,6 +96,13 @@ pub struct Services {
     processes: Guarded,
     others: Guarded,
     apart: Apart,
+}
+
+impl Services {
+    /// The threads for readers. They end when the services do.
+    pub fn readers(&self) -> tokio::runtime::Handle {
+        self.apart.handle()
+    }
 }
 
 pub async fn mount(parts: Parts) -> Result<(Services, HealthReporter), MountError> {

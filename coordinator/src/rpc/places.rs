@@ -1,9 +1,9 @@
 //! The places of callers at this node: connections and calls. The core decides how many each may have.
 
 use super::accept::room;
-use super::rights::is_between_processes;
 use crate::clock;
 use regent_core::process::admission::{Admission, Full, Kind};
+use regent_proto::rights::is_between_processes;
 use regent_proto::transport::{Connection, Holder, Identity, warn_rarely};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -38,7 +38,7 @@ impl Apart {
         Ok(Apart(Some(Runtime::new()?)))
     }
 
-    fn handle(&self) -> Handle {
+    pub(super) fn handle(&self) -> Handle {
         self.0.as_ref().map_or_else(Handle::current, |runtime| runtime.handle().clone())
     }
 }

@@ -14,6 +14,9 @@ use regent_core::time::Time;
 use regent_proto::api::{Forecast, GroupStatus, InstanceStatus, NodeStatus, Status, Switching};
 use std::time::Duration;
 
+/// The main loop answers for so many groups at a time. In between it renews leases.
+pub const STATUS_PART: usize = 100;
+
 /// Added to a forecast when no instance would be left to confirm commits.
 const WAITS: &str = "; commits then wait until another instance is back to confirm them";
 

@@ -63,7 +63,7 @@ async fn every_refusal_is_written_down_with_its_caller() {
     let mut in_the_name_of_alice = Request::new(ListGroupsRequest {});
     in_the_name_of_alice.metadata_mut().insert("regent-caller", "spiffe://test/admin/alice".parse().unwrap());
     AdminClient::new(reader).list_groups(in_the_name_of_alice).await.unwrap_err();
-    let other_group = GetPrimaryRequest { group: "other".into(), consistency: 0 };
+    let other_group = GetPrimaryRequest { group: "other".into(), ..Default::default() };
     LeadershipClient::new(agent.clone()).get_primary(other_group).await.unwrap_err();
     let hello = tokio_stream::iter([hello("b")]);
     let mut answers = WitnessClient::new(agent).attend(hello).await.unwrap().into_inner();

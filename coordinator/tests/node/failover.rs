@@ -3,7 +3,8 @@
 use super::support::{Agent, Cluster, eventually, led, patient};
 use regent_core::message::{Refusal, ToAgent};
 use regent_proto::v1::{
-    RestartHow, RestartRequest, SetElectorateRequest, SwitchoverRequest, TransferLeaderRequest,
+    GetHistoryRequest, RestartHow, RestartRequest, SetElectorateRequest, SwitchoverRequest,
+    TransferLeaderRequest,
 };
 use std::time::Duration;
 
@@ -244,4 +245,40 @@ async fn raft_leadership_moves_where_it_is_asked_to() {
     let unknown =
         cluster.nodes[0].admin().await.transfer_leader(TransferLeaderRequest { to: 9 }).await.unwrap_err();
     assert_eq!((unknown.code(), unknown.message()), (tonic::Code::NotFound, "no node 9: known are 1, 2, 3"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_explains_a_failover_alone_and_after_its_restart() {
+    let mut cluster = Cluster::start().await;
+    let agents = calm(&cluster, QUICK).await;
+    agents[0].say(|words| words.silent = true);
+    let explained = async |cluster: &Cluster, id: u64| {
+        let request = GetHistoryRequest { group: "g".into() };
+        let history =
+            cluster.nodes[id as usize - 1].admin().await.get_history(request).await.ok()?.into_inner();
+        history.explanations.into_iter().find(|change| change.to.as_ref().is_some_and(|to| to != "a"))
+    };
+    // A node that is late may get the change from the log alone.
+    let (id, before) = eventually("a whole explanation", || async {
+        for id in 1..=3 {
+            if let Some(change) = explained(&cluster, id).await
+                && change.writable_us.is_some()
+                && change.recorded_us.is_some()
+                && change.ballots.len() >= 2
+            {
+                return Some((id, change));
+            }
+        }
+        None
+    })
+    .await;
+    assert_eq!((before.from.as_str(), before.to.as_deref()), ("a", Some("b")));
+    assert!(before.voted_us <= before.decided_us, "{before:?}");
+    assert_eq!((before.candidates[0].instance.as_str(), before.candidates[0].place), ("b", Some(1)));
+
+    cluster.nodes.iter_mut().filter(|node| node.id != id).for_each(|node| node.kill());
+    assert!(cluster.node(id).terminate().success());
+    cluster.node(id).start();
+    let after = eventually("the same explanation", || explained(&cluster, id)).await;
+    assert_eq!((after.epoch, after.writable_us), (before.epoch, before.writable_us));
 }

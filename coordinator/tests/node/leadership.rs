@@ -1,6 +1,6 @@
 //! Reads and watches of the primary.
 
-use super::support::{Agent, Cluster, eventually};
+use super::support::{Agent, Cluster, Words, eventually};
 use regent_proto::v1::{
     Assignment, Consistency, GetPrimaryRequest, SwitchoverRequest, WatchEvent, WatchRequest,
 };
@@ -14,7 +14,8 @@ async fn ask(
     patience: Duration,
 ) -> Result<Assignment, Status> {
     let consistency = consistency.into();
-    let mut request = Request::new(GetPrimaryRequest { group: "g".into(), consistency });
+    let mut request =
+        Request::new(GetPrimaryRequest { group: "g".into(), consistency, awaits_writes: false });
     request.set_timeout(patience);
     let mut client = cluster.nodes[node as usize - 1].leadership().await;
     Ok(client.get_primary(request).await?.into_inner())
@@ -127,11 +128,57 @@ async fn a_watch_tells_the_present_then_each_change_in_order_and_can_be_resumed(
     switchover(&cluster, "c").await;
     assert_eq!(next(&mut watch).await, (3, "c".into(), false));
     let from = [("g".to_owned(), 1)].into();
-    let mut resumed =
-        client.watch(WatchRequest { groups: vec!["g".into()], from }).await.unwrap().into_inner();
+    let mut resumed = client
+        .watch(WatchRequest { groups: vec!["g".into()], from, awaits_writes: false })
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!(next(&mut resumed).await, (2, "b".into(), false));
     assert_eq!(next(&mut resumed).await, (3, "c".into(), false));
     let unknown =
         client.watch(WatchRequest { groups: vec!["x".into()], ..Default::default() }).await.unwrap_err();
     assert_eq!(unknown.code(), Code::NotFound);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_caller_that_awaits_writes_hears_only_of_primaries_that_accept_them() {
+    let cluster = Cluster::start().await;
+    let agents = begun(&cluster).await;
+    let client = cluster.nodes[2].leadership().await;
+    let request = WatchRequest { awaits_writes: true, ..Default::default() };
+    let mut watch = client.clone().watch(request).await.unwrap().into_inner();
+    assert_eq!(next(&mut watch).await, (1, "a".into(), true));
+
+    agents[1].say(|words| words.opens_gate = false);
+    switchover(&cluster, "b").await;
+    assert_eq!(ask(&cluster, 3, Consistency::Linearizable, LONG).await.unwrap().primary, "b");
+    let writable = async |patience| {
+        let wish = GetPrimaryRequest { group: "g".into(), awaits_writes: true, ..Default::default() };
+        let mut request = Request::new(wish);
+        request.set_timeout(patience);
+        client.clone().get_primary(request).await.map(|answer| answer.into_inner().epoch)
+    };
+    // The node answers shortly before the time limit of the call. On a busy machine, that can be too late.
+    eventually("a refusal in time", || async {
+        (writable(SHORT).await.unwrap_err().code() == Code::Aborted).then_some(())
+    })
+    .await;
+
+    switchover(&cluster, "c").await;
+    assert_eq!(writable(LONG).await.unwrap(), 3);
+    let event = tokio::time::timeout(LONG, watch.message()).await.unwrap().unwrap().unwrap();
+    assert_eq!((event.assignment.unwrap().epoch, event.jumped), (3, vec![2]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_reports_hears_of_an_open_gate_from_a_witness() {
+    let cluster = Cluster::start().await;
+    cluster.create_group(3_000).await;
+    let agent =
+        Agent::start(&cluster, "a", Words { takes_office: true, opens_gate: false, ..Words::default() });
+    agent.promised_by(1, 1, 0).await;
+    agent.say(|words| (words.opens_gate, words.avoids) = (true, Some(3)));
+    let request = WatchRequest { awaits_writes: true, ..Default::default() };
+    let mut watch = cluster.nodes[2].leadership().await.watch(request).await.unwrap().into_inner();
+    while next(&mut watch).await.1 != "a" {}
 }

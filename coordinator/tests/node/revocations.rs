@@ -41,7 +41,8 @@ async fn a_revocation_list_on_one_node_reaches_nodes_and_agents() {
     cluster.node(3).start();
     eventually("node 3 refuses the reader", || async {
         let mut reader = LeadershipClient::new(cluster.nodes[2].channel_as(&reader));
-        let refused = reader.get_primary(GetPrimaryRequest { group: "orders".into(), consistency: 0 }).await;
+        let refused =
+            reader.get_primary(GetPrimaryRequest { group: "orders".into(), ..Default::default() }).await;
         let refused = refused.expect_err("there is no such group");
         assert_ne!(refused.code(), tonic::Code::NotFound, "node 3 has answered");
         let causes = std::iter::successors(refused.source(), |cause| (*cause).source());

@@ -3,7 +3,6 @@
 use super::support::{Cluster, PATIENCE, config_text, eventually, free_address, led};
 use hyper_util::rt::TokioIo;
 use rcgen::{CertificateParams, Issuer, KeyPair, SanType};
-use regent_coordinator::rpc::rights::{ROLES, Right, TABLE};
 use regent_core::ids::NodeId;
 use regent_core::log::command::Instance;
 use regent_core::log::level::Level;
@@ -12,6 +11,7 @@ use regent_pki::{Authority, Names};
 use regent_proto::convert::{Addressee, NodeHello, agent_message};
 use regent_proto::raft::Envelope;
 use regent_proto::raft::raft_client::RaftClient;
+use regent_proto::rights::{ROLES, Right, TABLE};
 use regent_proto::transport::{Dialer, Identity, Limits, Tls, TlsFiles, TlsMode};
 use regent_proto::v1::admin_client::AdminClient;
 use regent_proto::v1::witness_client::WitnessClient;
@@ -157,7 +157,7 @@ async fn call(channel: &Channel, rpc: &str, name: &str) -> Result<(), Status> {
     let mut grpc = tonic::client::Grpc::new(channel.clone());
     let ready = tokio::time::timeout(PATIENCE, grpc.ready()).await.unwrap();
     ready.map_err(|error| Status::unavailable(error.to_string()))?;
-    let mut request = Request::new(GetPrimaryRequest { group: name.to_owned(), consistency: 0 });
+    let mut request = Request::new(GetPrimaryRequest { group: name.to_owned(), ..Default::default() });
     request.set_timeout(Duration::from_secs(5));
     let codec = tonic_prost::ProstCodec::<GetPrimaryRequest, GetPrimaryRequest>::default();
     let path = PathAndQuery::try_from(format!("/{rpc}")).unwrap();

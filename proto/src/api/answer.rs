@@ -1,6 +1,8 @@
 //! Answers about the primary of a group, and about planned changes.
 
-use regent_core::ids::{Epoch, GroupName, InstanceName, RegionName, Revision};
+use regent_core::explanation::Explanation;
+use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId, RegionName, Revision};
+use regent_core::log::state::Change;
 use regent_core::planned::restart::How;
 use std::time::Duration;
 
@@ -68,4 +70,15 @@ pub struct Told {
     pub jumped: Vec<Epoch>,
     /// Why the primary changed, as a text for people.
     pub reason: String,
+}
+
+/// The changes of primary of a group, as one node has them.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct History {
+    /// Those in the log, oldest first.
+    pub changes: Vec<Change>,
+    /// The node that answers. `None` if it is of an earlier release, which has no explanations.
+    pub node: Option<NodeId>,
+    /// What that node has heard of the last changes, oldest first.
+    pub explanations: Vec<Explanation>,
 }

@@ -5,7 +5,7 @@ mod answer;
 mod request;
 mod status;
 
-pub use answer::{Assignment, Primary, Told};
+pub use answer::{Assignment, History, Primary, Told};
 pub use answer::{RestartPlan, SwitchoverPlan};
 pub use request::{
     Consistency, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms,

@@ -23,6 +23,8 @@ pub enum Consistency {
 pub struct PrimaryQuery {
     pub group: GroupName,
     pub consistency: Consistency,
+    /// The answer waits until the primary has accepted writes in its epoch.
+    pub awaits_writes: bool,
 }
 
 /// A request to watch groups.
@@ -32,6 +34,8 @@ pub struct WatchQuery {
     pub groups: BTreeSet<GroupName>,
     /// Per group the last epoch that the watcher has seen.
     pub from: BTreeMap<GroupName, Epoch>,
+    /// An epoch has its event when its primary accepts writes, and not when it is decided.
+    pub awaits_writes: bool,
 }
 
 /// A group to be created. Values that are left out take the default.

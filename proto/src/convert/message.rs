@@ -1,5 +1,6 @@
 //! Conversion of the messages between agents and witnesses.
 
+use super::explanation::symptom;
 use super::field::{
     ConvertError, address, epoch, few, filled, fitting, fitting_micros, micros, name, names, node, number,
     optional_name, real_epoch, required, revision, span, text,
@@ -139,6 +140,8 @@ impl From<Report> for v1::Report {
             gate_renewed: report.gate_renewed,
             certificate_expires_unix_ms: report.certificate_expires_unix_ms,
             certificate_needs_renewal: report.certificate_needs_renewal,
+            writable: Some(report.writable),
+            symptom: report.symptom.map(Into::into),
         }
     }
 }
@@ -146,6 +149,7 @@ impl From<Report> for v1::Report {
 impl TryFrom<v1::Report> for Report {
     type Error = ConvertError;
     fn try_from(report: v1::Report) -> Result<Report, ConvertError> {
+        let is_primary = report.role == i32::from(v1::Role::Primary);
         Ok(Report {
             group: name("group", report.group)?,
             instance: name("instance", report.instance)?,
@@ -197,6 +201,9 @@ impl TryFrom<v1::Report> for Report {
             gate_renewed: report.gate_renewed,
             certificate_expires_unix_ms: report.certificate_expires_unix_ms,
             certificate_needs_renewal: report.certificate_needs_renewal,
+            // An agent of an earlier release opens its gate as soon as all this holds.
+            writable: report.writable.unwrap_or(report.leased && report.gate_armed && is_primary),
+            symptom: report.symptom.and_then(symptom),
         })
     }
 }
@@ -262,6 +269,7 @@ impl From<Release> for v1::Release {
             epoch: release.epoch.0,
             to: release.to.map(Into::into),
             reason: v1::Reason::from(release.reason).into(),
+            symptom: release.symptom.map(Into::into),
         }
     }
 }
@@ -275,6 +283,7 @@ impl TryFrom<v1::Release> for Release {
             epoch: real_epoch("epoch", release.epoch)?,
             to: optional_name("to", release.to)?,
             reason: reason("reason", release.reason)?,
+            symptom: release.symptom.and_then(symptom),
         })
     }
 }

@@ -5,6 +5,7 @@
 //! it could not have made itself.
 
 mod answer;
+mod explanation;
 mod field;
 mod group;
 mod hand_over;

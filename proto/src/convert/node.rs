@@ -11,6 +11,7 @@ use crate::api::Protection;
 use crate::transport::MOST_EXPIRING;
 use crate::v1;
 use crate::v1::node_message::Message as Said;
+use regent_core::explanation::Testimony;
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
 use regent_core::log::level::Level;
 use regent_core::message::{Standing, ToNode};
@@ -40,6 +41,7 @@ pub enum FromNode {
         messages: Vec<ToNode>,
         /// `None` if it has not changed.
         protection: Option<Protection>,
+        testimonies: Vec<Testimony>,
     },
 }
 
@@ -93,9 +95,11 @@ impl From<FromNode> for v1::NodeMessage {
     fn from(messages: FromNode) -> v1::NodeMessage {
         match messages {
             FromNode::One(message) => message.into(),
-            FromNode::Several { messages, protection } => {
+            FromNode::Several { messages, protection, testimonies } => {
                 let messages = messages.into_iter().map(Into::into).collect();
-                let several = v1::NodeMessages { messages, protection: protection.map(Into::into) };
+                let testimonies = testimonies.into_iter().map(Into::into).collect();
+                let several =
+                    v1::NodeMessages { messages, protection: protection.map(Into::into), testimonies };
                 v1::NodeMessage { message: Some(Said::Several(several)) }
             }
         }
@@ -122,7 +126,12 @@ impl TryFrom<v1::NodeMessage> for FromNode {
                 let messages = several.messages.into_iter().map(ToNode::try_from).collect::<Result<_, _>>();
                 let messages = messages.map_err(|error: ConvertError| error.within("several"))?;
                 let protection = several.protection.map(Protection::try_from).transpose()?;
-                Ok(FromNode::Several { messages, protection })
+                let testimonies = several.testimonies.into_iter().map(Testimony::try_from);
+                Ok(FromNode::Several {
+                    messages,
+                    protection,
+                    testimonies: testimonies.collect::<Result<_, _>>()?,
+                })
             }
             _ => message.try_into().map(FromNode::One),
         }

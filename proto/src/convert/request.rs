@@ -22,7 +22,11 @@ impl From<PrimaryQuery> for v1::GetPrimaryRequest {
             Consistency::Linearizable => v1::Consistency::Linearizable,
             Consistency::Local => v1::Consistency::Local,
         };
-        v1::GetPrimaryRequest { group: query.group.into(), consistency: consistency.into() }
+        v1::GetPrimaryRequest {
+            group: query.group.into(),
+            consistency: consistency.into(),
+            awaits_writes: query.awaits_writes,
+        }
     }
 }
 
@@ -34,7 +38,11 @@ impl TryFrom<v1::GetPrimaryRequest> for PrimaryQuery {
             v1::Consistency::Linearizable => Consistency::Linearizable,
             v1::Consistency::Local => Consistency::Local,
         };
-        Ok(PrimaryQuery { group: name("group", query.group)?, consistency })
+        Ok(PrimaryQuery {
+            group: name("group", query.group)?,
+            consistency,
+            awaits_writes: query.awaits_writes,
+        })
     }
 }
 
@@ -43,6 +51,7 @@ impl From<WatchQuery> for v1::WatchRequest {
         v1::WatchRequest {
             groups: query.groups.into_iter().map(Into::into).collect(),
             from: query.from.into_iter().map(|(group, epoch)| (group.into(), epoch.0)).collect(),
+            awaits_writes: query.awaits_writes,
         }
     }
 }
@@ -59,6 +68,7 @@ impl TryFrom<v1::WatchRequest> for WatchQuery {
         Ok(WatchQuery {
             groups: query.groups.into_iter().map(|group| name("groups", group)).collect::<Result<_, _>>()?,
             from: query.from.into_iter().map(seen).collect::<Result<_, ConvertError>>()?,
+            awaits_writes: query.awaits_writes,
         })
     }
 }

@@ -19,7 +19,7 @@ use tokio_stream::{Stream, StreamExt};
 
 /// How long a caller may take for its greeting, and then for the rest of its handshake. This is several of the longest
 /// round trips.
-const HANDSHAKE: Duration = Duration::from_secs(3);
+pub(super) const HANDSHAKE: Duration = Duration::from_secs(3);
 /// The handshakes that are computed at the same time. When thousands of callers come back at once, the others wait for
 /// their turn. If all shared the processor, each would take longer than it may, and none would ever end.
 const TURNS: usize = 64;
@@ -27,7 +27,7 @@ const TURNS: usize = 64;
 /// handshake then goes on beside those that have a turn, so callers that are slow on purpose keep no others out.
 const TURN: Duration = Duration::from_millis(500);
 /// The first byte of a greeting in TLS. One in HTTP begins with `P`.
-const GREETING: u8 = 0x16;
+pub(super) const GREETING: u8 = 0x16;
 
 /// The handshakes of a listener.
 pub struct Handshakes {
@@ -37,22 +37,29 @@ pub struct Handshakes {
     pub most: usize,
 }
 
-/// The handshakes in progress.
-#[derive(Default)]
-struct InProgress(Vec<AbortHandle>);
+/// A limited number of tasks, each for one caller.
+pub(super) struct InProgress {
+    tasks: Vec<AbortHandle>,
+    /// For the log, after their number.
+    what: &'static str,
+}
 
 impl InProgress {
-    fn add(&mut self, handshake: AbortHandle, most: usize) {
-        if self.0.len() >= most {
-            self.0.retain(|handshake| !handshake.is_finished());
+    pub fn new(what: &'static str) -> InProgress {
+        InProgress { tasks: Vec::new(), what }
+    }
+
+    pub fn add(&mut self, task: AbortHandle, most: usize) {
+        if self.tasks.len() >= most {
+            self.tasks.retain(|task| !task.is_finished());
         }
-        if self.0.len() >= most && !self.0.is_empty() {
+        if self.tasks.len() >= most && !self.tasks.is_empty() {
             // Not the oldest: when thousands of callers come back at once, those from distant regions would never get
             // through.
-            self.0.swap_remove(rand::random_range(..self.0.len())).abort();
-            log::rarely(format!("more than {most} callers are in a handshake: some of them are cut off"));
+            self.tasks.swap_remove(rand::random_range(..self.tasks.len())).abort();
+            log::rarely(format!("more than {most} {}: some of them are cut off", self.what));
         }
-        self.0.push(handshake);
+        self.tasks.push(task);
     }
 }
 
@@ -68,7 +75,8 @@ pub fn accept(
     let (ready, connections) = mpsc::channel(64);
     tokio::spawn(async move {
         let mut listener = std::pin::pin!(listener);
-        let (mut in_progress, turns) = (InProgress::default(), Arc::new(Semaphore::new(TURNS)));
+        let (mut in_progress, turns) =
+            (InProgress::new("callers are in a handshake"), Arc::new(Semaphore::new(TURNS)));
         loop {
             let stream = tokio::select! {
                 stream = listener.next() => stream,
@@ -141,7 +149,7 @@ fn describe_caller(error: io::Error) -> io::Error {
     }
 }
 
-async fn in_time<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+pub(super) async fn in_time<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the handshake took too long");
     tokio::time::timeout(HANDSHAKE, step).await.map_err(late)?
 }

@@ -3,12 +3,13 @@
 use super::TlsMode;
 use super::identity::Identity;
 use super::revocations::{List, any_forged, newest};
-use super::trust::{Refusal, Trust, identity_of};
+use super::trust::{OptionalCertificate, Refusal, Trust, identity_of};
 use rustls::client::Resumption;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
@@ -101,6 +102,8 @@ pub(super) struct Credentials {
     pub trust: Arc<Trust>,
     pub client: Arc<ClientConfig>,
     pub server: Arc<ServerConfig>,
+    /// For HTTP, where a visitor needs no certificate.
+    pub http: Arc<ServerConfig>,
 }
 
 impl TlsFiles {
@@ -146,8 +149,23 @@ impl TlsFiles {
         let validity = trust.validity(&chain);
         let (valid_from, expires) = validity.ok_or_else(|| unfit("it has no time of expiry".to_owned()))?;
         let key = Arc::new(SingleCertAndKey::from(self.certified(chain, contents)?));
-        let (client, server) = configs(&trust, key).map_err(|error| unfit(error.to_string()))?;
-        Ok(Credentials { own, valid_from, expires, own_is_revoked, revoked, lists, trust, client, server })
+        let unusable = |error: rustls::Error| unfit(error.to_string());
+        let client = client_config(&trust, key.clone()).map_err(unusable)?;
+        let server = server_config(trust.clone(), key.clone(), PROTOCOL).map_err(unusable)?;
+        let optional = Arc::new(OptionalCertificate::new(trust.clone()));
+        let http = server_config(optional, key, b"http/1.1").map_err(unusable)?;
+        Ok(Credentials {
+            own,
+            valid_from,
+            expires,
+            own_is_revoked,
+            revoked,
+            lists,
+            trust,
+            client,
+            server,
+            http,
+        })
     }
 
     fn authorities(
@@ -295,24 +313,29 @@ fn certificates(
 }
 
 /// A session is never resumed: that would skip the look at the peer's certificate.
-fn configs(
-    trust: &Arc<Trust>,
-    key: Arc<SingleCertAndKey>,
-) -> Result<(Arc<ClientConfig>, Arc<ServerConfig>), rustls::Error> {
-    let provider = Arc::new(aws_lc_rs::default_provider());
-    let mut client = ClientConfig::builder_with_provider(provider.clone())
+fn client_config(trust: &Arc<Trust>, key: Arc<SingleCertAndKey>) -> Result<Arc<ClientConfig>, rustls::Error> {
+    let mut client = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(trust.clone())
-        .with_client_cert_resolver(key.clone());
+        .with_client_cert_resolver(key);
     client.alpn_protocols = vec![PROTOCOL.to_vec()];
     client.resumption = Resumption::disabled();
-    let mut server = ServerConfig::builder_with_provider(provider)
+    Ok(Arc::new(client))
+}
+
+/// The same holds for a server.
+fn server_config(
+    verifier: Arc<dyn ClientCertVerifier>,
+    key: Arc<SingleCertAndKey>,
+    protocol: &[u8],
+) -> Result<Arc<ServerConfig>, rustls::Error> {
+    let mut server = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_protocol_versions(&[&TLS13])?
-        .with_client_cert_verifier(trust.clone())
+        .with_client_cert_verifier(verifier)
         .with_cert_resolver(key);
-    server.alpn_protocols = vec![PROTOCOL.to_vec()];
+    server.alpn_protocols = vec![protocol.to_vec()];
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
-    Ok((Arc::new(client), Arc::new(server)))
+    Ok(Arc::new(server))
 }

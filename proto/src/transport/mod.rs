@@ -1,4 +1,5 @@
-//! All connections between processes of Regent: [`Dialer`] opens them, and [`accept`] takes them.
+//! All connections between processes of Regent: [`Dialer`] opens them, and [`accept`] takes them. [`HttpPort`] takes those
+//! of load balancers, scrapers and browsers.
 //!
 //! With TLS, both sides show a certificate. The [`Identity`] in it names the caller. Without TLS, a caller has no
 //! name that could be checked.
@@ -11,6 +12,7 @@ mod expiring;
 #[doc(hidden)]
 pub mod fuzz;
 mod host;
+mod http;
 mod identity;
 mod keys;
 mod log;
@@ -29,6 +31,7 @@ pub use credentials::{TlsError, TlsFiles};
 pub use dial::{Dialer, Limits, Target, is_address};
 pub use expiring::MOST_EXPIRING;
 pub use host::Host;
+pub use http::HttpPort;
 pub use identity::{BadName, Holder, Identity, NoIdentity, PersonName, Process};
 pub use keys::{MissingKey, TlsKeys};
 pub use log::rarely as warn_rarely;

@@ -307,6 +307,62 @@ impl ClientCertVerifier for Trust {
     }
 }
 
+/// Accepts a visitor without a certificate. One that shows a certificate is judged like any caller.
+#[derive(Debug)]
+pub(super) struct OptionalCertificate {
+    trust: Arc<Trust>,
+    /// Without these, a browser would offer its user every certificate that it has.
+    authorities: Vec<DistinguishedName>,
+}
+
+impl OptionalCertificate {
+    pub fn new(trust: Arc<Trust>) -> OptionalCertificate {
+        let subjects = trust.authorities.iter().map(|anchor| DistinguishedName::in_sequence(&anchor.subject));
+        OptionalCertificate { authorities: subjects.collect(), trust }
+    }
+}
+
+impl ClientCertVerifier for OptionalCertificate {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.authorities
+    }
+
+    fn verify_client_cert(
+        &self,
+        first: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        self.trust.verify_client_cert(first, others, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Err(only_tls13())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signature, &algorithms())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        algorithms().supported_schemes()
+    }
+}
+
 fn only_tls13() -> rustls::Error {
     rustls::Error::General("expected TLS 1.3".to_owned())
 }

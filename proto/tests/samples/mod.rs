@@ -3,6 +3,9 @@
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
 use proptest::prelude::*;
+use regent_core::explanation::{
+    Ballot, Candidate, Condition, Explanation, Moments, Silence, Symptom, SymptomKind, Testimony,
+};
 use regent_core::fitness::Trouble;
 use regent_core::ids::{
     Epoch, GroupName, InstanceName, Life, Lsn, NodeId, Position, RegionName, Revision, Seq,
@@ -207,6 +210,8 @@ pub fn report() -> impl Strategy<Value = Report> {
                 gate_renewed: ready,
                 certificate_expires_unix_ms: system_id,
                 certificate_needs_renewal: leased,
+                writable: ready,
+                symptom: leased.then_some(Symptom::sudden(SymptomKind::Ended)),
             }
         },
     )
@@ -404,8 +409,88 @@ fn mode() -> impl Strategy<Value = (Mode, Policy)> {
 }
 
 fn release() -> impl Strategy<Value = Release> {
-    (group_name(), instance_name(), epoch(), option::of(instance_name()), reason())
-        .prop_map(|(group, instance, epoch, to, reason)| Release { group, instance, epoch, to, reason })
+    (group_name(), instance_name(), epoch(), option::of(instance_name()), reason(), option::of(symptom()))
+        .prop_map(|(group, instance, epoch, to, reason, symptom)| Release {
+            group,
+            instance,
+            epoch,
+            to,
+            reason,
+            symptom,
+        })
+}
+
+fn measured() -> impl Strategy<Value = Duration> {
+    any::<u64>().prop_map(Duration::from_micros)
+}
+
+fn symptom() -> impl Strategy<Value = Symptom> {
+    use SymptomKind::*;
+    let kinds = vec![Unanswered, CommitsHang, TestsFail, DiskFull, Ended, TaskFailed, NotPrimary];
+    (prop::sample::select(kinds), measured(), measured()).prop_map(|(kind, lasted, limit)| Symptom {
+        kind,
+        lasted,
+        limit,
+    })
+}
+
+fn silence() -> impl Strategy<Value = Silence> {
+    (measured(), measured()).prop_map(|(lasted, limit)| Silence { lasted, limit })
+}
+
+pub fn testimony() -> impl Strategy<Value = Testimony> {
+    (group_name(), epoch(), option::of((epoch(), silence())))
+        .prop_map(|(group, writable, silence)| Testimony { group, writable, silence })
+}
+
+pub fn explanation() -> impl Strategy<Value = Explanation> {
+    let ballot = (1..9_u64, epoch(), instance_name(), reason(), measured(), option::of(silence())).prop_map(
+        |(id, epoch, named, reason, heard_after, silence)| Ballot {
+            witness: NodeId(id),
+            epoch,
+            named,
+            reason,
+            heard_after,
+            silence,
+        },
+    );
+    let conditions = vec![
+        Condition::Fit,
+        Condition::Silent,
+        Condition::Troubled(ProblemKind::DiskFull),
+        Condition::NotReady,
+    ];
+    let candidate =
+        (instance_name(), any::<Option<u32>>(), any::<Option<u64>>(), prop::sample::select(conditions))
+            .prop_map(|(instance, place, lag_bytes, condition)| Candidate {
+                instance,
+                place,
+                lag_bytes,
+                condition,
+            });
+    let moments = prop::array::uniform5(option::of(measured())).prop_map(
+        |[voted, decided, promoted, writable, recorded]| Moments {
+            voted,
+            decided,
+            promoted,
+            writable,
+            recorded,
+        },
+    );
+    let names = (epoch(), instance_name(), option::of(instance_name()), reason(), any::<u64>());
+    (names, option::of(symptom()), vec(ballot, 0..4), vec(candidate, 0..4), moments).prop_map(
+        |((epoch, from, to, reason, at_unix_ms), symptom, ballots, candidates, moments)| Explanation {
+            epoch,
+            from,
+            to,
+            reason,
+            at_unix_ms,
+            symptom,
+            ballots,
+            candidates,
+            moments,
+        },
+    )
 }
 
 pub fn to_witness() -> impl Strategy<Value = ToWitness> {

@@ -102,6 +102,7 @@ mod tests {
             epoch: Epoch(2),
             to: None,
             reason: Reason::Silent,
+            symptom: None,
         });
         let mut found = Found { names: vec!["A".to_owned()], ..Found::default() };
         let kept = agent::Durable { released: Epoch(2), ..agent::Durable::default() };

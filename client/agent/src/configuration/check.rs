@@ -9,6 +9,7 @@ use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use nix::unistd::{AccessFlags, Uid, User, access};
 use regent_client::Error;
 use regent_config::variables;
+use regent_proto::http::Tokens;
 use regent_proto::transport::Tls;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -114,6 +115,14 @@ pub(crate) async fn report(config: Config, server: Arc<Server>, known: bool) {
 pub(crate) async fn look(config: &Config, server: &Server, known: bool) -> Vec<Finding> {
     let mut found = Vec::new();
     let fault = |key: &str, what: String| Finding::Fault(config.places.problem(key, what).to_string());
+    // No reason to refuse a start: PostgreSQL needs its agent more than Prometheus does.
+    if let Err(error) = Tokens::check(config.http_token_file.as_deref(), config.dialer.tls().is_some()) {
+        found.push(Finding::Fault(error.to_string()));
+    }
+    if crate::http::has_port_of_postgres(config) {
+        let what = "PostgreSQL has this port, so no health check is answered: set another one";
+        found.push(Finding::Hint(format!("http_listen: {what}")));
+    }
     let postgres = &config.postgres;
     if !known {
         let what = format!(

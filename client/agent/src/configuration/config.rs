@@ -5,7 +5,7 @@ use crate::hooks::HooksConfig;
 use crate::postgres::{ConnectionParameters, Gate, PostgresError, RunAs, Secret, Settings};
 use nix::unistd::{Uid, User};
 use regent_client::{Client, Error, Options};
-use regent_config::{Document, Examples, Places, Problem, Problems, variables};
+use regent_config::{Document, Examples, HttpListen, Places, Problem, Problems, variables};
 use regent_core::agent::{OnRewindFailure, PROBE_TIMEOUT};
 use regent_core::ids::{GroupName, InstanceName, NodeId, RegionName};
 use regent_core::log::command::Instance;
@@ -93,6 +93,11 @@ pub struct Config {
     pub clone: Option<CloneConfig>,
     #[serde(default)]
     pub fence: FenceConfig,
+    /// Where the agent answers HTTP. Default: on the addresses of PostgreSQL, and port 8008.
+    #[serde(default)]
+    pub http_listen: HttpListen,
+    /// The tokens with which scrapers read without a certificate.
+    pub http_token_file: Option<PathBuf>,
     /// Whether nodes have to use TLS. Default, if there is a certificate: they have to.
     pub tls: Option<TlsMode>,
     /// The certificates of the authorities that this cluster trusts.
@@ -274,7 +279,7 @@ impl Config {
         Ok(Config { file: path.to_owned(), dialer, ..config })
     }
 
-    fn tls_files(&self) -> Result<Option<TlsFiles>, MissingKey> {
+    pub(crate) fn tls_files(&self) -> Result<Option<TlsFiles>, MissingKey> {
         let keys = TlsKeys {
             mode: self.tls,
             ca: self.tls_ca.clone(),

@@ -167,6 +167,8 @@ fn differences(present: &Config, new: &mut Config) -> Differences {
         hooks,
         clone,
         fence,
+        http_listen,
+        http_token_file,
         tls,
         tls_ca,
         tls_cert,
@@ -184,6 +186,8 @@ fn differences(present: &Config, new: &mut Config) -> Differences {
     found.keep("audit", RestartOfAgent, &present.audit, audit);
     found.keep("log_format", RestartOfAgent, &present.log_format, log_format);
     found.keep("fence", RestartOfAgent, &present.fence, fence);
+    found.keep("http_listen", RestartOfAgent, &present.http_listen, http_listen);
+    found.keep("http_token_file", RestartOfAgent, &present.http_token_file, http_token_file);
     found.keep("tls", RestartOfAgent, &present.tls, tls);
     found.keep("tls_ca", RestartOfAgent, &present.tls_ca, tls_ca);
     found.keep("tls_cert", RestartOfAgent, &present.tls_cert, tls_cert);

@@ -3,14 +3,15 @@
 //! A node says which instances there are, and how far each has flushed: the witnesses hear all positions. An
 //! old answer has lower positions. A slot can therefore lag behind, but never move too far.
 //!
-//! `replication_role`, `parameters` and `reach` need the same answers, and get them from here.
+//! `replication_role`, `parameters`, `reach` and the metrics need the same answers, and get them from here.
 
+use crate::http::Readings;
 use crate::observe::monitor::{About, Monitor};
 use crate::observe::reach::ReachWatcher;
 use crate::postgres::{self, Owner, PostgresError, Server, slot_name};
 use crate::upkeep::group_parameters::GroupParameters;
 use crate::upkeep::replication_role::RoleKeeper;
-use crate::{Config, with_causes};
+use crate::{Config, now, with_causes};
 use regent_client::Client;
 use regent_core::ids::{GroupName, InstanceName, NodeId, Revision};
 use regent_core::log::state::Group;
@@ -44,6 +45,7 @@ struct SlotUpdater {
     reach: ReachWatcher,
     /// The parameters that the instances of the group share, for `parameters`.
     parameters: watch::Sender<GroupParameters>,
+    readings: Arc<Readings>,
 }
 
 /// Starts to keep the slots of this server, and passes warnings for the operator to `monitor`.
@@ -52,6 +54,7 @@ pub(crate) fn start(
     mut configs: watch::Receiver<Arc<Config>>,
     monitor: Arc<Monitor>,
     parameters: watch::Sender<GroupParameters>,
+    readings: Arc<Readings>,
 ) {
     tokio::spawn(keep_outside_slots(server.clone(), monitor.clone()));
     let config = configs.borrow_and_update().clone();
@@ -68,8 +71,19 @@ pub(crate) fn start(
     let (cluster, known, warned) = (config.cluster.clone(), Revision(0), String::new());
     let role = RoleKeeper::new(server.clone(), monitor.clone());
     let reach = ReachWatcher::new(configs.clone(), monitor.clone());
-    let mut updater =
-        SlotUpdater { server, client, cluster, group, instance, known, warned, role, reach, parameters };
+    let mut updater = SlotUpdater {
+        server,
+        client,
+        cluster,
+        group,
+        instance,
+        known,
+        warned,
+        role,
+        reach,
+        parameters,
+        readings,
+    };
     tokio::spawn(async move {
         loop {
             updater.update(&monitor).await;
@@ -102,6 +116,7 @@ async fn keep_outside_slots(server: Arc<Server>, monitor: Arc<Monitor>) {
 impl SlotUpdater {
     async fn update(&mut self, monitor: &Monitor) {
         let Some((status, nodes)) = self.group_status().await else { return };
+        self.readings.set_problems(status.problems.clone(), now());
         self.take_slots_from_removed(&status.group).await;
         // A server that was removed from its group keeps nothing for the others.
         let removed = has_left(&status.group, &self.instance);

@@ -1,9 +1,11 @@
 //! Commands that only show something: the status, the primary, the replicas, the history and the groups.
 
 use super::cluster::{healthy, node_with, troubled};
+use super::fake::{Script, until};
 use super::fixture::{PLAIN, golden, regent, regent_at};
 use regent_command::{Exit, Terminal};
 use regent_proto::v1;
+use std::time::Duration;
 
 #[tokio::test]
 async fn status_of_a_healthy_cluster() {
@@ -208,4 +210,37 @@ async fn an_instance_that_was_the_primary_is_not_shown_as_one() {
     status.groups[0].primary = "orders-us-west".into();
     let shown = regent(&node_with(status).await, &["status"]).await.out;
     assert!(shown.contains("us-east  old primary"), "{shown}");
+}
+
+#[tokio::test]
+async fn status_waits_until_there_is_no_problem() {
+    let node = node_with(troubled()).await;
+    let ran = regent(&node, &["status", "--wait", "300ms"]).await;
+    assert_eq!(ran.exit, Exit::Unwell);
+    assert!(
+        ran.out.starts_with("!! ") && ran.err.starts_with("regent: after 300 ms"),
+        "{}{}",
+        ran.out,
+        ran.err
+    );
+
+    let calls = node.inner.lock().unwrap().calls.len();
+    let mend = async {
+        until("it has looked twice", || node.inner.lock().unwrap().calls.len() >= calls + 2).await;
+        node.inner.lock().unwrap().status = healthy();
+    };
+    let (ran, ()) = tokio::join!(regent(&node, &["status", "--wait"]), mend);
+    assert_eq!((ran.exit, ran.err.as_str()), (Exit::Ok, ""));
+    golden("status.txt", &ran.out);
+}
+
+#[tokio::test]
+async fn a_watched_status_is_redrawn_in_place_until_its_group_is_gone() {
+    let node = node_with(healthy()).await;
+    let answers = [Script::Delay(Duration::ZERO), Script::Say(tonic::Status::not_found("no group orders"))];
+    node.inner.lock().unwrap().script.extend(answers);
+    let terminal = Terminal { colour: true, interactive: true, ..PLAIN };
+    let ran = regent_at(&node.endpoint(), &["status", "orders", "--watch"], terminal, "").await;
+    assert_eq!(ran.exit, Exit::NotFound);
+    assert!(ran.out.starts_with("\u{1b}[H") && ran.out.contains("Group orders"), "{:?}", ran.out);
 }

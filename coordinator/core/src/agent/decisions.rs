@@ -3,6 +3,7 @@
 
 use super::durable::{Decided, Durable};
 use super::interface::{Identity, Upstream};
+use crate::explanation::Symptom;
 use crate::ids::{Epoch, InstanceName, Life};
 use crate::log::command::Instance;
 use crate::log::replication::Policy;
@@ -18,6 +19,8 @@ pub(super) struct Decisions {
     life: Option<Life>,
     /// The group as in the log, as far as this agent has heard.
     group: Option<Group>,
+    /// What this run has measured before its last release.
+    symptom: Option<Symptom>,
     // All below is durable: see `Durable`.
     decided: Option<Decided>,
     acted: Epoch,
@@ -30,7 +33,18 @@ pub(super) struct Decisions {
 impl Decisions {
     pub fn new(me: Identity, durable: &Durable) -> Decisions {
         let Durable { decided, acted, certificate, declined, released, release, .. } = durable.clone();
-        Decisions { me, life: None, group: None, decided, acted, certificate, declined, released, release }
+        Decisions {
+            me,
+            life: None,
+            group: None,
+            symptom: None,
+            decided,
+            acted,
+            certificate,
+            declined,
+            released,
+            release,
+        }
     }
 
     pub fn save(&self, durable: &mut Durable) {
@@ -250,13 +264,20 @@ impl Decisions {
 
     /// Steps down from that epoch.
     /// Rule "A release is final" in `docs/protocol.md`.
-    pub fn step_down(&mut self, epoch: Epoch, to: Option<InstanceName>, reason: Reason) {
+    pub fn step_down(
+        &mut self,
+        epoch: Epoch,
+        to: Option<InstanceName>,
+        reason: Reason,
+        symptom: Option<Symptom>,
+    ) {
         invariant!(
             epoch == self.acted && epoch > self.released,
             "an instance steps down once, from its present epoch"
         );
         self.released = epoch;
         self.release = Some((to, reason));
+        self.symptom = symptom;
     }
 
     /// The last release, until the group has moved on. Witnesses may have missed it.
@@ -270,6 +291,7 @@ impl Decisions {
             epoch,
             to,
             reason,
+            symptom: self.symptom,
         })
     }
 }

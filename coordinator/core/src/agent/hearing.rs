@@ -2,7 +2,7 @@
 
 use super::interface::Output;
 use super::{Agent, Decided, Effect, Note};
-use crate::ids::NodeId;
+use crate::ids::{Lsn, NodeId};
 use crate::majority::quorum::is_majority;
 use crate::message::{Refusal, ToAgent, ToWitness};
 use crate::time::Time;
@@ -54,6 +54,9 @@ impl Agent {
                 self.links.answered(node, seq, now);
                 self.gathering.heard_promoted(promoted);
                 self.postgres.primary_is_at(ahead, now);
+                if ahead != Lsn(0) {
+                    self.primary_position = ahead;
+                }
                 if matches!(refused, Some(Refusal::NoWord | Refusal::Stale { .. })) {
                     self.show_certificate(node, out);
                 }

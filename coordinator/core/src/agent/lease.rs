@@ -4,6 +4,7 @@ use super::confirmation::Requirement;
 use super::decisions::Decisions;
 use super::interface::{Effect, Note, Output};
 use super::links::Links;
+use crate::explanation::{Symptom, SymptomKind};
 use crate::ids::{Epoch, InstanceName, NodeId};
 use crate::log::state::Group;
 use crate::majority::lease::Promises;
@@ -157,23 +158,21 @@ impl Lease {
     /// Whether PostgreSQL, which has this role, takes too long to become primary. A standby counts from
     /// `promotable_since`. `None` means that it cannot be promoted yet. `replaceable` means that another
     /// instance has everything and can take over.
-    pub fn is_overdue(
+    pub fn overdue(
         &self,
         role: Role,
         promotable_since: Option<Time>,
         replaceable: bool,
         now: Time,
-    ) -> bool {
-        let (since, patience) = match role {
-            Role::Primary => return false,
-            Role::Standby => match promotable_since {
-                Some(since) => (since.max(self.primary_since), PROMOTION_PATIENCE),
-                None => return false,
-            },
+    ) -> Option<Symptom> {
+        let (since, limit) = match role {
+            Role::Primary => return None,
+            Role::Standby => (promotable_since?.max(self.primary_since), PROMOTION_PATIENCE),
             _ if replaceable => (self.primary_since, RESTART_PATIENCE),
             _ => (self.primary_since, START_PATIENCE),
         };
-        now >= since + patience
+        let lasted = now.since(since);
+        (lasted >= limit).then_some(Symptom { kind: SymptomKind::NotPrimary, lasted, limit })
     }
 
     /// The epoch for which this run has opened the gate, unless it has closed it since.
@@ -217,6 +216,7 @@ impl Lease {
         if self.opened != epoch {
             self.opened = epoch;
             out.note(Note::Opened(epoch));
+            out.report_now(); // watchers wait for it
         }
     }
 

@@ -31,13 +31,14 @@
 //!
 //! No part can reach the state of another. [`Agent`] passes events to the parts that they concern, tells each
 //! part what it needs to know of the others, and returns the effects in order. Its methods for the messages of witnesses
-//! are in `hearing`, and those for its time as the primary in `primary`.
+//! are in `hearing`, those for its time as the primary in `primary`, and those for load balancers in `health`.
 
 mod confirmation;
 mod decisions;
 mod departure;
 mod durable;
 mod gather;
+mod health;
 mod hearing;
 mod hindrance;
 mod interface;
@@ -57,13 +58,15 @@ mod unanswered;
 pub use confirmation::{Confirmers, MOST_PLACES, NOBODY, Receipt, Waits, Words, satisfied};
 pub use departure::{Leaving, Left};
 pub use durable::{Decided, Durable};
+pub use health::{Check, Confirms, Demands, Health, Lag};
 pub use interface::{Effect, Event, Identity, Note, Observation, OnRewindFailure, Supply, Task, Upstream};
 pub use links::REPORT_INTERVAL;
 pub use probe::{Answer, Filed, PROBE_TIMEOUT, Probe};
 pub use spares::Spares;
 pub use unanswered::Unanswered;
 
-use crate::ids::{Epoch, Life};
+use crate::explanation::{Symptom, SymptomKind};
+use crate::ids::{Epoch, Life, Lsn};
 use crate::log::command::Instance;
 use crate::log::state::Group;
 use crate::majority::vote::Reason;
@@ -99,6 +102,8 @@ pub struct Agent {
     kernel_fence: KernelFence,
     certificate_expires_unix_ms: Option<u64>,
     certificate_needs_renewal: bool,
+    /// The end of the primary's WAL, as a witness has last told. Only health checks go by it.
+    primary_position: Lsn,
     /// The durable state of all parts, as last persisted.
     durable: Durable,
 }
@@ -122,6 +127,7 @@ impl Agent {
             kernel_fence: KernelFence::default(),
             certificate_expires_unix_ms: None,
             certificate_needs_renewal: false,
+            primary_position: Lsn(0),
             durable,
         };
         let persist = agent.persist();
@@ -304,7 +310,7 @@ impl Agent {
         // A stop that was asked for reports its result itself. Any other end is a death, also during a
         // switchover.
         if !self.postgres.stops() {
-            self.step_down_after_death(now, out);
+            self.step_down_after_death(SymptomKind::Ended, now, out);
         }
     }
 
@@ -323,9 +329,10 @@ impl Agent {
                 out.note(Note::Failed(task.clone(), why.clone()));
                 self.postgres.failed(&task, why, now);
                 match task {
-                    Task::StartPrimary => self.step_down_after_death(now, out),
+                    Task::StartPrimary => self.step_down_after_death(SymptomKind::TaskFailed, now, out),
                     Task::Initialise | Task::Promote { .. } => {
-                        self.step_down(None, Reason::PostgresDied, out);
+                        let symptom = Symptom::sudden(SymptomKind::TaskFailed);
+                        self.step_down(None, Reason::PostgresDied, Some(symptom), out);
                     }
                     _ => {}
                 }

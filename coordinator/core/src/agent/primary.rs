@@ -4,6 +4,7 @@ use super::confirmation::Primary;
 use super::interface::Output;
 use super::planned_stop::{Next, Parts};
 use super::{Agent, Decided, Note};
+use crate::explanation::{Symptom, SymptomKind};
 use crate::ids::{Epoch, InstanceName};
 use crate::majority::vote::{Certificate, Reason};
 use crate::message::{Role, ToWitness};
@@ -65,7 +66,7 @@ impl Agent {
             Next::CloseGate(why) => self.lease.close(why, out),
             Next::StepDown(to) => {
                 self.postgres.hand_to(to.clone());
-                self.step_down(Some(to), Reason::Switchover, out);
+                self.step_down(Some(to), Reason::Switchover, None, out);
             }
             // They get the time to come back that they have after a change of primary.
             Next::AwaitStandbys => self.lease.restart_time_limits(now),
@@ -102,7 +103,7 @@ impl Agent {
         };
         self.lease.count_votes(epoch, &self.links); // votes that came after those of the majority
         self.gathering.watch(&self.decisions, self.postgres.seen(), now, out);
-        if self.is_overdue(now) {
+        if let Some(symptom) = self.overdue(now) {
             let to = self.gathering.better_heir(&self.decisions, self.postgres.seen());
             let to = to.or_else(|| self.complete_heir());
             if self.postgres.ends()
@@ -110,27 +111,29 @@ impl Agent {
             {
                 self.postgres.hand_to(heir); // nothing was written since it has said so
             }
-            return self.step_down(to, Reason::PostgresDied, out);
+            return self.step_down(to, Reason::PostgresDied, Some(symptom), out);
         }
         // Not without an heir: a PostgreSQL that hangs may go on, but one that was stopped has to recover
         // first.
         let bounded = self.confirmation.asked_bounded();
-        if self.decisions.has_heir() && self.probes.find_hung(self.postgres.seen(), bounded, now) {
-            return self.step_down(None, Reason::PostgresHung, out);
+        if self.decisions.has_heir()
+            && let Some(symptom) = self.probes.find_hung(self.postgres.seen(), bounded, now)
+        {
+            return self.step_down(None, Reason::PostgresHung, Some(symptom), out);
         }
         self.open_gate(epoch, now, out);
     }
 
-    fn is_overdue(&self, now: Time) -> bool {
+    fn overdue(&self, now: Time) -> Option<Symptom> {
         // The shell limits how long PostgreSQL may take until its last WAL. What follows can take much longer.
         let stops = self.postgres.stops() && !self.postgres.ends();
         if stops || self.decisions.is_paused() {
-            return false;
+            return None;
         }
         // An heir that waits for positions is not overdue: the next heir would wait for them as well.
         let promotable_since = self.gathering.promotable_since(&self.decisions);
         let replaceable = self.complete_heir().is_some() && !self.planned_stop.stays(now);
-        self.lease.is_overdue(self.postgres.seen().role, promotable_since, replaceable, now)
+        self.lease.overdue(self.postgres.seen().role, promotable_since, replaceable, now)
     }
 
     fn complete_heir(&self) -> Option<InstanceName> {
@@ -158,9 +161,9 @@ impl Agent {
     /// PostgreSQL died or did not start. This instance steps down if there is an heir. Without one, the next
     /// epoch would go to this instance as well. So it stays primary and starts PostgreSQL again: a server
     /// that dies at every start does not use up epochs.
-    pub(super) fn step_down_after_death(&mut self, now: Time, out: &mut Output) {
+    pub(super) fn step_down_after_death(&mut self, kind: SymptomKind, now: Time, out: &mut Output) {
         if self.decisions.has_heir() || mutant::on(Mutant::DeathCostsEpoch) {
-            self.step_down(None, Reason::PostgresDied, out);
+            self.step_down(None, Reason::PostgresDied, Some(Symptom::sudden(kind)), out);
         } else {
             self.postgres.wait_after_death(now);
             self.lease.close("its PostgreSQL died", out);
@@ -168,10 +171,16 @@ impl Agent {
     }
 
     /// Closes the gate, makes the release durable, and then sends it.
-    pub(super) fn step_down(&mut self, to: Option<InstanceName>, reason: Reason, out: &mut Output) {
+    pub(super) fn step_down(
+        &mut self,
+        to: Option<InstanceName>,
+        reason: Reason,
+        symptom: Option<Symptom>,
+        out: &mut Output,
+    ) {
         let Some(epoch) = self.decisions.own_epoch() else { return };
         self.planned_stop.end(reason, self.decisions.me(), &self.hindrances());
-        self.decisions.step_down(epoch, to, reason);
+        self.decisions.step_down(epoch, to, reason, symptom);
         self.lease.close_for_release(epoch, out);
         let persist = self.persist();
         if !mutant::on(Mutant::ReleaseNotDurable) {

@@ -40,6 +40,7 @@
 
 use super::hindrance::Hindrance;
 use super::interface::Observation;
+use crate::explanation::{Symptom, SymptomKind};
 use crate::message::Role;
 use crate::mutant::{self, Mutant};
 use crate::time::Time;
@@ -221,21 +222,60 @@ impl Probes {
 
     /// Whether PostgreSQL hangs, so that its primary has to step down. `bounded` says whether the gate asks
     /// as in that mode.
-    pub fn find_hung(&self, seen: &Observation, bounded: bool, now: Time) -> bool {
-        self.serves_no_client_for(self.patience(), seen, bounded, now) && !mutant::on(Mutant::HungKeepsOffice)
+    pub fn find_hung(&self, seen: &Observation, bounded: bool, now: Time) -> Option<Symptom> {
+        if mutant::on(Mutant::HungKeepsOffice) {
+            return None;
+        }
+        self.symptom_after(self.patience(), seen, bounded, now)
     }
 
     /// Whether this primary will soon step down because its PostgreSQL hangs. Its reports say so beforehand:
     /// the record that it has stepped down may have to go to the same disk, and the agent then falls silent.
-    pub fn falters(&self, seen: &Observation, bounded: bool, now: Time) -> bool {
+    pub fn falters(&self, seen: &Observation, bounded: bool, now: Time) -> Option<Symptom> {
         let patience = self.patience();
-        self.serves_no_client_for(patience - patience / 4, seen, bounded, now)
+        let symptom = self.symptom_after(patience - patience / 4, seen, bounded, now)?;
+        // A report that differs from the last one is news for the leader.
+        let lasted = Duration::from_millis(symptom.lasted.as_millis() as u64 / 100 * 100);
+        Some(Symptom { lasted, limit: self.limit_of(symptom.kind, patience), ..symptom })
     }
 
-    fn serves_no_client_for(&self, patience: Duration, seen: &Observation, bounded: bool, now: Time) -> bool {
-        let excused = self.may_wait_for_standbys(seen, bounded, now);
-        seen.role == Role::Primary
-            && (now >= self.answered + patience || self.commits_hang(patience, excused, now))
+    /// The first sign that the clients have not been served for too long.
+    fn symptom_after(
+        &self,
+        patience: Duration,
+        seen: &Observation,
+        bounded: bool,
+        now: Time,
+    ) -> Option<Symptom> {
+        if seen.role != Role::Primary {
+            return None;
+        }
+        let is_excused = self.may_wait_for_standbys(seen, bounded, now) && !mutant::on(Mutant::WaitingIsDead);
+        let signs = [
+            (SymptomKind::Unanswered, Some(self.answered)),
+            (SymptomKind::DiskFull, self.full.then_some(self.flushed)),
+            (
+                SymptomKind::CommitsHang,
+                if is_excused { None } else { self.idle.map(|idle| idle.max(self.flushed)) },
+            ),
+            (SymptomKind::TestsFail, Some(self.flushed.max(self.denied))),
+        ];
+        signs.into_iter().find_map(|(kind, since)| {
+            let (lasted, limit) = (now.since(since?), self.limit_of(kind, patience));
+            (lasted >= limit).then_some(Symptom { kind, lasted, limit })
+        })
+    }
+
+    /// A stalled disk continues by itself, and a full one does not.
+    fn limit_of(&self, kind: SymptomKind, patience: Duration) -> Duration {
+        let stall = if mutant::on(Mutant::StallIsDead) { patience } else { patience * STALL };
+        let has_only_tests = self.idle.is_none() || mutant::on(Mutant::SlowTestIsDead);
+        match kind {
+            SymptomKind::CommitsHang => stall,
+            SymptomKind::TestsFail if has_only_tests => stall,
+            SymptomKind::TestsFail => stall.max(DISK_HANGS),
+            _ => patience,
+        }
     }
 
     /// Why the clients of this primary may not be served. `locked_out` is what the last look at PostgreSQL
@@ -257,20 +297,6 @@ impl Probes {
         let waits = seen.waits.as_ref().is_none_or(|waits| !waits.places.is_empty());
         let is_look_old = now >= seen.at + CONFIRMED;
         !bounded && waits && (is_look_old || self.unconfirmed.is_some_and(|time| now < time + CONFIRMED))
-    }
-
-    /// Whether commits have not reached the disk for too long, as far as clients notice. `excused`: they
-    /// may wait for standbys.
-    fn commits_hang(&self, patience: Duration, excused: bool, now: Time) -> bool {
-        let stall = if mutant::on(Mutant::StallIsDead) { patience } else { patience * STALL };
-        let clients_wait = self.idle.is_some_and(|idle| now >= idle.max(self.flushed) + stall)
-            && (!excused || mutant::on(Mutant::WaitingIsDead));
-        let has_only_tests = self.idle.is_none() || mutant::on(Mutant::SlowTestIsDead);
-        let test_limit = if has_only_tests { stall } else { stall.max(DISK_HANGS) };
-        let tests_fail = now >= self.flushed.max(self.denied) + test_limit;
-        // A full disk does not continue by itself.
-        let is_full = self.full && now >= self.flushed + patience;
-        clients_wait || tests_fail || is_full
     }
 
     /// For how long the probes may fail: an eighth less than the timeout. In the rest, the release has to

@@ -54,6 +54,7 @@ impl Agent {
     pub(super) fn report(&self, node: NodeId, seq: Seq, now: Time) -> Report {
         let (decisions, postgres) = (&self.decisions, &self.postgres);
         let (me, claims, seen) = (decisions.identity(), decisions.own_epoch(), postgres.seen());
+        let symptom = claims.and_then(|_| self.probes.falters(seen, self.confirmation.asked_bounded(), now));
         Report {
             group: me.group.clone(),
             instance: me.instance.clone(),
@@ -85,7 +86,9 @@ impl Agent {
             connected: seen.connected.clone(),
             archive: seen.archive,
             knows_password: seen.knows_password,
-            falters: claims.is_some() && self.probes.falters(seen, self.confirmation.asked_bounded(), now),
+            falters: symptom.is_some(),
+            symptom,
+            writable: claims.is_some() && self.lease.opened() == claims,
             setup: None, // only some reports say so
             level: Level::PRESENT,
             away: self.departure.absence(),

@@ -3,6 +3,7 @@
 //! with it, and every node shows it.
 
 use crate::ids::{Epoch, GroupName, InstanceName, Life, Lsn, NodeId, Revision};
+use crate::leader::lapse::Lapse;
 use crate::leader::life::STAYS_COPY;
 use crate::leader::plan::HAND_OVER_PATIENCE;
 use crate::leader::stall::{Flow, Stall};
@@ -65,6 +66,9 @@ pub struct GroupView {
     setups: BTreeMap<InstanceName, Setup>,
     streamed: BTreeMap<InstanceName, Time>,
     flows: BTreeMap<InstanceName, Flow>,
+    lapses: BTreeMap<InstanceName, Lapse>,
+    /// The term of the group, as last applied.
+    max_promotion_lag: Option<u64>,
     /// Since when each instance has reported without a break that it streams and is ready.
     fit_since: BTreeMap<InstanceName, Time>,
     standings: BTreeMap<NodeId, (Standing, Time)>,
@@ -258,6 +262,7 @@ impl View {
         self.note_news(&group.name);
         let view = self.group_mut(&group.name, now);
         view.note_pause(group, now);
+        view.max_promotion_lag = Some(group.terms.max_promotion_lag);
         if view.lives.0 != group.lives.len() {
             view.lives = (group.lives.len(), now);
         }
@@ -432,6 +437,17 @@ impl GroupView {
             Some(flow) => flow.note(report, primary, now),
             None => drop(self.flows.insert(report.instance.clone(), Flow::default())),
         }
+        let was_heard = self.last_report(&report.instance).is_some_and(|(_, at)| now < at + FORGET_AFTER);
+        if !was_heard {
+            self.lapses.insert(report.instance.clone(), Lapse::default());
+        }
+        if let Some(lapse) = self.lapses.get_mut(&report.instance) {
+            lapse.note(report, primary, self.max_promotion_lag.unwrap_or(u64::MAX), now);
+        }
+    }
+
+    pub fn lapse(&self, instance: &InstanceName) -> Lapse {
+        self.lapses.get(instance).copied().unwrap_or_default()
     }
 
     /// How far the newest primary that is heard has flushed.

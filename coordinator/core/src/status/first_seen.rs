@@ -1,6 +1,6 @@
 //! Since when a node has seen each problem.
 
-use super::{Problem, ProblemKind};
+use super::{Degree, Problem, ProblemKind};
 use crate::ids::{GroupName, InstanceName, NodeId};
 use crate::log::state::State;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ type Key = (ProblemKind, Option<InstanceName>, Option<NodeId>);
 #[derive(Clone, Debug, Default)]
 pub struct FirstSeen {
     /// By group. Those without a group concern the nodes.
-    scopes: BTreeMap<Option<GroupName>, BTreeMap<Key, u64>>,
+    scopes: BTreeMap<Option<GroupName>, BTreeMap<Key, (u64, Degree)>>,
 }
 
 impl FirstSeen {
@@ -23,13 +23,31 @@ impl FirstSeen {
         let mut present = BTreeMap::new();
         for problem in problems {
             let key = (problem.kind, problem.instance.clone(), problem.node);
-            let since = before.get(&key).copied().unwrap_or(now_unix_ms);
+            let since = before.get(&key).map_or(now_unix_ms, |(since, _)| *since);
             problem.since_unix_ms = Some(since);
-            present.insert(key, since);
+            let (_, degree) = present.entry(key).or_insert((since, problem.degree));
+            if problem.degree == Degree::Problem {
+                *degree = Degree::Problem;
+            }
         }
         if !present.is_empty() {
             self.scopes.insert(group.cloned(), present);
         }
+    }
+
+    /// The number of problems of each kind at the last look, without notes. Groups repeat those of the nodes, which
+    /// count once.
+    pub fn count(&self) -> BTreeMap<ProblemKind, usize> {
+        let mut counts = BTreeMap::new();
+        for (group, problems) in &self.scopes {
+            for ((kind, ..), (_, degree)) in problems {
+                let is_of_nodes = matches!(kind, ProblemKind::NoRaftLeader | ProblemKind::NodeUnreachable);
+                if *degree == Degree::Problem && !(is_of_nodes && group.is_some()) {
+                    *counts.entry(*kind).or_default() += 1;
+                }
+            }
+        }
+        counts
     }
 
     /// Forgets groups that were deleted.
@@ -67,6 +85,7 @@ mod tests {
             let since: Vec<u64> = problems.iter().filter_map(|problem| problem.since_unix_ms).collect();
             assert_eq!(since, expected, "at {now}");
         }
+        assert_eq!(seen.count(), BTreeMap::from([(silent, 2), (fails, 1)]));
         seen.retain(&State::new("prod"));
         let mut again = [problem(fails, 1)];
         seen.note(Some(&orders), &mut again, 80);

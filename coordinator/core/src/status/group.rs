@@ -10,7 +10,7 @@ use crate::leader::succession::FORGET_AFTER;
 use crate::leader::view::GroupView;
 use crate::log::state::{Group, Pause};
 use crate::log::tags::unheeded;
-use crate::message::{KernelFence, Report};
+use crate::message::{KernelFence, Report, Role};
 use crate::time::{in_words, on_wall_clock};
 
 /// A group, as one node sees it.
@@ -26,7 +26,7 @@ pub(super) struct Look<'a> {
 pub fn group_problems(sight: Sight<'_>, group: &Group) -> Vec<Problem> {
     let look = Look { sight, group, view: sight.view.group(&group.name) };
     let mut found: Vec<Problem> = pause(group).into_iter().collect();
-    let stopped = look.stopped();
+    let stopped = look.stopped().or_else(|| look.primary_down());
     let writes_go_on = stopped.is_none() && look.has_lease();
     found.extend(stopped);
     if !sight.has_leader {
@@ -35,6 +35,9 @@ pub fn group_problems(sight: Sight<'_>, group: &Group) -> Vec<Problem> {
     look.find_of_primary(writes_go_on, &mut found);
     look.find_silent(&mut found);
     look.find_reported(&mut found);
+    if writes_go_on {
+        found.extend(group.instances.keys().filter_map(|name| look.lapse_of(name)));
+    }
     found.extend(parameters::problems(group, look.view, sight.now));
     for (instance, why) in look.view.refusals(sight.now) {
         found.push(Problem::new(ProblemKind::InstanceRefused, why.to_string()).about(instance));
@@ -134,10 +137,30 @@ impl<'a> Look<'a> {
             );
             found.push(Problem::new(ProblemKind::VoteWithoutDecision, text).about_node(standing.witness));
         }
-        if self.view.fresh(self.group, primary, now).is_some_and(|report| !report.gate_armed) {
+        let report = self.view.fresh(self.group, primary, now);
+        if report.is_some_and(|report| !report.gate_armed && report.role != Role::Stopped) {
             let text = format!("the gate of primary {primary} is not armed");
             found.push(Problem::new(ProblemKind::GateNotArmed, text).about(primary));
         }
+    }
+
+    /// A primary keeps its lease without its PostgreSQL in a pause, and while no standby could take over.
+    fn primary_down(&self) -> Option<Problem> {
+        let primary = self.view.current(self.group).1?;
+        let report = self.view.fresh(self.group, primary, self.sight.now)?;
+        let is_unanswered =
+            report.troubles.iter().any(|trouble| trouble.kind == ProblemKind::PostgresUnanswered);
+        let state = match report.role {
+            Role::Stopped => "does not run",
+            Role::Primary if is_unanswered => "does not answer",
+            _ => return None,
+        };
+        let remedy = match self.group.paused {
+            Some(_) => format!("`regent resume {}` lets Regent act", self.group.name),
+            None => "If that lasts, look at the log of its agent".to_owned(),
+        };
+        let text = format!("clients cannot write: the PostgreSQL of primary {primary} {state}. {remedy}");
+        Some(Problem::new(ProblemKind::PrimaryDown, text).about(primary))
     }
 
     /// The nodes and instances that are not heard.

@@ -39,6 +39,8 @@ kinds! {
     NoMajority = "no_majority",
     /// Only a lost instance surely has every acknowledged commit.
     PrimaryLost = "primary_lost",
+    /// The agent of the primary reports, and its PostgreSQL does not run or does not answer.
+    PrimaryDown = "primary_down",
     NoPrimary = "no_primary",
     AgentRestarts = "agent_restarts",
     NoLease = "no_lease",
@@ -61,6 +63,8 @@ kinds! {
 
     // An instance, as the nodes see it.
     InstanceSilent = "instance_silent",
+    NoStream = "no_stream",
+    StandbyLags = "standby_lags",
     InstanceRefused = "instance_refused",
     GateNotArmed = "gate_not_armed",
     KernelFenceNotArmed = "kernel_fence_not_armed",

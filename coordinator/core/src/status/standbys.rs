@@ -1,10 +1,19 @@
-//! Whether standbys confirm commits as the mode requires, and whether one could take over.
+//! Whether standbys stream, whether they confirm commits as the mode requires, and whether one could take over.
 
 use super::group::Look;
-use super::{Problem, ProblemKind};
+use super::{Degree, Problem, ProblemKind};
 use crate::fitness::{Purpose, fitness};
 use crate::ids::InstanceName;
+use crate::leader::succession::lag_bytes;
 use crate::log::replication::Policy;
+use crate::message::Role;
+use crate::time::in_words;
+use std::time::Duration;
+
+/// How long a standby may be without a stream before that is a problem. Each change of primary ends all streams.
+const WITHOUT_STREAM: Duration = Duration::from_secs(10);
+/// The same for too much lag, which any import causes.
+const BEHIND: Duration = Duration::from_secs(300);
 
 const NONE_CONFIRMS: &str = "commits wait: no standby confirms them";
 
@@ -50,15 +59,53 @@ impl Look<'_> {
             && !self.group.instances.keys().any(|name| self.is_fit(name, Purpose::Confirmation))
     }
 
+    /// In a pause no standby takes over, which is a problem of its own.
     pub fn no_heir(&self) -> Option<Problem> {
         let text = if self.group.succession.is_empty() {
             "no standby is in the succession: a loss of the primary would stop writes"
+        } else if self.group.paused.is_some() {
+            return None;
         } else if !self.group.succession.iter().any(|name| self.is_fit(name, Purpose::Failover)) {
             "no standby could take over now: a loss of the primary would stop writes"
         } else {
             return None;
         };
         Some(Problem::new(ProblemKind::NoHeir, text))
+    }
+
+    /// A standby without a stream or with too much lag: a note at first, and a problem when it lasts.
+    pub fn lapse_of(&self, name: &InstanceName) -> Option<Problem> {
+        let (report, _) = self.view.last_report(name)?;
+        let has_other_problem = self.is_silent(name) || !report.troubles.is_empty();
+        if has_other_problem || self.group.lets_go_of(name) || self.view.current(self.group).1 == Some(name) {
+            return None;
+        }
+        let lapse = self.view.lapse(name);
+        let lasts = self.sight.now.since(lapse.no_stream_since.or(lapse.behind_since)?);
+        let (kind, limit, text) = if lapse.no_stream_since.is_some() {
+            let state = match report.role {
+                _ if !report.progress.is_empty() => {
+                    format!("wait for its agent, which is {}", report.progress)
+                }
+                Role::Standby => "the log of its PostgreSQL says why".to_owned(),
+                role => format!("its PostgreSQL is {role}, and the log of its agent says why"),
+            };
+            (
+                ProblemKind::NoStream,
+                WITHOUT_STREAM,
+                format!("it has had no stream for {}: {state}", in_words(lasts)),
+            )
+        } else {
+            let text = format!(
+                "it has been more than {} bytes behind for {}, now {}: look at its disk and the network",
+                self.group.terms.max_promotion_lag,
+                in_words(lasts),
+                lag_bytes(self.group, self.view, report)?
+            );
+            (ProblemKind::StandbyLags, BEHIND, text)
+        };
+        let degree = if lasts >= limit { Degree::Problem } else { Degree::Note };
+        Some(Problem { degree, ..Problem::of_instance(name, kind, text) })
     }
 
     fn is_fit(&self, name: &InstanceName, purpose: Purpose<'_>) -> bool {

@@ -113,7 +113,8 @@ fn a_witness_votes_in_a_pause_only_for_the_successor_that_the_primary_names() {
     assert_eq!(votes(&mut witness, 0, 10_000), None);
 
     let (to, reason) = (Some(instance("b")), Reason::Switchover);
-    let release = Release { group: group(), instance: instance("a"), epoch: Epoch(1), to, reason };
+    let release =
+        Release { group: group(), instance: instance("a"), epoch: Epoch(1), to, reason, symptom: None };
     let later = start + Duration::from_secs(10);
     let followed = voted(&witness.clone().step(Event::Release(release), later));
     assert_eq!(followed, Some((Epoch(2), instance("b"))), "a switchover that had begun");

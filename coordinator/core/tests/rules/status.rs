@@ -2,11 +2,13 @@
 
 use super::*;
 use regent_core::fitness::Trouble;
+use regent_core::ids::Lsn;
+use regent_core::log::state::Pause;
 use regent_core::status::{Degree, Problem, ProblemKind, Sight, group_problems, texts, troubles};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const NOW: Time = Time(60_000_000_000);
+const NOW: Time = Time(600_000_000_000);
 
 fn problems(state: &State, view: &View) -> Vec<Problem> {
     let sight = Sight {
@@ -82,4 +84,60 @@ fn an_agent_that_restarts_is_a_note() {
     assert_eq!(all, [(ProblemKind::AgentRestarts, Degree::Note)]);
     assert_eq!(found[0].instance, Some(instance("a")));
     assert_eq!(troubles(&found), Vec::<String>::new(), "older programs take each text for a problem");
+}
+
+/// What the status says of c, which has sent this report for that long. All instances get WAL meanwhile.
+fn after(lasts: Duration, state: &State, of_c: &Report, lag: u64) -> Vec<(ProblemKind, Degree)> {
+    let reports = [(report_of("a"), 0), (report_of("b"), 0), (of_c.clone(), lag)];
+    let (mut view, mut now) = (View::default(), Time(NOW.0 - lasts.as_nanos() as u64));
+    view.applied(&state.groups[&group()], now);
+    for number in 1.. {
+        for (report, lag) in &reports {
+            let (seq, at) = (Seq { incarnation: 1, number }, Lsn((1 << 30) + number - lag));
+            let position = Position { timeline: 1, received: at, flushed: at, replayed: at };
+            view.report(&Report { seq, position, ..report.clone() }, now);
+        }
+        if now == NOW {
+            break;
+        }
+        now = NOW.min(now + Duration::from_millis(100));
+    }
+    problems(state, &view).iter().map(|problem| (problem.kind, problem.degree)).collect()
+}
+
+#[test]
+fn a_standby_without_a_stream_or_with_too_much_lag_becomes_a_problem_when_that_lasts() {
+    use Degree::{Note, Problem};
+    use ProblemKind::{NoStream, StandbyLags};
+    let state = begun();
+    let allowed = state.groups[&group()].terms.max_promotion_lag;
+    let idle = Report { streaming: false, ..report_of("c") };
+    for (report, lag, ms, expected) in [
+        (idle.clone(), 0, 9_999, Some((NoStream, Note))),
+        (idle.clone(), 0, 10_000, Some((NoStream, Problem))),
+        (Report { role: Role::Stopped, ready: false, ..idle }, 0, 10_000, Some((NoStream, Problem))),
+        (report_of("c"), allowed + 1, 299_999, Some((StandbyLags, Note))),
+        (report_of("c"), allowed + 1, 300_000, Some((StandbyLags, Problem))),
+        (report_of("c"), allowed, 300_000, None),
+    ] {
+        let found = after(Duration::from_millis(ms), &state, &report, lag);
+        assert_eq!(found, Vec::from_iter(expected), "{lag} bytes behind, after {ms} ms of {report:?}");
+    }
+}
+
+#[test]
+fn a_pause_is_one_problem_and_a_primary_that_is_down_in_it_another() {
+    use ProblemKind::{Paused, PostgresUnanswered, PrimaryDown};
+    let mut state = begun();
+    let pause = Pause { begun: Revision(1), lasts: None, at_unix_ms: 0 };
+    state.groups.get_mut(&group()).expect("the group").paused = Some(pause);
+    let frozen = vec![Trouble::new(PostgresUnanswered, "it is frozen")];
+    for (primary, expected) in [
+        (report_of("a"), vec![Paused]),
+        (Report { role: Role::Stopped, gate_armed: false, ..report_of("a") }, vec![Paused, PrimaryDown]),
+        (Report { troubles: frozen, ..report_of("a") }, vec![Paused, PrimaryDown, PostgresUnanswered]),
+    ] {
+        let found = problems(&state, &view(&[primary, report_of("b"), report_of("c")]));
+        assert_eq!(Vec::from_iter(found.iter().map(|problem| problem.kind)), expected);
+    }
 }

@@ -27,12 +27,16 @@ pub struct Words {
     /// It grants a requested switchover.
     pub hands_over: bool,
     pub role: Role,
+    /// It reports an open gate in the epoch that it claims.
+    pub opens_gate: bool,
     /// The start time of PostgreSQL that it reports.
     pub starts_in: Duration,
     /// The reason with which it calls off a requested restart. If empty, the restart succeeds at once.
     pub restarts_not: String,
     /// It sends nothing.
     pub silent: bool,
+    /// It sends nothing to this node.
+    pub avoids: Option<u64>,
 }
 
 struct Shared {
@@ -52,9 +56,11 @@ impl Default for Words {
             takes_office: false,
             hands_over: false,
             role: Role::Standby,
+            opens_gate: true,
             starts_in: Duration::from_millis(100),
             restarts_not: String::new(),
             silent: false,
+            avoids: None,
         }
     }
 }
@@ -187,7 +193,7 @@ async fn speak(
                 hear(node, ToAgent::try_from(answer).unwrap(), instance, shared);
             }
             _ = beat.tick() => {
-                for message in due(instance, shared) {
+                for message in due(node, instance, shared) {
                     if say.send(agent_message(&to, message)).await.is_err() {
                         return;
                     }
@@ -232,9 +238,9 @@ fn hear(node: u64, message: ToAgent, instance: &InstanceName, shared: &Mutex<Sha
     shared.heard.push((node, message));
 }
 
-fn due(instance: &InstanceName, shared: &Mutex<Shared>) -> Vec<ToWitness> {
+fn due(node: u64, instance: &InstanceName, shared: &Mutex<Shared>) -> Vec<ToWitness> {
     let mut shared = shared.lock().unwrap();
-    if shared.words.silent {
+    if shared.words.silent || shared.words.avoids == Some(node) {
         return Vec::new();
     }
     shared.sent += 1;
@@ -254,6 +260,7 @@ fn release(instance: &InstanceName, epoch: u64, to: &InstanceName) -> ToWitness 
         epoch: Epoch(epoch),
         to: Some(to.clone()),
         reason: Reason::Switchover,
+        symptom: None,
     })
 }
 
@@ -299,6 +306,8 @@ fn report(instance: &InstanceName, shared: &Shared) -> Report {
         gate_renewed: false,
         certificate_expires_unix_ms: None,
         certificate_needs_renewal: false,
+        writable: claims.is_some() && words.opens_gate,
+        symptom: None,
     }
 }
 

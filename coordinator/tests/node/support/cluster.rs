@@ -31,6 +31,9 @@ pub struct Node {
     child: Option<Child>,
 }
 
+/// The token that all nodes accept at first.
+pub const TOKEN: &str = "0123456789abcdef0123";
+
 /// Nodes that share two processors with more than one other cluster answer too late.
 static PLACES: Semaphore = Semaphore::const_new(2);
 
@@ -60,7 +63,12 @@ fn certificate(authority: &Authority, id: u64) -> String {
     let ca = authority.ca();
     // The other nodes have the revocation list from this one.
     let revoked = if id == 1 { format!("tls_revoked = {:?}\n", authority.revoked()) } else { String::new() };
-    format!("tls = \"optional\"\ntls_ca = {ca:?}\ntls_cert = {cert:?}\ntls_key = {key:?}\n{revoked}")
+    let tokens = ca.with_file_name("tokens");
+    fs::write(&tokens, TOKEN).unwrap();
+    format!(
+        "tls = \"optional\"\ntls_ca = {ca:?}\ntls_cert = {cert:?}\ntls_key = {key:?}\n{revoked}\
+         http_token_file = {tokens:?}\n"
+    )
 }
 
 pub fn config_text(id: u64, dir: &Path, addresses: &[String], max_round_trip_ms: u64) -> String {

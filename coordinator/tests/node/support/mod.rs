@@ -5,7 +5,7 @@ mod cluster;
 mod lease;
 
 pub use agent::{Agent, Words};
-pub use cluster::{Cluster, Node, config_text, free_address};
+pub use cluster::{Cluster, Node, TOKEN, config_text, free_address};
 
 use std::future::Future;
 use std::time::{Duration, Instant};

@@ -1,0 +1,134 @@
+//! The metrics of an agent. Each has the group and the name of its instance as labels. The label `instance` belongs to
+//! Prometheus.
+
+use super::readings::{Readings, Values};
+use crate::{Config, now};
+use regent_core::agent::{Check, Demands};
+use regent_core::message::Role;
+use regent_core::status::Degree;
+use regent_core::time::Time;
+use regent_gate::gate_counts;
+use regent_proto::http::Answer;
+use regent_proto::http::metrics::Scrape;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// How long the problems count that a node has told. It is asked every 2 s.
+const FRESH: Duration = Duration::from_secs(10);
+/// After this time a scrape leaves the disk out.
+const DISK_PATIENCE: Duration = Duration::from_secs(1);
+
+pub(super) async fn scrape(config: &Config, readings: &Readings, disk: &Arc<Semaphore>) -> Answer {
+    let (lost_wal, free) = look_at_disk(config.state_dir.clone(), disk).await.unwrap_or_default();
+    let labels = [("group", config.group.as_str()), ("name", config.instance.as_str())];
+    let mut scrape = Scrape::new("regent-agent", &labels, config.dialer.tls());
+    let (values, now) = (readings.values().clone(), now());
+    of_role(&mut scrape, &values, now);
+    of_lease(&mut scrape, &values, now);
+    scrape.durations(&readings.margins);
+    scrape.durations(&readings.flushes);
+    if let Ok(counts) = gate_counts(&config.lease_path()) {
+        scrape.counter("regent_gate_waits_total", "The commits that had to wait at the gate.", counts.waits);
+        scrape.counter(
+            "regent_gate_refusals_total",
+            "The transactions that the gate refused.",
+            counts.refused,
+        );
+        let help = "The sessions that the gate ended, because a commit could not be acknowledged.";
+        scrape.counter("regent_gate_severed_total", help, counts.severed);
+    }
+    if let Some(archive) = values.archive {
+        scrape.gauge(
+            "regent_agent_archive_waiting_files",
+            "The WAL files that wait for the archive.",
+            f64::from(archive.waiting),
+        );
+        scrape.flag(
+            "regent_agent_archive_fails",
+            "Whether archive_command failed the last time.",
+            archive.fails,
+        );
+    }
+    scrape.gauge("regent_agent_lost_wal_bytes", "The lost WAL that the agent keeps.", lost_wal);
+    scrape.gauge("regent_agent_state_free_bytes", "The free space on the disk of state_dir.", free);
+    let problems =
+        values.problems.iter().filter(|(time, _)| now < *time + FRESH).flat_map(|(_, problems)| problems);
+    let problems = problems.filter(|problem| problem.degree == Degree::Problem).map(|problem| {
+        let about = problem.instance.as_ref().map(ToString::to_string).unwrap_or_default();
+        ([problem.kind.word().to_owned(), about], 1.0)
+    });
+    scrape.gauges(
+        "regent_agent_group_problems",
+        "The problems of the group, as a node tells them.",
+        ["kind", "about"],
+        problems,
+    );
+    scrape.answer()
+}
+
+fn of_role(scrape: &mut Scrape, values: &Values, now: Time) {
+    let health = &values.health;
+    let is_primary = health.passes(Check::Primary, Demands::default(), now);
+    scrape.flag("regent_agent_primary", "Whether /primary passes.", is_primary);
+    let roles = [Role::Preparing, Role::Stopped, Role::Standby, Role::Primary, Role::Refused];
+    let roles = roles.map(|role| ([role.to_string()], f64::from(role == health.role)));
+    scrape.gauges("regent_agent_role", "1 for the role of PostgreSQL.", ["role"], roles);
+    scrape.gauge(
+        "regent_agent_epoch",
+        "The highest decided epoch that the agent knows.",
+        health.epoch.0 as f64,
+    );
+    scrape.flag("regent_agent_streaming", "Whether the standby receives WAL.", health.is_streaming);
+    let lags = health.lag.iter().flat_map(|lag| [("flushed", lag.flushed), ("replayed", lag.replayed)]);
+    let lags = lags.map(|(stage, bytes)| ([stage.to_owned()], bytes as f64));
+    scrape.gauges(
+        "regent_agent_lag_bytes",
+        "The WAL of the primary that the standby lacks.",
+        ["stage"],
+        lags,
+    );
+}
+
+fn of_lease(scrape: &mut Scrape, values: &Values, now: Time) {
+    let remaining = now.until(values.health.gate_until).as_secs_f64();
+    scrape.gauge("regent_agent_lease_remaining_seconds", "The time until the gate closes.", remaining);
+    scrape.counter(
+        "regent_agent_lease_lapses_total",
+        "The renewals that came after the end of the lease.",
+        values.lapses,
+    );
+    let round_trips = values.round_trips.iter().map(|(node, time)| ([node.to_string()], time.as_secs_f64()));
+    scrape.gauges(
+        "regent_agent_round_trip_seconds",
+        "The last round trip of a report to a node.",
+        ["node"],
+        round_trips,
+    );
+}
+
+/// The bytes of lost WAL, and the free ones. `None` while the disk does not answer.
+async fn look_at_disk(state_dir: PathBuf, disk: &Arc<Semaphore>) -> Option<(Option<f64>, Option<f64>)> {
+    let look = async {
+        let permit = disk.clone().acquire_owned().await.ok()?;
+        let look = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            let free = nix::sys::statvfs::statvfs(&state_dir).ok();
+            let free = free.map(|found| found.blocks_available() as f64 * found.fragment_size() as f64);
+            (Some(size_of(&state_dir.join("lost")) as f64), free)
+        });
+        look.await.ok()
+    };
+    tokio::time::timeout(DISK_PATIENCE, look).await.ok()?
+}
+
+fn size_of(dir: &Path) -> u64 {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let sizes = entries.filter_map(|entry| {
+        let metadata = entry.metadata().ok()?;
+        Some(if metadata.is_dir() { size_of(&entry.path()) } else { metadata.len() })
+    });
+    sizes.sum()
+}

@@ -1,0 +1,97 @@
+//! What the agent's loop and its tasks leave for the thread that answers HTTP.
+
+use regent_core::agent::{Effect, Health};
+use regent_core::ids::{Epoch, NodeId};
+use regent_core::message::ToWitness;
+use regent_core::postgres::archive::Archive;
+use regent_core::status::Problem;
+use regent_core::time::Time;
+use regent_proto::http::metrics::Durations;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+pub(crate) struct Readings {
+    values: Mutex<Values>,
+    pub margins: Durations,
+    pub flushes: Durations,
+}
+
+#[derive(Clone)]
+pub(super) struct Values {
+    pub health: Health,
+    /// The epoch for which this run has opened the gate, while it has not closed it.
+    opened: Option<Epoch>,
+    pub lapses: u64,
+    /// The last one to each witness with an open stream, once it has answered.
+    pub round_trips: BTreeMap<NodeId, Duration>,
+    pub archive: Option<Archive>,
+    /// The problems of the group, and when a node told them.
+    pub problems: Option<(Time, Vec<Problem>)>,
+}
+
+impl Readings {
+    pub fn new(health: Health) -> Readings {
+        let values = Values {
+            health,
+            opened: None,
+            lapses: 0,
+            round_trips: BTreeMap::new(),
+            archive: None,
+            problems: None,
+        };
+        let margin = "What was left of the lease at each renewal.";
+        Readings {
+            values: Mutex::new(values),
+            margins: Durations::new("regent_agent_lease_margin_seconds", margin, &[]),
+            flushes: Durations::new(
+                "regent_agent_flush_seconds",
+                "The time of a flush of the agent's record.",
+                &[],
+            ),
+        }
+    }
+
+    pub fn health(&self) -> Health {
+        self.values().health
+    }
+
+    /// `health` gets the time at which the gate closes.
+    pub fn set_health(&self, health: impl FnOnce(Time) -> Health) {
+        let mut values = self.values();
+        values.health = health(values.health.gate_until);
+    }
+
+    /// Follows the gate and the reports.
+    pub fn note(&self, effect: &Effect, now: Time) {
+        let mut values = self.values();
+        let gate_until = values.health.gate_until;
+        match effect {
+            Effect::Open { epoch, deadline, .. } => {
+                if values.opened.replace(*epoch) == Some(*epoch) {
+                    self.margins.observe(&[], now.until(gate_until));
+                    values.lapses += u64::from(gate_until <= now);
+                }
+                values.health.gate_until = *deadline;
+            }
+            Effect::Close => (values.opened, values.health.gate_until) = (None, gate_until.min(now)),
+            Effect::Send(node, ToWitness::Report(report)) if report.rtt_us > 0 => {
+                values.round_trips.insert(*node, Duration::from_micros(report.rtt_us.into()));
+                values.archive = report.archive;
+            }
+            _ => {}
+        }
+    }
+
+    pub fn unlinked(&self, node: NodeId) {
+        self.values().round_trips.remove(&node);
+    }
+
+    pub fn set_problems(&self, problems: Vec<Problem>, now: Time) {
+        self.values().problems = Some((now, problems));
+    }
+
+    pub(super) fn values(&self) -> MutexGuard<'_, Values> {
+        self.values.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,416 @@
+//! Why a primary changed, in words and as JSON. Both come from the log's record of the change and from what one node
+//! has heard of it. Either may be missing.
+
+use crate::view::{TailView, millis};
+use crate::words::{bytes, clean, list, span, time};
+use regent_core::explanation::{
+    Ballot, Candidate, Condition, Explanation, KEPT, Phase, Symptom, SymptomKind,
+};
+use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
+use regent_core::log::state::Change;
+use regent_core::majority::vote::Reason;
+use regent_proto::api::History;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A vote that comes this long after the limit needs a word.
+const LATE: Duration = Duration::from_secs(2);
+const WAITS_LONGER: &str =
+    " Nodes wait longer for an agent that has announced its restart, in a pause, and while there is no heir.";
+
+/// The format of `regent explain -o json`. Fields are added, never renamed. The texts may change.
+#[derive(Debug, Serialize)]
+pub struct ExplanationView {
+    group: String,
+    epoch: u64,
+    from: Option<String>,
+    to: Option<String>,
+    reason: Reason,
+    at_unix_ms: u64,
+    /// The node whose clock has measured the phases.
+    timed_by: Option<u64>,
+    symptom: Option<SymptomView>,
+    votes: Vec<VoteView>,
+    candidates: Vec<CandidateView>,
+    phases: Vec<PhaseView>,
+    writable_after_ms: Option<u64>,
+    recorded_after_ms: Option<u64>,
+    left_behind: Vec<TailView>,
+    title: String,
+    parts: Vec<Part>,
+}
+
+#[derive(Debug, Serialize)]
+struct SymptomView {
+    kind: SymptomKind,
+    lasted_ms: u64,
+    limit_ms: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct VoteView {
+    node: u64,
+    epoch: u64,
+    instance: String,
+    reason: Reason,
+    heard_after_ms: u64,
+    primary_silent_ms: Option<u64>,
+}
+
+#[derive(Debug, Serialize)]
+struct CandidateView {
+    instance: String,
+    place_in_succession: Option<u32>,
+    lag_bytes: Option<u64>,
+    condition: &'static str,
+}
+
+#[derive(Debug, Serialize)]
+struct PhaseView {
+    phase: &'static str,
+    ms: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct Part {
+    heading: &'static str,
+    lines: Vec<String>,
+}
+
+/// The epochs that can be explained, in order. The first primary of a group has replaced none.
+pub fn epochs(history: &History) -> Vec<Epoch> {
+    let logged =
+        history.changes.iter().filter(|change| change.reason != Reason::First).map(|change| change.epoch);
+    let all: BTreeSet<Epoch> = logged.chain(history.explanations.iter().map(|heard| heard.epoch)).collect();
+    all.into_iter().collect()
+}
+
+/// The last epoch in which the primary was replaced or was to be replaced, or else the last of all.
+pub fn most_recent(history: &History) -> Option<Epoch> {
+    let epochs = epochs(history);
+    let moved = epochs
+        .iter()
+        .rev()
+        .find(|epoch| Facts::of(history, **epoch).is_some_and(|facts| !facts.has_stayed()));
+    moved.or(epochs.last()).copied()
+}
+
+/// One change, as far as it is known.
+struct Facts<'a> {
+    epoch: Epoch,
+    from: Option<&'a InstanceName>,
+    to: Option<&'a InstanceName>,
+    reason: Reason,
+    at_unix_ms: u64,
+    logged: Option<&'a Change>,
+    heard: Option<&'a Explanation>,
+    node: Option<NodeId>,
+}
+
+impl ExplanationView {
+    /// `None` if the history has no such epoch.
+    pub fn of(group: &GroupName, history: &History, epoch: Epoch) -> Option<ExplanationView> {
+        let facts = Facts::of(history, epoch)?;
+        let heard = facts.heard;
+        let moments = heard.map(|heard| heard.moments).unwrap_or_default();
+        let phases = moments.phases().into_iter();
+        Some(ExplanationView {
+            group: group.to_string(),
+            epoch: epoch.0,
+            from: facts.from.map(ToString::to_string),
+            to: facts.to.map(ToString::to_string),
+            reason: facts.reason,
+            at_unix_ms: facts.at_unix_ms,
+            timed_by: heard.and(history.node).map(|node| node.0),
+            symptom: heard.and_then(|heard| heard.symptom).map(Into::into),
+            votes: heard.iter().flat_map(|heard| &heard.ballots).map(Into::into).collect(),
+            candidates: heard.iter().flat_map(|heard| &heard.candidates).map(Into::into).collect(),
+            phases: phases.map(|(phase, time)| PhaseView { phase: phase.word(), ms: millis(time) }).collect(),
+            writable_after_ms: moments.writable.map(millis),
+            recorded_after_ms: moments.recorded.map(millis),
+            left_behind: facts.logged.iter().flat_map(|change| &change.tails).map(Into::into).collect(),
+            title: facts.title(),
+            parts: facts.parts(),
+        })
+    }
+
+    pub fn text(&self) -> String {
+        let mut text = format!("Group {}. {}\n", self.group, self.title);
+        for Part { heading, lines } in &self.parts {
+            text += &format!("\n{heading}\n");
+            lines.iter().for_each(|line| text += &format!("  {}\n", clean(line)));
+        }
+        text
+    }
+}
+
+impl<'a> Facts<'a> {
+    fn of(history: &'a History, epoch: Epoch) -> Option<Facts<'a>> {
+        let logged = history.changes.iter().find(|change| change.epoch == epoch);
+        let heard = history.explanations.iter().find(|heard| heard.epoch == epoch);
+        let before = history.changes.iter().rfind(|change| change.epoch < epoch);
+        let (reason, at_unix_ms) = match (heard, logged) {
+            (Some(heard), _) => (heard.reason, heard.at_unix_ms),
+            (None, logged) => logged.map(|change| (change.reason, change.at_unix_ms))?,
+        };
+        Some(Facts {
+            epoch,
+            from: heard.map(|heard| &heard.from).or(before.map(|change| &change.primary)),
+            to: logged.map(|change| &change.primary).or(heard.and_then(|heard| heard.to.as_ref())),
+            reason,
+            at_unix_ms,
+            logged,
+            heard,
+            node: history.node,
+        })
+    }
+
+    fn has_stayed(&self) -> bool {
+        self.to.is_some() && self.to == self.from
+    }
+
+    fn old_primary(&self) -> &str {
+        self.from.map_or("the old primary", InstanceName::as_str)
+    }
+
+    fn title(&self) -> String {
+        let (epoch, from, when) = (self.epoch, self.old_primary(), time(self.at_unix_ms));
+        let what = match self.to {
+            None => format!("no primary is decided yet in place of {from}"),
+            Some(to) if self.reason == Reason::First => format!("{to} became the first primary"),
+            Some(to) if self.has_stayed() => format!("{to} stayed primary"),
+            Some(to) => format!("{to} took over from {from}"),
+        };
+        format!("Epoch {epoch} at {when}: {what}")
+    }
+
+    fn parts(&self) -> Vec<Part> {
+        let parts = [
+            ("What was seen first", vec![self.cause()]),
+            ("Votes", self.votes()),
+            ("Why this instance", self.choice()),
+            ("How long it took", self.times()),
+            ("What was lost", self.loss()),
+        ];
+        let parts = parts.into_iter().map(|(heading, lines)| Part { heading, lines });
+        parts.filter(|part| !part.lines.is_empty()).collect()
+    }
+
+    fn cause(&self) -> String {
+        let from = self.old_primary();
+        if let Some(symptom) = self.heard.and_then(|heard| heard.symptom) {
+            return symptom_of(from, symptom);
+        }
+        let mut ballots = self.heard.iter().flat_map(|heard| &heard.ballots);
+        let first = ballots.find_map(|ballot| Some((ballot.witness, ballot.silence?)));
+        match (self.reason, first) {
+            (Reason::Silent | Reason::Joined, Some((node, silence))) => format!(
+                "Node {node} had not heard the agent of {from} for {}, and the limit is {}.{}",
+                span(silence.lasted),
+                span(silence.limit),
+                if silence.lasted > silence.limit + LATE { WAITS_LONGER } else { "" }
+            ),
+            (Reason::Silent | Reason::Joined, None) => format!("The nodes did not hear the agent of {from}."),
+            (Reason::PostgresDied, _) => {
+                format!("The PostgreSQL of {from} died, and its agent stepped down.")
+            }
+            (Reason::PostgresHung, _) => format!("The PostgreSQL of {from} did not serve its clients."),
+            (Reason::Switchover, _) => {
+                format!(
+                    "{from} handed over: for a switchover, a drain, a restart, or the shutdown of its machine."
+                )
+            }
+            (Reason::Reaffirmed, _) => {
+                "Earlier votes had decided nothing, and the Raft leader asked for new ones.".into()
+            }
+            (Reason::Terms, _) => "The electorate or the terms changed, which needs a new epoch.".into(),
+            (Reason::First, _) => "The group had no primary.".into(),
+        }
+    }
+
+    fn votes(&self) -> Vec<String> {
+        let Some(heard) = self.heard else {
+            let voters = self.logged.map(|change| &change.voters).filter(|voters| !voters.is_empty());
+            return voters.map(|voters| format!("Nodes {} voted.", list(voters))).into_iter().collect();
+        };
+        heard.ballots.iter().map(|ballot| self.vote(ballot)).collect()
+    }
+
+    fn vote(&self, ballot: &Ballot) -> String {
+        let Ballot { witness, epoch, named, reason, heard_after, silence } = ballot;
+        let epoch = if *epoch == self.epoch { String::new() } else { format!(" in epoch {epoch}") };
+        let why = match (reason, silence) {
+            (Reason::Silent, Some(silence)) => {
+                format!("it had not heard the primary for {}", span(silence.lasted))
+            }
+            _ => reason.to_string(),
+        };
+        format!("After {}, node {witness} for {named}{epoch}: {why}.", span(*heard_after))
+    }
+
+    fn choice(&self) -> Vec<String> {
+        let Some(heard) = self.heard else { return Vec::new() };
+        let mut lines = Vec::new();
+        match self.to {
+            _ if self.has_stayed() => return lines,
+            Some(to) if self.reason == Reason::Switchover => {
+                lines.push(format!("{to} was chosen for the switchover."))
+            }
+            _ => lines.push(
+                "The witnesses name the first standby of the succession that can take over.".to_owned(),
+            ),
+        }
+        lines.extend(heard.candidates.iter().map(candidate));
+        lines
+    }
+
+    fn times(&self) -> Vec<String> {
+        let (Some(heard), Some(node)) = (self.heard, self.node) else {
+            return match self.node {
+                _ if self.reason == Reason::First => Vec::new(),
+                Some(node) => vec![format!(
+                    "Node {node} has no measurements: it was away or cut off, or it keeps only the last {KEPT} changes."
+                )],
+                None => vec![
+                    "The node that answered is of an earlier release, which measures nothing.".to_owned(),
+                ],
+            };
+        };
+        let phases = heard.moments.phases().into_iter();
+        let mut lines: Vec<String> = phases.map(|(phase, time)| self.phase(phase, time)).collect();
+        lines.push(match heard.moments.writable {
+            Some(time) => format!("The gate was open after {}, by the clock of node {node}.", span(time)),
+            None => format!("Node {node} has not heard that the primary of this epoch accepted writes."),
+        });
+        match heard.moments.recorded {
+            Some(time) => {
+                lines.push(format!("The log had the change after {}. No write waited for that.", span(time)))
+            }
+            None if self.logged.is_none() => lines.push("The log does not have this change yet.".to_owned()),
+            None => {}
+        }
+        if !heard.was_witnessed_by(node) && heard.to.is_some() {
+            lines.push(format!("Node {node} did not vote. If it was cut off, these times are too long."));
+        }
+        lines
+    }
+
+    fn phase(&self, phase: Phase, time: Duration) -> String {
+        let until = match phase {
+            Phase::Detection if self.reason == Reason::Switchover => {
+                "from the first held commit to the first vote"
+            }
+            Phase::Detection if matches!(self.reason, Reason::PostgresDied | Reason::PostgresHung) => {
+                "from the moment when the old primary stepped down to the first vote"
+            }
+            Phase::Detection => "from the last message of the old primary to the first vote",
+            Phase::Decision => "until a majority had voted",
+            Phase::Promotion => "until PostgreSQL was primary in this epoch",
+            Phase::Opening => "until its gate was open",
+        };
+        format!("{}: {} {until}.", phase.word(), span(time))
+    }
+
+    fn loss(&self) -> Vec<String> {
+        let (from, Some(to)) = (self.old_primary(), self.to) else { return Vec::new() };
+        let tails = self.logged.iter().flat_map(|change| &change.tails).map(|tail| {
+            format!(
+                "Only {} had {} of WAL, with {} commits. Its machine keeps them in {}.",
+                tail.instance,
+                bytes(tail.bytes()),
+                tail.commits,
+                tail.kept
+            )
+        });
+        let lines: Vec<String> = tails.collect();
+        if !lines.is_empty() || self.reason == Reason::First {
+            return lines;
+        }
+        if self.has_stayed() || self.reason == Reason::Switchover {
+            return vec!["Nothing.".to_owned()];
+        }
+        let heir = self.heard.iter().flat_map(|heard| &heard.candidates).find(|one| one.instance == *to);
+        let estimate = heir.and_then(|heir| heir.lag_bytes).map(|lag| match lag {
+            0 => format!("{to} had all WAL that {from} had reported. {from} may have written more after its last report."),
+            lag => format!("{to} lacked about {} of the WAL that {from} had reported.", bytes(lag)),
+        });
+        let rest = format!(
+            "No lost WAL is recorded. If {from} has some, its agent keeps it and records it when it is back."
+        );
+        estimate.into_iter().chain([rest]).collect()
+    }
+}
+
+fn symptom_of(primary: &str, symptom: Symptom) -> String {
+    let what = match symptom.kind {
+        SymptomKind::Ended => {
+            return format!("The PostgreSQL of {primary} ended, and its agent had not stopped it.");
+        }
+        SymptomKind::TaskFailed => {
+            return format!("The PostgreSQL of {primary} could not be started or promoted.");
+        }
+        SymptomKind::Unanswered => format!("The PostgreSQL of {primary} did not answer"),
+        SymptomKind::CommitsHang => format!("Commits of clients did not reach the disk of {primary}"),
+        SymptomKind::TestsFail => format!("No test commit succeeded on {primary}"),
+        SymptomKind::DiskFull => format!("The disk of {primary} took no file"),
+        SymptomKind::NotPrimary => format!("The PostgreSQL of {primary} did not run as a primary"),
+    };
+    let measured = format!("{what} for {}, and the limit is {}.", span(symptom.lasted), span(symptom.limit));
+    if symptom.lasted < symptom.limit {
+        format!("{measured} That was the last report of its agent.")
+    } else {
+        measured
+    }
+}
+
+fn candidate(candidate: &Candidate) -> String {
+    let place = match candidate.place {
+        Some(1) => "was the heir".to_owned(),
+        Some(place) => format!("had place {place} in the succession"),
+        None => "was not in the succession".to_owned(),
+    };
+    let condition = match (candidate.condition, candidate.lag_bytes) {
+        (Condition::Fit, None) => String::new(),
+        (Condition::Fit, Some(lag)) => format!(", and was {} behind", bytes(lag)),
+        (Condition::Silent, _) => ", and did not report".to_owned(),
+        (Condition::Troubled(kind), _) => format!(", and its agent reported `{kind}`"),
+        (Condition::NotReady, _) => ", and was not ready to take over".to_owned(),
+    };
+    format!("{} {place}{condition}.", candidate.instance)
+}
+
+impl From<Symptom> for SymptomView {
+    fn from(symptom: Symptom) -> SymptomView {
+        SymptomView { kind: symptom.kind, lasted_ms: millis(symptom.lasted), limit_ms: millis(symptom.limit) }
+    }
+}
+
+impl From<&Ballot> for VoteView {
+    fn from(ballot: &Ballot) -> VoteView {
+        VoteView {
+            node: ballot.witness.0,
+            epoch: ballot.epoch.0,
+            instance: ballot.named.to_string(),
+            reason: ballot.reason,
+            heard_after_ms: millis(ballot.heard_after),
+            primary_silent_ms: ballot.silence.map(|silence| millis(silence.lasted)),
+        }
+    }
+}
+
+impl From<&Candidate> for CandidateView {
+    fn from(candidate: &Candidate) -> CandidateView {
+        CandidateView {
+            instance: candidate.instance.to_string(),
+            place_in_succession: candidate.place,
+            lag_bytes: candidate.lag_bytes,
+            condition: match candidate.condition {
+                Condition::Fit => "fit",
+                Condition::Silent => "silent",
+                Condition::Troubled(kind) => kind.word(),
+                Condition::NotReady => "not_ready",
+            },
+        }
+    }
+}

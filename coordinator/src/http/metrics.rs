@@ -1,0 +1,59 @@
+//! The metrics of a node. They are totals: a node may have thousands of groups, and the agents export theirs.
+
+use crate::clock;
+use crate::metrics::{DECISIONS, ELECTIONS, FLUSHES, NEEDLESS_VOTES, PHASES, PROMISES, VOTES};
+use crate::node::{Handle, Knowledge};
+use crate::raft::Raft;
+use regent_core::status::ProblemKind;
+use regent_proto::http::metrics::Scrape;
+use regent_proto::http::{Answer, StatusCode, text};
+use regent_proto::transport::Tls;
+
+pub async fn scrape(node: &Handle, raft: &Raft, tls: Option<&Tls>) -> Answer {
+    let seen = node.ask(|knowledge: &Knowledge, now| {
+        (knowledge.me, knowledge.neighbours(&knowledge.state(), now), knowledge.count_problems())
+    });
+    let (me, neighbours, problems) = match seen.await {
+        Ok(seen) => seen,
+        Err(stopping) => return text(StatusCode::SERVICE_UNAVAILABLE, &stopping.to_string()),
+    };
+    let state = raft.state().borrow().state.clone();
+    let pauses = state.groups.values().filter_map(|group| group.paused.as_ref());
+    let paused_ms = pauses.map(|pause| clock::unix_ms().saturating_sub(pause.at_unix_ms)).max();
+    let mut scrape = Scrape::new("regentd", &[], tls);
+    scrape.gauge("regent_node_members", "The nodes of the cluster.", neighbours.members.len() as f64);
+    scrape.gauge(
+        "regent_node_members_reached",
+        "The nodes that it reaches, itself included.",
+        neighbours.reached.len() as f64,
+    );
+    scrape.flag(
+        "regent_node_has_raft_leader",
+        "Whether there is a Raft leader.",
+        neighbours.leader.is_some(),
+    );
+    scrape.flag("regent_node_is_raft_leader", "Whether it leads Raft.", neighbours.leader == Some(me));
+    scrape.gauge("regent_node_groups", "The groups of the cluster.", state.groups.len() as f64);
+    let help = "The age of the oldest pause of a group; 0 without one.";
+    scrape.gauge("regent_node_longest_pause_seconds", help, paused_ms.unwrap_or_default() as f64 / 1e3);
+    let counts = ProblemKind::ALL
+        .iter()
+        .map(|kind| ([kind.word().to_owned()], problems.get(kind).copied().unwrap_or_default() as f64));
+    scrape.gauges("regent_node_problems", "The problems of the status, at most 5 s old.", ["kind"], counts);
+    for (name, help, count) in [
+        ("regent_node_promises_total", "Its promises of a lease.", &PROMISES),
+        ("regent_node_votes_total", "Its votes.", &VOTES),
+        (
+            "regent_node_needless_votes_total",
+            "Its votes against a primary that then stayed.",
+            &NEEDLESS_VOTES,
+        ),
+        ("regent_node_decisions_total", "The decisions of a primary that it has heard of.", &DECISIONS),
+        ("regent_node_raft_elections_total", "The Raft leaders that it has seen elected.", &ELECTIONS),
+    ] {
+        scrape.counter(name, help, count.get());
+    }
+    scrape.durations(&FLUSHES);
+    scrape.durations(&PHASES);
+    scrape.answer()
+}

@@ -1,0 +1,114 @@
+//! What the status page shows, as JSON. The picture of the cluster is made once a second for all viewers, and not
+//! without one. The details of a group are made when a viewer asks.
+
+use crate::clock;
+use crate::node::{Handle, Knowledge, Stopping};
+use crate::rpc::status::{STATUS_PART, status};
+use bytes::Bytes;
+use regent_core::ids::GroupName;
+use regent_core::time::Time;
+use regent_proto::api::{History, Status};
+use regent_proto::http::{Answer, StatusCode, document, text};
+use regent_status::picture::{GroupPicture, Picture, RoundTrip};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio_stream::wrappers::WatchStream;
+use tokio_stream::{Stream, StreamExt};
+use tokio_util::sync::CancellationToken;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+pub struct Pictures {
+    /// `None` while there is no viewer.
+    last: watch::Sender<Option<Bytes>>,
+    viewer: Arc<Notify>,
+}
+
+impl Pictures {
+    pub fn start(node: Handle, end: CancellationToken) -> Pictures {
+        let (last, viewer) = (watch::Sender::new(None), Arc::new(Notify::new()));
+        tokio::spawn(end.run_until_cancelled_owned(draw_for_viewers(node, last.clone(), viewer.clone())));
+        Pictures { last, viewer }
+    }
+
+    /// A slow viewer gets the newest picture, and misses those in between.
+    pub fn follow(&self) -> impl Stream<Item = Bytes> + Send + use<> {
+        let pictures = WatchStream::new(self.last.subscribe());
+        self.viewer.notify_one();
+        pictures.filter_map(|picture| picture)
+    }
+}
+
+async fn draw_for_viewers(
+    node: Handle,
+    last: watch::Sender<Option<Bytes>>,
+    viewer: Arc<Notify>,
+) -> Result<(), Stopping> {
+    loop {
+        if last.receiver_count() == 0 {
+            last.send_replace(None);
+            viewer.notified().await;
+            continue;
+        }
+        let next = tokio::time::Instant::now() + INTERVAL;
+        last.send_replace(serde_json::to_vec(&draw(&node).await?).ok().map(Bytes::from));
+        tokio::time::sleep_until(next).await;
+    }
+}
+
+/// The main loop answers for some groups at a time. In between it renews leases.
+async fn draw(node: &Handle) -> Result<Picture, Stopping> {
+    let (mut whole, names, is_cut_off) = node
+        .ask(|knowledge, now| {
+            let state = knowledge.state();
+            let is_cut_off = !knowledge.neighbours(&state, now).has_majority();
+            (status(knowledge, &[], now), state.groups.keys().cloned().collect::<Vec<_>>(), is_cut_off)
+        })
+        .await?;
+    let mut round_trips = Vec::new();
+    for part in names.chunks(STATUS_PART).map(<[GroupName]>::to_vec) {
+        let (mut seen, mut measured) = node.ask(move |knowledge, now| look_at(knowledge, &part, now)).await?;
+        whole.groups.append(&mut seen.groups);
+        round_trips.append(&mut measured);
+    }
+    Ok(Picture::of(&whole, round_trips, is_cut_off, clock::unix_ms()))
+}
+
+/// The groups, and the round trips that their agents have measured to the witnesses.
+fn look_at(knowledge: &Knowledge, groups: &[GroupName], now: Time) -> (Status, Vec<RoundTrip>) {
+    let (state, mut round_trips) = (knowledge.state(), Vec::new());
+    for group in groups.iter().filter_map(|name| state.groups.get(name)) {
+        for standing in knowledge.view.group(&group.name).standings(group, now) {
+            for (instance, rtt_us) in standing.hears.iter().filter(|(_, rtt_us)| *rtt_us > 0) {
+                if let Some((from, to)) =
+                    group.instances.get(instance).zip(state.nodes.get(&standing.witness))
+                {
+                    round_trips.push(RoundTrip {
+                        from: from.region.clone(),
+                        to: to.region.clone(),
+                        us: *rtt_us,
+                    });
+                }
+            }
+        }
+    }
+    (status(knowledge, groups, now), round_trips)
+}
+
+pub async fn group(node: &Handle, name: GroupName) -> Answer {
+    let seen = node.ask(move |knowledge, now| {
+        let explanations = knowledge.chronicle.explanations(&name).to_vec();
+        let group = status(knowledge, std::slice::from_ref(&name), now).groups.pop();
+        (knowledge.me, group.ok_or_else(|| knowledge.unknown(&name)), explanations)
+    });
+    match seen.await {
+        Ok((me, Ok(group), explanations)) => {
+            let history = History { changes: group.group.history.clone(), node: Some(me), explanations };
+            let json = serde_json::to_vec(&GroupPicture::of(&group, &history)).unwrap_or_default();
+            document(StatusCode::OK, "application/json", json)
+        }
+        Ok((_, Err(unknown), _)) => text(StatusCode::NOT_FOUND, &unknown.to_string()),
+        Err(stopping) => text(StatusCode::SERVICE_UNAVAILABLE, &stopping.to_string()),
+    }
+}
