@@ -147,6 +147,30 @@ pub enum Bench {
         #[command(flatten)]
         output: Output,
     },
+    /// What HTTP costs the nodes: renewals of leases with a scrape of each node every second and one open status
+    /// page. Such clusters take turns with others that have HTTP off
+    Http {
+        /// The number of clusters of each kind
+        #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u16).range(1..))]
+        rounds: u16,
+        /// The number of groups whose leases are renewed
+        #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+        groups: u32,
+        #[command(flatten)]
+        distances: Distances,
+        #[command(flatten)]
+        output: Output,
+    },
+    /// How much longer writes stop behind HAProxy when the region of the primary is lost. Needs the program haproxy
+    Haproxy {
+        /// How often the region is killed, and how often it is frozen
+        #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
+        trials: u16,
+        #[command(flatten)]
+        distances: Distances,
+        #[command(flatten)]
+        output: Output,
+    },
     /// Processor time and memory of each node and agent while nothing happens
     Idle {
         /// For how many seconds
@@ -215,6 +239,13 @@ impl Bench {
                 let groups = fleet::Plan { groups, with_agents: true, calm: CALM };
                 let plan = tls::Plan { rounds: rounds.into(), trials: trials.into(), groups };
                 (What::Tls(plan), distances.rtt, output)
+            }
+            Bench::Http { rounds, groups, distances, output } => {
+                let groups = fleet::Plan { groups, with_agents: true, calm: CALM };
+                (What::Http { rounds: rounds.into(), groups }, distances.rtt, output)
+            }
+            Bench::Haproxy { trials, distances, output } => {
+                (What::HaProxy { trials: trials.into() }, distances.rtt, output)
             }
             Bench::Idle { seconds, distances, output } => (What::Idle { seconds }, distances.rtt, output),
         };

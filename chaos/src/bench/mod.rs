@@ -1,12 +1,15 @@
 //! `regent-chaos bench reads|watch|idle|modes` measures the cost and the latency of a calm cluster. `gray`
 //! measures how long writes stop when a PostgreSQL is half dead. `clock` measures what is lost when a clock
-//! stands still. `fleet` measures many groups, with played agents. `tls` measures what TLS costs.
+//! stands still. `fleet` measures many groups, with played agents. `tls`, `http` and `haproxy` measure what
+//! these cost.
 //!
 //! Except for `fleet`, the cluster is the demo's, with real PostgreSQL servers. It shares one machine with the harness. So
 //! `reads` binds the measured node to one processor, and the harness to the others.
 
 pub mod fleet;
 mod half_dead;
+mod haproxy;
+mod http;
 mod idle;
 pub mod modes;
 mod plain;
@@ -52,6 +55,17 @@ pub enum What {
     Fleet(fleet::Plan),
     /// Clusters with TLS, compared with others.
     Tls(tls::Plan),
+    /// Nodes that are scraped and watched, compared with others.
+    Http {
+        /// The number of clusters of each kind.
+        rounds: usize,
+        groups: fleet::Plan,
+    },
+    /// Writers behind HAProxy, compared with others.
+    HaProxy {
+        /// For each kind of loss.
+        trials: usize,
+    },
     /// The effects of a primary's clock that stands still.
     Clock {
         /// For each variant of the fault.
@@ -92,6 +106,12 @@ pub async fn run(plan: Plan) -> anyhow::Result<bool> {
             report::write("fleet", &fleet::measure(plan.round_trips, fleet).await?, json)?;
         }
         What::Tls(tls) => report::tell("tls", &tls::measure(plan.round_trips, &tls).await?, json)?,
+        What::Http { rounds, groups } => {
+            report::tell("http", &[http::measure(plan.round_trips, rounds, groups).await?], json)?;
+        }
+        What::HaProxy { trials } => {
+            report::tell("haproxy", &haproxy::measure(plan.round_trips, trials).await?, json)?;
+        }
         What::Clock { trials } => {
             let variants = &stopped_clock::Variant::ALL;
             let figures = stopped_clock::measure(plan.round_trips, plan.mode, variants, trials).await?;

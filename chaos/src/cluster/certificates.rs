@@ -76,19 +76,27 @@ pub struct Certificates {
     authority: Authority,
     /// The account of the processes, if it is not the present one.
     owner: Option<User>,
+    token: String,
     /// Those that the harness has shown already. Clients that share one do not read its files each for itself.
     shown: Mutex<Vec<(Caller, TlsMode, Tls)>>,
 }
 
 impl Certificates {
-    /// Makes a certificate for each node, each agent, and each role of a client.
-    pub fn issue(run: &RunDir, regions: usize, instances: usize) -> anyhow::Result<Certificates> {
+    /// Makes a certificate for each node, each agent, and each role of a client, and a token for HTTP. Nodes and
+    /// agents have the address of their region as their host.
+    pub fn issue(run: &RunDir, nodes: &[SocketAddr], instances: usize) -> anyhow::Result<Certificates> {
         let dir = run.secrets();
         let (authority, owner) = (Authority::init(&dir, CLUSTER)?, run.user().cloned());
-        let certificates = Certificates { dir, authority, owner, shown: Mutex::default() };
-        let processes = (0..regions).map(Caller::Node).chain((0..instances).map(Caller::Agent));
+        let token = format!("{:032x}", rand::random::<u128>());
+        let certificates = Certificates { dir, authority, owner, token, shown: Mutex::default() };
+        std::fs::write(certificates.token_file(), &certificates.token)?;
+        let processes = (0..nodes.len()).map(Caller::Node).chain((0..instances).map(Caller::Agent));
         for caller in processes.chain([Caller::UnknownAgent, Caller::Reader, Caller::Admin]) {
-            certificates.authority.issue(caller.holder()?, &Names::default(), LASTS)?;
+            let hosts = match caller {
+                Caller::Node(region) | Caller::Agent(region) => vec![nodes[region].ip().to_string()],
+                _ => Vec::new(),
+            };
+            certificates.authority.issue(caller.holder()?, &Names { hosts, common_name: None }, LASTS)?;
         }
         certificates.give_to_owner()?;
         Ok(certificates)
@@ -141,6 +149,15 @@ impl Certificates {
             }
         }
         Ok(files)
+    }
+
+    /// The token of browsers and scrapers.
+    pub fn token(&self) -> &str {
+        &self.token
+    }
+
+    pub fn token_file(&self) -> PathBuf {
+        self.dir.join("token")
     }
 
     /// The directory of the authority.

@@ -14,7 +14,9 @@ pub mod emulated_network;
 pub mod ending;
 pub mod faults;
 mod flush_count;
+pub mod haproxy;
 pub mod hold_up;
+pub mod http;
 pub mod lost_wal;
 pub mod network;
 pub mod processes;
@@ -64,6 +66,7 @@ pub struct Cluster {
     programs: Programs,
     instances: usize,
     archives: bool,
+    serves_http: bool,
     wrong_build: Option<&'static WrongBuild>,
     certificates: Certificates,
     /// How the clients of the harness use TLS. `None`: not at all.
@@ -79,6 +82,8 @@ pub struct Cluster {
 struct Region {
     node: SocketAddr,
     postgres: SocketAddr,
+    /// Of node and agent.
+    http: [SocketAddr; 2],
     /// The address of each node and each instance as seen from this region. Relays put a link before those of
     /// other regions.
     seen_nodes: Vec<SocketAddr>,
@@ -118,6 +123,8 @@ pub struct Options {
     pub adopted: bool,
     /// Whether the servers archive their WAL.
     pub archives: bool,
+    /// Whether nodes and agents answer HTTP.
+    pub http: bool,
 }
 
 /// What connects the regions.
@@ -142,6 +149,7 @@ impl Options {
             tls: true,
             adopted: false,
             archives: false,
+            http: true,
         }
     }
 
@@ -160,6 +168,7 @@ impl Options {
             tls: true,
             adopted: false,
             archives: false,
+            http: true,
         }
     }
 }
@@ -184,6 +193,7 @@ impl Cluster {
             tls,
             adopted,
             archives,
+            http,
         } = options;
         let network = match network {
             ChosenNetwork::Relays(round_trips) => Network::Relays(Relays::start()?, round_trips),
@@ -191,7 +201,7 @@ impl Cluster {
         };
         let tls = (tls && older.is_none()).then_some(TlsMode::Required);
         let mut cluster = Cluster::make(programs, network, instances, tls)?;
-        (cluster.ttl, cluster.archives) = (ttl, archives);
+        (cluster.ttl, cluster.archives, cluster.serves_http) = (ttl, archives, http);
         if shim {
             cluster.install_shim()?;
         }
@@ -243,6 +253,7 @@ impl Cluster {
             regions.push(Region {
                 node: *node,
                 postgres: *postgres,
+                http: [network.free_address(from, &mut taken)?, network.free_address(from, &mut taken)?],
                 seen_nodes: seen(&nodes)?,
                 seen_postgres: seen(&servers[..instances])?,
                 processes: [None, None],
@@ -254,7 +265,7 @@ impl Cluster {
                 awaits_adoption: false,
             });
         }
-        let certificates = Certificates::issue(&run, number, instances)?;
+        let certificates = Certificates::issue(&run, &nodes, instances)?;
         Ok(Cluster {
             regions,
             network,
@@ -262,6 +273,7 @@ impl Cluster {
             programs,
             instances,
             archives: false,
+            serves_http: true,
             wrong_build: None,
             certificates,
             tls_of_clients: tls,

@@ -61,6 +61,10 @@ pub fn spawn_command(
             command.env_remove(name);
         }
     }
+    // The usual ports may belong to another run.
+    if !given.contains(OsStr::new("REGENT_HTTP_LISTEN")) {
+        command.env("REGENT_HTTP_LISTEN", "off");
+    }
     if let Some(user) = user {
         command.env("HOME", dir).env("USER", &user.name);
     }

@@ -94,6 +94,11 @@ impl Cluster {
             // The network of a run belongs to the harness alone. Older releases do not know the key, so it is no
             // key of the file.
             command.env("REGENT_INSECURE", "true");
+        } else {
+            command.env("REGENT_HTTP_TOKEN_FILE", self.certificates.token_file());
+        }
+        if self.serves_http {
+            command.env("REGENT_HTTP_LISTEN", self.http(region, which).to_string());
         }
         if let Some(shim) = &self.regions[region].shim {
             command.envs(shim.environment());

@@ -195,7 +195,7 @@ pub fn how_to_try(cluster: &Cluster, account: &Account) {
         println!("  export {name}={}", shell_word(&value));
     }
     for command in
-        ["status".into(), format!("watch {GROUP}"), format!("switchover {GROUP}"), format!("history {GROUP}")]
+        ["status".into(), format!("watch {GROUP}"), format!("switchover {GROUP}"), format!("explain {GROUP}")]
     {
         println!("  {regent} {command}");
     }
@@ -205,6 +205,11 @@ pub fn how_to_try(cluster: &Cluster, account: &Account) {
         .collect::<Vec<_>>()
         .join(",");
     println!("  psql 'postgresql://{user}:{password}@{hosts}/{database}?target_session_attrs=read-write'");
+    println!(
+        "  {}  {}",
+        cluster.status_page(1),
+        dim("(your browser does not know the authority of this run)")
+    );
     for region in 0..cluster.instances() {
         let dir = cluster.run_dir().region(region);
         println!(

@@ -4,8 +4,10 @@
 mod admission;
 mod away;
 mod cascade;
+mod checks;
 mod command;
 mod copies;
+mod explained;
 mod frozen;
 mod gray;
 mod inplace;

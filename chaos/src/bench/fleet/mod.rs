@@ -56,10 +56,14 @@ pub async fn measure(round_trips: RoundTrips, plan: Plan) -> anyhow::Result<Figu
 pub async fn renewals_per_cpu_s(round_trips: RoundTrips, plan: Plan, tls: bool) -> anyhow::Result<f64> {
     open_files::raise_limit();
     let options = cluster::Options { instances: 0, tls, ..cluster::Options::over_relays(round_trips) };
-    let mut cluster = Cluster::start_with(Programs::find()?, options)?;
-    without_agents::wait_for_leader(&cluster).await?;
-    without_agents::create(&mut cluster, plan.groups).await?;
-    let (_, calm) = with_agents::renewals(&mut cluster, plan, 1).await?;
+    renewals_in(&mut Cluster::start_with(Programs::find()?, options)?, plan).await
+}
+
+/// The same in a cluster without instances that has just been started.
+pub(super) async fn renewals_in(cluster: &mut Cluster, plan: Plan) -> anyhow::Result<f64> {
+    without_agents::wait_for_leader(cluster).await?;
+    without_agents::create(cluster, plan.groups).await?;
+    let (_, calm) = with_agents::renewals(cluster, plan, 1).await?;
     Ok(1e3 * calm.renewals_per_s / calm.nodes_cpu_ms_per_s.iter().sum::<f64>())
 }
 

@@ -116,7 +116,7 @@ pub(super) async fn wait_for_leader(cluster: &Cluster) -> anyhow::Result<()> {
 
 /// Creates the groups. Their first primaries are spread evenly over the regions. Returns the time that this
 /// took.
-pub(super) async fn create(cluster: &mut Cluster, groups: u32) -> anyhow::Result<Duration> {
+pub async fn create(cluster: &mut Cluster, groups: u32) -> anyhow::Result<Duration> {
     let progress = Progress::begin(format!("{groups} groups"));
     let (regions, ttl) = (cluster.regions(), cluster.round_trips.ttl());
     let client = client(cluster, &cluster.living())?;

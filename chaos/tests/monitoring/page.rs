@@ -1,0 +1,74 @@
+//! The status page in a real browser. If `REGENT_TEST_PICTURES` names a directory, it gets pictures to look at.
+
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use regent_chaos::bench::fleet::without_agents;
+use regent_chaos::cluster::Process;
+use regent_chaos::cluster::topology::{GROUP, instance};
+use serde_json::json;
+
+use super::browser::Browser;
+use super::{HOME, cluster};
+
+const DESK: (u32, &str) = (1200, "light");
+const PHONE: (u32, &str) = (375, "dark");
+
+/// Shows the page with that width and those colours. Only tables may have to be scrolled sideways.
+async fn look(browser: &Browser, name: &str, (width, scheme): (u32, &str)) -> anyhow::Result<()> {
+    let screen = json!({ "width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false });
+    browser.call("Emulation.setDeviceMetricsOverride", screen).await?;
+    let media = json!({ "features": [{ "name": "prefers-color-scheme", "value": scheme }] });
+    browser.call("Emulation.setEmulatedMedia", media).await?;
+    browser.until(&format!("document.documentElement.scrollWidth <= {width}")).await?;
+    if let Some(dir) = std::env::var_os("REGENT_TEST_PICTURES") {
+        let clip = json!({ "x": 0, "y": 0, "width": width, "height": 1700, "scale": 1 });
+        let top = json!({ "captureBeyondViewport": true, "clip": clip });
+        let picture = browser.call("Page.captureScreenshot", top).await?;
+        let png = STANDARD.decode(picture["data"].as_str().context("a picture has data")?)?;
+        std::fs::write(Path::new(&dir).join(name).with_extension("png"), png)?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium: deploy/test --long monitoring"]
+async fn the_page_follows_a_failover_a_thousand_groups_and_the_end_of_its_node() -> anyhow::Result<()> {
+    let (mut cluster, _) = cluster().await?;
+    let browser = Browser::start(&cluster.run_dir().region(1)).await?;
+    browser.call("Page.navigate", json!({ "url": cluster.status_page(1) })).await?;
+    browser.until("text('verdict') == 'no problem' && text('instances').includes('heir')").await?;
+    browser.until("text('links').match(/[0-9] ms/g)?.length == 3").await?;
+    look(&browser, "well", DESK).await?;
+
+    cluster.kill_region(HOME)?;
+    let took_over = format!("text('changes').includes('took over from {}')", instance(HOME));
+    browser.until(&format!("{took_over} && text('changes').includes('The gate was open')")).await?;
+    browser.until("text('problems').includes('node_unreachable')").await?;
+    look(&browser, "failover", DESK).await?;
+    look(&browser, "phone", PHONE).await?;
+
+    without_agents::create(&mut cluster, 999).await?;
+    browser
+        .until("text('shown').includes('of 1000 groups') && text('problems').includes('instance_silent')")
+        .await?;
+    look(&browser, "thousand", DESK).await?;
+    browser.until("!document.getElementById('filter').focus()").await?;
+    browser.call("Input.insertText", json!({ "text": GROUP })).await?;
+    for (key, code) in [("Tab", 9), ("Tab", 9), ("Enter", 13)] {
+        browser.press(key, code).await?;
+    }
+    browser.until(&format!("document.activeElement.innerText == 'Group {GROUP}'")).await?;
+    let errors = browser.errors().await;
+    ensure!(errors.is_empty(), "{errors:?}");
+
+    cluster.kill_process(2, Process::Node)?;
+    browser.until("/is cut off from a majority.* old/s.test(text('banner'))").await?;
+    look(&browser, "cut-off", PHONE).await?;
+    cluster.kill_process(1, Process::Node)?;
+    browser.until("text('banner').includes('does not answer')").await?;
+    cluster.start_process(1, Process::Node)?;
+    browser.until("text('banner').includes('is cut off')").await
+}
