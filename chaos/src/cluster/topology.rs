@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use regent_core::leader::forecast::longer_ttl;
+use regent_core::budget::longer_ttl;
 use regent_core::log::command::Terms;
 use regent_core::majority::quorum::majority;
 

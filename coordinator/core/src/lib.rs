@@ -37,6 +37,7 @@
 //! | lost WAL after a change of primary | [`log::tail`] |
 //! | when a commit is acknowledged, and which standbys must have it first | [`log::replication`] |
 //! | the read API | [`leader::forecast`], [`majority::read`] |
+//! | how long a change of primary takes | [`budget`] |
 //! | what is wrong now, and why a primary changed | [`status`], [`explanation`] |
 //! | the proof that the checks can fail | [`mutant`] |
 //! | how names and addresses are read | [`ids`], [`process::address`] |
@@ -67,6 +68,7 @@
 //!   and the agent.
 
 pub mod agent;
+pub mod budget;
 pub mod explanation;
 pub mod fitness;
 pub mod ids;

@@ -73,20 +73,14 @@ impl NewGroup {
         }
     }
 
-    /// The terms with the defaults filled in. A suspicion that is left out exceeds the ttl by the default
-    /// difference.
+    /// The terms with the defaults filled in.
     pub fn terms(&self) -> Terms {
-        let default = Terms::default();
-        let grace = default.suspicion.saturating_sub(default.ttl);
-        let ttl = self.ttl.unwrap_or(default.ttl);
-        let mode = self.mode.unwrap_or(default.mode);
-        let policy = if mode.rpo().is_some() { Policy::Proceed } else { default.policy };
+        let default = Terms::of_new_group(self.mode.unwrap_or(Mode::Async), self.ttl);
         Terms {
-            ttl,
-            suspicion: self.suspicion.unwrap_or(ttl.saturating_add(grace)),
-            mode,
-            policy: self.policy.unwrap_or(policy),
+            suspicion: self.suspicion.unwrap_or(default.suspicion),
+            policy: self.policy.unwrap_or(default.policy),
             max_promotion_lag: self.max_promotion_lag.unwrap_or(default.max_promotion_lag),
+            ..default
         }
     }
 }

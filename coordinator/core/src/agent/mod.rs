@@ -62,7 +62,7 @@ pub use health::{Check, Confirms, Demands, Health, Lag};
 pub use interface::{Effect, Event, Identity, Note, Observation, OnRewindFailure, Supply, Task, Upstream};
 pub use links::REPORT_INTERVAL;
 pub use probe::{Answer, Filed, PROBE_TIMEOUT, Probe};
-pub use spares::Spares;
+pub use spares::{STANDBYS_WITH_SPARES, Spares};
 pub use unanswered::Unanswered;
 
 use crate::explanation::{Symptom, SymptomKind};

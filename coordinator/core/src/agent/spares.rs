@@ -11,7 +11,7 @@ use crate::message::Role;
 use crate::postgres::setup::Capacity;
 
 /// The standbys that keep connections: those that the next commits wait for are among them.
-const MOST: usize = 3;
+pub const STANDBYS_WITH_SPARES: usize = 3;
 /// More than two pairs would save only a few milliseconds.
 const MOST_PAIRS: usize = 2;
 /// The connections for standbys that an instance has left for a backup, and for programs of the operator.
@@ -55,15 +55,24 @@ fn spares(group: &Group, me: &InstanceName, capacity: &Capacity) -> Spares {
     // By the log: the connections to a primary that was just decided are about to be used.
     let primary = group.primary.as_ref().filter(|primary| *primary != me);
     let others = group.instances.keys().filter(|name| !group.succession.contains(name));
-    let standbys: Vec<&InstanceName> =
-        group.succession.iter().chain(others).filter(|name| Some(*name) != primary).take(MOST).collect();
+    let standbys: Vec<&InstanceName> = group
+        .succession
+        .iter()
+        .chain(others)
+        .filter(|name| Some(*name) != primary)
+        .take(STANDBYS_WITH_SPARES)
+        .collect();
     let free = capacity.wal_senders().saturating_sub(group.instances.len() + FOR_OTHERS);
     // Each instance has connections from all others of these standbys.
     let pairs = (free / 2 / standbys.len().saturating_sub(1).max(1)).min(MOST_PAIRS);
     if !group.terms.mode.waits_for_standbys() || pairs == 0 || !standbys.contains(&me) {
         return Spares::default();
     }
-    let heirs = group.succession.iter().take(MOST).filter(|name| *name != me && Some(*name) != primary);
+    let heirs = group
+        .succession
+        .iter()
+        .take(STANDBYS_WITH_SPARES)
+        .filter(|name| *name != me && Some(*name) != primary);
     let to = heirs.filter_map(|name| {
         let address = group.instances.get(name)?.address.clone();
         Some(Upstream { instance: name.clone(), address })

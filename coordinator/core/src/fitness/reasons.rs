@@ -212,8 +212,8 @@ fn is_on_old_timeline(case: &Case<'_>) -> Option<Obstacle> {
 
 fn is_behind(case: &Case<'_>) -> Option<Obstacle> {
     let is_member = case.group.succession.contains(case.name);
-    // Without hysteresis, the succession would change with each burst of writes.
-    let allowed = case.group.terms.max_promotion_lag.saturating_mul(if is_member { 2 } else { 1 });
+    let terms = &case.group.terms;
+    let allowed = if is_member { terms.most_lag() } else { terms.max_promotion_lag };
     let bytes = lag_bytes(case.group, case.view, case.report?)?;
     (bytes > allowed).then_some(Obstacle::Behind { bytes, allowed })
 }

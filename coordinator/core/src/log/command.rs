@@ -19,7 +19,7 @@ pub struct Terms {
     /// How long the primary may be silent before a witness votes for another one.
     pub suspicion: Duration,
     pub mode: Mode,
-    /// How many bytes of WAL a standby may lack and still be in the succession.
+    /// How many bytes of WAL a standby may lack when it joins the succession.
     pub max_promotion_lag: u64,
     #[serde(default)]
     pub policy: Policy,
@@ -34,6 +34,23 @@ impl Default for Terms {
             max_promotion_lag: 16 << 20,
             policy: Policy::Block,
         }
+    }
+}
+
+impl Terms {
+    /// The terms of a new group with this mode and ttl. The suspicion exceeds the ttl by the default difference.
+    pub fn of_new_group(mode: Mode, ttl: Option<Duration>) -> Terms {
+        let default = Terms::default();
+        let grace = default.suspicion.saturating_sub(default.ttl);
+        let ttl = ttl.unwrap_or(default.ttl);
+        let policy = if mode.rpo().is_some() { Policy::Proceed } else { default.policy };
+        Terms { ttl, suspicion: ttl.saturating_add(grace), mode, policy, ..default }
+    }
+
+    /// How many bytes of WAL a member of the succession may lack. Without this hysteresis, the succession would change
+    /// with each burst of writes.
+    pub fn most_lag(&self) -> u64 {
+        self.max_promotion_lag.saturating_mul(2)
     }
 }
 

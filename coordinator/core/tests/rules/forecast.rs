@@ -2,8 +2,10 @@
 //! back.
 
 use super::*;
+use regent_core::budget::{Standby, first_commit};
 use regent_core::ids::Lsn;
 use regent_core::leader::forecast::{TooFar, forecast, pause, too_far};
+use regent_core::log::command::Terms;
 use regent_core::log::replication::{Mode, Policy};
 use std::time::Duration;
 
@@ -106,7 +108,7 @@ fn the_forecast_includes_the_wait_for_a_confirming_standby() {
         assert_eq!(foretold(mode, policy, heard), expected, "{mode} {policy} {heard:?}");
     }
     // With a connection that has a login already.
-    let expected = (alone.0 + Duration::from_millis(3 * 140 / 2).as_millis(), false);
+    let expected = (alone.0 + Duration::from_millis(2 * 140).as_millis(), false);
     assert_eq!(
         foretold_by(sync, Policy::Block, &all, |report| report.connected = vec![instance("b")]),
         expected
@@ -123,6 +125,22 @@ fn the_forecast_includes_the_wait_for_a_confirming_standby() {
         let found = foretold_with(sync, Policy::Block, &all, written, wal_segment);
         assert_eq!(found, expected, "{written} bytes in files of {wal_segment:?}");
     }
+}
+
+/// Rule 3 of `log/replication.rs`. In `sync 1` no standby follows the heir.
+#[test]
+fn a_first_commit_waits_for_all_that_follow_or_else_for_the_nearest() {
+    let terms = Terms { mode: Mode::Quorum { count: 1 }, ..Terms::default() };
+    for (follow, expected) in [([false; 3], 10), ([false, true, false], 20), ([true; 3], 30)] {
+        let standbys = [10, 20, 30].into_iter().zip(follow);
+        let standbys =
+            standbys.map(|(ms, follows)| Standby { confirms_after: Duration::from_millis(ms), follows });
+        assert_eq!(
+            first_commit(&terms, &standbys.collect::<Vec<_>>()),
+            Some(Duration::from_millis(expected))
+        );
+    }
+    assert_eq!(first_commit(&terms, &[]), None);
 }
 
 /// Only then it is promoted.

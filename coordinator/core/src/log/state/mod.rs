@@ -297,7 +297,7 @@ impl State {
     }
 }
 
-fn check_terms(terms: &Terms) -> Result<(), Rejected> {
+pub fn check_terms(terms: &Terms) -> Result<(), Rejected> {
     if !TTL_RANGE.contains(&terms.ttl) {
         return Err(Rejected::BadTerms(format!(
             "ttl must be between {} and {} ms, got {} ms",
