@@ -228,6 +228,9 @@ fn the_status() {
             over: true,
         }),
         problems: Some(v1::Problems { problems: vec![slow_disk] }),
+        round_trips: Some(v1::RoundTrips {
+            round_trips: vec![v1::RoundTrip { instance: "east".into(), witness: 2, rtt_us: 60_400 }],
+        }),
     };
     let node = v1::NodeStatus {
         id: 1,

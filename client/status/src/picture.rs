@@ -14,13 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The most problems of one kind in a picture. A lost region has several in each group, which must not hide a rare one.
 const OF_A_KIND: usize = 5;
 
-/// What an agent in one region has measured to a witness in another one.
-pub struct RoundTrip {
-    pub from: RegionName,
-    pub to: RegionName,
-    pub us: u32,
-}
-
 /// The cluster, with one short row for each group.
 #[derive(Debug, Serialize)]
 pub struct Picture {
@@ -76,7 +69,7 @@ pub struct GroupPicture {
 }
 
 impl Picture {
-    pub fn of(status: &Status, round_trips: Vec<RoundTrip>, is_cut_off: bool, now_unix_ms: u64) -> Picture {
+    pub fn of(status: &Status, is_cut_off: bool, now_unix_ms: u64) -> Picture {
         let mut problems = problems::all(status);
         // Causes come before what they mean for each group.
         problems.sort_by_key(|problem| (problem.degree == Degree::Note, problem.group.is_some()));
@@ -101,7 +94,7 @@ impl Picture {
             problems_left_out: all - problems.len(),
             problems: problems.into_iter().map(Into::into).collect(),
             nodes: status.nodes.iter().map(Into::into).collect(),
-            links: links(&regions, round_trips),
+            links: links(&regions, status),
             regions,
             groups: status.groups.iter().map(row).collect(),
         }
@@ -140,18 +133,14 @@ fn regions(status: &Status) -> Vec<Region> {
     regions.collect()
 }
 
-fn links(regions: &[Region], round_trips: Vec<RoundTrip>) -> Vec<Link> {
-    let mut measured: BTreeMap<(RegionName, RegionName), Vec<u32>> = BTreeMap::new();
-    for RoundTrip { from, to, us } in round_trips {
-        measured.entry(if from < to { (from, to) } else { (to, from) }).or_default().push(us);
-    }
+fn links(regions: &[Region], status: &Status) -> Vec<Link> {
+    let medians = status.round_trips();
     let mut links = Vec::new();
     for (index, one) in regions.iter().enumerate() {
         for other in &regions[index + 1..] {
             let (from, to) = (one.name.clone(), other.name.clone());
-            let mut values = measured.remove(&(from.clone(), to.clone())).unwrap_or_default();
-            values.sort_unstable();
-            links.push(Link { from, to, round_trip_us: values.get(values.len() / 2).copied() });
+            let round_trip_us = medians.get(&(from.clone(), to.clone())).copied();
+            links.push(Link { from, to, round_trip_us });
         }
     }
     links

@@ -45,6 +45,7 @@ impl Column {
 
 #[derive(Debug)]
 pub struct Table {
+    heads: Vec<String>,
     columns: Vec<Column>,
     rows: Vec<Vec<(String, Tone)>>,
 }
@@ -55,7 +56,17 @@ const SHORTEST: usize = 8;
 
 impl Table {
     pub fn new(columns: &[Column]) -> Table {
-        Table { columns: columns.to_vec(), rows: Vec::new() }
+        let heads = columns.iter().map(|column| column.head.to_owned()).collect();
+        Table { heads, columns: columns.to_vec(), rows: Vec::new() }
+    }
+
+    /// A table whose heads are data. Each has whether its column is aligned to the right.
+    pub fn with_heads(heads: &[(String, bool)]) -> Table {
+        Table {
+            heads: heads.iter().map(|(head, _)| clean(head).into_owned()).collect(),
+            columns: heads.iter().map(|(_, right)| Column { head: "", right: *right, goes: 0 }).collect(),
+            rows: Vec::new(),
+        }
     }
 
     pub fn row(&mut self, cells: impl IntoIterator<Item = (String, Tone)>) {
@@ -69,7 +80,7 @@ impl Table {
         if let Some(width) = width {
             self.narrow(&mut widths, width);
         }
-        let heads = self.columns.iter().map(|column| (column.head.to_owned(), Tone::Head)).collect();
+        let heads = self.heads.iter().map(|head| (head.clone(), Tone::Head)).collect();
         let mut text = String::new();
         for row in std::iter::once(&heads).chain(&self.rows) {
             text.push_str(&self.line(row, &widths, colour));
@@ -81,11 +92,7 @@ impl Table {
     /// The width of each column; `None` once it is dropped.
     fn widths(&self) -> Vec<Option<usize>> {
         let cell = |index: usize| self.rows.iter().map(move |row| row[index].0.width()).max().unwrap_or(0);
-        self.columns
-            .iter()
-            .enumerate()
-            .map(|(index, column)| Some(cell(index).max(column.head.len())))
-            .collect()
+        self.heads.iter().enumerate().map(|(index, head)| Some(cell(index).max(head.width()))).collect()
     }
 
     fn narrow(&self, widths: &mut [Option<usize>], limit: usize) {

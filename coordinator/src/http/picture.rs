@@ -2,14 +2,13 @@
 //! without one. The details of a group are made when a viewer asks.
 
 use crate::clock;
-use crate::node::{Handle, Knowledge, Stopping};
+use crate::node::{Handle, Stopping};
 use crate::rpc::status::{STATUS_PART, status};
 use bytes::Bytes;
 use regent_core::ids::GroupName;
-use regent_core::time::Time;
-use regent_proto::api::{History, Status};
+use regent_proto::api::History;
 use regent_proto::http::{Answer, StatusCode, document, text};
-use regent_status::picture::{GroupPicture, Picture, RoundTrip};
+use regent_status::picture::{GroupPicture, Picture};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -66,34 +65,11 @@ async fn draw(node: &Handle) -> Result<Picture, Stopping> {
             (status(knowledge, &[], now), state.groups.keys().cloned().collect::<Vec<_>>(), is_cut_off)
         })
         .await?;
-    let mut round_trips = Vec::new();
     for part in names.chunks(STATUS_PART).map(<[GroupName]>::to_vec) {
-        let (mut seen, mut measured) = node.ask(move |knowledge, now| look_at(knowledge, &part, now)).await?;
+        let mut seen = node.ask(move |knowledge, now| status(knowledge, &part, now)).await?;
         whole.groups.append(&mut seen.groups);
-        round_trips.append(&mut measured);
     }
-    Ok(Picture::of(&whole, round_trips, is_cut_off, clock::unix_ms()))
-}
-
-/// The groups, and the round trips that their agents have measured to the witnesses.
-fn look_at(knowledge: &Knowledge, groups: &[GroupName], now: Time) -> (Status, Vec<RoundTrip>) {
-    let (state, mut round_trips) = (knowledge.state(), Vec::new());
-    for group in groups.iter().filter_map(|name| state.groups.get(name)) {
-        for standing in knowledge.view.group(&group.name).standings(group, now) {
-            for (instance, rtt_us) in standing.hears.iter().filter(|(_, rtt_us)| *rtt_us > 0) {
-                if let Some((from, to)) =
-                    group.instances.get(instance).zip(state.nodes.get(&standing.witness))
-                {
-                    round_trips.push(RoundTrip {
-                        from: from.region.clone(),
-                        to: to.region.clone(),
-                        us: *rtt_us,
-                    });
-                }
-            }
-        }
-    }
-    (status(knowledge, groups, now), round_trips)
+    Ok(Picture::of(&whole, is_cut_off, clock::unix_ms()))
 }
 
 pub async fn group(node: &Handle, name: GroupName) -> Answer {

@@ -11,7 +11,7 @@ use regent_core::log::state::{Group, State};
 use regent_core::message::{KernelFence, Standing};
 use regent_core::status::{millis_until, troubles};
 use regent_core::time::Time;
-use regent_proto::api::{Forecast, GroupStatus, InstanceStatus, NodeStatus, Status, Switching};
+use regent_proto::api::{Forecast, GroupStatus, InstanceStatus, NodeStatus, RoundTrip, Status, Switching};
 use std::time::Duration;
 
 /// The main loop answers for so many groups at a time. In between it renews leases.
@@ -60,6 +60,19 @@ fn nodes(knowledge: &Knowledge, neighbours: &Neighbours, now: Time) -> Vec<NodeS
     neighbours.members.iter().map(describe).collect()
 }
 
+/// What the agents of a group have measured. They report zero until then.
+fn round_trips<'a>(group: &'a Group, view: &'a GroupView, now: Time) -> impl Iterator<Item = RoundTrip> + 'a {
+    view.standings(group, now).flat_map(|standing| {
+        let measured = standing.hears.iter().filter(|(_, rtt_us)| *rtt_us > 0);
+        let witness = standing.witness;
+        measured.map(move |(instance, rtt_us)| RoundTrip {
+            instance: instance.clone(),
+            witness,
+            rtt_us: *rtt_us,
+        })
+    })
+}
+
 /// The time until then, in milliseconds. Negative if it has passed.
 fn from_now(unix_ms: u64) -> i64 {
     millis_until(unix_ms, clock::unix_ms())
@@ -92,6 +105,7 @@ impl Look<'_> {
             troubles: troubles(&problems),
             switching: self.view().switching().map(|known| self.switching(known)),
             problems,
+            round_trips: Some(round_trips(self.group, self.view(), self.now).collect()),
         }
     }
 

@@ -11,4 +11,6 @@ pub use request::{
     Consistency, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms,
     PrimaryQuery, Removal, Restart, Switchover, SwitchoverOrder, WatchQuery,
 };
-pub use status::{Forecast, GroupStatus, InstanceStatus, NodeStatus, Protection, Status, Switching};
+pub use status::{
+    Forecast, GroupStatus, InstanceStatus, NodeStatus, Protection, RoundTrip, Status, Switching,
+};

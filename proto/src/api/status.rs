@@ -4,6 +4,7 @@ use regent_core::ids::{Epoch, InstanceName, NodeId, Position, RegionName};
 use regent_core::log::state::Group;
 use regent_core::message::{Role, Step};
 use regent_core::status::{NodeState, Problem};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The cluster as one node sees it.
@@ -22,6 +23,27 @@ pub struct Status {
     pub drained: Vec<RegionName>,
     /// What is wrong with the nodes. Each group has its own problems.
     pub problems: Vec<Problem>,
+}
+
+impl Status {
+    pub fn region_of(&self, node: NodeId) -> Option<&RegionName> {
+        self.nodes.iter().find(|status| status.id == node).map(|status| &status.region)
+    }
+
+    /// The median of all round trips between two regions, in microseconds. The lower name comes first in a key.
+    pub fn round_trips(&self) -> BTreeMap<(RegionName, RegionName), u32> {
+        let mut measured: BTreeMap<(RegionName, RegionName), Vec<u32>> = BTreeMap::new();
+        for status in &self.groups {
+            for trip in status.round_trips.iter().flatten() {
+                let Some(instance) = status.group.instances.get(&trip.instance) else { continue };
+                let Some(region) = self.region_of(trip.witness) else { continue };
+                let pair = (region.min(&instance.region).clone(), region.max(&instance.region).clone());
+                measured.entry(pair).or_default().push(trip.rtt_us);
+            }
+        }
+        measured.values_mut().for_each(|values| values.sort_unstable());
+        measured.into_iter().map(|(pair, values)| (pair, values[values.len() / 2])).collect()
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -54,7 +76,7 @@ pub struct Protection {
     /// With `optional`: the peers that have connected without TLS in the last day, as texts for people.
     pub plain: Vec<String>,
     /// See [`Tls::expiring_callers`](crate::transport::Tls::expiring_callers).
-    pub expiring_callers: std::collections::BTreeMap<String, u64>,
+    pub expiring_callers: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -78,6 +100,15 @@ pub struct GroupStatus {
     pub switching: Option<Switching>,
     /// What is wrong in the group. A missing Raft leader is among them, and in those of the nodes.
     pub problems: Vec<Problem>,
+    /// What the agents have measured. `None` if the answering node is of an earlier release.
+    pub round_trips: Option<Vec<RoundTrip>>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RoundTrip {
+    pub instance: InstanceName,
+    pub witness: NodeId,
+    pub rtt_us: u32,
 }
 
 /// A switchover, as the answering node has heard of it.

@@ -4,7 +4,7 @@ use super::answer::millis;
 use super::field::{ConvertError, epoch, filled, name, node, nodes, required};
 use super::problem::{self, wire_problems};
 use super::vote::role;
-use crate::api::{Forecast, GroupStatus, InstanceStatus, NodeStatus, Status, Switching};
+use crate::api::{Forecast, GroupStatus, InstanceStatus, NodeStatus, RoundTrip, Status, Switching};
 use crate::v1;
 use regent_core::ids::{InstanceName, NodeId, RegionName};
 use regent_core::log::level::Level;
@@ -111,6 +111,9 @@ impl From<GroupStatus> for v1::GroupStatus {
             forecast: status.forecast.map(Into::into),
             troubles: status.troubles,
             switching: status.switching.map(Into::into),
+            round_trips: status
+                .round_trips
+                .map(|trips| v1::RoundTrips { round_trips: trips.into_iter().map(Into::into).collect() }),
             problems: wire_problems(status.problems),
         }
     }
@@ -134,12 +137,27 @@ impl TryFrom<v1::GroupStatus> for GroupStatus {
                 .map(|switching| Switching::try_from(switching).map_err(|error| error.within("switching")))
                 .transpose()?,
             problems: Vec::new(),
+            round_trips: status.round_trips.map(|trips| all("round_trips", trips.round_trips)).transpose()?,
         };
         converted.problems = match status.problems {
             Some(known) => problem::problems("problems", known)?,
             None => problem::of_texts(&converted),
         };
         Ok(converted)
+    }
+}
+
+impl From<RoundTrip> for v1::RoundTrip {
+    fn from(trip: RoundTrip) -> v1::RoundTrip {
+        v1::RoundTrip { instance: trip.instance.into(), witness: trip.witness.0, rtt_us: trip.rtt_us }
+    }
+}
+
+impl TryFrom<v1::RoundTrip> for RoundTrip {
+    type Error = ConvertError;
+    fn try_from(wire: v1::RoundTrip) -> Result<RoundTrip, ConvertError> {
+        let (instance, witness) = (name("instance", wire.instance)?, node("witness", wire.witness)?);
+        Ok(RoundTrip { instance, witness, rtt_us: wire.rtt_us })
     }
 }
 
