@@ -39,23 +39,39 @@ fn the_core_depends_on_serde_and_thiserror_alone() {
 
 #[test]
 fn crates_depend_downwards_only() {
-    let allowed: [(&str, &[&str]); 15] = [
+    let allowed: [(&str, &[&str]); 16] = [
         ("regent-core", &[]),
         ("regent-proto", &["regent-core"]),
         ("regent-config", &["regent-core"]),
         ("regent-coordinator", &["regent-config", "regent-core", "regent-proto", "regent-status"]),
         ("regent-client", &["regent-core", "regent-proto"]),
         ("regent-pki", &["regent-core", "regent-proto"]),
+        ("regent-plan", &["regent-config", "regent-core"]),
         ("regent-status", &["regent-core", "regent-proto"]),
         (
             "regent-command",
-            &["regent-config", "regent-core", "regent-proto", "regent-client", "regent-pki", "regent-status"],
+            &[
+                "regent-config",
+                "regent-core",
+                "regent-proto",
+                "regent-client",
+                "regent-pki",
+                "regent-plan",
+                "regent-status",
+            ],
         ),
         ("regent-gate", &["regent-core"]),
         ("regent-agent", &["regent-config", "regent-core", "regent-proto", "regent-client", "regent-gate"]),
         (
             "regent-fuzz",
-            &["regent-agent", "regent-coordinator", "regent-core", "regent-gate", "regent-proto"],
+            &[
+                "regent-agent",
+                "regent-coordinator",
+                "regent-core",
+                "regent-gate",
+                "regent-plan",
+                "regent-proto",
+            ],
         ),
         ("regent-world", &["regent-core"]),
         ("regent-model", &["regent-core"]),
@@ -272,7 +288,7 @@ fn the_core_knows_no_clock_no_chance_and_no_hash_order() {
         "UdpSocket",
         "ToSocketAddrs",
     ];
-    for dir in ["coordinator/core/src", "chaos/world/src"] {
+    for dir in ["coordinator/core/src", "chaos/world/src", "client/plan/src"] {
         let hits = lines_with(dir, &words, &[]);
         assert!(hits.is_empty(), "{}", hits.join("\n"));
     }

@@ -19,7 +19,7 @@ pub(crate) fn parse(name: &str, bytes: &[u8]) -> Result<Value, Vec<Problem>> {
 }
 
 /// The text of a file, by its byte-order mark. Without one it is UTF-8.
-fn decode(bytes: &[u8]) -> String {
+pub fn decode(bytes: &[u8]) -> String {
     let wide = |number: fn([u8; 2]) -> u16| {
         let units: Vec<u16> = bytes[2..].chunks_exact(2).map(|pair| number([pair[0], pair[1]])).collect();
         String::from_utf16_lossy(&units)

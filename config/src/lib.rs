@@ -15,8 +15,9 @@ mod value;
 pub mod variables;
 
 pub use fields::{address, addresses, list, optional_address, parameters, parse_bytes, parse_socket, socket};
+pub use file::decode;
 pub use http::HttpListen;
-pub use problem::{Places, Problem, Problems};
+pub use problem::{Places, Problem, Problems, nearest};
 
 use read::{What, Wrong};
 use serde::de::DeserializeOwned;

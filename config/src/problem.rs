@@ -74,7 +74,7 @@ pub(crate) fn key(path: &str) -> String {
 }
 
 /// The known name that this one was probably meant to be.
-pub(crate) fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     /// Above this similarity, a name is a slip of the other: `prot` and `port` have 0.75.
     const SLIP: f64 = 0.7;
     let rated = known.into_iter().map(|one| (strsim::normalized_damerau_levenshtein(name, one), one));

@@ -5,6 +5,7 @@
 //! for as long as you like, and finds its way by the code that an input reaches (`libfuzzer/`).
 
 mod lease_file;
+mod plan;
 mod wire;
 
 /// Something that reads bytes.
@@ -16,7 +17,7 @@ pub struct Target {
 }
 
 /// All targets. `libfuzzer/Cargo.toml` has the same names.
-pub const TARGETS: [Target; 10] = [
+pub const TARGETS: [Target; 11] = [
     Target { name: "wire", read: wire::messages },
     Target { name: "certificates", read: regent_proto::transport::fuzz::certificates },
     Target { name: "store", read: regent_coordinator::fuzz::store },
@@ -27,6 +28,7 @@ pub const TARGETS: [Target; 10] = [
     Target { name: "agent_configuration", read: regent_agent::fuzz::configuration },
     Target { name: "postgres", read: regent_agent::fuzz::postgres },
     Target { name: "lease_file", read: lease_file::open },
+    Target { name: "plan", read: plan::files },
 ];
 
 /// Runs the target of this name.

@@ -16,6 +16,7 @@ mod locked_out;
 mod lost;
 mod modes;
 mod moved;
+mod planned;
 mod rejoined;
 mod restarted;
 mod role;

@@ -3,6 +3,7 @@
 mod browser;
 mod haproxy;
 mod page;
+mod plan;
 mod prometheus;
 
 use std::time::Duration;

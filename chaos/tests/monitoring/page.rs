@@ -13,11 +13,11 @@ use serde_json::json;
 use super::browser::Browser;
 use super::{HOME, cluster};
 
-const DESK: (u32, &str) = (1200, "light");
-const PHONE: (u32, &str) = (375, "dark");
+pub const DESK: (u32, &str) = (1200, "light");
+pub const PHONE: (u32, &str) = (375, "dark");
 
 /// Shows the page with that width and those colours. Only tables may have to be scrolled sideways.
-async fn look(browser: &Browser, name: &str, (width, scheme): (u32, &str)) -> anyhow::Result<()> {
+pub async fn look(browser: &Browser, name: &str, (width, scheme): (u32, &str)) -> anyhow::Result<()> {
     let screen = json!({ "width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false });
     browser.call("Emulation.setDeviceMetricsOverride", screen).await?;
     let media = json!({ "features": [{ "name": "prefers-color-scheme", "value": scheme }] });

@@ -11,6 +11,7 @@
 //! | what can go wrong | `faults`, `schedule`, `profile`, `topology` |
 //! | what must hold nevertheless | [`invariants`], one file a theorem |
 //! | what a run is | `run`, `recovery`, `shrink` |
+//! | how a design of `regent plan` loses a region | `rehearsal` |
 //! | how a script is played, and its transcript written | `script`, `status`, `words` |
 //!
 //! [`run`] finds errors. The seed alone determines the topology, the faults and everything that is left to
@@ -42,6 +43,7 @@ mod queue;
 mod raft;
 mod reads;
 mod recovery;
+mod rehearsal;
 mod run;
 mod schedule;
 mod script;
@@ -60,6 +62,7 @@ pub use invariants::{Theorem, Violation};
 pub use links::Weather;
 pub use postgres::duration as task_duration_ns;
 pub use profile::{Class, Plan, Profile};
+pub use rehearsal::{Rehearsal, Rehearsed};
 pub use run::{Run, faults_of, numbers_of, replay, run, trace};
 pub use script::play;
 pub use shrink::{fewest as shrink_by, shrink};

@@ -71,7 +71,7 @@ pub fn faults_of(seed: u64, profile: &Profile) -> Vec<Planned> {
 
 /// Independent random numbers for each purpose. Leaving out a fault changes neither the other faults nor the
 /// world.
-fn stream(seed: u64, purpose: u64) -> Chance {
+pub(crate) fn stream(seed: u64, purpose: u64) -> Chance {
     Chance::new(Chance::new(seed.wrapping_mul(4).wrapping_add(purpose)).next())
 }
 
@@ -109,7 +109,7 @@ fn play(seed: u64, profile: &Profile, only: Option<&[Planned]>, traced: bool) ->
     }
 }
 
-fn build(world: &mut World, topology: &Topology) {
+pub(crate) fn build(world: &mut World, topology: &Topology) {
     world.links.set_distances(topology.distances.clone());
     for clock in &topology.nodes {
         world.add_node(*clock);
@@ -124,13 +124,14 @@ fn build(world: &mut World, topology: &Topology) {
     for (number, plan) in topology.groups.iter().enumerate() {
         let group = GroupName::new(format!("g{}", number + 1)).expect("a letter and a number");
         let (terms, electorate) = (plan.terms.clone(), plan.electorate.clone());
-        world.propose(0, Command::CreateGroup { group: group.clone(), terms, electorate, first: None });
-        let index = world.add_group_name(group);
-        let mut hosts = Vec::new();
         let name = |place: usize| {
             let letter = crate::build::region_name(plan.instances[place].0);
             InstanceName::new(format!("{letter}{}{}", number + 1, place + 1)).expect("letters and numbers")
         };
+        let first = plan.first.map(name);
+        world.propose(0, Command::CreateGroup { group: group.clone(), terms, electorate, first });
+        let index = world.add_group_name(group);
+        let mut hosts = Vec::new();
         for (place, (region, clock)) in plan.instances.iter().enumerate() {
             let (priority, through) = plan.tags.get(place).copied().unwrap_or_default();
             let tags = Tags { priority, replicate_from: through.map(name), ..Tags::default() };
@@ -146,7 +147,7 @@ fn build(world: &mut World, topology: &Topology) {
 
 /// Lets time pass until all groups have a primary and all standbys stream. Returns whether there is no
 /// violation.
-fn settles(world: &mut World) -> bool {
+pub(crate) fn settles(world: &mut World) -> bool {
     let end = world.now + SETTLES;
     let ready = |world: &World| {
         (0..world.groups.len()).all(|group| {

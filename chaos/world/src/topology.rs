@@ -22,6 +22,8 @@ pub struct GroupPlan {
     pub tags: Vec<(u32, Option<usize>)>,
     /// The region of each client, and the pause between two writes.
     pub clients: Vec<(usize, u64)>,
+    /// The number of the first primary. Without it the Raft leader chooses one.
+    pub first: Option<usize>,
 }
 
 pub struct Topology {
@@ -70,7 +72,7 @@ fn distances(chance: &mut Chance, regions: usize, (nearest_ms, farthest_ms): (u6
     distances
 }
 
-fn clock(chance: &mut Chance) -> Clock {
+pub fn clock(chance: &mut Chance) -> Clock {
     let ppm = match chance.below(4) {
         0 => -DRIFT,
         1 => DRIFT,
@@ -127,7 +129,7 @@ fn group(chance: &mut Chance, profile: &Profile, regions: usize, farthest_ms: u6
         terms.policy = chance.of(&[Policy::Degrade, Policy::Proceed, Policy::Block, Policy::Block]);
     }
     let tags = if profile.tags { tags(chance, instances.len()) } else { Vec::new() };
-    GroupPlan { terms, electorate, instances, tags, clients }
+    GroupPlan { terms, electorate, instances, tags, clients, first: None }
 }
 
 /// Half of the instances receive through another instance. That may be the primary, a lost instance, or part

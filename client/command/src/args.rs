@@ -1,6 +1,7 @@
 //! The command line.
 
 use super::pki::PkiCommand;
+use super::plan::PlanArgs;
 use super::planned_change::Confirmation;
 use super::print::Format;
 use clap::{Parser, Subcommand};
@@ -19,8 +20,8 @@ use std::time::Duration;
 const EXIT_CODES: &str = "Exit codes:
   0  done; for `status`: no problem
   1  the answer is bad: `status` found a problem, `primary` no primary, `replicas` no standby,
-     after `switchover` another instance is primary than the one that was asked for, or
-     `config --restart` could not restart an instance
+     after `switchover` another instance is primary than the one that was asked for,
+     `config --restart` could not restart an instance, or `plan` finds an aim missed
   2  the command line or its input is wrong
   3  there is no such group, instance, node or epoch
   4  no node could be reached, none was able to answer, or none accepts your certificate;
@@ -167,6 +168,8 @@ pub enum Command {
         #[arg(long = "config", value_name = "FILE")]
         configs: Vec<PathBuf>,
     },
+    /// Says what a design costs, how long it is down and what it loses. Only --from-cluster asks a node.
+    Plan(PlanArgs),
     /// Moves the primary of a group. Commits wait meanwhile, and none is lost.
     Switchover {
         /// The group.

@@ -7,7 +7,7 @@ use super::args::{
 use super::exit::Exit;
 use super::planned_change::PlannedChange;
 use super::print::{Failure, Format, Session};
-use super::{changes, config, drain, explain, maintenance, pki, recreate, report, restart, status};
+use super::{changes, config, drain, explain, maintenance, pki, plan, recreate, report, restart, status};
 use futures::StreamExt;
 use regent_client::{Client, Options, Tls};
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
@@ -31,8 +31,13 @@ struct Run<'a, 'b> {
 }
 
 pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
-    if let Command::Pki(command) = args.command {
-        return pki::run(command, args.output, session);
+    // These need no node.
+    match args.command {
+        Command::Pki(command) => return pki::run(command, args.output, session),
+        Command::Plan(options) if !options.from_cluster => {
+            return plan::run(options, None, args.output, session).await;
+        }
+        _ => {}
     }
     let options = Options { timeout: args.timeout, ..Options::default() };
     let endpoints = args.nodes();
@@ -75,6 +80,7 @@ pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
             explain::explain(&each_node()?, run.format, run.session, &group, epoch.map(Epoch)).await
         }
         Command::Report { .. } => Ok(Exit::Ok), // it has run already
+        Command::Plan(options) => plan::run(options, Some(&run.client), run.format, run.session).await,
         Command::Primary { group, local, decided } => run.primary(&group, local, decided).await,
         Command::Replicas { group } => run.replicas(&group).await,
         Command::Watch { groups, decided } => run.watch(groups, decided).await,

@@ -10,6 +10,7 @@ mod explain;
 mod maintenance;
 mod moment;
 mod pki;
+mod plan;
 mod planned_change;
 mod print;
 mod recreate;

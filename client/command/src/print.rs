@@ -3,6 +3,7 @@
 use super::exit::{Exit, exit_for};
 use clap::ValueEnum;
 use regent_client::Error;
+use regent_config::Problems;
 use regent_config::variables::strangers;
 use regent_status::Terminal;
 use regent_status::words::clean;
@@ -50,6 +51,9 @@ pub enum Failure {
     /// The input is invalid, or there is no terminal to ask a question on.
     #[error("{0}")]
     Usage(String),
+    /// Everything that is wrong with a file, a line each.
+    #[error("{0}")]
+    File(#[from] Problems),
     /// The request cannot be carried out as things stand, or was not confirmed.
     #[error("{0}")]
     Refused(String),
@@ -136,13 +140,13 @@ impl Session<'_> {
         Ok(writeln!(self.err, "{text}")?)
     }
 
-    /// Prints an error in one line. Returns the exit code for its kind.
+    /// Prints an error, in one line for each thing that is wrong. Returns the exit code for its kind.
     pub(super) fn failed(&mut self, failure: &Failure) -> Exit {
         let exit = match failure {
             // The reader has closed the pipe, as in `regent status | head -1`. This is no error.
             Failure::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => return Exit::Ok,
             Failure::Output(_) => Exit::Unwell,
-            Failure::Usage(_) => Exit::Usage,
+            Failure::Usage(_) | Failure::File(_) => Exit::Usage,
             Failure::Refused(_) => Exit::Refused,
             Failure::Call(error) => exit_for(error),
         };
@@ -162,8 +166,14 @@ impl Session<'_> {
             _ => None,
         };
         let misspelt = misspelt.map_or_else(String::new, |names| format!("; {}", clean(&names)));
+        let lines = match failure {
+            Failure::File(problems) => problems.0.iter().map(ToString::to_string).collect(),
+            _ => vec![failure.to_string()],
+        };
         // If the error cannot be printed, the exit code still reports it.
-        let _ = writeln!(self.err, "regent: {}{hint}{misspelt}", clean(&failure.to_string()));
+        for line in lines {
+            let _ = writeln!(self.err, "regent: {}{hint}{misspelt}", clean(&line));
+        }
         exit
     }
 

@@ -25,6 +25,8 @@ mod groups;
 mod maintenance;
 #[path = "command/pki.rs"]
 mod pki;
+#[path = "command/plan.rs"]
+mod plan;
 #[path = "command/reading.rs"]
 mod reading;
 #[path = "command/report.rs"]

@@ -1,0 +1,202 @@
+//! `regent plan`: its options, its files, and its tables. The crate `regent-plan` calculates.
+
+mod cluster;
+
+use super::commands::{Outcome, now_unix_ms};
+use super::exit::Exit;
+use super::print::{Failure, Format, Session};
+use regent_client::Client;
+use regent_plan::tables::{self, Mark, Section};
+use regent_plan::{Data, Design, EXAMPLE, Plan, file, page, plan, what_if};
+use regent_status::table::{Table, Tone, painted};
+use regent_status::words::{clean, time};
+use serde::Serialize;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+/// A design of a thousand groups has a tenth of this.
+const LARGEST_FILE: u64 = 4 << 20;
+
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Plan")]
+pub struct PlanArgs {
+    /// The designs, a column each. With --from-cluster: one file with the cloud, sizes and aims.
+    #[arg(value_name = "FILE", required_unless_present_any = ["from_cluster", "example", "data"])]
+    files: Vec<PathBuf>,
+    /// Show one design in each mode, a column each.
+    #[arg(long)]
+    compare: bool,
+    /// 'lose REGION[, REGION]', 'cut REGION REGION', 'writes 10x', 'add REGION' or 'mode sync 1'. May be repeated.
+    #[arg(long, value_name = "WORDS")]
+    what_if: Vec<String>,
+    /// Plan for the cluster at --endpoints, with the distances that its agents measure.
+    #[arg(long)]
+    pub from_cluster: bool,
+    /// Print the file that describes the cluster.
+    #[arg(long, requires = "from_cluster", conflicts_with_all = ["compare", "what_if", "html"])]
+    write: bool,
+    /// Your own prices, as `--data prices` prints them. Each row replaces a shipped one.
+    #[arg(long, value_name = "FILE")]
+    prices: Option<PathBuf>,
+    /// Your own round trips, as `--data rtt` prints them. Each row replaces a shipped one.
+    #[arg(long, value_name = "FILE")]
+    rtt: Option<PathBuf>,
+    /// Also write the answer as one page, with a map.
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
+    /// Print the data as CSV, with the date and the source of each row.
+    #[arg(long, value_enum, conflicts_with_all = ["files", "compare", "what_if", "from_cluster", "html"])]
+    data: Option<Dataset>,
+    /// Print a file to begin with.
+    #[arg(long, conflicts_with_all = ["files", "compare", "what_if", "from_cluster", "html", "data", "prices", "rtt"])]
+    example: bool,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum Dataset {
+    Prices,
+    Rtt,
+}
+
+#[derive(Serialize)]
+struct Answer<'a> {
+    designs: &'a [Plan],
+}
+
+/// `client` is there for `--from-cluster`.
+pub async fn run(
+    args: PlanArgs,
+    client: Option<&Client>,
+    format: Format,
+    session: &mut Session<'_>,
+) -> Outcome {
+    args.check(format)?;
+    let mut data = Data::shipped();
+    if let Some(path) = &args.rtt {
+        data.add_round_trips(&path.display().to_string(), &read(path)?)?;
+    }
+    if let Some(path) = &args.prices {
+        data.add_prices(&path.display().to_string(), &read(path)?)?;
+    }
+    let text = match args.data {
+        Some(Dataset::Prices) => data.prices_as_csv(),
+        Some(Dataset::Rtt) => data.round_trips_as_csv(),
+        None if args.example => EXAMPLE.to_owned(),
+        None => {
+            let designs = designs(&args, &data, client, session).await?;
+            if !args.write {
+                return answer(&args, &data, &designs, format, session);
+            }
+            file::write(&designs[0])
+        }
+    };
+    session.write(&text)?;
+    Ok(Exit::Ok)
+}
+
+impl PlanArgs {
+    fn check(&self, format: Format) -> Result<(), Failure> {
+        let inputs: Vec<PathBuf> = self
+            .files
+            .iter()
+            .chain(&self.prices)
+            .chain(&self.rtt)
+            .flat_map(|path| path.canonicalize())
+            .collect();
+        let wrong = if self.files.len() > 1 && (self.compare || self.from_cluster) {
+            "--compare and --from-cluster take one file. Several files are compared without an option"
+        } else if format != Format::Table && (self.write || self.example || self.data.is_some()) {
+            "--write, --example and --data print a file in its own format: leave out --output"
+        } else if self.html.iter().flat_map(|path| path.canonicalize()).any(|page| inputs.contains(&page)) {
+            "--html names a file that the plan reads: give the page another name"
+        } else {
+            return Ok(());
+        };
+        Err(Failure::Usage(wrong.to_owned()))
+    }
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
+    match std::fs::File::open(path).and_then(|file| file.take(LARGEST_FILE + 1).read_to_end(&mut bytes)) {
+        Ok(length) if length as u64 <= LARGEST_FILE => Ok(bytes),
+        Ok(_) => {
+            Err(Failure::Usage(format!("{} is larger than 4 MiB, the limit for a plan", path.display())))
+        }
+        Err(error) => Err(Failure::Usage(format!("cannot read {}: {error}", path.display()))),
+    }
+}
+
+async fn designs(
+    args: &PlanArgs,
+    data: &Data,
+    client: Option<&Client>,
+    session: &mut Session<'_>,
+) -> Result<Vec<Design>, Failure> {
+    let running = match client {
+        Some(client) => Some(cluster::design(client, session).await?),
+        None => None,
+    };
+    let mut designs = Vec::new();
+    for path in &args.files {
+        let (name, bytes) = (path.display().to_string(), read(path)?);
+        designs.push(match &running {
+            Some(cluster) => file::read_beside(&name, &bytes, data, cluster.clone())?,
+            None => file::read(&name, &bytes, data)?,
+        });
+    }
+    if designs.is_empty() {
+        designs.extend(running);
+    }
+    for design in &mut designs {
+        let changed = what_if::apply(design, data, &args.what_if);
+        changed.map_err(|what| Failure::Usage(format!("{}: {what}", design.name)))?;
+    }
+    Ok(if args.compare { designs[0].in_each_mode() } else { designs })
+}
+
+fn answer(
+    args: &PlanArgs,
+    data: &Data,
+    designs: &[Design],
+    format: Format,
+    session: &mut Session<'_>,
+) -> Outcome {
+    let today = time(now_unix_ms());
+    let plans: Vec<Plan> =
+        designs.iter().map(|design| plan(design, data, today.get(..10).unwrap_or_default())).collect();
+    if let Some(path) = &args.html {
+        let written = std::fs::write(path, page::page(designs, &plans));
+        written.map_err(|error| {
+            Failure::Usage(format!("cannot write the page to {}: {error}", path.display()))
+        })?;
+    }
+    let colour = session.terminal.colour;
+    session.answer(format, &Answer { designs: &plans }, || text(&plans, colour))?;
+    Ok(if plans.iter().all(Plan::is_met) { Exit::Ok } else { Exit::Unwell })
+}
+
+fn text(plans: &[Plan], colour: bool) -> String {
+    let [plan] = plans else { return section(&tables::compare(plans), colour) };
+    let headlines =
+        plan.groups.iter().map(|group| painted(&tables::headline(group), Tone::Head, colour) + "\n");
+    let sections = tables::sections(plan).into_iter().map(|one| section(&one, colour));
+    std::iter::once(headlines.collect()).chain(sections).collect::<Vec<String>>().join("\n")
+}
+
+/// No cell is shortened for a narrow terminal: each of them is part of the answer.
+fn section(section: &Section, colour: bool) -> String {
+    let mut table = Table::with_heads(&section.heads);
+    for row in &section.rows {
+        table.row(row.iter().enumerate().map(|(index, cell)| {
+            let tone = match cell.mark {
+                Mark::Plain => Tone::Plain,
+                Mark::Good => Tone::Good,
+                Mark::Bad => Tone::Bad,
+            };
+            (if index == 0 { format!("  {}", cell.text) } else { cell.text.clone() }, tone)
+        }));
+    }
+    let lines = section.lines.iter().map(|line| format!("  {}\n", clean(line)));
+    table.render(None, colour) + &lines.collect::<String>()
+}

@@ -1,0 +1,159 @@
+//! What a plan says beside its numbers: the settings that the design needs, its limits, and the age of its data.
+
+use crate::course::Course;
+use crate::data::{Data, Used};
+use crate::design::{Design, distinct};
+use crate::network::Network;
+use crate::units::{count, list, ms, span};
+use regent_core::log::command::Terms;
+use regent_core::log::replication::Mode;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The default of `max_round_trip_ms` of a node.
+const USUAL_ROUND_TRIP: Duration = Duration::from_millis(150);
+/// The default of `max_slot_wal_keep_size`, in bytes.
+const WAL_KEPT: f64 = (4_u64 << 30) as f64;
+/// From "Many groups" in `docs/benchmarks.md`.
+const GROUPS_FOR_A_CORE: usize = 500;
+
+/// A file about another cloud has nothing else.
+const MOST_STRANGERS: usize = 5;
+
+/// What differs from the defaults. A group that runs has its terms already.
+pub fn settings(design: &Design, network: &Network, courses: &[&Course]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for Course { setting, .. } in courses.iter().filter(|course| course.setting.group.present.is_none()) {
+        let (group, terms, default) = (setting.group, &setting.terms, Terms::default());
+        let mut options = Vec::new();
+        if terms.mode != default.mode {
+            options.push(format!("--mode '{}' --policy {}", terms.mode, terms.policy));
+        }
+        if (terms.ttl, terms.suspicion) != (default.ttl, default.suspicion) {
+            options.push(format!(
+                "--ttl-ms {} --suspicion-ms {}",
+                terms.ttl.as_millis(),
+                terms.suspicion.as_millis()
+            ));
+        }
+        if terms.max_promotion_lag != default.max_promotion_lag {
+            options.push(format!("--max-promotion-lag {}", terms.max_promotion_lag));
+        }
+        if !options.is_empty() {
+            lines.push(format!("regent group set {} {}", group.name, options.join(" ")));
+        }
+        if let Some(witnesses) = &group.electorate {
+            let regions = list(witnesses.iter().map(|witness| &witness.region));
+            lines.push(format!("regent electorate {} with the nodes in {regions}", group.name));
+        }
+        // Without priorities the standby that streamed first is the heir.
+        let succession = setting.start().map(|state| state.succession).unwrap_or_default();
+        if succession.len() > 1 && matches!(terms.mode, Mode::Async | Mode::Quorum { .. }) {
+            let places = succession.iter().zip((0..succession.len()).rev());
+            let priorities =
+                places.map(|(standby, priority)| format!("{priority} in {}", setting.region(*standby)));
+            lines.push(format!("`priority` of the standbys of {}: {}", group.name, list(priorities)));
+        }
+    }
+    let nodes = design.nodes.iter().map(|node| &node.region);
+    let trips =
+        nodes.clone().flat_map(|one| nodes.clone().filter_map(|other| network.round_trip(one, other)));
+    if let Some(longest) = trips.max().filter(|longest| *longest > USUAL_ROUND_TRIP) {
+        lines.push(format!("max_round_trip_ms = {} for each node", ms(longest).ceil()));
+    }
+    lines
+}
+
+pub fn limits(design: &Design, courses: &[&Course]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for course in courses {
+        lines.extend(course.safer_ttl().map(|ttl| {
+            let (name, ms) = (&course.setting.group.name, ttl.as_millis());
+            format!("after a loss, the lease of {name} has gaps or ends: ttl = \"{ms}ms\" keeps it")
+        }));
+    }
+    let with_standby = design.groups.iter().filter(|group| group.instances.len() > 1);
+    let busiest = with_standby.clone().filter_map(|group| group.writes).fold(0.0, f64::max);
+    if busiest > 0.0 {
+        lines.push(format!(
+            "a standby that is away for {} must be copied again",
+            span(WAL_KEPT / busiest * 1e3)
+        ));
+    }
+    if with_standby.clone().next().is_some() {
+        lines
+            .push("a server that hangs instead of dying stops writes for 1.6 to 2.0 s (measured)".to_owned());
+    }
+    let modes = with_standby.filter(|group| group.instances.len() > 2).map(|group| group.mode);
+    if modes.into_iter().any(|mode| mode.waits_for_standbys() && !mode.heir_gathers()) {
+        lines.push(
+            "rarely, a standby that is ahead of the heir confirms only after a rewind of tens of seconds"
+                .to_owned(),
+        );
+    }
+    if design.groups.len() * 2 > GROUPS_FOR_A_CORE {
+        let cores = count(design.groups.len().div_ceil(GROUPS_FOR_A_CORE), "core");
+        lines.push(format!("each node needs {cores} for {} groups", design.groups.len()));
+    }
+    lines
+}
+
+/// Names the rows without a date, and counts the old ones. `today` is `YYYY-MM-DD`.
+pub fn notes(design: &Design, data: &Data, distances: &[Used], prices: &[Used], today: &str) -> Vec<String> {
+    let year: u32 = today.get(..4).and_then(|year| year.parse().ok()).unwrap_or(1);
+    let year_ago = format!("{:04}{}", year.saturating_sub(1), today.get(4..).unwrap_or_default());
+    let mut notes = Vec::new();
+    for (noun, rows) in [("distance", distances), ("price", prices)] {
+        let dates: BTreeMap<(&str, &str), Option<&String>> =
+            rows.iter().map(|row| ((row.item, row.place.as_str()), row.fact.as_of.as_ref())).collect();
+        let old: Vec<&String> = dates.values().flatten().copied().filter(|date| **date < year_ago).collect();
+        let oldest = old.iter().min();
+        notes
+            .extend(oldest.map(|date| {
+                format!("{} older than 12 months, the oldest of {date}", count(old.len(), noun))
+            }));
+        let mut undated: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for ((item, place), _) in dates.iter().filter(|(_, date)| date.is_none()) {
+            undated.entry(item).or_default().push(place);
+        }
+        notes.extend(
+            undated.iter().map(|(item, places)| format!("{noun}s without a date: {item} {}", list(places))),
+        );
+    }
+    let used: Vec<&str> = distances.iter().chain(prices).filter_map(|row| row.fact.file.as_deref()).collect();
+    let unused = data.files().into_iter().filter(|file| !used.contains(file));
+    notes.extend(unused.map(|file| format!("no row of {file} is about a machine or a link of this design")));
+    let names: Vec<&str> =
+        design.regions().into_iter().map(|region| design.in_cloud(region)).chain([design.cloud()]).collect();
+    let strangers =
+        data.new_names.iter().filter(|(name, _)| !names.contains(&name.as_str())).take(MOST_STRANGERS);
+    notes.extend(strangers.map(|(name, file)| {
+        format!("{file} has {name:?}, which is neither in this design nor in the shipped data")
+    }));
+    notes
+}
+
+/// The benchmark of a design that `regent-chaos` can build: one group, with a node and an instance in three regions.
+pub fn benchmark(design: &Design, network: &Network, courses: &[&Course]) -> Option<String> {
+    let [Course { setting, .. }] = courses else { return None };
+    let state = setting.start().ok()?;
+    let [heir, other] = state.standbys[..] else { return None };
+    let [a, b, c] = [state.primary, heir, other].map(|instance| setting.region(instance));
+    let is_mesh = network.ways.len() == 3 && network.ways.values().all(|way| way.via.is_none());
+    if !is_mesh
+        || design.nodes.len() != 3
+        || distinct([a, b, c]).iter().filter(|region| design.has_node_in(region)).count() != 3
+    {
+        return None;
+    }
+    let round_trips = [(a, b), (a, c), (b, c)]
+        .map(|(from, to)| network.round_trip(from, to).map(|trip| ms(trip).round().max(1.0)));
+    let mut line = format!(
+        "regent-chaos bench failover --fault region --rtt {}",
+        list(round_trips.iter().flatten()).replace(' ', "")
+    );
+    if setting.terms.mode != Mode::Async {
+        line += &format!(" --mode '{}' --policy {}", setting.terms.mode, setting.terms.policy);
+    }
+    Some(line)
+}

@@ -1,0 +1,160 @@
+//! The course of one group: its start, the events of `--what-if`, and the loss of each region after them.
+
+use crate::design::{Damage, Design, distinct};
+use crate::loss::{Gap, Origin, Setting, State, Stop};
+use crate::units::ms;
+use regent_core::budget::longer_ttl;
+use regent_core::ids::RegionName;
+use std::time::Duration;
+
+pub struct Course<'a> {
+    pub setting: Setting<'a>,
+    pub events: Vec<Step>,
+    /// After the events.
+    pub state: Result<State, Stop>,
+    /// The regions that the group still depends on.
+    pub regions: Vec<&'a RegionName>,
+    /// One for each of these regions, while the group accepts writes.
+    pub losses: Vec<Step>,
+}
+
+pub struct Step {
+    pub before: State,
+    /// All damage so far.
+    pub damage: Damage,
+    pub outcome: Result<(State, Gap), Stop>,
+    pub lost: Lost,
+    /// The result of the formula, where the gap is the forecast of a cluster that runs.
+    pub calculated: Option<Duration>,
+}
+
+/// The acknowledged writes that are lost if a region never returns.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Lost {
+    Nothing,
+    /// Those of this time.
+    Bounded(Duration),
+    /// Usually those of a round trip, and at most so many bytes.
+    Lag {
+        round_trip: Duration,
+        bytes: u64,
+    },
+    /// Only standbys are left that may be behind by any amount.
+    Unlimited,
+    /// No instance is left that has them.
+    Everything,
+}
+
+impl Lost {
+    /// The longest time whose writes are lost. `None` if that depends on a rate that is not known.
+    pub fn most_ms(self, writes: Option<f64>) -> Option<f64> {
+        match self {
+            Lost::Nothing => Some(0.0),
+            Lost::Bounded(bound) => Some(ms(bound)),
+            // A standby always lacks what is on its way to it.
+            Lost::Lag { round_trip, bytes } => {
+                writes.map(|rate| (bytes as f64 / rate * 1e3).max(ms(round_trip)))
+            }
+            Lost::Unlimited | Lost::Everything => Some(f64::INFINITY),
+        }
+    }
+}
+
+impl<'a> Course<'a> {
+    pub fn of(design: &'a Design, setting: Setting<'a>, events: &[Damage]) -> Course<'a> {
+        let (mut state, mut steps) = (setting.start(), Vec::new());
+        for event in events {
+            let Ok(before) = &state else { break };
+            let step = step(&setting, before, event);
+            state = step.outcome.clone().map(|(state, _)| state);
+            steps.push(step);
+        }
+        let members = setting.group.instances.iter().chain(setting.witnesses);
+        let mut regions = distinct(members.filter(|member| !member.is_away()).map(|member| &member.region));
+        let links = design
+            .links
+            .iter()
+            .filter(|((one, other), _)| regions.contains(&one) && regions.contains(&other));
+        let hubs: Vec<&RegionName> = links.filter_map(|(_, link)| link.via.as_ref()).collect();
+        regions = distinct([regions, hubs].concat());
+        regions.retain(|region| !events.iter().any(|event| event.lost.contains(region)));
+        let losses = match &state {
+            Ok(before) => {
+                regions.iter().map(|region| step(&setting, before, &Damage::of(&[region]))).collect()
+            }
+            Err(_) => Vec::new(),
+        };
+        Course { setting, events: steps, state, regions, losses }
+    }
+
+    /// What the aims are about: the events if there are any, and else each single loss.
+    pub fn judged(&self) -> &[Step] {
+        if self.events.is_empty() { &self.losses } else { &self.events }
+    }
+
+    /// A ttl with which the lease has no gaps after any of these losses, if the present one is too short for that.
+    pub fn safer_ttl(&self) -> Option<Duration> {
+        let round_trips = self.judged().iter().filter_map(|Step { before, damage, .. }| {
+            let mut primaries = std::iter::once(&before.primary).chain(&before.succession);
+            primaries.find_map(|primary| self.setting.to_majority(*primary, damage))
+        });
+        longer_ttl(self.setting.terms.ttl, round_trips.max()?)
+    }
+
+    /// The outcome of each loss of two regions at once.
+    pub fn double_losses(&self) -> Vec<Result<Gap, Stop>> {
+        let (Ok(state), mut outcomes) = (&self.state, Vec::new()) else { return Vec::new() };
+        for (index, one) in self.regions.iter().enumerate() {
+            for other in &self.regions[index + 1..] {
+                outcomes.push(self.setting.after(state, &Damage::of(&[one, other])).map(|(_, gap)| gap));
+            }
+        }
+        outcomes
+    }
+}
+
+fn step(setting: &Setting, before: &State, more: &Damage) -> Step {
+    let (damage, mut outcome, mut calculated) = (before.damage.and(more), setting.after(before, more), None);
+    let forecast = setting.group.present.as_ref().and_then(|present| present.forecast);
+    let is_forecast = damage == Damage::of(&[setting.region(before.primary)]);
+    if let (Ok((after, gap)), Some((heir, outage))) = (&mut outcome, forecast)
+        && is_forecast
+        && after.primary == heir
+        && gap.is_calculated
+    {
+        calculated = Some(gap.most);
+        *gap = Gap::calculated(outage, Origin::Formula);
+    }
+    let successor = outcome.as_ref().ok().map(|(after, _)| after.primary);
+    Step {
+        lost: lost(setting, before, successor, &damage),
+        before: before.clone(),
+        damage,
+        outcome,
+        calculated,
+    }
+}
+
+fn lost(setting: &Setting, before: &State, successor: Option<usize>, damage: &Damage) -> Lost {
+    let is_replaced = successor.is_some_and(|successor| successor != before.primary);
+    if !is_replaced && !damage.lost.contains(setting.region(before.primary)) {
+        return Lost::Nothing;
+    }
+    let mut left = before.standbys.clone();
+    left.retain(|standby| !damage.lost.contains(setting.region(*standby)));
+    let Some(next) = successor.or(left.first().copied()) else { return Lost::Everything };
+    if !before.succession.contains(&next) {
+        return Lost::Unlimited;
+    }
+    let mode = setting.terms.mode;
+    let is_in_force = setting.group.present.as_ref().is_none_or(|present| present.is_in_force);
+    let is_promised = mode.waits_for_standbys() && is_in_force && left.len() >= setting.must_answer(before);
+    match mode.rpo() {
+        Some(bound) if is_promised => Lost::Bounded(bound),
+        None if is_promised => Lost::Nothing,
+        _ => {
+            let round_trip = setting.between(before.primary, next, &before.damage).unwrap_or_default();
+            Lost::Lag { round_trip, bytes: setting.terms.most_lag() }
+        }
+    }
+}

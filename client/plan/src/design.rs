@@ -1,0 +1,287 @@
+//! A cluster that is planned, or that runs.
+
+use crate::data::{Data, Point};
+use regent_core::ids::{GroupName, RegionName};
+use regent_core::log::replication::{Mode, Policy};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+#[derive(Clone, Debug, Default)]
+pub struct Design {
+    pub name: String,
+    pub cloud: Option<String>,
+    pub nodes: Vec<Member>,
+    pub groups: Vec<Group>,
+    pub places: BTreeMap<RegionName, Place>,
+    /// The lower name comes first in a key.
+    pub links: BTreeMap<Pair, Link>,
+    pub aims: Aims,
+    /// What `--what-if` lets happen, one after the other.
+    pub events: Vec<Damage>,
+    /// What the plan of a cluster leaves out.
+    pub notes: Vec<String>,
+}
+
+pub type Pair = (RegionName, RegionName);
+
+pub fn pair(one: &RegionName, other: &RegionName) -> Pair {
+    (one.min(other).clone(), one.max(other).clone())
+}
+
+/// A node or an instance.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    pub region: RegionName,
+    pub condition: Condition,
+}
+
+/// Only in a cluster that runs is a member anything but fit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    Fit,
+    /// A standby that streams and answers reads, but may not take over.
+    Unfit,
+    /// It is paid for, and takes no part.
+    Away,
+}
+
+#[derive(Clone, Debug)]
+pub struct Group {
+    pub name: GroupName,
+    /// The first is the primary.
+    pub instances: Vec<Member>,
+    /// Without it, all nodes govern the group.
+    pub electorate: Option<Vec<Member>>,
+    pub mode: Mode,
+    /// The terms that are chosen. The others are those of a new group, or those that the distances need.
+    pub policy: Option<Policy>,
+    pub ttl: Option<Duration>,
+    pub suspicion: Option<Duration>,
+    pub max_promotion_lag: Option<u64>,
+    /// Bytes of WAL a second.
+    pub writes: Option<f64>,
+    pub cpus: u32,
+    /// In bytes.
+    pub disk: f64,
+    /// Planned restarts a year. Each is a switchover.
+    pub restarts: u32,
+    /// From the region of an instance to that of a witness, as the agents have measured them.
+    pub round_trips: BTreeMap<(RegionName, RegionName), Duration>,
+    /// It holds only until the group is changed.
+    pub present: Option<Present>,
+}
+
+/// What the status says of a group that runs. Instances are given by their number.
+#[derive(Clone, Debug)]
+pub struct Present {
+    pub succession: Vec<usize>,
+    /// Whether the promise of its mode holds already.
+    pub is_in_force: bool,
+    /// Whether commits wait for a standby that is not there.
+    pub commits_wait: bool,
+    /// The heir, and the time for which writes would stop.
+    pub forecast: Option<(usize, Duration)>,
+}
+
+/// What a file says of a region.
+#[derive(Clone, Debug, Default)]
+pub struct Place {
+    /// Its name in the cloud.
+    pub is: Option<String>,
+    pub point: Option<Point>,
+    /// USD a month for an instance with its disk.
+    pub instance: Option<f64>,
+    /// USD a month for a node without an instance.
+    pub node: Option<f64>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Link {
+    pub rtt: Option<Duration>,
+    /// Whether `rtt` comes from a cluster that runs.
+    pub is_measured: bool,
+    /// The hub that all traffic passes.
+    pub via: Option<RegionName>,
+    /// USD for each GB.
+    pub transfer: Option<f64>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Aims {
+    pub rto: Option<Duration>,
+    pub rpo: Option<Duration>,
+    pub commit: Option<Duration>,
+    pub read: Option<Duration>,
+    /// Continents. Without any, those that have an instance.
+    pub users: Vec<String>,
+    /// In percent.
+    pub availability: Option<f64>,
+    /// USD a month.
+    pub budget: Option<f64>,
+}
+
+/// Regions and links that are lost.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Damage {
+    pub lost: Vec<RegionName>,
+    pub cuts: Vec<Pair>,
+}
+
+impl Member {
+    pub fn new(region: RegionName) -> Member {
+        Member { region, condition: Condition::Fit }
+    }
+
+    pub fn is_away(&self) -> bool {
+        self.condition == Condition::Away
+    }
+}
+
+impl Group {
+    pub fn new(name: GroupName, instances: Vec<Member>) -> Group {
+        Group {
+            name,
+            instances,
+            electorate: None,
+            mode: Mode::Async,
+            policy: None,
+            ttl: None,
+            suspicion: None,
+            max_promotion_lag: None,
+            writes: None,
+            cpus: 4,
+            disk: 200e9,
+            restarts: 12,
+            round_trips: BTreeMap::new(),
+            present: None,
+        }
+    }
+
+    /// A group cannot have a mode that waits for more standbys than it has.
+    pub(crate) fn check_mode(&self, mode: Mode) -> Result<(), String> {
+        let (needed, instances) = (mode.count() + 1, self.instances.len());
+        if needed <= instances {
+            return Ok(());
+        }
+        Err(format!("{mode} needs {needed} instances, and group {} has {instances}", self.name))
+    }
+}
+
+impl Damage {
+    pub(crate) fn of(lost: &[&RegionName]) -> Damage {
+        Damage { lost: lost.iter().copied().cloned().collect(), cuts: Vec::new() }
+    }
+
+    pub(crate) fn and(&self, more: &Damage) -> Damage {
+        Damage { lost: [&self.lost[..], &more.lost].concat(), cuts: [&self.cuts[..], &more.cuts].concat() }
+    }
+}
+
+impl Design {
+    /// The regions with instances, then those with nodes, then hubs.
+    pub fn regions(&self) -> Vec<&RegionName> {
+        let instances = self.groups.iter().flat_map(|group| &group.instances);
+        let mut regions = distinct(instances.chain(&self.nodes).map(|member| &member.region));
+        let links =
+            self.links.iter().filter(|((one, other), _)| regions.contains(&one) && regions.contains(&other));
+        let hubs: Vec<&RegionName> = links.filter_map(|(_, link)| link.via.as_ref()).collect();
+        regions.extend(hubs);
+        distinct(regions)
+    }
+
+    pub(crate) fn witnesses<'a>(&'a self, group: &'a Group) -> &'a [Member] {
+        group.electorate.as_deref().unwrap_or(&self.nodes)
+    }
+
+    pub(crate) fn has_instance_in(&self, region: &RegionName) -> bool {
+        self.groups.iter().any(|group| group.instances.iter().any(|instance| instance.region == *region))
+    }
+
+    pub(crate) fn has_node_in(&self, region: &RegionName) -> bool {
+        self.nodes.iter().any(|node| node.region == *region)
+    }
+
+    /// The name of the cloud in the data. Nothing there has the empty one.
+    pub(crate) fn cloud(&self) -> &str {
+        self.cloud.as_deref().unwrap_or_default()
+    }
+
+    /// The name of a region in the data.
+    pub(crate) fn in_cloud<'a>(&'a self, region: &'a RegionName) -> &'a str {
+        self.places.get(region).and_then(|place| place.is.as_deref()).unwrap_or(region.as_str())
+    }
+
+    pub(crate) fn point(&self, region: &RegionName, data: &Data) -> Option<Point> {
+        let typed = self.places.get(region).and_then(|place| place.point);
+        typed.or_else(|| Some(data.city(self.cloud(), self.in_cloud(region))?.point))
+    }
+
+    /// Adds a node, which also governs these groups.
+    pub(crate) fn add_node(&mut self, region: &RegionName, groups: &[usize]) {
+        self.nodes.push(Member::new(region.clone()));
+        for index in groups {
+            let group = &mut self.groups[*index];
+            group.electorate.iter_mut().for_each(|nodes| nodes.push(Member::new(region.clone())));
+        }
+        self.forget_forecasts();
+    }
+
+    /// They hold only for the present witnesses and terms.
+    pub(crate) fn forget_forecasts(&mut self) {
+        self.groups.iter_mut().filter_map(|group| group.present.as_mut()).for_each(|now| now.forecast = None);
+    }
+
+    /// Adds an instance to these groups, and a node if the region has none.
+    pub(crate) fn add_instance(&mut self, region: &RegionName, groups: &[usize]) {
+        if !self.has_node_in(region) {
+            self.add_node(region, groups);
+        }
+        for index in groups {
+            self.groups[*index].instances.push(Member::new(region.clone()));
+            self.groups[*index].present = None;
+        }
+    }
+
+    /// Another mode comes with the policy of a new group.
+    pub(crate) fn set_mode(&mut self, mode: Mode, groups: &[usize]) -> Result<(), String> {
+        for index in groups {
+            let group = &mut self.groups[*index];
+            group.check_mode(mode)?;
+            if group.mode != mode {
+                (group.mode, group.policy, group.present) = (mode, None, None);
+            }
+        }
+        Ok(())
+    }
+
+    /// One mode of each kind. `bounded` has the longest bound that meets the aim.
+    pub(crate) fn usual_modes(&self) -> [Mode; 4] {
+        let bounds = regent_core::postgres::bound::RPO_RANGE;
+        let aim = self.aims.rpo.filter(|rpo| rpo >= bounds.start()).unwrap_or(Duration::from_millis(100));
+        let rpo = Duration::from_millis(aim.min(*bounds.end()).as_millis() as u64);
+        [Mode::Async, Mode::Bounded { rpo, count: 1 }, Mode::Sync { count: 1 }, Mode::Quorum { count: 1 }]
+    }
+
+    /// The design in each mode that all its groups can have, and in its own.
+    pub fn in_each_mode(&self) -> Vec<Design> {
+        let (all, mut modes): (Vec<usize>, _) =
+            ((0..self.groups.len()).collect(), self.usual_modes().to_vec());
+        modes.extend(self.groups.iter().map(|group| group.mode));
+        let designs = distinct(modes).into_iter().filter_map(|mode| {
+            let mut design = Design { name: mode.to_string(), ..self.clone() };
+            design.set_mode(mode, &all).ok().map(|()| design)
+        });
+        designs.collect()
+    }
+}
+
+/// Each item once, in the order of their first appearance.
+pub(crate) fn distinct<T: PartialEq>(items: impl IntoIterator<Item = T>) -> Vec<T> {
+    let mut found = Vec::new();
+    for item in items {
+        if !found.contains(&item) {
+            found.push(item);
+        }
+    }
+    found
+}

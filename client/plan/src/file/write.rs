@@ -1,0 +1,94 @@
+//! A design as a file that gives the same design.
+
+use crate::design::{Design, Member, distinct};
+use crate::units::{list, ms};
+use regent_core::ids::RegionName;
+use std::fmt::Display;
+use std::time::Duration;
+
+pub fn write(design: &Design) -> String {
+    let aims = &design.aims;
+    let mut tables = vec![
+        table("", [("cloud", design.cloud.as_ref().map(quoted)), ("nodes", Some(members(&design.nodes)))]),
+        table(
+            "[aims]\n",
+            [
+                ("rto", aims.rto.map(span)),
+                ("rpo", aims.rpo.map(span)),
+                ("commit", aims.commit.map(span)),
+                ("read", aims.read.map(span)),
+                ("users", (!aims.users.is_empty()).then(|| texts(&aims.users))),
+                ("availability", aims.availability.map(|percent| quoted(format!("{percent}%")))),
+                ("budget", aims.budget.map(|usd| quoted(format!("${usd}")))),
+            ],
+        ),
+    ];
+    for group in &design.groups {
+        let keys = [
+            ("name", Some(quoted(&group.name))),
+            ("instances", Some(members(&group.instances))),
+            ("electorate", group.electorate.as_deref().map(members)),
+            ("writes", group.writes.map(|bytes| quoted(format!("{}kB/s", bytes.round() / 1e3)))),
+            ("mode", Some(quoted(group.mode))),
+            ("policy", group.policy.map(quoted)),
+            ("ttl", group.ttl.map(span)),
+            ("suspicion", group.suspicion.map(span)),
+            ("max_promotion_lag", group.max_promotion_lag.map(|bytes| quoted(format!("{bytes}B")))),
+            ("cpus", Some(group.cpus.to_string())),
+            ("disk", Some(quoted(format!("{}GB", group.disk / 1e9)))),
+            ("restarts", Some(group.restarts.to_string())),
+        ];
+        tables.push(table("[[group]]\n", keys));
+    }
+    let regions: Vec<&RegionName> = distinct(design.regions().into_iter().chain(design.places.keys()));
+    for name in regions {
+        let place = design.places.get(name).cloned().unwrap_or_default();
+        let keys = [
+            ("name", Some(quoted(name))),
+            ("is", place.is.map(quoted)),
+            ("place", place.point.map(|point| format!("[{}, {}]", point.latitude, point.longitude))),
+            ("instance", place.instance.map(|usd| usd.to_string())),
+            ("node", place.node.map(|usd| usd.to_string())),
+        ];
+        tables.push(table("[[region]]\n", keys));
+    }
+    for ((one, other), link) in &design.links {
+        let keys = [
+            ("between", Some(texts([one, other]))),
+            ("rtt", link.rtt.map(span)),
+            ("via", link.via.as_ref().map(quoted)),
+            ("transfer", link.transfer.map(|usd| usd.to_string())),
+        ];
+        tables.push(table("[[link]]\n", keys));
+    }
+    tables.retain(|table| !table.is_empty());
+    tables.join("\n")
+}
+
+/// Empty if no key has a value.
+fn table<const KEYS: usize>(header: &str, keys: [(&str, Option<String>); KEYS]) -> String {
+    let lines: String =
+        keys.into_iter().filter_map(|(key, value)| Some(format!("{key} = {}\n", value?))).collect();
+    if lines.is_empty() { lines } else { header.to_owned() + &lines }
+}
+
+fn quoted(text: impl Display) -> String {
+    let text = text.to_string();
+    let escaped = text.chars().map(|c| match c {
+        '"' | '\\' | '\0'..' ' | '\u{7f}' => format!("\\u{:04x}", u32::from(c)),
+        _ => c.to_string(),
+    });
+    format!("\"{}\"", escaped.collect::<String>())
+}
+
+fn texts<T: Display>(items: impl IntoIterator<Item = T>) -> String {
+    format!("[{}]", list(items.into_iter().map(quoted)))
+}
+
+fn members(members: &[Member]) -> String {
+    texts(members.iter().map(|member| &member.region))
+}
+
+fn span(span: Duration) -> String {
+    quoted(format!("{}ms", ms(span)))
+}
