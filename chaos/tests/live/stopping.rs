@@ -12,6 +12,7 @@ use regent_chaos::cluster::admin::View;
 use regent_chaos::cluster::superuser::as_superuser;
 use regent_chaos::cluster::topology::GROUP;
 use regent_chaos::timeline::Event;
+use regent_core::agent::NEW_PRIMARY;
 
 use super::stage::{HOME, Stage, play};
 
@@ -92,6 +93,8 @@ fn a_frozen_receiver_holds_up_neither_a_shutdown_nor_a_switchover_nor_a_stop_by_
         .await?;
         moves(stage, async |stage| stage.regent_ends(0, &["switchover", GROUP, "--yes"]).map(drop)).await?;
         moves(stage, async |stage| {
+            // A primary that is younger than this hands nothing over, and fails over instead.
+            tokio::time::sleep(NEW_PRIMARY).await;
             let postmaster = stage.cluster.postmaster(HOME)?.context("a primary runs")?;
             Ok(kill(Pid::from_raw(postmaster), Signal::SIGINT)?)
         })

@@ -63,6 +63,7 @@ pub use interface::{Effect, Event, Identity, Note, Observation, OnRewindFailure,
 pub use links::REPORT_INTERVAL;
 pub use probe::{Answer, Filed, PROBE_TIMEOUT, Probe};
 pub use spares::{STANDBYS_WITH_SPARES, Spares};
+pub use stopping::NEW_PRIMARY;
 pub use unanswered::Unanswered;
 
 use crate::explanation::{Symptom, SymptomKind};

@@ -7,7 +7,7 @@ use crate::time::Time;
 use std::time::Duration;
 
 /// How long standbys have to turn to a new primary before their positions are compared with its own.
-const NEW_PRIMARY: Duration = Duration::from_secs(3);
+pub const NEW_PRIMARY: Duration = Duration::from_secs(3);
 
 impl Agent {
     /// The heir of a primary. One that streams from here comes before those that do not.
