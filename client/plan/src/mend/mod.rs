@@ -14,7 +14,7 @@ use std::cmp::Reverse;
 /// Prices that round to the same multiple of so many USD count as equal: a near region is worth a few dollars.
 const SAME_PRICE: f64 = 10.0;
 const SHOWN: usize = 3;
-/// Limits the search to about a second. One design takes the product of its instances and its regions, and each
+/// Limits the search to a few seconds. One design takes the product of its instances and its regions, and each
 /// region has a distance to each other.
 const MOST_WORK: usize = 600_000;
 
