@@ -1,4 +1,4 @@
-//! What a design of a cluster costs, how long it is down, and what it loses, before anybody builds it.
+//! What a design of a cluster costs, how long it is down, and what it loses, before it is built.
 //!
 //! | to learn | read |
 //! |---|---|
