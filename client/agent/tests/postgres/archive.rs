@@ -54,6 +54,7 @@ pub async fn archived(server: &Server, row: u32) {
     let ended = client.query_one("select pg_walfile_name(pg_switch_wal())", &[]).await.unwrap();
     let ended: String = ended.get(0);
     until("it is archived", || async {
+        server.free_stuck_archiver().await.unwrap(); // an agent does so all the time
         let newer = "select coalesce(last_archived_wal >= $1, false) from pg_stat_archiver \
                      where last_archived_wal !~ 'history'";
         client.query_opt(newer, &[&ended]).await.unwrap().is_some_and(|row| row.get(0))

@@ -66,6 +66,9 @@ impl Server {
         if !self.archive_answers(archive).await? {
             return Ok(Histories::Missing);
         }
+        // The archiver may store these while the archive is asked for them. A second mark would make it fail.
+        let pg_wal = self.data_dir().join("pg_wal");
+        let marked = files::off_thread(move || Ok(marked_files(&pg_wal))).await?;
         let mut missing = Vec::new();
         for timeline in archived + 1..=archive.timeline {
             if timeline < archive.timeline {
@@ -89,8 +92,9 @@ impl Server {
             self.note_archived(archive.timeline).await?;
             return Ok(Histories::Archived);
         }
+        missing.retain(|name| !marked.contains(name));
         // It may have gone out of reach since.
-        if self.archive_answers(archive).await? {
+        if !missing.is_empty() && self.archive_answers(archive).await? {
             tracing::info!("the archive lacks {}: PostgreSQL archives them now", missing.join(", "));
             self.mark(missing).await?;
         }
@@ -214,6 +218,11 @@ fn mark(pg_wal: &Path, name: &str, owner: Option<RunAs>) -> Result<(), PostgresE
     marked.map_err(PostgresError::file("write", &ready))?;
     files::own(&ready, owner)?;
     files::remove_if_there(&status.join(format!("{name}.done")))
+}
+
+fn marked_files(pg_wal: &Path) -> Vec<String> {
+    let entries = fs::read_dir(pg_wal.join("archive_status")).into_iter().flatten().flatten();
+    entries.filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(".ready")?.to_owned())).collect()
 }
 
 fn is_marked(pg_wal: &Path, name: &str) -> bool {
