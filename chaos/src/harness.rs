@@ -10,7 +10,7 @@ use regent_chaos::demo::{self, fault::Fault};
 use regent_chaos::half_dead::Kind;
 use regent_chaos::live::{self, list};
 use regent_chaos::wan::stand_alone as wan;
-use regent_chaos::{check, model, played_agents, race, sim, wrong_builds};
+use regent_chaos::{check, model, played_agents, race, sim, union, wrong_builds};
 use regent_core::log::replication::{Mode, Policy};
 
 use super::{Common, Distances, Output, exit, run_until_stopped, until_told_to_stop};
@@ -34,6 +34,8 @@ pub enum Command {
     /// Runs scenarios with real processes on an emulated network, and judges their records. Exit code 0: all
     /// hold. 1: one is broken. 3: none is broken, but one shows too little
     Live(live::Args),
+    /// Lets three regions write the same tables through faults, and checks that they end equal and exact
+    Union(union::faults::Args),
     /// Judges the record of a run again
     Check(check::Args),
     /// Emulates a network of regions for any programs, with delay, loss and cuts between the regions
@@ -65,6 +67,8 @@ pub enum Bench {
         #[command(flatten)]
         common: Common,
     },
+    /// What a shared table costs beside a plain one, and how soon links work again after a failover
+    Union(union::bench::Args),
     /// Calls of GetPrimary per second and their latency, LOCAL and LINEARIZABLE, with distances and without
     Reads {
         #[command(flatten)]
@@ -187,6 +191,7 @@ impl Command {
     pub fn run(self) -> ExitCode {
         match self {
             Command::Bench { what } => exit(what.run()),
+            Command::Union(args) => exit(run_until_stopped(false, Box::pin(union::faults::run(args)))),
             Command::Sim(args) => exit(sim::run(&args)),
             Command::Model(args) => exit(model::run(&args)),
             Command::Wan(args) => exit(wan::run(&args)),
@@ -211,6 +216,7 @@ impl Bench {
                 let plan = demo::Plan { policy, ..common.plan(faults, false) };
                 return run_until_stopped(false, demo::run(plan));
             }
+            Bench::Union(args) => return run_until_stopped(false, Box::pin(union::bench::run(args))),
             Bench::Reads { distances, output } => (What::Reads, distances.rtt, output),
             Bench::Watch { watchers, trials, output } => {
                 let what = What::Watch { watchers: watchers.into(), trials: trials.into() };

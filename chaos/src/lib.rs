@@ -6,6 +6,7 @@
 //! - [`timeline`] reads the audit files of nodes and agents, [`flushes`] measures the machine's disk, and
 //!   [`pressure`] its processors.
 //! - [`demo`] combines all of these.
+//! - [`union`] has the processes, load and faults for several regions that write the same tables.
 //! - [`half_dead`] leaves a PostgreSQL half dead, and [`shim`] breaks what the processes rely on.
 //! - [`pgbench`] puts load on a server.
 //! - [`wrong_builds`] shows that the harness notices builds that are wrong.
@@ -56,6 +57,7 @@ pub mod shim;
 pub mod sim;
 pub mod terminal;
 pub mod timeline;
+pub mod union;
 pub mod wan;
 pub mod workload;
 pub mod wrong_builds;

@@ -31,6 +31,9 @@ enum Command {
         /// End after the trials; the exit code is 0 only if all went well
         #[arg(long)]
         once: bool,
+        /// Instead, three regions write the same rows, and one of them is cut off
+        #[arg(long, conflicts_with_all = ["trials", "mode", "json"])]
+        union: bool,
         #[command(flatten)]
         common: Common,
     },
@@ -81,7 +84,11 @@ impl Common {
 fn main() -> ExitCode {
     exit_quietly_when_output_is_closed();
     match Args::parse().command {
-        Command::Demo { once, common } => {
+        Command::Demo { once, union: true, common } => exit(run_until_stopped(
+            !once,
+            Box::pin(regent_chaos::union::demo::run(common.distances.rtt, !once)),
+        )),
+        Command::Demo { once, union: false, common } => {
             let plan = common.plan(vec![Fault::Region], !once);
             exit(run_until_stopped(!once, demo::run(plan)))
         }

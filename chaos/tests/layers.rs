@@ -39,7 +39,7 @@ fn the_core_depends_on_serde_and_thiserror_alone() {
 
 #[test]
 fn crates_depend_downwards_only() {
-    let allowed: [(&str, &[&str]); 16] = [
+    let allowed: [(&str, &[&str]); 18] = [
         ("regent-core", &[]),
         ("regent-proto", &["regent-core"]),
         ("regent-config", &["regent-core"]),
@@ -61,7 +61,12 @@ fn crates_depend_downwards_only() {
             ],
         ),
         ("regent-gate", &["regent-core"]),
-        ("regent-agent", &["regent-config", "regent-core", "regent-proto", "regent-client", "regent-gate"]),
+        ("regent-union", &["regent-core"]),
+        ("regent-union-model", &[]),
+        (
+            "regent-agent",
+            &["regent-config", "regent-core", "regent-proto", "regent-client", "regent-gate", "regent-union"],
+        ),
         (
             "regent-fuzz",
             &[

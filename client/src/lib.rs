@@ -63,20 +63,24 @@ mod connection;
 mod error;
 mod fault;
 mod leadership;
+mod unions;
 mod wire;
 
 pub use connection::Options;
 pub use error::{Error, Tried};
 pub use leadership::{Client, Event};
 pub use regent_core::explanation::Explanation;
-pub use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId, RegionName, Revision};
+pub use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId, RegionName, Revision, UnionName};
 pub use regent_core::log::replication::{Mode, Policy};
 pub use regent_core::log::state::{Change, Group, Pause};
 pub use regent_core::majority::quorum::Electorate;
 pub use regent_core::planned::restart::How;
+pub use regent_core::union::comparison::Comparison;
+pub use regent_core::union::rule::{Rule, Rules};
+pub use regent_core::union::{SharedTable, Union};
 pub use regent_proto::api::{
     Assignment, Consistency, Forecast, GroupStatus, History, InstanceStatus, NewGroup, NewMode,
-    NewParameters, NewTerms, NodeStatus, Primary, Restart, RestartPlan, Status, Switching, Switchover,
-    SwitchoverOrder, SwitchoverPlan,
+    NewParameters, NewTerms, NewUnion, NodeStatus, Primary, Restart, RestartPlan, Sharing, Status, Switching,
+    Switchover, SwitchoverOrder, SwitchoverPlan, TableOfUnion, UnionStatus,
 };
 pub use regent_proto::transport::{Tls, TlsError, TlsFiles, TlsMode};

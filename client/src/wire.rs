@@ -2,19 +2,23 @@
 //! return core types.
 
 use futures::{Stream, StreamExt};
-use regent_core::ids::{GroupName, NodeId, RegionName};
+use regent_core::ids::{GroupName, NodeId, RegionName, UnionName};
 use regent_core::log::state::Group;
+use regent_core::union::comparison::Comparison;
+use regent_core::union::{SharedTable, Union};
 use regent_proto::api::{
     Assignment, Drain, GroupStatus, Halt, History, NewElectorate, NewGroup, NewMode, NewParameters, NewPause,
-    NewTerms, NodeStatus, PrimaryQuery, Removal, Restart, RestartPlan, Status, SwitchoverOrder,
-    SwitchoverPlan, Told, WatchQuery,
+    NewTerms, NewUnion, NodeStatus, PrimaryQuery, Removal, Restart, RestartPlan, Sharing, Status,
+    SwitchoverOrder, SwitchoverPlan, TableOfUnion, Told, UnionStatus, WatchQuery,
 };
 use regent_proto::convert::{ConvertError, regions};
 use regent_proto::v1::admin_client::AdminClient;
 use regent_proto::v1::leadership_client::LeadershipClient;
+use regent_proto::v1::unions_client::UnionsClient;
 use regent_proto::v1::{
-    AddNodeRequest, DeleteGroupRequest, GetHistoryRequest, GetStatusRequest, ListGroupsRequest,
-    RemoveNodeRequest, TransferLeaderRequest,
+    AddNodeRequest, CompareTableRequest, DeleteGroupRequest, DeleteUnionRequest, GetHistoryRequest,
+    GetStatusRequest, GetUnionsRequest, ListGroupsRequest, RemoveNodeRequest, TransferLeaderRequest,
+    UnshareTableRequest,
 };
 use std::time::Duration;
 use tonic::Request;
@@ -61,6 +65,10 @@ impl Attempt {
 
     fn leadership(&self) -> LeadershipClient<Channel> {
         LeadershipClient::new(self.channel.clone()).max_decoding_message_size(MAX_ANSWER)
+    }
+
+    fn unions(&self) -> UnionsClient<Channel> {
+        UnionsClient::new(self.channel.clone()).max_decoding_message_size(MAX_ANSWER)
     }
 
     fn admin(&self) -> AdminClient<Channel> {
@@ -187,4 +195,32 @@ pub(crate) async fn add_node(attempt: Attempt, address: String) -> Result<NodeSt
 pub(crate) async fn remove_node(attempt: Attempt, node: NodeId) -> Result<(), Fault> {
     attempt.admin().remove_node(attempt.request(RemoveNodeRequest { node: node.0 })).await?;
     Ok(())
+}
+
+pub(crate) async fn create_union(attempt: Attempt, new: NewUnion) -> Result<Union, Fault> {
+    Ok(attempt.unions().create_union(attempt.request(new.into())).await?.into_inner().try_into()?)
+}
+
+pub(crate) async fn delete_union(attempt: Attempt, union: UnionName) -> Result<(), Fault> {
+    attempt.unions().delete_union(attempt.request(DeleteUnionRequest { union: union.into() })).await?;
+    Ok(())
+}
+
+pub(crate) async fn share_table(attempt: Attempt, sharing: Sharing) -> Result<(String, SharedTable), Fault> {
+    Ok(attempt.unions().share_table(attempt.request(sharing.into())).await?.into_inner().try_into()?)
+}
+
+pub(crate) async fn unshare_table(attempt: Attempt, table: TableOfUnion) -> Result<Union, Fault> {
+    let request = attempt.request(UnshareTableRequest { union: table.union.into(), table: table.table });
+    Ok(attempt.unions().unshare_table(request).await?.into_inner().try_into()?)
+}
+
+pub(crate) async fn unions(attempt: Attempt) -> Result<Vec<UnionStatus>, Fault> {
+    let unions = attempt.unions().get_unions(attempt.request(GetUnionsRequest {})).await?.into_inner().unions;
+    Ok(unions.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?)
+}
+
+pub(crate) async fn compare_table(attempt: Attempt, table: TableOfUnion) -> Result<Comparison, Fault> {
+    let request = attempt.request(CompareTableRequest { union: table.union.into(), table: table.table });
+    Ok(attempt.unions().compare_table(request).await?.into_inner().try_into()?)
 }

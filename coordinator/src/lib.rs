@@ -20,4 +20,5 @@ pub mod reload;
 pub mod rpc;
 pub mod security;
 pub mod server;
-pub mod watch;
+pub mod unions;
+mod watch;

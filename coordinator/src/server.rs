@@ -7,6 +7,7 @@ use crate::raft::{Member, Raft, RaftConfig, StartError};
 use crate::rpc::peers::Peers;
 use crate::rpc::{self, MountError, PeerStreams, Places};
 use crate::security::{self, SecurityError};
+use crate::unions::UnionAgents;
 use crate::watch::Hub;
 use crate::{http, membership};
 use futures::FutureExt;
@@ -118,7 +119,9 @@ async fn serve(
     let tls = dialer.tls().cloned();
     let peers = Arc::new(Peers::new(config.cluster.clone(), settings, dialer));
     peers.set_peers(&membership::others(&config, &raft.state().borrow().state));
+    let union_agents = Arc::new(UnionAgents::default());
     let parts = node::Parts {
+        union_agents: union_agents.clone(),
         config: config.clone(),
         raft: raft.clone(),
         log,
@@ -131,7 +134,9 @@ async fn serve(
         PeerStreams::new(config.clone(), settings, peers.clone(), handle.clone(), node.outboxes());
     let places = Places::default();
     tokio::spawn(security::observe(config.clone(), tls.clone(), handle.clone(), end.clone()));
+    tokio::spawn(end.clone().run_until_cancelled_owned(union_agents.clone().follow(raft.state())));
     let parts = rpc::Parts {
+        union_agents,
         config: config.clone(),
         node: handle.clone(),
         raft: raft.clone(),

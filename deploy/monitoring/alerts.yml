@@ -115,6 +115,15 @@ groups:
           summary: "A setting in {{ $labels.cluster }} is not in force: {{ $labels.kind }}"
           documentation: docs/alerts.md#regentconfiguration
 
+      - alert: RegentUnionTrouble
+        expr: regent:problems{kind=~"union_silent|union_task_failed|union_table_missing|union_link_down|union_link_behind|union_gap|union_clock|union_slot_near_limit|union_state_stuck|union_state_waits"} > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The regions of a union in {{ $labels.cluster }} may differ: {{ $labels.kind }}"
+          documentation: docs/alerts.md#regentuniontrouble
+
       - alert: RegentCertificateExpires
         expr: regent:problems{kind=~"certificate_expires|postgres_certificate_expires"} > 0
         for: 15m

@@ -36,7 +36,7 @@ const ADMINS: Rights = [Right::No, Right::No, Right::No, Right::No, Right::All];
 ///
 /// A node has no right to the calls of persons. It passes them on in the name of the caller, and the rights of that
 /// caller count.
-pub const TABLE: [(&str, Rights); 34] = [
+pub const TABLE: [(&str, Rights); 40] = [
     ("regent.v1.Leadership/GetPrimary", READERS),
     ("regent.v1.Leadership/Watch", READERS),
     ("regent.v1.Witness/Attend", AGENTS),
@@ -63,6 +63,12 @@ pub const TABLE: [(&str, Rights); 34] = [
     ("regent.v1.Admin/SetRemoved", ADMINS),
     ("regent.v1.Admin/AddNode", ADMINS),
     ("regent.v1.Admin/RemoveNode", ADMINS),
+    ("regent.v1.Unions/GetUnions", PERSONS),
+    ("regent.v1.Unions/CompareTable", PERSONS),
+    ("regent.v1.Unions/CreateUnion", ADMINS),
+    ("regent.v1.Unions/DeleteUnion", ADMINS),
+    ("regent.v1.Unions/ShareTable", ADMINS),
+    ("regent.v1.Unions/UnshareTable", ADMINS),
     ("regent.raft.v1.Raft/Append", NODES),
     ("regent.raft.v1.Raft/Vote", NODES),
     ("regent.raft.v1.Raft/PreVote", NODES),

@@ -3,7 +3,11 @@
 use prost::Message;
 use regent_core::log::state::Group;
 use regent_core::message::{Standing, ToAgent, ToNode};
-use regent_proto::convert::{ConvertError, FromAgent, FromNode, NodeHello, StandingQuery};
+use regent_core::union::orders::Orders;
+use regent_core::union::report::Report;
+use regent_proto::convert::{
+    ConvertError, FromAgent, FromNode, NodeHello, StandingQuery, take_for_union_agent, take_of_union_agent,
+};
 use regent_proto::{api, v1};
 
 /// The longest error. It has to fit into a header.
@@ -42,6 +46,13 @@ pub fn messages(bytes: &[u8]) {
     returns::<v1::NodeMessage, FromNode>(bytes);
     returns::<v1::Standing, Standing>(bytes);
     returns::<v1::Group, Group>(bytes);
+    converted::<v1::UnionStatus, api::UnionStatus>(bytes);
+    returns::<v1::UnionOrders, Orders>(bytes);
+    converted::<v1::UnionReport, Report>(bytes);
+    returns::<v1::ShareTableRequest, api::Sharing>(bytes);
+    returns::<v1::CreateUnionRequest, api::NewUnion>(bytes);
+    drop(v1::WitnessMessage::decode(bytes).map(|mut message| take_for_union_agent(&mut message)));
+    drop(v1::AgentMessage::decode(bytes).map(|mut message| take_of_union_agent(&mut message)));
     converted::<v1::AgentMessage, FromAgent>(bytes);
     converted::<v1::NodeMessage, NodeHello>(bytes);
     converted::<v1::GetStandingRequest, StandingQuery>(bytes);

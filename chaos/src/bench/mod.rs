@@ -15,7 +15,7 @@ pub mod modes;
 mod plain;
 mod processor;
 mod reads;
-mod report;
+pub(crate) mod report;
 pub mod stopped_clock;
 pub mod tls;
 mod watch;

@@ -223,7 +223,7 @@ fn open(
         .with_context(|| format!("cannot open a link to {} from {}", instance(to), address(from)))
 }
 
-fn free_port(here: IpAddr, taken: &mut BTreeSet<u16>) -> anyhow::Result<SocketAddr> {
+pub(crate) fn free_port(here: IpAddr, taken: &mut BTreeSet<u16>) -> anyhow::Result<SocketAddr> {
     let mut random = rand::rng();
     for _ in 0..1000 {
         let port = random.random_range(PORTS);

@@ -210,7 +210,7 @@ impl RunDir {
     }
 
     /// The directory of the run's certificates and keys, on tmpfs.
-    pub(super) fn secrets(&self) -> PathBuf {
+    pub(crate) fn secrets(&self) -> PathBuf {
         self.leases.join("pki")
     }
 

@@ -8,6 +8,7 @@
 //! - `tasks`: what the core orders for PostgreSQL, one task at a time.
 //! - `upkeep`: slots, parameters, the archive, the replication role and the place of the lease file.
 //! - `configuration`: the agent's own settings, and their changes.
+//! - `union`: links and shared tables, if the group is in a union.
 //! - `hooks`: the operator's programs.
 //! - `http`: the checks of load balancers, and metrics.
 //!
@@ -29,6 +30,7 @@ pub mod postgres;
 pub mod relay;
 mod store;
 mod tasks;
+mod union;
 mod upkeep;
 
 pub use configuration::check::{Finding, check};
@@ -42,7 +44,7 @@ use configuration::{advertised, check, reload};
 use fence::Fence;
 use hooks::{Hooks, Notifier};
 use http::{Http, Readings};
-use link::Link;
+use link::{Link, Receivers};
 use observe::monitor::About;
 use observe::{monitor, write_probe};
 use regent_core::agent::{Agent, Effect, Event, Identity, Leaving, Unanswered};
@@ -315,6 +317,7 @@ where
     }
     let hooks = Hooks::new(&config);
     let addresses = AddressKeeper::start(server.clone(), monitor.clone(), configs.clone());
+    let union = union::start(server.clone(), monitor.clone(), configs.clone());
     let tasks = Tasks::new(server.clone(), &config, hooks.clone(), events.clone(), monitor);
     let fence = fenced(&config)?;
     let (unanswered, notifier) = (Unanswered::default(), Notifier::new(hooks));
@@ -338,6 +341,7 @@ where
         restarts: false,
         configs,
         events,
+        union,
     };
     shell.connect_to(&config);
     shell.run(first, inbox, ended).await
@@ -364,6 +368,7 @@ struct Shell {
     configs: watch::Receiver<Arc<Config>>,
     /// For the links of new nodes.
     events: mpsc::Sender<Event>,
+    union: union::Inbox,
 }
 
 impl Shell {
@@ -466,7 +471,8 @@ impl Shell {
             if let Some(link) = self.links.get(&id) {
                 link.set_address(&node.address);
             } else {
-                let link = Link::start(id, node.address.clone(), config, self.events.clone());
+                let receivers = Receivers { events: self.events.clone(), union: self.union.clone() };
+                let link = Link::start(id, node.address.clone(), config, receivers);
                 self.links.insert(id, link);
             }
         }

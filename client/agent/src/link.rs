@@ -2,12 +2,14 @@
 //!
 //! When the certificate of the agent has changed, a new stream takes the place of the present one without a gap.
 
+use crate::union::{FromNode, Inbox};
 use crate::{Config, LINK_PATIENCE};
 use regent_core::agent::Event;
 use regent_core::ids::NodeId;
 use regent_core::message::{ToAgent, ToWitness};
-use regent_proto::convert::{Addressee, AgentWriter, Understood, is_dismissal};
-use regent_proto::transport::{Dialer, Limits, Target, follow_revocations, reason, root_cause};
+use regent_core::union::question::FromUnionAgent;
+use regent_proto::convert::{Addressee, AgentWriter, Understood, is_dismissal, take_for_union_agent};
+use regent_proto::transport::{Dialer, Limits, Target, follow_revocations, reason, root_cause, warn_rarely};
 use regent_proto::v1::WitnessMessage;
 use regent_proto::v1::witness_client::WitnessClient;
 use std::time::Duration;
@@ -30,6 +32,12 @@ const DISMISSED: Duration = Duration::from_secs(30);
 const LIMITS: Limits =
     Limits { connect: LINK_PATIENCE, ping: Duration::from_secs(1), silence: Duration::from_secs(1) };
 
+/// Where the messages of a node go.
+pub(super) struct Receivers {
+    pub events: mpsc::Sender<Event>,
+    pub union: Inbox,
+}
+
 /// The agent's end of the stream to a witness. The stream ends when this is dropped.
 pub(super) struct Link {
     queue: mpsc::Sender<ToWitness>,
@@ -39,11 +47,11 @@ pub(super) struct Link {
 
 impl Link {
     /// Keeps a stream to the witness at `address`.
-    pub fn start(node: NodeId, address: String, config: &Config, events: mpsc::Sender<Event>) -> Link {
+    pub fn start(node: NodeId, address: String, config: &Config, receivers: Receivers) -> Link {
         let (queue, outbox) = mpsc::channel(QUEUE);
         let (address, present) = watch::channel(address);
         let to = Addressee { cluster: config.cluster.clone(), node };
-        let stream = tokio::spawn(run(to, config.dialer.clone(), present, outbox, events));
+        let stream = tokio::spawn(run(to, config.dialer.clone(), present, outbox, receivers));
         Link { queue, address, _stream: AbortOnDropHandle::new(stream) }
     }
 
@@ -64,15 +72,15 @@ async fn run(
     dialer: Dialer,
     present: watch::Receiver<String>,
     mut outbox: mpsc::Receiver<ToWitness>,
-    events: mpsc::Sender<Event>,
+    receivers: Receivers,
 ) {
-    let node = to.node;
+    let (node, events) = (to.node, &receivers.events);
     let mut pause = PAUSE.0;
     let mut said = String::new();
     while !events.is_closed() {
         let address = present.borrow().clone();
         let ended = match dialer.to(&address, LIMITS, Some(node)) {
-            Ok(witness) => attend(&to, &witness, &dialer, &mut outbox, &events, &mut pause).await,
+            Ok(witness) => attend(&to, &witness, &dialer, &mut outbox, &receivers, &mut pause).await,
             Err(error) => error.to_string(),
         };
         if ended != said {
@@ -91,23 +99,38 @@ async fn run(
 /// An open stream.
 struct Stream {
     queue: mpsc::Sender<ToWitness>,
+    union_queue: mpsc::Sender<FromUnionAgent>,
     answers: Streaming<WitnessMessage>,
     understood: Understood,
     _revocations: Option<AbortOnDropHandle<()>>,
 }
 
 impl Stream {
+    /// Returns whether the message is about a union. A wrong one does not end the stream, which the lease needs.
+    fn pass_to_union(&self, node: NodeId, message: &mut WitnessMessage, inbox: &Inbox) -> bool {
+        match take_for_union_agent(message) {
+            Ok(None) => return false,
+            Ok(Some(message)) => {
+                drop(inbox.send(FromNode { node, message, back: self.union_queue.downgrade() }))
+            }
+            Err(error) => warn_rarely(format!("a message of node {node} is ignored: {error}")),
+        }
+        true
+    }
+
     async fn open(to: &Addressee, dialer: &Dialer, channel: Channel) -> Result<Stream, String> {
         let _revocations = follow_revocations(dialer, channel.clone());
         let (queue, requests) = mpsc::channel(QUEUE);
         let understood = Understood::default();
         let mut writer = AgentWriter::new(to.clone(), understood.clone());
         let requests = ReceiverStream::new(requests).map(move |message| writer.write(message));
+        let (union_queue, about_union) = mpsc::channel(QUEUE);
+        let requests = requests.merge(ReceiverStream::new(about_union).map(Into::into));
         let mut client = WitnessClient::new(channel);
         let opened = tokio::time::timeout(LINK_PATIENCE, client.attend(requests));
         match opened.await {
             Ok(Ok(response)) => {
-                Ok(Stream { queue, answers: response.into_inner(), understood, _revocations })
+                Ok(Stream { queue, union_queue, answers: response.into_inner(), understood, _revocations })
             }
             Ok(Err(status)) => Err(reason(&status)),
             Err(_) => Err(format!("no answer within {} s", LINK_PATIENCE.as_secs())),
@@ -121,10 +144,10 @@ async fn attend(
     witness: &Target,
     dialer: &Dialer,
     outbox: &mut mpsc::Receiver<ToWitness>,
-    events: &mpsc::Sender<Event>,
+    receivers: &Receivers,
     pause: &mut Duration,
 ) -> String {
-    let node = to.node;
+    let (node, events) = (to.node, &receivers.events);
     let stops = || "the agent stops".to_owned();
     // Before the first connection, so that no change of the certificate is missed. On the heap, because it is seldom
     // needed.
@@ -163,7 +186,7 @@ async fn attend(
                 }
             }
             answer = stream.answers.next() => match answer {
-                Some(Ok(answer)) => {
+                Some(Ok(mut answer)) => {
                     // The answer is the proof: a witness that refuses this agent has opened the stream as
                     // well.
                     if !std::mem::replace(&mut linked, true) {
@@ -171,6 +194,9 @@ async fn attend(
                     }
                     *pause = PAUSE.0;
                     stream.understood.heard(&answer);
+                    if stream.pass_to_union(node, &mut answer, &receivers.union) {
+                        continue;
+                    }
                     match ToAgent::try_from(answer) {
                         Ok(message) => drop(events.send(Event::Heard(node, message)).await),
                         Err(error) => return format!("it has sent an invalid message: {error}"),
@@ -283,7 +309,8 @@ mod tests {
         let (_address, present) = watch::channel(serve(node, notices).await);
         let to = Addressee { cluster: "shop".to_owned(), node: NodeId(1) };
         let ((queue, outbox), (events, mut inbox)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
-        let link = tokio::spawn(run(to, Dialer::new(Some(agent.clone())), present, outbox, events));
+        let receivers = Receivers { events, union: mpsc::unbounded_channel().0 };
+        let link = tokio::spawn(run(to, Dialer::new(Some(agent.clone())), present, outbox, receivers));
 
         let (group, instance) = (GroupName::new("orders").unwrap(), InstanceName::new("a").unwrap());
         let at = Instance {

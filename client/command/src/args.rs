@@ -4,6 +4,7 @@ use super::pki::PkiCommand;
 use super::plan::PlanArgs;
 use super::planned_change::Confirmation;
 use super::print::Format;
+use super::union::UnionCommand;
 use clap::{Parser, Subcommand};
 use regent_config::parse_bytes;
 use regent_core::ids::{GroupName, InstanceName, RegionName};
@@ -21,9 +22,10 @@ const EXIT_CODES: &str = "Exit codes:
   0  done; for `status`: no problem
   1  the answer is bad: `status` found a problem, `primary` no primary, `replicas` no standby,
      after `switchover` another instance is primary than the one that was asked for,
-     `config --restart` could not restart an instance, or `plan` finds an aim missed
+     `config --restart` could not restart an instance, `plan` finds an aim missed,
+     or `union status` or `union check` finds a problem
   2  the command line or its input is wrong
-  3  there is no such group, instance, node or epoch
+  3  there is no such group, instance, node, epoch, union or shared table
   4  no node could be reached, none was able to answer, or none accepts your certificate;
      nothing was changed
   5  between two primaries, not answered in time, or a node failed; a change may have taken effect
@@ -170,6 +172,9 @@ pub enum Command {
     },
     /// Says what a design costs, how long it is down and what it loses. Only --from-cluster asks a node.
     Plan(PlanArgs),
+    /// Lets groups in several regions write the same tables.
+    #[command(subcommand)]
+    Union(UnionCommand),
     /// Moves the primary of a group. Commits wait meanwhile, and none is lost.
     Switchover {
         /// The group.
@@ -504,7 +509,7 @@ fn node_id(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| "expected the id of a node, such as 2: `regent status` shows them".to_owned())
 }
 
-fn span(text: &str) -> Result<Duration, String> {
+pub(super) fn span(text: &str) -> Result<Duration, String> {
     let span = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     let range = Duration::from_millis(1)..=Duration::from_secs(3_600);
     if range.contains(&span) { Ok(span) } else { Err("expected 1ms to 1h".to_owned()) }

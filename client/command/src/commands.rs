@@ -7,7 +7,9 @@ use super::args::{
 use super::exit::Exit;
 use super::planned_change::PlannedChange;
 use super::print::{Failure, Format, Session};
-use super::{changes, config, drain, explain, maintenance, pki, plan, recreate, report, restart, status};
+use super::{
+    changes, config, drain, explain, maintenance, pki, plan, recreate, report, restart, status, union,
+};
 use futures::StreamExt;
 use regent_client::{Client, Options, Tls};
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
@@ -81,6 +83,10 @@ pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
         }
         Command::Report { .. } => Ok(Exit::Ok), // it has run already
         Command::Plan(options) => plan::run(options, Some(&run.client), run.format, run.session).await,
+        Command::Union(command) => {
+            let patient = patient(command.patience())?;
+            Box::pin(union::run(command, &run.client, &patient, run.format, run.session)).await
+        }
         Command::Primary { group, local, decided } => run.primary(&group, local, decided).await,
         Command::Replicas { group } => run.replicas(&group).await,
         Command::Watch { groups, decided } => run.watch(groups, decided).await,

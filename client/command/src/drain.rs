@@ -14,10 +14,12 @@ use regent_status::view::DrainView;
 use regent_status::words::span;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The time between two looks at what is left.
 const LOOK: Duration = Duration::from_millis(200);
+/// How long the nodes may take to name their unions.
+const UNIONS: Duration = Duration::from_secs(2);
 
 /// With `forcing`, a client that waits as long as a switchover may take, the primaries are moved by force.
 pub async fn drain(
@@ -31,7 +33,19 @@ pub async fn drain(
     let drained = client.set_drained(region, true).await?;
     let end = Instant::now() + wait;
     let mut status = client.status(&[]).await?;
-    let mut left = primaries_in(&status, region);
+    // Nodes of earlier releases know no unions, and are asked until the time is up.
+    let unions = timeout(UNIONS, client.unions()).await.ok().and_then(Result::ok).unwrap_or_default();
+    let mut staying = Vec::new();
+    for union in unions.iter().map(|status| &status.union) {
+        for (group, _) in union.members.iter().filter(|(_, member)| member.region == *region) {
+            session.remark(&format!(
+                "{group}: stays in {region}, because it is in union {}. Send its clients to another region",
+                union.name
+            ))?;
+            staying.push(group);
+        }
+    }
+    let mut left = primaries_in(&status, region, &staying);
     let mut forced_at = BTreeMap::new();
     while !left.is_empty() && Instant::now() < end {
         if let Some(patient) = forcing {
@@ -41,7 +55,7 @@ pub async fn drain(
         // A node that does not answer now may answer the next time. The move does not depend on it.
         let Ok(now) = client.status(&[]).await else { continue };
         status = now;
-        let still = primaries_in(&status, region);
+        let still = primaries_in(&status, region, &staying);
         for (group, from) in left.iter().filter(|(group, _)| !still.contains_key(*group)) {
             let to = of(&status, group).and_then(|one| one.primary.clone());
             let to = to.map_or_else(|| "no instance".to_owned(), |to| to.to_string());
@@ -53,8 +67,9 @@ pub async fn drain(
         drained: drained.iter().map(ToString::to_string).collect(),
         left: left.keys().map(ToString::to_string).collect(),
     };
+    let others = if staying.is_empty() { "no primary" } else { "no other primary" };
     let words =
-        if left.is_empty() { format!("{region} is drained: no primary is there\n") } else { String::new() };
+        if left.is_empty() { format!("{region} is drained: {others} is there\n") } else { String::new() };
     session.answer(format, &view, || words)?;
     if left.is_empty() {
         return Ok(Exit::Ok);
@@ -110,13 +125,17 @@ pub async fn undrain(
 }
 
 /// The groups with a primary in the region, each with that primary.
-fn primaries_in(status: &Status, region: &RegionName) -> BTreeMap<GroupName, InstanceName> {
+fn primaries_in(
+    status: &Status,
+    region: &RegionName,
+    staying: &[&GroupName],
+) -> BTreeMap<GroupName, InstanceName> {
     let there = |one: &GroupStatus| {
         let primary = one.primary.clone()?;
         let at = one.instances.iter().find(|at| at.name == primary)?;
         (at.region == *region).then_some((one.group.name.clone(), primary))
     };
-    status.groups.iter().filter_map(there).collect()
+    status.groups.iter().filter(|one| !staying.contains(&&one.group.name)).filter_map(there).collect()
 }
 
 fn of<'a>(status: &'a Status, group: &GroupName) -> Option<&'a GroupStatus> {

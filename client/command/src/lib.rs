@@ -18,6 +18,7 @@ mod report;
 mod restart;
 mod status;
 mod switchover;
+mod union;
 
 pub use exit::{Exit, exit_for};
 pub use print::{Session, detect_terminal};

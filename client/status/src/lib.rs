@@ -7,6 +7,7 @@ pub mod picture;
 pub mod problems;
 mod protection;
 pub mod table;
+pub mod union;
 pub mod view;
 pub mod words;
 

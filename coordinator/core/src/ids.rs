@@ -84,6 +84,11 @@ name!(
     "instance"
 );
 name!(
+    /// A union: groups in several regions that write the same tables.
+    UnionName,
+    "union"
+);
+name!(
     /// A region: a failure domain.
     RegionName,
     "region"

@@ -37,6 +37,7 @@
 //! | lost WAL after a change of primary | [`log::tail`] |
 //! | when a commit is acknowledged, and which standbys must have it first | [`log::replication`] |
 //! | the read API | [`leader::forecast`], [`majority::read`] |
+//! | several regions that write the same tables | [`union`] |
 //! | how long a change of primary takes | [`budget`] |
 //! | what is wrong now, and why a primary changed | [`status`], [`explanation`] |
 //! | the proof that the checks can fail | [`mutant`] |
@@ -82,4 +83,5 @@ pub mod postgres;
 pub mod process;
 pub mod status;
 pub mod time;
+pub mod union;
 pub mod witness;

@@ -83,6 +83,8 @@ mod terms;
 mod timeline;
 #[path = "rules/unanswered.rs"]
 mod unanswered;
+#[path = "rules/union.rs"]
+mod union;
 #[path = "rules/voting.rs"]
 mod voting;
 #[path = "rules/withdrawal.rs"]

@@ -4,6 +4,7 @@
 use crate::config::Config;
 use crate::membership;
 use crate::raft::{Leadership, Replicated};
+use crate::unions::UnionAgents;
 use regent_core::explanation::Chronicle;
 use regent_core::ids::{GroupName, InstanceName, NodeId};
 use regent_core::leader::life;
@@ -34,6 +35,8 @@ pub struct Knowledge {
     pub open: BTreeMap<NodeId, usize>,
     /// How the connections of each node are protected, as far as it has told.
     pub protection: BTreeMap<NodeId, Protection>,
+    /// The reports of the primaries of unions.
+    pub union_agents: Arc<UnionAgents>,
     /// Since when this node has seen each problem. Each look at the problems changes it, also that for an answer.
     pub(super) first_seen: Mutex<FirstSeen>,
     pub(super) replicated: watch::Receiver<Replicated>,
@@ -131,6 +134,7 @@ impl Knowledge {
             heard: BTreeMap::new(),
             open: BTreeMap::new(),
             protection: BTreeMap::new(),
+            union_agents: Arc::default(),
             first_seen: Mutex::default(),
             replicated: watch::channel(Replicated { applied: None, state }).1,
             leadership: watch::channel(Leadership::default()).1,

@@ -30,6 +30,7 @@ use crate::audit::Audit;
 use crate::clock;
 use crate::config::Config;
 use crate::raft::{Change, Durable as Store, Leadership, OnChange, PutError, REPLACE_NODE, Raft};
+use crate::unions::UnionAgents;
 use crate::watch::Hub;
 use crate::{membership, metrics};
 use agents::Agents;
@@ -118,6 +119,7 @@ pub struct Parts {
     /// The changes from [`listen_to_log`].
     pub log: LogNews,
     pub hub: Arc<Hub>,
+    pub union_agents: Arc<UnionAgents>,
     pub audit: Audit,
 }
 
@@ -154,7 +156,7 @@ pub struct Node {
 impl Node {
     /// Creates a node. Its witness continues from its records in the store.
     pub fn new(parts: Parts) -> Result<(Node, Handle), NodeError> {
-        let Parts { config, raft, log, hub, audit } = parts;
+        let Parts { config, raft, log, hub, union_agents, audit } = parts;
         let store = raft.durable();
         let records = records(&store)?;
         // Until the log is replayed, the witness's records are the newest state that this node has.
@@ -173,6 +175,7 @@ impl Node {
             heard: BTreeMap::new(),
             open: BTreeMap::new(),
             protection: BTreeMap::new(),
+            union_agents,
             first_seen: Mutex::default(),
             replicated: raft.state(),
             leadership: raft.leadership(),

@@ -97,6 +97,7 @@ pub fn subject(command: &Command) -> Subject {
             format!("group {group}: instance {instance} stays stopped, or may start again")
         }
         Command::SetParameters { group, .. } => format!("group {group}: the PostgreSQL parameters change"),
+        Command::ChangeUnion { union, .. } => format!("union {union} changes"),
         Command::DeleteGroup { group } => format!("group {group} is deleted"),
         Command::FreeName { group, .. } => format!("group {group}: its name can be used again"),
         Command::DropInstance { group, instance, .. } => format!("group {group}: instance {instance} leaves"),

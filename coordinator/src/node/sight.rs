@@ -12,8 +12,13 @@ use regent_core::status::{
     node_problems,
 };
 use regent_core::time::Time;
+use regent_core::union::Union;
+use regent_core::union::problems::problems as union_problems;
+use regent_core::union::report::Report;
 use regent_core::witness::LINKING;
+use regent_proto::api::UnionStatus;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -95,11 +100,31 @@ impl Knowledge {
             now_unix_ms,
         };
         let mut problems = group_problems(sight, group);
+        if let Some(union) = state.union_of(&group.name)
+            && sight.is_linked
+        {
+            problems.extend(union_problems(union, &group.name, self.union_report(group, now).as_deref()));
+        }
         self.first_seen().note(Some(&group.name), &mut problems, now_unix_ms);
         problems
     }
 
-    /// The same for the nodes.
+    fn union_report(&self, group: &Group, now: Time) -> Option<Arc<Report>> {
+        let (_, primary) = self.view.group(&group.name).current(group);
+        self.union_agents.report(&group.name, primary?, now)
+    }
+
+    pub fn union_status(&self, state: &State, union: &Union, now: Time) -> UnionStatus {
+        let mut status = UnionStatus { union: union.clone(), reports: BTreeMap::new(), problems: Vec::new() };
+        for group in union.members.keys().filter_map(|name| state.groups.get(name)) {
+            let report = self.union_report(group, now);
+            status.problems.extend(union_problems(union, &group.name, report.as_deref()));
+            status.reports.extend(report.map(|report| (group.name.clone(), Arc::unwrap_or_clone(report))));
+        }
+        status
+    }
+
+    /// The problems of the nodes, and since when this node has seen them.
     pub fn node_problems(&self, neighbours: &Neighbours) -> Vec<Problem> {
         let now_unix_ms = clock::unix_ms();
         let nodes = neighbours.members.iter().map(|(id, node)| {

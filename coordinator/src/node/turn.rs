@@ -97,7 +97,14 @@ mod tests {
         let (on_change, log) = listen_to_log();
         let raft = Raft::start(raft_config(&config, Dialer::default()), on_change).await.unwrap();
         let (audit, _) = Audit::open(None, config.node, config.region.as_str()).unwrap();
-        let parts = Parts { config: Arc::new(config), raft: raft.clone(), log, hub: Arc::default(), audit };
+        let parts = Parts {
+            union_agents: Arc::default(),
+            config: Arc::new(config),
+            raft: raft.clone(),
+            log,
+            hub: Arc::default(),
+            audit,
+        };
         let (mut node, handle) = Node::new(parts).unwrap();
 
         let (outbox, (stream, mut agent)) = (Arc::new(Outbox::default()), AgentStream::open(String::new()));

@@ -10,6 +10,7 @@ use crate::config::Config;
 use crate::membership;
 use crate::node::{Handle, Knowledge};
 use crate::raft::{ProposeError, Raft};
+use crate::unions::UnionAgents;
 use crate::watch::Hub;
 use regent_core::ids::{GroupName, NodeId};
 use regent_core::log::command::{Command, Terms};
@@ -37,21 +38,23 @@ use tonic::{Code, Request, Response, Status};
 /// Such a call is not passed on again.
 const PASSED_ON: &str = "regent-passed-on-bin";
 
+#[derive(Clone)]
 pub struct Service {
     pub config: Arc<Config>,
     pub node: Handle,
     pub raft: Raft,
     pub hub: Arc<Hub>,
     pub peers: Arc<Peers>,
+    pub union_agents: Arc<UnionAgents>,
 }
 
 /// Which node carries out a call.
 #[allow(clippy::large_enum_variant, reason = "it is made once in a call, and taken apart at once")]
-enum Turn<T, W> {
+pub(super) enum Turn<T, W, C = AdminClient<Channel>> {
     /// This node: what the request asks for, and the time limit.
     Here(W, Instant),
     /// The Raft leader: the client that reaches it, and the request for it.
-    Pass(AdminClient<Channel>, Request<T>),
+    Pass(C, Request<T>),
 }
 
 #[tonic::async_trait]
@@ -346,7 +349,7 @@ impl Service {
     }
 
     /// The same for a call that the first release does not know.
-    fn heard_newer<T>(&self, answer: Result<T, Status>) -> Result<T, Status> {
+    pub(super) fn heard_newer<T>(&self, answer: Result<T, Status>) -> Result<T, Status> {
         let leader = self.raft.leadership().borrow().leader;
         match (self.heard(answer), leader) {
             (Err(status), Some(leader)) if status.code() == Code::Unimplemented => {
@@ -362,6 +365,20 @@ impl Service {
         request: Request<T>,
         read: impl FnOnce(T) -> Result<W, E>,
     ) -> Result<Turn<T, W>, Status>
+    where
+        T: Auditable + Clone,
+        Status: From<E>,
+    {
+        self.turn_to(request, read, Peers::admin).await
+    }
+
+    /// The same for a call of any service. `client` makes the client for the leader.
+    pub(super) async fn turn_to<T, W, E, C>(
+        &self,
+        request: Request<T>,
+        read: impl FnOnce(T) -> Result<W, E>,
+        client: fn(&Peers, NodeId) -> Option<C>,
+    ) -> Result<Turn<T, W, C>, Status>
     where
         T: Auditable + Clone,
         Status: From<E>,
@@ -389,7 +406,7 @@ impl Service {
         if passed_on.is_some() {
             return Err(Status::unavailable("the Raft leader has just changed; try again"));
         }
-        let client = leader.and_then(|leader| self.peers.admin(NodeId(leader)));
+        let client = leader.and_then(|leader| client(&self.peers, NodeId(leader)));
         let client = client.ok_or_else(|| {
             Status::unavailable(
                 "this node has no address of the Raft leader; ask another node, and correct `peers` in the \

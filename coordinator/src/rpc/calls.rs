@@ -143,8 +143,17 @@ impl Drop for Change {
 
 /// Whether a person can change something by this RPC.
 fn changes(rpc: &str) -> bool {
-    let reads = ["GetStatus", "ListGroups", "GetHistory", "PlanSwitchover", "PlanRestart"];
-    rpc.strip_prefix("regent.v1.Admin/").is_some_and(|call| !reads.contains(&call))
+    let reads = [
+        "GetStatus",
+        "ListGroups",
+        "GetHistory",
+        "PlanSwitchover",
+        "PlanRestart",
+        "GetUnions",
+        "CompareTable",
+    ];
+    let call = ["regent.v1.Admin/", "regent.v1.Unions/"].iter().find_map(|service| rpc.strip_prefix(service));
+    call.is_some_and(|call| !reads.contains(&call))
 }
 
 /// The headers of an answer have a code only if there is nothing else in it.

@@ -69,6 +69,10 @@ without_secrets! {
     TransferLeaderRequest { to }
     AddNodeRequest { address }
     RemoveNodeRequest { node }
+    CreateUnionRequest { union, database, groups }
+    DeleteUnionRequest { union }
+    ShareTableRequest { union, table, columns, first_claims, dry_run }
+    UnshareTableRequest { union, table }
 }
 
 impl Auditable for v1::SetParametersRequest {

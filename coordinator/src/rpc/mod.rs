@@ -20,6 +20,7 @@ mod revocations;
 mod serve;
 pub(crate) mod status;
 mod switchover;
+mod union;
 mod witness;
 
 pub(crate) use accept::room;
@@ -32,6 +33,7 @@ use crate::config::Config;
 use crate::node::{Handle, Stopping};
 use crate::raft::Raft;
 use crate::reads::Reads;
+use crate::unions::UnionAgents;
 use crate::watch::Hub;
 use calls::Records;
 use guard::{Guard, GuardLayer};
@@ -42,6 +44,7 @@ use regent_proto::transport::TlsMode;
 use regent_proto::v1::admin_server::AdminServer;
 use regent_proto::v1::leadership_server::LeadershipServer;
 use regent_proto::v1::revocations_server::RevocationsServer;
+use regent_proto::v1::unions_server::UnionsServer;
 use regent_proto::v1::witness_server::WitnessServer;
 use serve::{Apart, limited};
 use std::io;
@@ -71,6 +74,7 @@ pub struct Parts {
     pub raft: Raft,
     pub hub: Arc<Hub>,
     pub peers: Arc<Peers>,
+    pub union_agents: Arc<UnionAgents>,
     pub audit: Audit,
     /// Whether callers have to use TLS. `None` if this node has no certificate.
     pub tls: Option<TlsMode>,
@@ -106,7 +110,7 @@ impl Services {
 }
 
 pub async fn mount(parts: Parts) -> Result<(Services, HealthReporter), MountError> {
-    let Parts { config, node, raft, hub, peers, audit, tls, places, stop } = parts;
+    let Parts { config, node, raft, hub, peers, union_agents, audit, tls, places, stop } = parts;
     let (cluster, records) = (config.cluster.clone(), Arc::new(Records::new(audit)));
     let guard = Arc::new(Guard { cluster, tls, raft: raft.clone(), records, places });
     let reads = Reads::new(node.clone(), hub.clone(), peers.clone());
@@ -116,12 +120,13 @@ pub async fn mount(parts: Parts) -> Result<(Services, HealthReporter), MountErro
         me: NodeId(config.node),
         peers: peers.clone(),
         raft: raft.clone(),
+        union_agents: union_agents.clone(),
         stop: stop.clone(),
     };
     let leadership = leadership::Service { node: node.clone(), reads, hub: hub.clone(), stop };
     let raft_service = raft.service();
     let revocations = revocations::Service(peers.dialer().tls().cloned());
-    let admin = admin::Service { config, node, raft, hub, peers };
+    let admin = admin::Service { config, node, raft, hub, peers, union_agents };
     let (health, health_service) = tonic_health::server::health_reporter();
     let health_service = health_service.max_decoding_message_size(MAX_REQUEST);
     health.set_serving::<WitnessServer<witness::Service>>().await;
@@ -134,6 +139,7 @@ pub async fn mount(parts: Parts) -> Result<(Services, HealthReporter), MountErro
         .max_decoding_message_size(MAX_REQUEST);
     let witness = WitnessServer::new(witness).max_decoding_message_size(MAX_MESSAGE);
     let leadership = LeadershipServer::new(leadership).max_decoding_message_size(MAX_REQUEST);
+    let unions = UnionsServer::new(admin.clone()).max_decoding_message_size(MAX_REQUEST);
     let admin = AdminServer::new(admin).max_decoding_message_size(MAX_REQUEST);
     let revocations = RevocationsServer::new(revocations).max_decoding_message_size(MAX_REQUEST);
     let route = |server: Server| {
@@ -142,6 +148,7 @@ pub async fn mount(parts: Parts) -> Result<(Services, HealthReporter), MountErro
             .add_service(witness.clone())
             .add_service(leadership.clone())
             .add_service(admin.clone())
+            .add_service(unions.clone())
             .add_service(revocations.clone())
             .add_service(raft_service.clone())
             .add_service(health_service.clone())

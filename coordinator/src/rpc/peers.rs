@@ -10,6 +10,7 @@ use regent_proto::convert::StandingQuery;
 use regent_proto::transport::Dialer;
 use regent_proto::v1::GetStatusRequest;
 use regent_proto::v1::admin_client::AdminClient;
+use regent_proto::v1::unions_client::UnionsClient;
 use regent_proto::v1::witness_client::WitnessClient;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -135,5 +136,10 @@ impl Peers {
     pub fn admin(&self, peer: NodeId) -> Option<AdminClient<Channel>> {
         let peer_channel = self.peer_channel(peer)?;
         Some(AdminClient::new(peer_channel.current()).max_decoding_message_size(MAX_STATUS))
+    }
+
+    /// The same for the calls about unions.
+    pub fn unions(&self, peer: NodeId) -> Option<UnionsClient<Channel>> {
+        Some(UnionsClient::new(self.peer_channel(peer)?.current()))
     }
 }

@@ -196,7 +196,9 @@ impl Look<'_> {
         let (_, primary) = self.view().current(self.group);
         let primary_region: Option<RegionName> =
             primary.and_then(|name| self.group.instances.get(name)).map(|at| at.region.clone());
-        match forecast(self.group, self.view(), region, primary_region, self.now) {
+        // A group of a union fails over within its region.
+        let lost_region = if self.state.union_of(&self.group.name).is_some() { None } else { primary_region };
+        match forecast(self.group, self.view(), region, lost_region, self.now) {
             Some(known) => {
                 let (heir, ms) = (&known.heir, known.outage.as_millis());
                 let loss = match (known.lost_bytes, known.rpo) {

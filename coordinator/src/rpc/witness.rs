@@ -7,17 +7,21 @@ use super::peers::Peers;
 use super::stopping;
 use crate::node::{AgentQueue, AgentStream, Gone, Handle, Knowledge};
 use crate::raft::Raft;
+use crate::unions::UnionAgents;
 use regent_core::ids::{GroupName, InstanceName, NodeId};
 use regent_core::log::level::Level;
 use regent_core::message::ToWitness;
-use regent_proto::convert::{Addressee, AgentReader, FromAgent, NodeHello, StandingQuery, rejection};
+use regent_core::union::question::ToUnionAgent;
+use regent_proto::convert::{
+    Addressee, AgentReader, FromAgent, NodeHello, StandingQuery, rejection, take_of_union_agent,
+};
 use regent_proto::transport::{Process, warn_rarely};
 use regent_proto::v1;
 use regent_proto::v1::witness_server::Witness;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::Stream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
@@ -29,8 +33,12 @@ pub struct Service {
     pub me: NodeId,
     pub peers: Arc<Peers>,
     pub raft: Raft,
+    pub union_agents: Arc<UnionAgents>,
     pub stop: CancellationToken,
 }
+
+/// How many orders and questions about a union may wait for one stream.
+const UNION_QUEUE: usize = 16;
 
 type Out<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -46,6 +54,7 @@ impl Witness for Service {
         let from = call.caller.address.map_or("an unknown address".to_owned(), |from| from.ip().to_string());
         let (stream, queue) = AgentStream::open(from);
         let (fail, failed) = oneshot::channel();
+        let (union_queue, about_union) = mpsc::channel(UNION_QUEUE);
         let mut attendance = Attendance {
             call,
             words: request.into_inner(),
@@ -54,6 +63,9 @@ impl Witness for Service {
             me: Addressee { cluster: self.cluster.clone(), node: self.me },
             stream,
             of: BTreeMap::new(),
+            union_agents: self.union_agents.clone(),
+            union_queue,
+            union_group: None,
         };
         let stop = self.stop.clone();
         tokio::spawn(async move {
@@ -61,6 +73,9 @@ impl Witness for Service {
                 ended = attendance.listen() => ended,
                 () = stop.cancelled() => Err(stopping(crate::node::Stopping)),
             };
+            if let Some(group) = &attendance.union_group {
+                attendance.union_agents.detach(group, attendance.stream.id());
+            }
             let _ = attendance.node.detach(attendance.stream.id()).await;
             if let Err(status) = ended {
                 attendance.call.note_refusal(&status);
@@ -68,7 +83,7 @@ impl Witness for Service {
                 let _ = fail.send(status);
             }
         });
-        Ok(Response::new(Box::pin(answers(queue, failed))))
+        Ok(Response::new(Box::pin(answers(queue, about_union, failed))))
     }
 
     type ConferStream = Out<v1::NodeMessage>;
@@ -142,11 +157,18 @@ struct Attendance {
     stream: Arc<AgentStream>,
     /// The instance in the agent's hello, by group.
     of: BTreeMap<GroupName, InstanceName>,
+    union_agents: Arc<UnionAgents>,
+    union_queue: mpsc::Sender<ToUnionAgent>,
+    /// The group of the first report by an agent that knows unions.
+    union_group: Option<GroupName>,
 }
 
 impl Attendance {
     async fn listen(&mut self) -> Result<(), Status> {
-        while let Some(word) = self.words.message().await? {
+        while let Some(mut word) = self.words.message().await? {
+            if self.hear_of_union(&mut word) {
+                continue;
+            }
             let FromAgent { to, message } = self.reader.read(word)?;
             to.map_or(Ok(()), |to| self.is_meant(&to))?;
             match message {
@@ -161,11 +183,33 @@ impl Attendance {
                 }
                 message => {
                     self.check(&message)?;
+                    self.attach_for_union(&message);
                     self.node.agent(self.stream.id(), message).await.map_err(stopping)?;
                 }
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the message is about a union. A wrong one does not end the stream, which the lease needs.
+    fn hear_of_union(&self, word: &mut v1::AgentMessage) -> bool {
+        match (take_of_union_agent(word), &self.union_group) {
+            (Ok(None), _) => return false,
+            (Ok(Some(message)), Some(group)) => self.union_agents.hear(group, self.stream.id(), message),
+            (Ok(Some(_)), None) => {}
+            (Err(error), _) => warn_rarely(format!("a message of an agent is ignored: {error}")),
+        }
+        true
+    }
+
+    /// An agent of an earlier release would end its stream at a message about a union.
+    fn attach_for_union(&mut self, message: &ToWitness) {
+        let ToWitness::Report(report) = message else { return };
+        if self.union_group.is_none() && report.level >= Level::FIFTH {
+            let (instance, queue) = (report.instance.clone(), self.union_queue.clone());
+            self.union_agents.attach(&report.group, self.stream.id(), instance, queue);
+            self.union_group = Some(report.group.clone());
+        }
     }
 
     /// Refuses an agent that means another node. The agent counts the answers on this stream as those of the
@@ -213,6 +257,7 @@ impl Attendance {
 /// The sending half: messages from the main loop, until the stream has to end.
 fn answers(
     mut queue: AgentQueue,
+    mut about_union: mpsc::Receiver<ToUnionAgent>,
     mut failed: oneshot::Receiver<Status>,
 ) -> impl Stream<Item = Result<v1::WitnessMessage, Status>> {
     async_stream::stream! {
@@ -232,7 +277,8 @@ fn answers(
                 message = queue.messages.recv() => match message {
                     Some(message) => yield Ok(message.into()),
                     None => break,
-                }
+                },
+                Some(message) = about_union.recv() => yield Ok(message.into()),
             }
         }
     }

@@ -4,6 +4,7 @@
 mod answer;
 mod request;
 mod status;
+mod union;
 
 pub use answer::{Assignment, History, Primary, Told};
 pub use answer::{RestartPlan, SwitchoverPlan};
@@ -14,3 +15,4 @@ pub use request::{
 pub use status::{
     Forecast, GroupStatus, InstanceStatus, NodeStatus, Protection, RoundTrip, Status, Switching,
 };
+pub use union::{NewUnion, Sharing, TableOfUnion, UnionStatus};

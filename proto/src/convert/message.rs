@@ -74,11 +74,17 @@ impl TryFrom<v1::AgentMessage> for FromAgent {
             Said::Release(release) => ("release", release.try_into().map(ToWitness::Release).map(later)),
             Said::Show(certificate) => ("show", certificate.try_into().map(ToWitness::Show).map(later)),
             Said::LeftBehind(left) => ("left_behind", tail::heard(left).map(later)),
+            Said::Union(_) => ("union", Err(of_union())),
             // `AgentReader` knows the report before it.
             Said::Short(_) => ("short", Err(ConvertError::new("group", "a whole report", "a short one"))),
         };
         converted.map_err(|error: ConvertError| error.within(field))
     }
+}
+
+/// Both ends take the messages of a union out of the stream before they read the others.
+fn of_union() -> ConvertError {
+    ConvertError::new("message", "one about leases", "one about a union")
 }
 
 fn later(message: ToWitness) -> FromAgent {
@@ -347,6 +353,7 @@ impl TryFrom<v1::WitnessMessage> for ToAgent {
             Answered::HandOver(asked) => ("hand_over", hand_over(asked)),
             Answered::Detached(other) => ("detached", detached(other)),
             Answered::Silent(of) => ("silent", silent(of)),
+            Answered::Union(_) => ("union", Err(of_union())),
             Answered::TailRecorded(of) => ("tail_recorded", tail::recorded(of)),
         };
         converted.map_err(|error: ConvertError| error.within(field))

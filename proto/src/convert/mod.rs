@@ -19,6 +19,8 @@ mod setup;
 mod short_report;
 mod status;
 mod tail;
+mod union;
+mod union_stream;
 mod vote;
 
 pub use field::ConvertError;
@@ -29,6 +31,7 @@ pub use node::{FromNode, NodeHello, StandingQuery};
 pub use rejected::{is_dismissal, outdated, outdated_in, rejection};
 pub use short_report::{AgentReader, AgentWriter, Understood};
 pub use status::regions;
+pub use union_stream::{take_for_union_agent, take_of_union_agent};
 pub use vote::{reason, role};
 
 pub use regent_core::log::state::{MAX_INSTANCES, MAX_WITNESSES};

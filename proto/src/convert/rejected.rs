@@ -20,8 +20,12 @@ pub fn rejection(rejected: &Rejected) -> Status {
         Rejected::UnknownGroup { .. }
         | Rejected::UnknownInstance { .. }
         | Rejected::UnknownNode { .. }
+        | Rejected::UnknownUnion { .. }
+        | Rejected::NotShared { .. }
         | Rejected::UnknownRegion { .. } => Code::NotFound,
-        Rejected::GroupExists(_) | Rejected::InstanceElsewhere { .. } => Code::AlreadyExists,
+        Rejected::GroupExists(_) | Rejected::UnionExists(_) | Rejected::InstanceElsewhere { .. } => {
+            Code::AlreadyExists
+        }
         Rejected::BadTerms(_) | Rejected::BadElectorate { .. } | Rejected::BadSuccession { .. } => {
             Code::InvalidArgument
         }
@@ -40,6 +44,7 @@ pub fn rejection(rejected: &Rejected) -> Status {
         | Rejected::NameNotFree(_)
         | Rejected::IsPrimary { .. }
         | Rejected::Paused(_)
+        | Rejected::UnionRefuses(_)
         | Rejected::TooFewLeft { .. }
         | Rejected::TooManyRemoved { .. }
         | Rejected::NotOffered { .. }

@@ -208,6 +208,15 @@ pub struct PostgresConfig {
     /// The common names of the certificates with which the other instances log in, instead of a password.
     #[serde(default, deserialize_with = "regent_config::list")]
     pub replication_certificates: Vec<String>,
+    /// The password of the role that the regions of a union connect as. Better set in
+    /// `REGENT_POSTGRES__LINK_PASSWORD` than in the file.
+    pub link_password: Option<Secret>,
+    /// libpq parameters for connections to the other regions of a union.
+    #[serde(default)]
+    pub link_parameters: ConnectionParameters,
+    /// The common names of the certificates with which those log in, instead of a password.
+    #[serde(default, deserialize_with = "regent_config::list")]
+    pub link_certificates: Vec<String>,
     /// The physical slots of receivers outside of the group, which every instance keeps.
     #[serde(default, deserialize_with = "regent_config::list")]
     pub slots: Vec<String>,
@@ -461,6 +470,9 @@ impl Config {
             networks: postgres.networks.clone(),
             require_tls: postgres.require_tls,
             replication_certificates: postgres.replication_certificates.clone(),
+            link_password: postgres.link_password.clone().filter(|password| !password.0.is_empty()),
+            link_parameters: postgres.link_parameters.clone(),
+            link_certificates: postgres.link_certificates.clone(),
             slots: postgres.slots.clone(),
             gate: Some(Gate { library: postgres.gate_library.clone(), lease_file: self.lease_path() }),
             log_file: postgres.log_file.clone().unwrap_or(base.log_file),

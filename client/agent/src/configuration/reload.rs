@@ -217,6 +217,9 @@ fn differences(present: &Config, new: &mut Config) -> Differences {
         networks,
         require_tls,
         replication_certificates,
+        link_password,
+        link_parameters,
+        link_certificates,
         slots,
         upstream_parameters,
         run_as,
@@ -246,6 +249,9 @@ fn differences(present: &Config, new: &mut Config) -> Differences {
     found.apply("postgres.require_tls", &present.require_tls, require_tls);
     let certificates = &present.replication_certificates;
     found.apply("postgres.replication_certificates", certificates, replication_certificates);
+    found.apply("postgres.link_password", &present.link_password, link_password);
+    found.apply("postgres.link_parameters", &present.link_parameters, link_parameters);
+    found.apply("postgres.link_certificates", &present.link_certificates, link_certificates);
     found.apply("postgres.slots", &present.slots, slots);
     found.apply("postgres.replication_password", &present.replication_password, replication_password);
     found.apply("postgres.upstream_parameters", &present.upstream_parameters, upstream_parameters);

@@ -50,10 +50,11 @@ pub(crate) fn write(settings: &Settings) {
     for line in config::fixed(settings, &Kept::default()).lines() {
         assert!(conf::parse(line).is_ok(), "PostgreSQL would not start with the line {line:?}");
     }
-    let rules =
-        1 + settings.networks.len() * if settings.replication_certificates.is_empty() { 2 } else { 3 };
+    let of_instances = if settings.replication_certificates.is_empty() { 2 } else { 3 };
+    let of_links = if settings.link_certificates.is_empty() { 0 } else { 2 };
+    let rules = 1 + settings.networks.len() * (of_instances + of_links);
     assert_eq!(config::hba(settings).lines().count(), rules, "one line for each rule");
-    let names = 1 + settings.replication_certificates.len();
+    let names = 1 + settings.replication_certificates.len() + settings.link_certificates.len();
     assert_eq!(
         config::ident(settings, &["postgres".to_owned()]).lines().count(),
         names,

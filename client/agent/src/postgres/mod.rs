@@ -26,6 +26,7 @@ pub(crate) mod fuzz;
 mod server;
 mod service;
 mod settings;
+mod union;
 mod wal;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -44,8 +45,8 @@ use configuration::{capacity, conf, config, configure, names, own, refresh, sync
 use copy::{by_command, claim, clone, directory, place, recovery, rewind, survey, takeover};
 pub use server::unit;
 use server::{
-    binaries, command_line, environment, lockfile, log, login, observe, probe, process, role, run, session,
-    streams, tool, user,
+    binaries, command_line, environment, lockfile, log, login, observe, probe, process, role, run, scram,
+    session, streams, tool, user,
 };
 use wal::{archive, lineage, lsn, restore, slots, tail, timelines, upstream};
 
@@ -81,6 +82,7 @@ pub use synchronous::{Synchronous, at_places, is_own, places, wanted};
 pub use tail::KeptTail;
 pub use takeover::Back;
 pub(crate) use timelines::history_name;
+pub(crate) use union::{Links, Slot as LinkSlot};
 pub use upstream::UpstreamFacts;
 pub(crate) use upstream::hostaddr;
 pub(crate) use user::run_as;

@@ -44,6 +44,12 @@ pub struct Settings {
     /// The common names of the certificates with which the other instances log in. Without one, they log in with
     /// the password. A name that begins with `/` is a regular expression.
     pub replication_certificates: Vec<String>,
+    /// The password of the role that the regions of a union connect as.
+    pub link_password: Option<Secret>,
+    /// libpq parameters for connections to other regions.
+    pub link_parameters: ConnectionParameters,
+    /// The common names of the certificates with which other regions log in, instead of the password.
+    pub link_certificates: Vec<String>,
     /// The physical slots of receivers outside of the group, which this server keeps in each role.
     pub slots: Vec<String>,
     /// The locale of a new cluster. The default sorts by code point, the same on every machine of a group.
@@ -122,6 +128,15 @@ pub struct Upstream {
     pub port: u16,
 }
 
+impl Upstream {
+    /// From `host:port`.
+    pub(crate) fn at(address: &str) -> Option<Upstream> {
+        let (host, port) = address.rsplit_once(':')?;
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        Some(Upstream { host: host.to_owned(), port: port.parse().ok()? })
+    }
+}
+
 impl fmt::Display for Upstream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.host, self.port)
@@ -147,6 +162,9 @@ impl Settings {
             networks: Vec::new(),
             require_tls: false,
             replication_certificates: Vec::new(),
+            link_password: None,
+            link_parameters: ConnectionParameters::default(),
+            link_certificates: Vec::new(),
             slots: Vec::new(),
             locale: "C.UTF-8".into(),
             gate: None,
@@ -167,6 +185,11 @@ impl Settings {
     pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
         let mut all = self.parameters.iter();
         all.find(|(given, _)| given.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+    }
+
+    /// Whether it is prepared for the links of a union.
+    pub(crate) fn has_link_login(&self) -> bool {
+        self.link_password.is_some() || self.link_parameters.has_login()
     }
 
     /// Whether its WAL can be decoded. Otherwise it has no logical slots.
@@ -225,10 +248,25 @@ impl Settings {
             wrong.push(("networks".to_owned(), invalid("networks", expected, network)));
         }
         let unfit = |name: &&String| name.is_empty() || name.chars().any(char::is_control);
-        for name in self.replication_certificates.iter().filter(unfit) {
-            let expected = "the common name of a certificate, like \"10.1.0.20\"";
-            let error = invalid("replication_certificates", expected, name);
-            wrong.push(("replication_certificates".to_owned(), error));
+        for (key, names) in [
+            ("replication_certificates", &self.replication_certificates),
+            ("link_certificates", &self.link_certificates),
+        ] {
+            for name in names.iter().filter(unfit) {
+                let expected = "the common name of a certificate, like \"10.1.0.20\"";
+                wrong.push((key.to_owned(), invalid(key, expected, name)));
+            }
+        }
+        if self.link_password.as_ref().is_some_and(|password| !config::is_one_line(&password.0)) {
+            wrong.push(("link_password".to_owned(), invalid("link_password", "one line", "several")));
+        }
+        if self.link_parameters.0.contains_key("password") {
+            let error = invalid(
+                "link_parameters",
+                "the password in link_password, which keeps it out of the database",
+                "password",
+            );
+            wrong.push(("link_parameters".to_owned(), error));
         }
         for name in self.slots.iter().filter(|name| !slots::is_outside_name(name)) {
             let expected = "1 to 63 of a-z 0-9 _, and not regent_ at the beginning";

@@ -337,11 +337,7 @@ impl Runner {
 
     fn route(&self, to: &Upstream) -> Result<postgres::Upstream, PostgresError> {
         let address = self.options.routes.get(to.instance.as_str()).unwrap_or(&to.address);
-        let parsed = address.rsplit_once(':').and_then(|(host, port)| {
-            let host = host.trim_start_matches('[').trim_end_matches(']');
-            Some(postgres::Upstream { host: host.to_owned(), port: port.parse().ok()? })
-        });
-        parsed.ok_or_else(|| PostgresError::Setting {
+        postgres::Upstream::at(address).ok_or_else(|| PostgresError::Setting {
             setting: format!("address of {}", to.instance),
             expected: "host:port",
             got: address.clone(),

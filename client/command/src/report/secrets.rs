@@ -10,7 +10,7 @@ const HIDDEN: &str = "(hidden)";
 const SHORTEST: usize = 4;
 
 /// The keys with names, addresses and paths. A table stands for all of its keys.
-const PUBLIC: [&str; 38] = [
+const PUBLIC: [&str; 39] = [
     "audit",
     "clone.timeout_s",
     "cluster",
@@ -30,6 +30,7 @@ const PUBLIC: [&str; 38] = [
     "postgres.bin_dir",
     "postgres.data_dir",
     "postgres.gate_library",
+    "postgres.link_certificates",
     "postgres.listen_address",
     "postgres.log_file",
     "postgres.networks",

@@ -1,12 +1,13 @@
 //! The commands of the replicated log. Each carries everything that `State::apply` needs to decide.
 
-use crate::ids::{Epoch, GroupName, InstanceName, Life, NodeId, Position, RegionName, Revision};
+use crate::ids::{Epoch, GroupName, InstanceName, Life, NodeId, Position, RegionName, Revision, UnionName};
 use crate::log::level::Level;
 use crate::log::replication::{Mode, Offer, Policy};
 use crate::log::tags::Tags;
 use crate::log::tail::Tail;
 use crate::majority::quorum::Electorate;
 use crate::majority::vote::Certificate;
+use crate::union::UnionChange;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -228,13 +229,20 @@ pub enum Command {
         /// The revision that the leader decided on. The command is refused if the group has changed since.
         revision: Revision,
     },
+    ChangeUnion {
+        union: UnionName,
+        change: UnionChange,
+    },
 }
 
 impl Command {
     /// `None` for commands that are not about one group.
     pub fn group(&self) -> Option<&GroupName> {
         match self {
-            Command::SetNode { .. } | Command::RemoveNode { .. } | Command::SetDrained { .. } => None,
+            Command::SetNode { .. }
+            | Command::RemoveNode { .. }
+            | Command::SetDrained { .. }
+            | Command::ChangeUnion { .. } => None,
             Command::CreateGroup { group, .. }
             | Command::Register { group, .. }
             | Command::Begin { group, .. }
@@ -264,6 +272,7 @@ impl Command {
             Command::CreateGroup { terms: Terms { policy: Policy::Proceed, .. }, .. }
             | Command::SetMode { policy: Policy::Proceed, .. } => Level::THIRD,
             Command::SetLife { .. } => Level::FOURTH,
+            Command::ChangeUnion { .. } => Level::FIFTH,
             Command::SetNode { .. }
             | Command::RemoveNode { .. }
             | Command::CreateGroup { .. }

@@ -27,8 +27,10 @@ impl Level {
     pub const THIRD: Level = Level(2);
     /// An instance is told from copies of it.
     pub const FOURTH: Level = Level(3);
+    /// Groups can form a union.
+    pub const FIFTH: Level = Level(4);
     /// This release.
-    pub const PRESENT: Level = Level::FOURTH;
+    pub const PRESENT: Level = Level::FIFTH;
 
     pub(crate) fn is_first(&self) -> bool {
         *self == Level::FIRST

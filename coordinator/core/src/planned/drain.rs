@@ -52,7 +52,8 @@ fn wanted(state: &State, group: &Group, view: &View, now: Time) -> Option<HandOv
     let seen = view.group(&group.name);
     let primary = seen.current(group).1?;
     let lately = seen.hand_over(group).is_some_and(|(_, asked)| now < asked + AGAIN);
-    if lately || !is_drained(group, primary, &state.drained) {
+    // Clients of a union go to the primary of another region instead.
+    if lately || !is_drained(group, primary, &state.drained) || state.union_of(&group.name).is_some() {
         return None;
     }
     let outside = switchover::candidates(group).filter(|name| !is_drained(group, name, &state.drained));

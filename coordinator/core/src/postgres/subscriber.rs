@@ -15,7 +15,7 @@ pub struct Subscriber {
     pub unsent: u64,
     /// How far it has confirmed the changes.
     pub confirmed: Lsn,
-    /// Whether the standbys have its slot too.
+    /// Whether it continues on the next primary: the standbys have its slot too, or it is the link of a union.
     pub has_failover_slot: bool,
 }
 

@@ -127,7 +127,9 @@ impl<'a> Look<'a> {
                 (self.voters(&self.group.electorate), self.voters(self.sight.state.nodes.keys()));
             found.extend(self.unconfirmed());
             found.extend(self.no_heir());
-            let risk = at_risk(&self.group.name, &voters, &all);
+            // A group of a union is meant to depend on its own region alone.
+            let is_in_union = self.sight.state.union_of(&self.group.name).is_some();
+            let risk = if is_in_union { None } else { at_risk(&self.group.name, &voters, &all) };
             found.extend(risk.map(|text| Problem::new(ProblemKind::MajorityAtRisk, text)));
         }
         for standing in self.view.standings(self.group, now).filter(|standing| standing.floor > epoch) {

@@ -121,6 +121,18 @@ kinds! {
     CopyStreams = "copy_streams",
     CommitsHang = "commits_hang",
     PostgresCertificateExpires = "postgres_certificate_expires",
+
+    // A group of a union.
+    UnionSilent = "union_silent",
+    UnionTaskFailed = "union_task_failed",
+    UnionTableMissing = "union_table_missing",
+    UnionLinkDown = "union_link_down",
+    UnionLinkBehind = "union_link_behind",
+    UnionGap = "union_gap",
+    UnionClock = "union_clock",
+    UnionSlotNearLimit = "union_slot_near_limit",
+    UnionStateStuck = "union_state_stuck",
+    UnionStateWaits = "union_state_waits",
 }
 
 impl From<&str> for ProblemKind {

@@ -61,6 +61,11 @@ impl Look<'_> {
 
     /// In a pause no standby takes over, which is a problem of its own.
     pub fn no_heir(&self) -> Option<Problem> {
+        if self.group.instances.len() == 1 && self.sight.state.union_of(&self.group.name).is_some() {
+            let text =
+                "it has no standby: after a loss of the primary, its clients have to write in another region";
+            return Some(Problem { degree: Degree::Note, ..Problem::new(ProblemKind::NoHeir, text) });
+        }
         let text = if self.group.succession.is_empty() {
             "no standby is in the succession: a loss of the primary would stop writes"
         } else if self.group.paused.is_some() {

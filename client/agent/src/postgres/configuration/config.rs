@@ -24,6 +24,7 @@ use super::own::{Kept, LIBRARIES, items};
 use super::settings::{Settings, Upstream};
 use super::slots::slot_name;
 use super::synchronous::Synchronous;
+use crate::postgres::union::LINK_USER;
 
 /// Parameters that do not change while the server runs.
 pub(crate) const FIXED_FILE: &str = "regent.conf";
@@ -137,7 +138,9 @@ pub(crate) fn released(settings: &Settings, mut kept: Kept) -> String {
 pub(crate) fn chosen(settings: &Settings, kept: &Kept) -> Vec<(String, String)> {
     let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
     let of_role: &[_] = if kept.is_standby { &defaults::OF_STANDBY } else { &[] };
-    let defaults = defaults::OF_SERVER.iter().chain(of_role).copied();
+    let of_union: &[_] =
+        if settings.has_link_login() && !kept.is_standby { &defaults::OF_UNION } else { &[] };
+    let defaults = defaults::OF_SERVER.iter().chain(of_role).chain(of_union).copied();
     let mut all: Vec<(String, String)> = defaults.filter(|(name, _)| kept.leaves(name)).map(owned).collect();
     if let Some(own) = &settings.own {
         all.extend(own.carried.iter().cloned());
@@ -225,8 +228,12 @@ pub(crate) fn stream_names(instance: &str) -> [String; 3] {
 /// The file with the password in this data directory, and its text, if the standby needs one.
 pub(crate) fn password_file(settings: &Settings, data_dir: &Path) -> Option<(PathBuf, String)> {
     let password = settings.replication_password.as_ref().filter(|password| is_one_line(&password.0))?;
-    let password = password.0.replace('\\', "\\\\").replace(':', "\\:");
-    Some((data_dir.join(PASSWORD_FILE), format!("{ANYWHERE}{password}\n")))
+    Some((data_dir.join(PASSWORD_FILE), password_line(&password.0)))
+}
+
+/// The text of such a file.
+pub(crate) fn password_line(password: &str) -> String {
+    format!("{ANYWHERE}{}\n", password.replace('\\', "\\\\").replace(':', "\\:"))
 }
 
 /// In that file: for every host, port, database and user.
@@ -244,7 +251,7 @@ pub(crate) fn filed_password(data_dir: &Path) -> Option<String> {
 }
 
 /// The file cannot have any other password.
-fn is_one_line(password: &str) -> bool {
+pub(crate) fn is_one_line(password: &str) -> bool {
     !password.contains(['\n', '\r'])
 }
 
@@ -339,7 +346,7 @@ fn options(text: &mut String, settings: &Settings, options: &str) {
 /// Time limits of a connection to an upstream that is dead or unreachable, in every phase.
 type Limits = [(&'static str, &'static str); 5];
 
-const SECONDS: Limits = [
+pub(crate) const SECONDS: Limits = [
     ("connect_timeout", "2"),
     ("keepalives_idle", "2"),
     ("keepalives_interval", "1"),
@@ -487,6 +494,10 @@ pub(crate) fn hba(settings: &Settings) -> String {
             // Its former password must not let anybody in.
             let _ = writeln!(text, "host all,replication {user} {network} reject");
         }
+        if !settings.link_certificates.is_empty() {
+            let _ = writeln!(text, "hostssl all {LINK_USER} {network} cert map={LINKS}");
+            let _ = writeln!(text, "host all {LINK_USER} {network} reject");
+        }
         let _ = writeln!(text, "{kind} all all {network} scram-sha-256");
     }
     text
@@ -494,6 +505,8 @@ pub(crate) fn hba(settings: &Settings) -> String {
 
 /// The map in `pg_ident.conf` from certificates to the role of the instances.
 const INSTANCES: &str = "regent_instances";
+/// The same for the role of links.
+const LINKS: &str = "regent_links";
 
 /// For `pg_ident.conf`: the system users that may connect as the superuser over the socket, and the certificates
 /// with which other instances may connect.
@@ -502,7 +515,11 @@ pub(crate) fn ident(settings: &Settings, system_users: &[String]) -> String {
         |map: &str, name: &String, role: &str| format!("{map} \"{}\" {role}\n", name.replace('"', "\"\""));
     let users = system_users.iter().map(|user| line("regent", user, &settings.superuser));
     let certificates = settings.replication_certificates.iter();
-    users.chain(certificates.map(|name| line(INSTANCES, name, &settings.replication_user))).collect()
+    let instances = certificates.map(|name| line(INSTANCES, name, &settings.replication_user));
+    users
+        .chain(instances)
+        .chain(settings.link_certificates.iter().map(|name| line(LINKS, name, LINK_USER)))
+        .collect()
 }
 
 #[cfg(test)]

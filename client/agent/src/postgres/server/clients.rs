@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use regent_core::ids::Lsn;
 use regent_core::postgres::access::Rule;
 use regent_core::postgres::subscriber::Subscriber;
+use regent_core::union::orders::SLOT_PREFIX;
 use tokio_postgres::types::PgLsn;
 use tokio_postgres::{Client, Error, Row};
 
@@ -77,7 +78,9 @@ pub(super) async fn subscribers(client: &Client, are_slots_fetched: bool) -> Res
             slot: row.get(0),
             unsent: row.get::<_, i64>(1).unsigned_abs(),
             confirmed: Lsn(row.get::<_, PgLsn>(2).into()),
-            has_failover_slot: are_slots_fetched && row.get(3),
+            // The link of a union gets a new slot, and loses nothing.
+            has_failover_slot: (are_slots_fetched && row.get(3))
+                || row.get::<_, &str>(0).starts_with(SLOT_PREFIX),
         })
         .collect())
 }

@@ -16,7 +16,7 @@ pub(super) mod probe;
 pub(super) mod process;
 pub(super) mod role;
 pub(super) mod run;
-mod scram;
+pub(super) mod scram;
 pub(super) mod session;
 pub(super) mod setup;
 pub(super) mod stop;

@@ -98,12 +98,14 @@ impl Server {
                 trouble.map(|trouble| format!("the certificate that PostgreSQL shows {trouble}: {remedy}")),
             );
         }
-        let upstream = &self.settings.upstream_parameters.0;
+        let (upstream, link) = (&self.settings.upstream_parameters.0, &self.settings.link_parameters.0);
         let own_authority = filed.get("ssl_ca_file").filter(|_| handshake != Some(Handshake::Refused));
         for (key, file, is_chain) in [
             ("ssl_ca_file", own_authority, false),
             ("postgres.upstream_parameters.sslrootcert", upstream.get("sslrootcert"), false),
             ("postgres.upstream_parameters.sslcert", upstream.get("sslcert"), true),
+            ("postgres.link_parameters.sslrootcert", link.get("sslrootcert"), false),
+            ("postgres.link_parameters.sslcert", link.get("sslcert"), true),
         ] {
             let Some(path) = file.map(|file| self.data_dir().join(file)) else { continue };
             let name = path.display().to_string();

@@ -10,6 +10,7 @@ mod record;
 mod rejected;
 mod removal;
 mod succession;
+mod union;
 
 pub use deletion::Deleted;
 pub use group::{Change, Group};
@@ -18,13 +19,14 @@ pub use parameters::{MAX_PARAMETERS, check_parameters};
 pub use rejected::Rejected;
 pub use removal::MAX_REMOVED;
 
-use crate::ids::{Epoch, GroupName, InstanceName, NodeId, RegionName, Revision};
+use crate::ids::{Epoch, GroupName, InstanceName, NodeId, RegionName, Revision, UnionName};
 use crate::log::command::{Command, Node, Terms};
 use crate::log::level::Level;
 use crate::log::replication::check_numbers;
 use crate::majority::quorum::Electorate;
 use crate::mutant::{self, Mutant};
 use crate::process::shared_map::SharedMap;
+use crate::union::Union;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -52,6 +54,9 @@ pub struct State {
     /// The deleted groups whose names were not used again.
     #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
     pub deleted: SharedMap<GroupName, Deleted>,
+    /// By their ids, the deleted ones too.
+    #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
+    pub unions: SharedMap<u64, Union>,
     /// The highest level of a command in the log. A node below it cannot read the log, and would drop a part
     /// of this state.
     #[serde(default, skip_serializing_if = "Level::is_first")]
@@ -67,6 +72,8 @@ pub enum Applied {
     Group(GroupName, Revision),
     /// A region is drained now, or no longer.
     Region(RegionName),
+    /// A union was made, changed or deleted.
+    Union(UnionName),
     /// The state was already as requested.
     Unchanged,
 }
@@ -80,7 +87,16 @@ impl State {
         let cluster = cluster.into();
         let (nodes, removed, drained) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         let (groups, deleted) = (SharedMap::new(), SharedMap::new());
-        State { cluster, nodes, removed, groups, drained, deleted, level: Level::FIRST }
+        State {
+            cluster,
+            nodes,
+            removed,
+            groups,
+            drained,
+            deleted,
+            unions: SharedMap::new(),
+            level: Level::FIRST,
+        }
     }
 
     /// Applies the whole command, or returns the reason why not. Then only the level may have changed: the
@@ -142,6 +158,7 @@ impl State {
             Command::DropInstance { group, instance, revision } => {
                 self.group_mut(group)?.drop_instance(instance, *revision)
             }
+            Command::ChangeUnion { union, change } => self.change_union(union, change),
         }
     }
 
@@ -288,6 +305,9 @@ impl State {
 
     fn desire(&mut self, name: &GroupName, electorate: &Electorate) -> Result<Applied, Rejected> {
         self.known_nodes(electorate)?;
+        if let Some(member) = self.union_of(name).and_then(|union| union.members.get(name)) {
+            self.expect_within(name, electorate, &member.region)?;
+        }
         let group = self.group_mut(name)?;
         if electorate.is_empty() {
             return Err(Rejected::BadElectorate { from: group.electorate.clone(), to: electorate.clone() });

@@ -1,6 +1,6 @@
 //! Why a command is not applied, as text.
 
-use crate::ids::{Epoch, GroupName, InstanceName, NodeId, RegionName};
+use crate::ids::{Epoch, GroupName, InstanceName, NodeId, RegionName, UnionName};
 use crate::log::replication::Mode;
 use crate::majority::quorum::Electorate;
 use serde::{Deserialize, Serialize};
@@ -47,6 +47,19 @@ pub enum Rejected {
         /// All regions with a node or an instance.
         known: Vec<RegionName>,
     },
+    #[error("no union {got}: {}", those(.known))]
+    UnknownUnion {
+        got: UnionName,
+        /// All unions of the cluster.
+        known: Vec<UnionName>,
+    },
+    #[error("union {union} shares no table {table}; `regent union status {union}` lists its tables")]
+    NotShared { union: UnionName, table: String },
+    #[error("union {0} already exists; choose another name, or see it with `regent union status`")]
+    UnionExists(UnionName),
+    /// The reason, for people.
+    #[error("{0}")]
+    UnionRefuses(String),
     #[error("group {0} already exists; choose another name, or see it with `regent status`")]
     GroupExists(GroupName),
     #[error(

@@ -1,0 +1,279 @@
+//! `regent-chaos bench union`: what a shared table costs beside a plain one, in one run. `docs/union.md` has the method.
+
+use super::stage::{ALL, Layout, Stage, UNION, connect, until};
+use crate::bench::report::quantile;
+use crate::cluster::topology::RoundTrips;
+use anyhow::{Context, ensure};
+use nix::sys::signal::Signal;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+use tokio_postgres::Client;
+
+const COLUMNS: &str = "(id int primary key, balance bigint not null default 0, high int, tags text[] not null default '{a}', name text)";
+const RULES: &str = "--column balance=counter --column high=max --column tags=set";
+/// The plain table first and last, so that a drift of the machine favours neither.
+const ABBA: [&str; 4] = ["plain", "shared", "shared", "plain"];
+const ROUNDS: usize = 5;
+/// The rows of one statement whose cost is measured.
+const ROWS: u32 = 5_000;
+
+#[derive(clap::Args)]
+pub struct Args {
+    /// The number of failovers with a killed primary, and with a frozen one
+    #[arg(long, default_value_t = 20)]
+    failovers: usize,
+    /// Round trips in ms: us-east to us-west, us-east to eu-west, us-west to eu-west
+    #[arg(long, default_value = "60,80,140", value_name = "A,B,C", value_parser = RoundTrips::parse)]
+    rtt: RoundTrips,
+}
+
+pub async fn run(args: Args) -> anyhow::Result<bool> {
+    let mut stage =
+        Stage::start(Layout { round_trips: args.rtt, nodes_in_region: 1, has_link_certificates: false })
+            .await?;
+    let measured = measure(&mut stage, args.failovers).await;
+    stage.keeping_logs(measured).map(|()| true)
+}
+
+async fn measure(stage: &mut Stage, failovers: usize) -> anyhow::Result<()> {
+    for table in ["plain", "shared"] {
+        stage
+            .everywhere(&format!(
+                "create table {table} {COLUMNS}; insert into {table} (id) select generate_series(1, {ROWS})"
+            ))
+            .await?;
+    }
+    stage.create_union().await?;
+    stage.succeed(&format!("union share {UNION} shared {RULES}")).await?;
+    subscribe_to_plain_table(stage).await?;
+    let clients = [stage.connect(0).await?, stage.connect(1).await?, stage.connect(2).await?];
+    compare("small transactions a second", async |table| throughput(stage, &clients, table).await).await?;
+    compare("bytes of WAL for a written row", async |table| Ok(cost(stage, &clients, table).await?.0))
+        .await?;
+    compare("µs of processor time for an applied row", async |table| {
+        Ok(cost(stage, &clients, table).await?.1)
+    })
+    .await?;
+    compare("ms of lag", async |table| lag(&clients, table).await).await?;
+    for freezes in [false, true] {
+        let mut times = Vec::new();
+        for _ in 0..failovers {
+            times.push(first_row_after_failover(stage, freezes).await?);
+        }
+        let within = times.iter().filter(|millis| **millis <= 1_000.0).count();
+        let kind = if freezes { "frozen" } else { "killed" };
+        println!(
+            "ms until the first new row is in both other regions, old primary {kind}: {}; {within} within 1 s",
+            summary(&times)
+        );
+    }
+    large_table(stage).await
+}
+
+/// From us-west to eu-west, as the links of the shared table go.
+async fn subscribe_to_plain_table(stage: &Stage) -> anyhow::Result<()> {
+    stage.as_superuser(1, "create publication plain for table plain").await?;
+    let address = stage.seen_from(2, stage.primary(1).await?);
+    let conninfo = format!(
+        "host={} port={} user=regent_link password=demo dbname={UNION}",
+        address.ip(),
+        address.port()
+    );
+    stage
+        .as_superuser(
+            2,
+            &format!(
+                "create subscription plain connection '{conninfo}' publication plain with (copy_data = false)"
+            ),
+        )
+        .await
+        .map(drop)
+}
+
+async fn compare(
+    what: &str,
+    mut measure: impl AsyncFnMut(&str) -> anyhow::Result<f64>,
+) -> anyhow::Result<()> {
+    let (mut plain, mut shared) = (Vec::new(), Vec::new());
+    for table in std::iter::repeat_n(ABBA, ROUNDS).flatten() {
+        let value = measure(table).await?;
+        if table == "plain" { plain.push(value) } else { shared.push(value) }
+    }
+    println!(
+        "{what}: shared to plain {:.2}\n  plain  {}\n  shared {}",
+        median(&shared) / median(&plain),
+        summary(&plain),
+        summary(&shared)
+    );
+    Ok(())
+}
+
+fn median(values: &[f64]) -> f64 {
+    let mut sorted = values.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    quantile(&sorted, 0.5)
+}
+
+fn summary(values: &[f64]) -> String {
+    format!(
+        "median {:.0} of {}",
+        median(values),
+        values.iter().map(|value| format!("{value:.0}")).collect::<Vec<_>>().join(" ")
+    )
+}
+
+/// Writes a mark in us-west, and waits until these regions have it.
+async fn mark_arrives(clients: &[Client; 3], table: &str, regions: &[usize]) -> anyhow::Result<()> {
+    let mark = rand::random::<u64>().to_string();
+    clients[1].execute(&format!("update {table} set name = $1 where id = 1"), &[&mark]).await?;
+    for region in regions {
+        has_row(&clients[*region], &format!("select from {table} where id = 1 and name = '{mark}'")).await?;
+    }
+    Ok(())
+}
+
+async fn has_row(client: &Client, query: &str) -> anyhow::Result<()> {
+    let (statement, deadline) = (client.prepare(query).await?, Instant::now() + Duration::from_secs(600));
+    while client.execute(&statement, &[]).await? == 0 {
+        ensure!(Instant::now() < deadline, "nothing has arrived for: {query}");
+        sleep(Duration::from_millis(2)).await;
+    }
+    Ok(())
+}
+
+async fn settle(clients: &[Client; 3], table: &str) -> anyhow::Result<()> {
+    mark_arrives(clients, table, if table == "plain" { &[2] } else { &[0, 2] }).await
+}
+
+/// One session in us-west. The other regions share its processors, so their links stand still meanwhile.
+async fn throughput(stage: &Stage, clients: &[Client; 3], table: &str) -> anyhow::Result<f64> {
+    let links = [stage.seen_from(0, stage.primary(1).await?), stage.seen_from(2, stage.primary(1).await?)];
+    links.iter().for_each(|link| stage.relays.cut_link(*link));
+    let update =
+        clients[1].prepare(&format!("update {table} set balance = balance + 1 where id = $1")).await?;
+    let (start, mut count) = (Instant::now(), 0_u32);
+    while start.elapsed() < Duration::from_secs(1) {
+        clients[1].execute(&update, &[&(rand::random_range(1..=ROWS) as i32)]).await?;
+        count += 1;
+    }
+    let rate = f64::from(count) / start.elapsed().as_secs_f64();
+    links.iter().for_each(|link| stage.relays.heal_link(*link));
+    settle(clients, table).await.map(|()| rate)
+}
+
+/// The WAL of a row in us-west, and the processor time of its apply worker in eu-west.
+async fn cost(stage: &Stage, clients: &[Client; 3], table: &str) -> anyhow::Result<(f64, f64)> {
+    let subscription = if table == "plain" { "plain" } else { "regent_from_2" };
+    let worker = stage
+        .as_superuser(2, &format!("select pid from pg_stat_subscription where subname = '{subscription}'"))
+        .await?;
+    let nanos = || {
+        anyhow::Ok(
+            std::fs::read_to_string(format!("/proc/{worker}/schedstat"))?
+                .split(' ')
+                .next()
+                .context("no time")?
+                .parse::<f64>()?,
+        )
+    };
+    let position = "select (pg_current_wal_insert_lsn() - '0/0')::float8";
+    let (time, wal): (f64, f64) = (nanos()?, clients[1].query_one(position, &[]).await?.get(0));
+    clients[1]
+        .batch_execute(&format!("update {table} set balance = balance + 1, name = md5(random()::text)"))
+        .await?;
+    let bytes = clients[1].query_one(position, &[]).await?.get::<_, f64>(0) - wal;
+    settle(clients, table).await?;
+    Ok((bytes / f64::from(ROWS), (nanos()? - time) / 1e3 / f64::from(ROWS)))
+}
+
+/// The median of eleven writes, from the begin of one in us-west until eu-west shows it.
+async fn lag(clients: &[Client; 3], table: &str) -> anyhow::Result<f64> {
+    let mut millis = Vec::new();
+    for _ in 0..11 {
+        let start = Instant::now();
+        mark_arrives(clients, table, &[2]).await?;
+        millis.push(start.elapsed().as_secs_f64() * 1e3);
+    }
+    Ok(median(&millis))
+}
+
+/// From the first commit of the new primary of us-east.
+async fn first_row_after_failover(stage: &mut Stage, freezes: bool) -> anyhow::Result<f64> {
+    stage.until_calm().await?;
+    stage.succeed("union status --wait 2m").await?;
+    let (old, readers) = (stage.primary(0).await?, [stage.connect(1).await?, stage.connect(2).await?]);
+    let heir = stage
+        .machines
+        .iter()
+        .find(|machine| machine.name.starts_with("shop-us-east") && machine.name != stage.machines[old].name);
+    let heir = heir.context("us-east has no standby")?.address;
+    let session = connect(&format!("postgresql://app:app@{heir}/{UNION}").parse()?).await?;
+    if freezes {
+        stage.signal(old, Signal::SIGSTOP)?
+    } else {
+        stage.kill(old)?
+    }
+    let (mark, deadline) = (rand::random::<u64>(), Instant::now() + Duration::from_secs(60));
+    while session.batch_execute(&format!("update shared set name = '{mark}' where id = 2")).await.is_err() {
+        ensure!(Instant::now() < deadline, "the standby does not take over");
+        sleep(Duration::from_millis(2)).await;
+    }
+    let start = Instant::now();
+    for reader in &readers {
+        has_row(reader, &format!("select from shared where id = 2 and name = '{mark}'")).await?;
+    }
+    let millis = start.elapsed().as_secs_f64() * 1e3;
+    if freezes {
+        stage.signal(old, Signal::SIGCONT)?
+    } else {
+        stage.start_machine(old)?
+    }
+    Ok(millis)
+}
+
+/// A table with a million rows becomes shared under load, and one statement changes 100,000 of them.
+async fn large_table(stage: &Stage) -> anyhow::Result<()> {
+    stage.until_calm().await?;
+    stage
+        .everywhere(&format!(
+            "create table large {COLUMNS}; insert into large (id) select generate_series(1, 1000000)"
+        ))
+        .await?;
+    let (client, share) = (stage.connect(1).await?, format!("union share {UNION} large {RULES}"));
+    let mut longest = Duration::ZERO;
+    let writes = async {
+        loop {
+            let start = Instant::now();
+            // It changes no value, so the regions stay equal.
+            client.batch_execute("update large set high = null where id = 1").await?;
+            longest = longest.max(start.elapsed());
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::select! {
+        shared = stage.succeed(&share) => drop(shared?),
+        failed = writes => return failed,
+    }
+    println!(
+        "ms of the longest write while a table with a million rows becomes shared: {}",
+        longest.as_millis()
+    );
+    let errors = "select sum(apply_error_count) from pg_stat_subscription_stats";
+    let (before, start) = (stage.as_superuser(2, errors).await?, Instant::now());
+    client.batch_execute("update large set balance = 1 where id <= 100000").await?;
+    let written = start.elapsed();
+    for region in ALL {
+        let reader = stage.connect(region).await?;
+        until("the rows arrive", async || {
+            Ok(reader.query_one("select from large where id = 100000 and balance = 1", &[]).await?)
+        })
+        .await?;
+    }
+    let attempts =
+        if stage.as_superuser(2, errors).await? == before { "in one attempt" } else { "after errors" };
+    println!(
+        "100,000 rows of one statement: written in {written:.1?}, everywhere after {:.1?}, {attempts}",
+        start.elapsed()
+    );
+    Ok(())
+}

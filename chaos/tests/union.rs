@@ -1,0 +1,156 @@
+//! A union with real nodes, agents and servers, from an existing database to its end. `chaos/union` tests the merging
+//! itself, and `regent-chaos union` more faults.
+
+#![allow(clippy::unwrap_used, reason = "a test ends where it cannot go on")]
+
+mod on_stage {
+    use anyhow::ensure;
+    use rand::SeedableRng;
+    use rand::rngs::StdRng;
+    use regent_chaos::cluster::topology::{REGIONS, RoundTrips};
+    use regent_chaos::union::faults::Fault;
+    use regent_chaos::union::load::{ROWS, TABLES, Writer, share_all};
+    use regent_chaos::union::stage::{ALL, Layout, Stage, until};
+    use regent_chaos::union::verdict::judge;
+    use std::time::Duration;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_database_becomes_a_union_under_load_and_survives_a_failover_in_a_region_that_is_cut_off() {
+        let round_trips = RoundTrips::even(3, Duration::from_millis(2)).unwrap();
+        let layout = Layout { round_trips, nodes_in_region: 1, has_link_certificates: true };
+        let mut stage = Stage::start(layout).await.unwrap();
+        let result = Box::pin(life(&mut stage)).await;
+        stage.keeping_logs(result).unwrap();
+    }
+
+    async fn life(stage: &mut Stage) -> anyhow::Result<()> {
+        let version = stage.psql(stage.primary(1).await?, "postgres", "show server_version_num").await?;
+        if version.parse::<u32>()? < 150_000 {
+            return says(
+                stage,
+                "union create shop --database shop --groups shop-us-east,shop-us-west",
+                6,
+                "a union needs 15",
+            )
+            .await;
+        }
+        stage.everywhere(TABLES).await?;
+        stage.connect(0).await?.batch_execute(ROWS).await?;
+        let first = Writer::start(stage, 0, 1);
+        says(
+            stage,
+            "union create shop --database none --groups shop-us-east,shop-us-west",
+            6,
+            "\"none\" does not exist",
+        )
+        .await?;
+        stage.create_union().await?;
+        refusals(stage).await?;
+        share_all(stage).await?;
+        let encrypted = "select count(*) from pg_stat_replication join pg_stat_ssl using (pid) where usename = 'regent_link' and client_dn is not null";
+        ensure!(stage.as_superuser(1, encrypted).await? == "2", "the links use certificates");
+
+        let writers = [first, Writer::start(stage, 1, 1), Writer::start(stage, 2, 1)];
+        Fault::FailoverAlone.happen(stage, &mut StdRng::seed_from_u64(1)).await?;
+        locked_row(stage).await?;
+        judge(stage, &Writer::stop_all(writers).await?).await?;
+
+        stage.until_calm().await?;
+        says(stage, &format!("drain {}", REGIONS[0]), 0, "shop-us-east: stays in us-east").await?;
+        says(stage, "group delete shop-us-west --yes", 6, "regent union delete shop").await?;
+        stage
+            .as_superuser(1, "set session_replication_role = replica; insert into payment values (-1, -1)")
+            .await?;
+        until("the check finds it", async || {
+            says(stage, "union check shop payment", 1, "DIFFERENT in 1 of").await
+        })
+        .await?;
+        end(stage).await
+    }
+
+    async fn says(stage: &Stage, arguments: &str, code: i32, part: &str) -> anyhow::Result<()> {
+        let answer = stage.regent(arguments).await?;
+        ensure!(
+            answer.code == code && answer.text.contains(part),
+            "regent {arguments}: expected {code} and `{part}`, got {answer:?}"
+        );
+        Ok(())
+    }
+
+    async fn refusals(stage: &Stage) -> anyhow::Result<()> {
+        stage.everywhere("create table odd (id int primary key); create table filled (id serial primary key); insert into filled values (1)").await?;
+        stage
+            .connect(2)
+            .await?
+            .batch_execute("alter table odd add extra text; insert into filled values (2)")
+            .await?;
+        for (arguments, code, part) in [
+            ("share shop users", 6, "with --unique users_email_key=first the later email becomes null"),
+            ("share shop post", 6, "share public.users first"),
+            ("share shop odd", 6, "it has `column extra text` in eu-west, and not in us-east"),
+            (
+                "share shop filled",
+                6,
+                "its rows differ between the regions (2 in eu-west, 1 in us-east, 1 in us-west)",
+            ),
+            ("share shop payment --dry-run", 0, "Nothing was changed"),
+            ("unshare shop payment", 3, "shares no table payment"),
+            ("status other", 3, "known are shop"),
+        ] {
+            says(stage, &format!("union {arguments}"), code, part).await?;
+        }
+        says(stage, "electorate shop-us-west 1,2,3", 6, "only nodes of us-west may govern").await
+    }
+
+    /// A real apply worker meets a lock, and later a state that it cannot apply.
+    async fn locked_row(stage: &Stage) -> anyhow::Result<()> {
+        stage.everywhere("create table stock (id int primary key, count smallint not null); insert into stock values (1, 0), (2, 0)").await?;
+        stage.succeed("union status --wait 2m").await?;
+        stage.succeed("union share shop stock --column count=counter --wait 2m").await?;
+        let (locker, writer, reader) =
+            (stage.connect(1).await?, stage.connect(2).await?, stage.connect(1).await?);
+        locker.batch_execute("begin; update stock set count = 30000 where id = 1").await?;
+        writer.batch_execute("update stock set count = 30000").await?;
+        until("the other row arrives", async || {
+            Ok(reader.query_one("select from stock where id = 2 and count > 0", &[]).await?)
+        })
+        .await?;
+        until("the status names the client", async || {
+            let answer = stage.regent("union status").await?;
+            ensure!(answer.text.contains("key {\"id\": \"1\"}, locked by process"), "{}", answer.text);
+            Ok(())
+        })
+        .await?;
+        locker.batch_execute("commit").await?;
+        until("the status names the state", async || {
+            says(
+                stage,
+                "status",
+                1,
+                "1 state of public.stock cannot be applied: key {\"id\": \"1\"}, smallint out of range",
+            )
+            .await
+        })
+        .await?;
+        Ok(writer.batch_execute("update stock set count = 0 where id = 1").await?)
+    }
+
+    async fn end(stage: &Stage) -> anyhow::Result<()> {
+        says(stage, "union delete shop", 6, "still shares tables").await?;
+        says(stage, "union unshare shop users", 6, "unshare public.post first").await?;
+        for table in ["post", "users", "account", "payment", "bag", "stock"] {
+            stage.succeed(&format!("union unshare shop {table} --wait 2m")).await?;
+        }
+        stage.succeed("union delete shop").await?;
+        let left = "select (select count(*) from pg_subscription) + (select count(*) from pg_replication_slots where slot_type = 'logical')
+            + (select count(*) from pg_publication) + count(*) from pg_namespace where nspname = 'regent'";
+        for region in ALL {
+            until("nothing of the union is left", async || {
+                ensure!(stage.as_superuser(region, left).await? == "0");
+                Ok(())
+            })
+            .await?;
+        }
+        Ok(())
+    }
+}

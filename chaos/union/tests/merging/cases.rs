@@ -1,0 +1,214 @@
+//! Plays the cases of `cases.txt`, with the right rules and with wrong ones.
+
+use crate::regions::{ALL, Mutant, Regions};
+use crate::server::Server;
+use std::time::Duration;
+
+const CASES: &str = include_str!("cases.txt");
+
+/// The name and the lines of each case.
+fn cases() -> impl Iterator<Item = (&'static str, &'static str)> {
+    CASES.split("\n== ").skip(1).map(|case| case.split_once('\n').unwrap())
+}
+
+/// Returns the first line that fails, and why.
+async fn play(server: &Server, case: &str, mutant: Option<Mutant>) -> Result<(), String> {
+    let mut regions = Regions::new(server, mutant).await;
+    let mut lines = case.lines().filter(|line| !line.is_empty()).peekable();
+    let mut standby = None;
+    while let Some(line) = lines.next() {
+        let expected = lines.next_if(|next| next.starts_with("= ")).map(|next| &next[2..]);
+        step(&mut regions, line, expected, &mut standby).await.map_err(|why| format!("{line}\n  {why}"))?;
+    }
+    regions.remove().await;
+    Ok(())
+}
+
+async fn step(
+    regions: &mut Regions<'_>,
+    line: &str,
+    expected: Option<&str>,
+    standby: &mut Option<String>,
+) -> Result<(), String> {
+    let number = |word: &str| word.parse::<u8>().unwrap();
+    match line.split_whitespace().collect::<Vec<_>>()[..] {
+        ["share", table, ref rules @ ..] => {
+            regions.share(table, &rules.join(" ")).await.map_err(|error| error.to_string())?
+        }
+        [from, ">", to] => drop(regions.carry(number(from), number(to)).await),
+        [from, ">>", to] => {
+            let query = "select to_jsonb(journal)::text from regent.journal where sender = regent.region() and kind = 'state' order by place";
+            let rows = regions.region(number(from)).worker.query(query, &[]).await.unwrap();
+            regions.deliver(number(to), &rows.iter().map(|row| row.get(0)).collect::<Vec<_>>()).await;
+        }
+        ["slot", from, ">", to] => regions.new_slot(number(from), number(to)).await,
+        ["lose", from, ">", to] => drop(regions.take(number(from), number(to)).await),
+        ["beat", region] => regions.tick(number(region)).await,
+        ["standby", region] => *standby = Some(regions.standby(number(region)).await),
+        ["promote", region] => regions.promote(number(region), standby.take().unwrap(), 2).await,
+        ["prune"] => {
+            for region in ALL {
+                regions.region(region).agent.prune(Duration::ZERO, &regions.union).await.unwrap();
+            }
+        }
+        ["heal", "with", "gaps"] => regions.heal().await,
+        ["heal"] => {
+            regions.heal().await;
+            let differences = regions.differences().await;
+            if !differences.is_empty() {
+                return Err(differences.join("; "));
+            }
+        }
+        _ => {
+            let (place, statements) = line.split_once(": ").unwrap();
+            for region in ALL.into_iter().filter(|region| place == "all" || number(place) == *region) {
+                let answer = regions.sql(region, statements).await;
+                let is_right = match expected.map(|expected| (expected, expected.strip_prefix("ERROR: "))) {
+                    Some((_, Some(part))) => answer.starts_with("ERROR: ") && answer.contains(part),
+                    Some((expected, None)) => answer == expected,
+                    None => !answer.starts_with("ERROR: "),
+                };
+                if !is_right {
+                    return Err(format!(
+                        "region {region} answers `{answer}`, expected `{}`",
+                        expected.unwrap_or("no error")
+                    ));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn each_case_ends_as_it_says() {
+    let Some(server) = Server::start().await else { return };
+    let mut failures = Vec::new();
+    for (name, case) in cases() {
+        failures.extend(play(&server, case, None).await.err().map(|why| format!("== {name}\n{why}")));
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+/// What each does wrong, and the case that has to notice it.
+const MUTANTS: [(&str, Mutant, &str); 12] = [
+    (
+        "a new primary keeps the name of the old writer",
+        ["write_1", "|| timeline::text", "|| '1'"],
+        "a standby that lacks writes takes over",
+    ),
+    (
+        "a new primary gives out the same keys",
+        ["before_insert", "perform regent.move_keys_on();", "null;"],
+        "a standby that lacks writes takes over",
+    ),
+    ("beats send nothing again", ["missed", "and kind <> 'beat'", "and false"], "a lost slot"),
+    (
+        "a region does not get its own writes back",
+        ["missed", "(regent.region(), region)", "(regent.region())"],
+        "a standby that lacks writes takes over",
+    ),
+    (
+        "writes that come back are not passed on",
+        ["receive", "new.sender := regent.region();", "null;"],
+        "a standby that lacks writes takes over",
+    ),
+    (
+        "a beat is accepted after a gap",
+        ["hear", "if is_next or is_covered", "if true"],
+        "beats that do not arrive",
+    ),
+    (
+        "a pruned journal counts as whole",
+        ["send_again", "must_send = true", "must_send = false"],
+        "the journal does not reach back",
+    ),
+    (
+        "any region gives up a unique value",
+        ["join_1", "then return 'claim';", "then null;"],
+        "a freed value is not lost",
+    ),
+    (
+        "a delete forgets what it has seen",
+        ["is_alive", "deleted is null or vector <> deleted", "deleted is null"],
+        "the life of a row",
+    ),
+    (
+        "the stamp of a large value is sent without the value",
+        ["write_1", "stamps[1] := null;", "null;"],
+        "large values",
+    ),
+    (
+        "states that teach nothing are stored",
+        ["receive", "'known' then return null;", "'known' then return new;"],
+        "states overtake each other",
+    ),
+    (
+        "a parent returns before all regions were heard",
+        ["return_parents", "and beat < settled", "and true"],
+        "a parent returns for its child",
+    ),
+];
+
+#[tokio::test]
+async fn each_wrong_rule_is_noticed() {
+    let Some(server) = Server::start().await else { return };
+    for (what, mutant, name) in MUTANTS {
+        let (_, case) = cases().find(|(other, _)| *other == name).unwrap();
+        assert!(play(&server, case, Some(mutant)).await.is_err(), "not noticed: {what}");
+    }
+}
+
+#[tokio::test]
+async fn a_locked_row_stops_no_other_one_and_the_report_names_its_client() {
+    let Some(server) = Server::start().await else { return };
+    let mut regions = Regions::new(&server, None).await;
+    for region in ALL {
+        regions
+            .sql(
+                region,
+                "create table item (id int primary key, name text); insert into item values (1), (2)",
+            )
+            .await;
+    }
+    regions.share("item", "").await.unwrap();
+    let client = server.connect(&regions.region(2).name).await;
+    client.batch_execute("begin; select from item where id = 1 for update").await.unwrap();
+    regions.sql(1, "update item set name = 'new'").await;
+    regions.carry(1, 2).await;
+    assert_eq!(regions.sql(2, "select name from item order by id").await, "null, new");
+    let report = regions.region(2).agent.report().await.unwrap();
+    let pid: i32 = client.query_one("select pg_backend_pid()", &[]).await.unwrap().get(0);
+    assert_eq!(
+        report.tables[0].waiting[0].detail,
+        format!("key {{\"id\": \"1\"}}, locked by process {pid} of user postgres (test)")
+    );
+    client.batch_execute("commit").await.unwrap();
+    regions.heal().await;
+    assert_eq!(regions.differences().await, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_table_is_an_ordinary_one_in_a_restored_dump_and_after_it_was_unshared() {
+    let Some(server) = Server::start().await else { return };
+    let mut regions = Regions::new(&server, None).await;
+    for region in ALL {
+        regions.sql(region, "create table item (id serial primary key, high int)").await;
+    }
+    regions.share("item", "high=max").await.unwrap();
+    regions.sql(1, "insert into item (high) values (5)").await;
+    let copy = regions.create_database("template0").await;
+    server.dump_into(&regions.region(1).name, &copy);
+    let copy = server.connect(&copy).await;
+    copy.batch_execute("drop schema regent cascade").await.unwrap();
+    regions.region(1).agent.unshare(1).await.unwrap();
+    for client in [&copy, &regions.region(1).application] {
+        let ordinary = "alter table item add extra int; update item set high = 1; select high, (select count(*) from pg_trigger where tgrelid = 'item'::regclass) from item";
+        assert_eq!(crate::regions::answer(client, ordinary).await, "1|0");
+    }
+    regions.region(1).agent.remove().await.unwrap();
+    assert_eq!(
+        regions.sql(1, "select (select count(*) from pg_publication), count(*) from pg_event_trigger").await,
+        "0|0"
+    );
+}

@@ -1,0 +1,290 @@
+//! Three regions as databases of one server, and the links between them by hand.
+
+use crate::server::Server;
+use regent_core::ids::Revision;
+use regent_core::union::rule::Rules;
+use regent_core::union::{Member, SharedTable, TableTerms, Union};
+use regent_union::{Database, Error, Shared};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
+use tokio_postgres::{Client, SimpleQueryMessage};
+
+pub const ALL: [u8; 3] = [1, 2, 3];
+
+/// A wrong rule: in this function, the first text is replaced by the second.
+pub type Mutant = [&'static str; 3];
+
+pub struct Region {
+    pub name: String,
+    pub agent: Database,
+    pub application: Client,
+    /// Plays the apply workers.
+    pub worker: Client,
+}
+
+pub struct Regions<'a> {
+    pub server: &'a Server,
+    pub union: Union,
+    regions: BTreeMap<u8, Region>,
+    /// The last place in the sender's journal that each link has carried.
+    carried: BTreeMap<(u8, u8), i64>,
+    mutant: Option<Mutant>,
+}
+
+fn new_name() -> String {
+    static LAST: AtomicU32 = AtomicU32::new(0);
+    format!("region_{}", LAST.fetch_add(1, Ordering::Relaxed))
+}
+
+impl Region {
+    async fn connect(server: &Server, name: String) -> Region {
+        let agent = Database::new(server.connect(&name).await).await.unwrap();
+        let worker = server.connect(&name).await;
+        worker.batch_execute("set session_replication_role = replica; set search_path = ''").await.unwrap();
+        Region { agent, application: server.connect(&name).await, worker, name }
+    }
+}
+
+impl<'a> Regions<'a> {
+    pub async fn new(server: &'a Server, mutant: Option<Mutant>) -> Regions<'a> {
+        let members = ALL.map(|number| {
+            (
+                format!("g{number}").parse().unwrap(),
+                Member { number, region: format!("r{number}").parse().unwrap() },
+            )
+        });
+        let union = Union {
+            name: "shop".parse().unwrap(),
+            id: 1,
+            revision: Revision(1),
+            database: "shop".to_owned(),
+            members: members.into(),
+            tables: BTreeMap::new(),
+            last_table: 0,
+            is_deleted: false,
+        };
+        let mut regions =
+            Regions { server, union, regions: BTreeMap::new(), carried: BTreeMap::new(), mutant };
+        for number in ALL {
+            let name = regions.create_database("template1").await;
+            let mut region = Region::connect(server, name).await;
+            region.agent.install(&regions.union, number).await.unwrap();
+            region.agent.prepare_to_join().await.unwrap();
+            regions.regions.insert(number, region);
+        }
+        regions.mutate().await;
+        regions
+    }
+
+    pub async fn create_database(&self, template: &str) -> String {
+        let name = new_name();
+        self.server
+            .connect("postgres")
+            .await
+            .batch_execute(&format!("create database {name} template {template}"))
+            .await
+            .unwrap();
+        name
+    }
+
+    /// Frees the room of its databases, which may be memory.
+    pub async fn remove(self) {
+        let client = self.server.connect("postgres").await;
+        for region in self.regions.values() {
+            client.batch_execute(&format!("drop database {} with (force)", region.name)).await.unwrap();
+        }
+    }
+
+    pub fn region(&self, number: u8) -> &Region {
+        &self.regions[&number]
+    }
+
+    /// Applies the mutant where its function exists already.
+    async fn mutate(&self) {
+        let Some([function, right, wrong]) = self.mutant else { return };
+        for region in self.regions.values() {
+            let query = "select pg_get_functiondef(oid) from pg_proc where pronamespace = 'regent'::regnamespace and proname = $1::text";
+            let Some(row) = region.worker.query_opt(query, &[&function]).await.unwrap() else { continue };
+            let text: &str = row.get(0);
+            assert!(text.contains(right) || text.contains("/* wrong */"), "{function} has no `{right}`");
+            region.worker.batch_execute(&text.replace(right, &format!("{wrong} /* wrong */"))).await.unwrap();
+        }
+    }
+
+    /// `rules` has words like `balance=counter` and `users_email_key=first`.
+    pub async fn share(&mut self, table: &str, rules: &str) -> Result<(), Error> {
+        let mut parsed = Rules::default();
+        for (name, rule) in rules.split_whitespace().filter_map(|word| word.rsplit_once('=')) {
+            match rule {
+                "first" => drop(parsed.first_claims.insert(name.to_owned())),
+                _ => drop(parsed.columns.insert(name.to_owned(), rule.parse().unwrap())),
+            }
+        }
+        let facts = self.region(1).agent.examine(table, &parsed).await?;
+        let source =
+            (facts.has_rows && !self.region(2).agent.examine(table, &parsed).await?.has_rows).then_some(1);
+        self.union.last_table += 1;
+        let terms =
+            TableTerms { rules: parsed, fingerprint: facts.fingerprint, parents: facts.parents, source };
+        self.union.tables.insert(facts.name.clone(), SharedTable { number: self.union.last_table, terms });
+        for number in ALL {
+            if source.is_some() && number != 1 {
+                assert_eq!(self.share_in(number, &facts.name).await?, Shared::AfterSource);
+                self.carry(1, number).await;
+            }
+            assert_eq!(self.share_in(number, &facts.name).await?, Shared::Yes);
+        }
+        self.mutate().await;
+        Ok(())
+    }
+
+    async fn share_in(&mut self, number: u8, table: &str) -> Result<Shared, Error> {
+        self.regions.get_mut(&number).unwrap().agent.share(&self.union, table, number).await
+    }
+
+    /// The rows of the last statement, as `a|b, c|d`. An error is `ERROR: ` and its message.
+    pub async fn sql(&self, region: u8, statements: &str) -> String {
+        answer(&self.region(region).application, statements).await
+    }
+
+    /// The rows of the sender's journal that a link has not carried yet, as JSON. They count as carried afterwards.
+    pub async fn take(&mut self, from: u8, to: u8) -> Vec<String> {
+        let query = "select place, to_jsonb(journal)::text from regent.journal
+            where place > $1 and sender = regent.region() and recipient in (0, $2::int) order by place";
+        let carried = self.carried.entry((from, to)).or_default();
+        let rows = self.regions[&from].worker.query(query, &[carried, &i32::from(to)]).await.unwrap();
+        *carried = rows.last().map_or(*carried, |row| row.get(0));
+        rows.iter().map(|row| row.get(1)).collect()
+    }
+
+    /// Applies rows of a journal in one transaction, as a worker that has just started.
+    pub async fn deliver(&self, to: u8, rows: &[String]) {
+        let worker = &self.region(to).worker;
+        worker.batch_execute("set regent_union.careful_until = ''").await.unwrap();
+        let insert = "insert into regent.journal (sender, recipient, format, kind, writer, written_at, table_number, content)
+            select sender, recipient, format, kind, writer, written_at, table_number, content
+            from unnest($1::text[]) as text, jsonb_populate_record(null::regent.journal, text::jsonb)";
+        worker.execute(insert, &[&rows]).await.unwrap();
+    }
+
+    /// Returns how many rows it has carried.
+    pub async fn carry(&mut self, from: u8, to: u8) -> usize {
+        let rows = self.take(from, to).await;
+        self.deliver(to, &rows).await;
+        rows.len()
+    }
+
+    /// What the agent of a region does each second.
+    pub async fn tick(&self, number: u8) {
+        let agent = &self.region(number).agent;
+        agent.beat(&ALL, &ALL).await.unwrap();
+        agent.return_parents().await.unwrap();
+        agent
+            .client()
+            .batch_execute("update regent.waiting set tried_at = tried_at - interval '2 s'")
+            .await
+            .unwrap();
+        agent.retry().await.unwrap();
+        agent.send_rows(1_000).await.unwrap();
+    }
+
+    /// All links work for some beats.
+    pub async fn heal(&mut self) {
+        for _ in 0..7 {
+            for from in ALL {
+                self.tick(from).await;
+                for to in ALL.into_iter().filter(|to| *to != from) {
+                    self.carry(from, to).await;
+                }
+            }
+        }
+    }
+
+    /// What differs between the regions, or still waits. A missing shadow counts as that of an unchanged row.
+    pub async fn differences(&self) -> Vec<String> {
+        let mut found = Vec::new();
+        for (name, table) in &self.union.tables {
+            let query = format!(
+                "select md5(string_agg((state - 'row')::text, '' order by (state - 'row')::text)) from regent.keys_{0}() as key, regent.state_{0}(key) as state",
+                table.number
+            );
+            let mut seen = Vec::new();
+            for region in self.regions.values() {
+                let digest = region.agent.digest(name, &table.terms.rules).await.unwrap();
+                seen.push((digest.rows, digest.hashes, answer(&region.worker, &query).await));
+            }
+            if seen.windows(2).any(|pair| pair[0] != pair[1]) {
+                found.push(format!("{name} differs"));
+            }
+        }
+        for (number, region) in &self.regions {
+            let report = region.agent.report().await.unwrap();
+            found.extend(
+                report
+                    .tables
+                    .iter()
+                    .flat_map(|table| &table.waiting)
+                    .map(|waiting| format!("in {number}: {}", waiting.detail)),
+            );
+            found.extend(
+                report
+                    .links
+                    .iter()
+                    .filter(|link| link.gap_ms.is_some())
+                    .map(|link| format!("a gap from {} to {number}", link.region)),
+            );
+        }
+        found
+    }
+
+    /// Makes a standby of a region, which gets nothing from now on.
+    pub async fn standby(&mut self, number: u8) -> String {
+        let name = self.regions.remove(&number).unwrap().name;
+        let end =
+            format!("select pg_terminate_backend(pid, 10000) from pg_stat_activity where datname = '{name}'");
+        self.server.connect("postgres").await.batch_execute(&end).await.unwrap();
+        let standby = self.create_database(&name).await;
+        self.regions.insert(number, Region::connect(self.server, name).await);
+        standby
+    }
+
+    /// Lets such a standby take over, with new links.
+    pub async fn promote(&mut self, number: u8, standby: String, timeline: u32) {
+        let region = Region::connect(self.server, standby).await;
+        let timeline = format!(
+            "create or replace function regent.timeline() returns int language sql stable as 'select {timeline}'"
+        );
+        region.worker.batch_execute(&timeline).await.unwrap();
+        self.regions.insert(number, region);
+        self.mutate().await;
+        for other in ALL.into_iter().filter(|other| *other != number) {
+            self.carried.remove(&(number, other));
+            self.new_slot(number, other).await;
+            self.new_slot(other, number).await;
+        }
+    }
+
+    /// A new slot carries nothing that was written before it.
+    pub async fn new_slot(&mut self, from: u8, to: u8) {
+        self.region(from).agent.begin_run(to).await.unwrap();
+        self.take(from, to).await;
+    }
+}
+
+pub async fn answer(client: &Client, statements: &str) -> String {
+    let messages = match client.simple_query(statements).await {
+        Ok(messages) => messages,
+        Err(error) => return format!("ERROR: {}", error.as_db_error().unwrap().message()),
+    };
+    let mut rows = Vec::new();
+    for message in messages {
+        match message {
+            SimpleQueryMessage::RowDescription(_) => rows.clear(),
+            SimpleQueryMessage::Row(row) => rows.push(
+                (0..row.len()).map(|index| row.get(index).unwrap_or("null")).collect::<Vec<_>>().join("|"),
+            ),
+            _ => {}
+        }
+    }
+    rows.join(", ")
+}

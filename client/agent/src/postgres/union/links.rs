@@ -1,0 +1,177 @@
+//! The slots from which other regions receive, and the subscriptions by which this region receives from them.
+
+use std::collections::BTreeMap;
+
+use regent_core::union::RegionNumber;
+use regent_core::union::orders::SLOT_PREFIX;
+use regent_union::{Database, Error, identifier, literal};
+
+const SUBSCRIPTION_PREFIX: &str = "regent_from_";
+
+const SLOTS: &str = "
+select slot_name::text, confirmed_flush_lsn is not null, coalesce(wal_status = 'lost', false), active from pg_replication_slots
+where slot_type = 'logical' and database = current_database() and starts_with(slot_name, $1)";
+const SUBSCRIPTIONS: &str = "
+select subname::text, coalesce(subslotname::text, ''), subconninfo, subenabled from pg_subscription
+where subdbid = (select oid from pg_database where datname = current_database()) and starts_with(subname, $1)";
+const END_SENDER: &str =
+    "select pg_terminate_backend(active_pid) from pg_replication_slots where slot_name = $1::text and active";
+/// A worker that still connects to a frozen server does not notice that its subscription is disabled.
+const END_WORKER: &str =
+    "select pg_terminate_backend(pid) from pg_stat_subscription where subname = $1::text and pid is not null";
+/// A sender begins where its slot is, unless the subscriber asks for a later position.
+const FORGET_POSITION: &str = "select pg_replication_origin_advance('pg_' || oid, '0/0') from pg_subscription
+where subname = $1::text and subdbid = (select oid from pg_database where datname = current_database())";
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Slot {
+    /// It waits for the transactions that were open when it was made.
+    Starting,
+    Ready,
+    /// It is ready, and its region is connected to it.
+    InUse,
+    /// It needed more WAL than the server keeps.
+    Lost,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Subscription {
+    pub slot: String,
+    pub conninfo: String,
+    pub is_enabled: bool,
+}
+
+pub(crate) struct Links<'a>(pub &'a Database);
+
+impl Links<'_> {
+    pub async fn slots(&self) -> Result<BTreeMap<String, Slot>, Error> {
+        let rows = self.0.client().query(SLOTS, &[&SLOT_PREFIX]).await?;
+        let slots = rows.iter().map(|row| match (row.get(1), row.get(2)) {
+            (_, true) => (row.get(0), Slot::Lost),
+            (true, false) if row.get(3) => (row.get(0), Slot::InUse),
+            (true, false) => (row.get(0), Slot::Ready),
+            (false, false) => (row.get(0), Slot::Starting),
+        });
+        Ok(slots.collect())
+    }
+
+    /// The most bytes of WAL that a connected region has not applied. `None` if none is connected.
+    pub async fn backlog(&self) -> Result<Option<u64>, Error> {
+        let query = "select max(greatest(pg_current_wal_lsn() - coalesce(write_lsn, confirmed_flush_lsn), 0))::int8
+            from pg_replication_slots join pg_stat_replication on pid = active_pid where starts_with(slot_name, $1)";
+        Ok(self
+            .0
+            .client()
+            .query_one(query, &[&SLOT_PREFIX])
+            .await?
+            .get::<_, Option<i64>>(0)
+            .map(i64::unsigned_abs))
+    }
+
+    /// Returns when all transactions have ended that have written so far.
+    pub async fn create_slot(&self, name: &str) -> Result<(), Error> {
+        self.0.client().batch_execute("set lock_timeout = 0").await?;
+        self.0
+            .client()
+            .execute("select pg_create_logical_replication_slot($1::text, 'pgoutput')", &[&name])
+            .await?;
+        Ok(())
+    }
+
+    /// Fails while its sender has not ended yet. The next call then succeeds.
+    pub async fn drop_slot(&self, name: &str) -> Result<(), Error> {
+        if self.0.client().execute(END_SENDER, &[&name]).await? > 0 {
+            return Err(Error::Refused(vec!["its sender does not end".to_owned()]));
+        }
+        let drop =
+            "select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name = $1::text";
+        self.0.client().execute(drop, &[&name]).await?;
+        Ok(())
+    }
+
+    /// By the region from which each receives.
+    pub async fn subscriptions(&self) -> Result<BTreeMap<RegionNumber, Subscription>, Error> {
+        let rows = self.0.client().query(SUBSCRIPTIONS, &[&SUBSCRIPTION_PREFIX]).await?;
+        let subscriptions = rows.iter().filter_map(|row| {
+            let region = row.get::<_, &str>(0).strip_prefix(SUBSCRIPTION_PREFIX)?.parse().ok()?;
+            Some((region, Subscription { slot: row.get(1), conninfo: row.get(2), is_enabled: row.get(3) }))
+        });
+        Ok(subscriptions.collect())
+    }
+
+    /// This connects to the other region, to learn what its publication has.
+    pub async fn subscribe(
+        &self,
+        from: RegionNumber,
+        to: RegionNumber,
+        slot: &str,
+        conninfo: &str,
+    ) -> Result<(), Error> {
+        let name = subscription(from);
+        // Without its publication, PostgreSQL only warns, and the subscription would ignore all rows.
+        let statements = format!(
+            "begin; set local statement_timeout = '10s';
+             create subscription {name} connection {} publication {}
+               with (create_slot = false, slot_name = {}, copy_data = false, streaming = off)",
+            literal(conninfo),
+            Database::publication(to),
+            literal(slot),
+        );
+        let client = self.0.client();
+        client.batch_execute(&statements).await?;
+        let tables = "select from pg_subscription_rel join pg_subscription s on s.oid = srsubid where subname = $1::text";
+        if client.execute(tables, &[&name]).await? == 0 {
+            client.batch_execute("rollback").await?;
+            return Err(Error::Refused(vec!["its agent has not prepared its database yet".to_owned()]));
+        }
+        Ok(client.batch_execute("commit").await?)
+    }
+
+    /// Lets a subscription receive from this slot. Returns false while its former worker still runs.
+    pub async fn redirect(
+        &self,
+        from: RegionNumber,
+        present: &Subscription,
+        slot: &str,
+        conninfo: &str,
+    ) -> Result<bool, Error> {
+        let (client, name) = (self.0.client(), subscription(from));
+        if present.is_enabled {
+            client.batch_execute(&format!("alter subscription {name} disable")).await?;
+        }
+        if client.execute(END_WORKER, &[&name]).await? > 0 {
+            return Ok(false);
+        }
+        // Its position belongs to another server. The new one would skip everything up to there.
+        if present.slot != slot {
+            client.execute(FORGET_POSITION, &[&name]).await?;
+        }
+        let alter = format!("alter subscription {name}");
+        let statements = format!(
+            "{alter} connection {}; {alter} set (slot_name = {}); {alter} enable",
+            literal(conninfo),
+            literal(slot)
+        );
+        client.batch_execute(&statements).await?;
+        Ok(true)
+    }
+
+    /// Removes all slots and subscriptions. It needs no other region.
+    pub async fn remove_all(&self) -> Result<(), Error> {
+        for from in self.subscriptions().await?.into_keys() {
+            let name = identifier(&subscription(from));
+            let statements = format!(
+                "alter subscription {name} disable; alter subscription {name} set (slot_name = none); drop subscription {name}"
+            );
+            self.0.client().batch_execute(&statements).await?;
+        }
+        for name in self.slots().await?.keys() {
+            self.drop_slot(name).await?;
+        }
+        Ok(())
+    }
+}
+
+fn subscription(from: RegionNumber) -> String {
+    format!("{SUBSCRIPTION_PREFIX}{from}")
+}

@@ -1,0 +1,58 @@
+//! What a union needs of the server beside the schema `regent`: a role, slots and subscriptions.
+
+mod links;
+mod role;
+
+use regent_core::union::admission;
+use regent_core::union::orders::SLOT_PREFIX;
+use regent_union::{Database, Error};
+
+pub(crate) use links::{Links, Slot};
+pub(crate) use role::LINK_USER;
+
+use super::settings::Settings;
+use super::{Server, login};
+
+const FACTS: &str = "
+select current_setting('wal_level'),
+  least(current_setting('max_logical_replication_workers')::int, current_setting('max_worker_processes')::int - 1)
+    - (select count(*) from pg_subscription where subenabled)::int,
+  least(current_setting('max_replication_slots')::int - (select count(*) from pg_replication_slots),
+    current_setting('max_wal_senders')::int - (select count(*) from pg_stat_replication))::int,
+  (select setting::int from pg_settings where name = 'wal_retrieve_retry_interval'),
+  to_regnamespace('regent') is not null or exists (select from pg_replication_slots where starts_with(slot_name, $1))";
+
+/// A standby uses no slot of a link. It may still have those from its time as the primary.
+const DROP_SLOTS: &str = "select pg_drop_replication_slot(slot_name) from pg_replication_slots
+     where pg_is_in_recovery() and slot_type = 'logical' and starts_with(slot_name, $1) and not active";
+
+impl Server {
+    /// A new connection to the database of a union.
+    pub(crate) async fn union_database(&self, name: &str) -> Result<Database, Error> {
+        let settings = Settings { database: name.to_owned(), ..self.settings().clone() };
+        // The driver ends with its client.
+        let (client, _driver) = login::dial(&settings).await?;
+        Database::new(client).await
+    }
+
+    pub(crate) async fn facts_for_union(&self, database: &Database) -> Result<admission::Server, Error> {
+        let row = database.client().query_one(FACTS, &[&SLOT_PREFIX]).await?;
+        let count = |index| u32::try_from(row.get::<_, i32>(index)).unwrap_or(0);
+        Ok(admission::Server {
+            version: self.version(),
+            wal_level: row.get(0),
+            free_workers: count(1),
+            free_slots: count(2),
+            retry_ms: count(3),
+            has_login: self.settings.has_link_login(),
+            has_schema: row.get(4),
+        })
+    }
+
+    /// Such slots would keep WAL and old rows permanently. Other parts of the agent notice a server that does not answer.
+    pub(crate) async fn drop_link_slots_of_standby(&self) {
+        let _ = self
+            .query(|session| async move { session.client.execute(DROP_SLOTS, &[&SLOT_PREFIX]).await })
+            .await;
+    }
+}

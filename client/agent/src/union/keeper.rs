@@ -1,0 +1,222 @@
+//! Follows the orders of a union while PostgreSQL is a primary: schema, links, tables and beats.
+
+use super::failures::Failures;
+use super::links::{LinkKeeper, Site};
+use crate::Config;
+use crate::postgres::{Links, Secret, Server};
+use regent_core::union::orders::{Duty, Orders, Peer};
+use regent_core::union::report::{Report, WaitReason};
+use regent_core::union::{RegionNumber, Union};
+use regent_union::{Database, Error, Shared};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep};
+
+/// The time between two beats, and between two looks.
+const BEAT: Duration = Duration::from_secs(1);
+/// The time between two looks while something is under way: at first, and when that has lasted for a beat.
+const SOON: (Duration, Duration) = (Duration::from_millis(15), Duration::from_millis(100));
+/// How long the journal keeps what all regions have. A standby that is this far behind can still be promoted.
+const KEPT: Duration = Duration::from_secs(600);
+/// Rows of a whole table are sent in batches of this size, while no region lacks more bytes of WAL than that. Therefore
+/// they delay other writes by a second or two at most.
+const BATCH: (i32, u64) = (1_000, 4 << 20);
+/// Each attempt to share or unshare a table may hold its writers up for a moment.
+const TABLE_AGAIN: Duration = Duration::from_secs(2);
+/// A failure is forgotten if its task was not tried for this long.
+const STALE: Duration = Duration::from_secs(15);
+
+pub(super) struct Keeper {
+    server: Arc<Server>,
+    configs: watch::Receiver<Arc<Config>>,
+    failures: Failures,
+    /// The id of the last union that was removed from this server.
+    removed: Option<u64>,
+}
+
+/// What lasts as long as one connection to a primary.
+struct Session {
+    database: Database,
+    union_id: u64,
+    links: LinkKeeper,
+    /// The password for which the role of links was last looked at. `None` before the first look.
+    role: Option<Option<Secret>>,
+    /// When the next beat is due, and the slots that were ready for the last one.
+    beat: Option<(Instant, BTreeMap<RegionNumber, String>)>,
+}
+
+#[derive(Default)]
+struct Look {
+    report: Option<Report>,
+    is_pressing: bool,
+}
+
+impl Keeper {
+    pub fn new(server: Arc<Server>, configs: watch::Receiver<Arc<Config>>) -> Keeper {
+        Keeper { server, configs, failures: Failures::default(), removed: None }
+    }
+
+    pub async fn run(
+        mut self,
+        mut orders: watch::Receiver<Option<Arc<Orders>>>,
+        mut is_primary: watch::Receiver<bool>,
+        reports: mpsc::Sender<Report>,
+    ) {
+        let (mut session, mut calm_at, mut reported_at) = (None, Instant::now(), None::<Instant>);
+        while let Ok(present) = orders.wait_for(Option::is_some).await.map(|present| present.clone()) {
+            let Some(present) = present else { continue };
+            let mut look = Look::default();
+            if !*is_primary.borrow_and_update() {
+                (session, self.removed) = (None, None);
+                self.server.drop_link_slots_of_standby().await;
+            } else if self.removed != Some(present.union.id) {
+                let result = Box::pin(self.look(&present, &mut session)).await;
+                look = self
+                    .failures
+                    .note("the agent cannot work in the database of the union", result)
+                    .unwrap_or_default();
+            }
+            let failures = self.failures.texts(STALE);
+            let has_news = look.report.is_some() || !failures.is_empty();
+            if has_news && reported_at.is_none_or(|last| last.elapsed() >= SOON.1) {
+                reported_at = Some(Instant::now());
+                let _ = reports.try_send(Report { failures, ..look.report.unwrap_or_default() });
+            }
+            if !look.is_pressing {
+                calm_at = Instant::now();
+            }
+            let pause = match look.is_pressing {
+                false => BEAT,
+                true if calm_at.elapsed() < 2 * BEAT => SOON.0,
+                true => SOON.1,
+            };
+            tokio::select! {
+                Ok(()) = orders.changed() => {}
+                Ok(()) = is_primary.changed() => {}
+                () = sleep(pause) => {}
+            }
+        }
+    }
+
+    /// After an error the next look has a new connection.
+    async fn look(&mut self, orders: &Orders, kept_session: &mut Option<Session>) -> Result<Look, Error> {
+        let (union, config) = (&orders.union, self.configs.borrow().clone());
+        let former = kept_session.take().filter(|session| session.union_id == union.id);
+        let is_new = former.is_none();
+        let mut session = match former {
+            Some(session) => session,
+            None => {
+                let database = self.server.union_database(&union.database).await?;
+                Session { database, union_id: union.id, links: LinkKeeper::default(), role: None, beat: None }
+            }
+        };
+        let membership = session.database.membership().await?;
+        if is_new && membership.is_some() {
+            session.database.prepare_to_join().await?;
+        }
+        let mut look = Look { report: None, is_pressing: true };
+        match orders.duty(&config.group, &config.instance, membership) {
+            Duty::Nothing => {
+                self.removed = union.is_deleted.then_some(union.id);
+                return Ok(Look::default());
+            }
+            Duty::Refuse(reason) => return Err(Error::Refused(vec![reason.to_owned()])),
+            Duty::Remove => {
+                Links(&session.database).remove_all().await?;
+                session.database.remove().await?;
+                tracing::info!("the links and the schema of a deleted union are removed");
+                return Ok(look);
+            }
+            Duty::Install(region) => {
+                session.database.install(union, region).await?;
+                tracing::info!("database {} is prepared for union {}", union.database, union.name);
+                return Ok(look);
+            }
+            Duty::Continue => look.is_pressing = false,
+            Duty::Follow(region, peers) => {
+                if membership.is_some_and(|membership| membership.version < orders.version) {
+                    session.database.follow(orders.version).await?;
+                }
+                look.is_pressing = self.follow(&mut session, &config, union, region, &peers).await?;
+            }
+        }
+        let database = &session.database;
+        self.failures.note("waiting states cannot be tried", database.retry().await);
+        let report = database.report().await?;
+        let waiting = report.tables.iter().flat_map(|table| &table.waiting);
+        look.is_pressing |= waiting.into_iter().any(|waiting| waiting.reason == WaitReason::Unknown);
+        if report.tables.iter().any(|table| table.unsent_rows > 0) {
+            look.is_pressing = true;
+            if Links(database).backlog().await?.is_some_and(|bytes| bytes < BATCH.1) {
+                self.failures.note("the rows of a table cannot be sent", database.send_rows(BATCH.0).await);
+            }
+        }
+        *kept_session = Some(session);
+        Ok(Look { report: Some(report), ..look })
+    }
+
+    /// Returns whether a step is under way.
+    async fn follow(
+        &mut self,
+        session: &mut Session,
+        config: &Config,
+        union: &Union,
+        region: RegionNumber,
+        peers: &[Peer],
+    ) -> Result<bool, Error> {
+        let password = self.server.settings().link_password.clone();
+        if session.role.as_ref() != Some(&password) {
+            self.server.keep_link_role(&session.database, &union.database).await?;
+            session.role = Some(password);
+        }
+        let site = Site { server: &self.server, database: &session.database, config, union, region };
+        let progress = session.links.keep(&site, peers, &mut self.failures).await?;
+        // A new slot gets its beat at once: that sends what was written before the slot was there.
+        if session
+            .beat
+            .as_ref()
+            .is_none_or(|(due, linked)| *due <= Instant::now() || *linked != progress.linked)
+        {
+            let (began, linked) = (Instant::now(), progress.linked.keys().copied().collect::<Vec<_>>());
+            let is_delayed = session.database.beat(&linked, &progress.listening).await?;
+            session.beat = Some((began + if is_delayed { SOON.1 } else { BEAT }, progress.linked));
+            self.failures.note("deleted parents cannot return", session.database.return_parents().await);
+            self.failures.note("the journal cannot be pruned", session.database.prune(KEPT, union).await);
+        }
+        let is_beat_near = session.beat.as_ref().is_some_and(|(due, _)| *due <= Instant::now() + SOON.1);
+        Ok(self.keep_tables(&mut session.database, union, region).await?
+            || progress.is_changing
+            || is_beat_near)
+    }
+
+    /// Returns whether a table waits for another region.
+    async fn keep_tables(
+        &mut self,
+        database: &mut Database,
+        union: &Union,
+        region: RegionNumber,
+    ) -> Result<bool, Error> {
+        let present = database.tables().await?;
+        let mut is_waiting = false;
+        for number in present.iter().filter(|number| union.table(**number).is_none()) {
+            let task = "a table cannot be unshared";
+            if !self.failures.has_failed_within(task, TABLE_AGAIN) {
+                self.failures.note(task, database.unshare(*number).await);
+            }
+        }
+        for (name, _) in union.tables.iter().filter(|(_, table)| !present.contains(&table.number)) {
+            let task = format!("table {name} cannot be shared");
+            if self.failures.has_failed_within(&task, TABLE_AGAIN) {
+                continue;
+            }
+            match self.failures.note(&task, database.share(union, name, region).await) {
+                Some(Shared::Yes) => tracing::info!("table {name} is shared"),
+                Some(Shared::AfterSource) => is_waiting = true,
+                None => {}
+            }
+        }
+        Ok(is_waiting)
+    }
+}

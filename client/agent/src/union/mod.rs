@@ -1,0 +1,84 @@
+//! The agent's part in a union. It decides nothing: the orders of the nodes say which links and tables there are.
+//!
+//! - `keeper` follows the orders on a primary, writes its beats, and reports.
+//! - `links` keeps the slots and subscriptions for it, and `failures` what has not worked.
+//! - `answers` answers the questions of nodes.
+//!
+//! No lease and no promotion waits for any of this. A group without a union gets no orders, and nothing here runs.
+
+mod answers;
+mod failures;
+mod keeper;
+mod links;
+
+use crate::Config;
+use crate::observe::monitor::Monitor;
+use crate::postgres::Server;
+use keeper::Keeper;
+use regent_core::ids::NodeId;
+use regent_core::union::orders::Orders;
+use regent_core::union::question::{Answer, FromUnionAgent, ToUnionAgent};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::{Semaphore, mpsc, watch};
+
+/// How many questions are answered at a time. Each may read a whole table.
+const QUESTIONS: usize = 2;
+
+/// A message of a node, and the way back to it. That way ends with its stream.
+pub(crate) struct FromNode {
+    pub node: NodeId,
+    pub message: ToUnionAgent,
+    pub back: mpsc::WeakSender<FromUnionAgent>,
+}
+
+pub(crate) type Inbox = mpsc::UnboundedSender<FromNode>;
+
+pub(crate) fn start(
+    server: Arc<Server>,
+    monitor: Arc<Monitor>,
+    configs: watch::Receiver<Arc<Config>>,
+) -> Inbox {
+    let (inbox, mut messages) = mpsc::unbounded_channel::<FromNode>();
+    let (newest, orders) = watch::channel(None::<Arc<Orders>>);
+    let (reporter, mut reports) = mpsc::channel(1);
+    let group = configs.borrow().group.clone();
+    tokio::spawn(Box::pin(Keeper::new(server.clone(), configs).run(orders, monitor.primary(), reporter)));
+    tokio::spawn(async move {
+        let (mut nodes, questions) = (BTreeMap::new(), Arc::new(Semaphore::new(QUESTIONS)));
+        loop {
+            tokio::select! {
+                Some(report) = reports.recv() => {
+                    nodes.values().for_each(|node| send(node, FromUnionAgent::Report(Clone::clone(&report))));
+                }
+                Some(FromNode { node, message, back }) = messages.recv() => match message {
+                    ToUnionAgent::Orders(orders) => {
+                        nodes.insert(node, back);
+                        if newest.borrow().as_ref().is_none_or(|last| orders.is_after(last)) {
+                            newest.send_replace(Some(Arc::new(orders)));
+                        }
+                    }
+                    ToUnionAgent::Question(number, question) => {
+                        let (server, group, turn) = (server.clone(), group.clone(), questions.clone().try_acquire_owned());
+                        tokio::spawn(async move {
+                            let answer = match turn {
+                                Ok(_turn) => Box::pin(answers::answer(&server, &group, question)).await,
+                                Err(_) => Answer::Refused(vec!["its primary is busy with other checks: try again later".to_owned()]),
+                            };
+                            send(&back, FromUnionAgent::Answer(number, answer));
+                        });
+                    }
+                },
+                else => return,
+            }
+        }
+    });
+    inbox
+}
+
+/// A node whose stream does not drain gets the next report, or asks again.
+fn send(node: &mpsc::WeakSender<FromUnionAgent>, message: FromUnionAgent) {
+    if let Some(queue) = node.upgrade() {
+        let _ = queue.try_send(message);
+    }
+}

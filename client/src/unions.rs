@@ -1,0 +1,61 @@
+//! The calls about unions: groups in several regions that write the same tables.
+
+use crate::error::Error;
+use crate::leadership::Client;
+use crate::wire;
+use regent_core::ids::UnionName;
+use regent_core::union::comparison::Comparison;
+use regent_core::union::{SharedTable, Union};
+use regent_proto::api::{NewUnion, Sharing, TableOfUnion, UnionStatus};
+
+impl Client {
+    /// Makes a union. Returns when it is in the log. Its links follow within seconds.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] says what each group lacks; [`Error::Outdated`] names the processes to upgrade first.
+    pub async fn create_union(&self, new: NewUnion) -> Result<Union, Error> {
+        self.connection.write(|attempt| wire::create_union(attempt, new.clone())).await
+    }
+
+    /// Ends a union. The agents remove its links and its schema.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] while it shares a table; [`Error::NotFound`] names the unions that exist.
+    pub async fn delete_union(&self, union: &UnionName) -> Result<(), Error> {
+        self.connection.write(|attempt| wire::delete_union(attempt, union.clone())).await
+    }
+
+    /// Makes a table shared, and returns it with its full name. Returns when that is in the log. The table is shared in
+    /// a region when the report of that region has it.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] says what merging could break, and names the choices.
+    pub async fn share_table(&self, sharing: Sharing) -> Result<(String, SharedTable), Error> {
+        self.connection.write(|attempt| wire::share_table(attempt, sharing.clone())).await
+    }
+
+    /// Makes a shared table an ordinary one. Each region keeps its rows, and drops the states that are on their way.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if it is not shared; [`Error::Refused`] while a shared table refers to it.
+    pub async fn unshare_table(&self, table: TableOfUnion) -> Result<Union, Error> {
+        self.connection.write(|attempt| wire::unshare_table(attempt, table.clone())).await
+    }
+
+    /// All unions, as the asked node sees them.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`].
+    pub async fn unions(&self) -> Result<Vec<UnionStatus>, Error> {
+        self.connection.read(wire::unions).await
+    }
+
+    /// Compares a shared table in all regions. Each primary reads the whole table for that.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if it is not shared; [`Error::Refused`] if a primary does not answer.
+    pub async fn compare_table(&self, table: TableOfUnion) -> Result<Comparison, Error> {
+        // A read would ask further nodes while the first one waits for the primaries.
+        self.connection.write(|attempt| wire::compare_table(attempt, table.clone())).await
+    }
+}

@@ -1,0 +1,178 @@
+-- Each primary writes a beat every second. A region that has accepted a beat has every row of the sender's journal
+-- that the snapshot of that beat shows. docs/protocol/union.md has the argument.
+
+-- The beats of this region.
+create table regent.beat (
+    id bigserial primary key,
+    writer text not null,
+    number bigint not null,
+    snapshot pg_snapshot not null,
+    written_at timestamptz not null default clock_timestamp(),
+    unique (writer, number)
+);
+
+-- One row for each other region. Only the agent writes it.
+create table regent.sent (
+    region smallint primary key,
+    -- Rises before each new slot for that region. Within one run, PostgreSQL leaves nothing out.
+    run bigint not null default 0,
+    -- A transaction that began after that slot was ready. Earlier ones may have committed before it, and not show yet.
+    horizon xid8,
+    -- The run, the writer and the reader for which the journal was last sent again, and the beat that followed it.
+    answered jsonb,
+    answer bigint not null default 0
+);
+
+-- One row for each other region, from its first beat on. Only its apply worker writes it.
+create table regent.heard (
+    region smallint primary key,
+    -- The last beat that has arrived.
+    writer text not null,
+    number bigint not null,
+    arrived_at timestamptz not null,
+    lag interval not null,
+    -- What that beat says of this region's beats.
+    view jsonb not null,
+    -- The last beat before which nothing is missing, as [writer, number]. Its run, and the writer here that accepted it.
+    accepted jsonb,
+    accepted_run bigint,
+    accepted_by text,
+    gap_since timestamptz
+);
+
+create function regent.hear(sender text, written_at timestamptz, beat jsonb) returns void language plpgsql as $$
+declare
+    peer regent.heard;
+    ours jsonb := coalesce(beat -> 'regions' -> regent.region()::text, '{}');
+    again jsonb := ours -> 'again';
+    run bigint := ours ->> 'run';
+    is_next boolean;
+    is_covered boolean;
+begin
+    select * into peer from regent.heard where region = regent.region_of(sender);
+    peer.region := regent.region_of(sender);
+    peer.writer := sender;
+    peer.number := beat ->> 'number';
+    is_next := peer.accepted = jsonb_build_array(sender, peer.number - 1) and peer.accepted_run = run and peer.accepted_by = regent.writer();
+    is_covered := again ->> 'reader' = regent.writer()
+        and (again -> 'from' = 'null' or again -> 'from' -> 0 = peer.accepted -> 0 and again -> 'from' -> 1 <= peer.accepted -> 1);
+    if is_next or is_covered then
+        peer.accepted := jsonb_build_array(sender, peer.number);
+        peer.accepted_run := run;
+        peer.accepted_by := regent.writer();
+        peer.gap_since := null;
+    else
+        peer.gap_since := coalesce(peer.gap_since, clock_timestamp());
+    end if;
+    peer.arrived_at := clock_timestamp();
+    peer.lag := peer.arrived_at - written_at;
+    peer.view := ours - 'again';
+    update regent.heard set (writer, number, arrived_at, lag, view, accepted, accepted_run, accepted_by, gap_since) = (peer.writer, peer.number,
+        peer.arrived_at, peer.lag, peer.view, peer.accepted, peer.accepted_run, peer.accepted_by, peer.gap_since)
+    where region = peer.region;
+    if not found then insert into regent.heard values (peer.*); end if;
+end $$;
+
+-- The newest beat of this region that another one has accepted, as far as both know it.
+create function regent.common_beat(peer regent.heard) returns regent.beat language sql stable as $$
+    select * from regent.beat
+    where writer = peer.view -> 'accepted' ->> 0 and number <= (peer.view -> 'accepted' ->> 1)::bigint
+    order by number desc limit 1
+$$;
+
+-- What a region may lack: the writes of this region, and its own, which it may have lost in a failover.
+create function regent.missed(region smallint, seen pg_snapshot) returns setof regent.journal language sql stable as $$
+    select * from regent.journal
+    where transaction >= pg_snapshot_xmin(seen) and not pg_visible_in_snapshot(transaction, seen) and recipient = 0 and kind <> 'beat'
+        and regent.region_of(writer) in (regent.region(), region)
+$$;
+
+-- Sends that again. Returns the beat from which it did so.
+create function regent.send_again(peer regent.heard) returns jsonb language plpgsql as $$
+declare
+    common regent.beat := regent.common_beat(peer);
+    seen pg_snapshot := coalesce(common.snapshot, '1:1:');
+    -- So many states would make too large a transaction. The present states of their rows are sent instead, in batches.
+    are_many boolean := exists (select from regent.missed(peer.region, seen) offset 100000);
+begin
+    insert into regent.journal (sender, recipient, format, kind, writer, written_at, table_number, content)
+    select regent.region(), peer.region, format, kind, writer, written_at, table_number, content
+    from regent.missed(peer.region, seen) where kind <> 'state' or not are_many order by place;
+    if are_many then
+        with keys as (
+            insert into regent.unsent (table_number, key)
+            select distinct number, (select jsonb_object_agg(name, content -> 'row' -> name) from unnest(key_columns) as name)
+            from regent.missed(peer.region, seen) join regent.shared on number = table_number where kind = 'state' returning table_number
+        )
+        update regent.shared set unsent_rows = unsent_rows + counted.count
+        from (select table_number, count(*) from keys group by 1) as counted where number = table_number;
+    end if;
+    if common.id is not null then return jsonb_build_array(common.writer, common.number); end if;
+    update regent.shared set must_send = true where (select is_pruned from regent.membership);
+    return null;
+end $$;
+
+-- `linked` has the regions whose slots were ready before this call, and `listening` those that are connected to them.
+-- Returns whether an answer waits for open transactions.
+create function regent.write_beat(linked smallint[], listening smallint[]) returns boolean language plpgsql as $$
+declare
+    own regent.beat;
+    link regent.sent;
+    peer regent.heard;
+    question jsonb;
+    entry jsonb;
+    regions jsonb := '{}';
+    is_delayed boolean := false;
+begin
+    insert into regent.beat (writer, number, snapshot)
+    values (regent.writer(), coalesce((select max(number) from regent.beat where writer = regent.writer()), 0) + 1, pg_current_snapshot())
+    returning * into own;
+    for link in select * from regent.sent loop
+        select * into peer from regent.heard where region = link.region;
+        entry := jsonb_build_object('accepted', peer.accepted, 'seen', jsonb_build_array(peer.writer, peer.number),
+            'is_whole', coalesce(peer.gap_since is null and peer.accepted_by = own.writer, false));
+        if link.region = any (linked) and (pg_snapshot_xmin(own.snapshot) > link.horizon) is not true then
+            is_delayed := true;
+        elsif link.region = any (linked) then
+            entry := entry || jsonb_build_object('run', link.run);
+            question := jsonb_build_array(link.run, own.writer, peer.writer);
+            -- A gap is answered again only when the last answer has arrived there. Only a new writer answers a region that
+            -- does not listen yet: a region that is away would get the same rows in each new slot.
+            if peer.writer is not null and (link.region = any (listening) or link.answered ->> 1 <> own.writer) and (link.answered is distinct from question
+                or peer.view -> 'is_whole' = 'false' and peer.view -> 'seen' ->> 0 = own.writer and (peer.view -> 'seen' ->> 1)::bigint >= link.answer)
+            then
+                entry := entry || jsonb_build_object('again', jsonb_build_object('reader', peer.writer, 'from', regent.send_again(peer)));
+                update regent.sent set answered = question, answer = own.number where region = link.region;
+            end if;
+        end if;
+        regions := regions || jsonb_build_object(link.region, entry);
+    end loop;
+    insert into regent.journal (sender, kind, writer, content)
+    values (regent.region(), 'beat', own.writer, jsonb_build_object('number', own.number, 'reads', {{format}}, 'regions', regions));
+    return is_delayed;
+end $$;
+
+-- The newest beat that all other regions have accepted. Null while one has accepted none.
+create function regent.settled_beat() returns bigint language sql stable as $$
+    select nullif(min(coalesce((regent.common_beat(heard)).id, 0)), 0) from regent.sent left join regent.heard using (region)
+$$;
+
+-- Removes what all regions have. A standby that is behind may need it when it is promoted, so that takes a while.
+create function regent.prune(kept interval) returns void language plpgsql as $$
+declare
+    settled bigint := regent.settled_beat();
+    oldest regent.beat;
+begin
+    with counted as (
+        delete from regent.conflict where id <= (select max(id) from regent.conflict) - 10000 returning table_number, kind
+    )
+    insert into regent.conflict_count select table_number, kind, count(*) from counted group by 1, 2
+    on conflict (table_number, kind) do update set count = conflict_count.count + excluded.count;
+
+    select * into oldest from regent.beat where id <= settled and written_at <= now() - kept order by id desc limit 1;
+    if not found then return; end if;
+    update regent.membership set is_pruned = true where not is_pruned;
+    delete from regent.beat where id < oldest.id;
+    delete from regent.journal
+    where ctid = any (array(select ctid from regent.journal where transaction < pg_snapshot_xmin(oldest.snapshot) limit 20000));
+end $$;

@@ -1,0 +1,84 @@
+-- Refuses the statements after which the regions would differ without anything showing it.
+
+create function regent.refuse_truncate() returns trigger language plpgsql as $$
+begin
+    raise exception 'table % is shared with other regions, and TRUNCATE does not name the rows that it removes', tg_relid::regclass
+        using errcode = 'feature_not_supported', hint = 'Use DELETE.';
+end $$;
+
+-- Partitions get the row triggers of their table, but not its statement triggers.
+create function regent.protect(shared regent.shared) returns void language plpgsql as $$
+declare
+    present text[] := array(select regent.full_name(relation) from unnest(regent.relations(shared.name::regclass)) as relation order by 1);
+    relation text;
+    has_rows boolean;
+begin
+    if present = shared.relations then return; end if;
+    -- First, because each statement below fires the guard again.
+    update regent.shared s set relations = present where s.number = shared.number;
+    for relation in select unnest(present) except select unnest(shared.relations) loop
+        execute format('select exists (select from %s)', relation) into has_rows;
+        if has_rows and shared.relations <> '{}' then
+            raise exception 'table % is shared with other regions, and they would not get the rows of %', shared.name, relation
+                using errcode = 'feature_not_supported', hint = 'Attach an empty partition, and insert the rows.';
+        end if;
+        execute format('create or replace trigger regent_truncate before truncate on %s execute function regent.refuse_truncate()', relation);
+        if shared.sequences <> '{}' then
+            execute format('create or replace trigger regent_keys before insert on %s execute function regent.before_insert(%s)',
+                relation, (select string_agg(quote_literal(name), ', ') from jsonb_object_keys(shared.sequences) as name));
+        end if;
+    end loop;
+    for relation in select unnest(shared.relations) except select unnest(present) loop
+        execute format('select regent.forget_%s()', shared.number);
+        execute format('drop trigger if exists regent_truncate on %1$s; drop trigger if exists regent_keys on %1$s', relation);
+    end loop;
+end $$;
+
+-- Sessions with session_replication_role = replica, such as the agent's, do not fire it.
+create function regent.guard() returns event_trigger language plpgsql security definer
+set search_path = pg_catalog, pg_temp set client_min_messages = warning as $$
+declare
+    shared regent.shared;
+begin
+    if (select bool_and(schema_name is not distinct from 'pg_temp') from pg_event_trigger_ddl_commands()) then return; end if;
+    for shared in select * from regent.shared loop
+        if regent.shape(to_regclass(shared.name), false) is distinct from shared.outline or exists (
+            select from unnest(regent.relations(to_regclass(shared.name))) as relation
+            where not exists (select from pg_trigger where tgrelid = relation and tgname = '!regent' and tgenabled = 'O')
+        ) or exists (
+            select from jsonb_object_keys(shared.sequences) as name
+            where not exists (select from pg_sequence where seqrelid = to_regclass(name) and seqincrement = {{key_step}}))
+        then
+            raise exception 'table % is shared with other regions, and this would change its columns, constraints, triggers or sequences', shared.name
+                using errcode = 'feature_not_supported', hint = format(
+                    'Stop writing it, run `regent union unshare %s %s`, change it in every region, and share it again.',
+                    (select union_name from regent.membership), shared.name);
+        end if;
+        perform regent.protect(shared);
+    end loop;
+end $$;
+
+create event trigger regent_guard on ddl_command_end execute function regent.guard();
+
+create function regent.unshare(table_number int) returns void language plpgsql as $$
+declare
+    shared regent.shared;
+    object record;
+begin
+    delete from regent.shared where number = table_number returning * into shared;
+    for object in
+        select tgname, tgrelid::regclass from pg_trigger
+        where tgrelid = any (regent.relations(to_regclass(shared.name))) and tgname in ('regent_truncate', 'regent_keys')
+    loop
+        execute format('drop trigger %I on %s', object.tgname, object.tgrelid);
+    end loop;
+    for object in
+        select oid::regprocedure as name from pg_proc where pronamespace = 'regent'::regnamespace and proname ~ ('_' || table_number || '$')
+    loop
+        execute format('drop function %s cascade', object.name);
+    end loop;
+    execute format('drop table regent.shadow_%1$s; drop sequence regent.joined_%1$s, regent.conflicts_%1$s', table_number);
+    delete from regent.unsent u where u.table_number = shared.number;
+    delete from regent.missing_parent m where m.table_number = shared.number;
+    perform regent.list_tables();
+end $$;

@@ -1,0 +1,105 @@
+-- What happens to the rows that arrive in the journal.
+
+-- Makes regent.join_state, which calls the join of a shared table. A dynamic statement would be planned for each state.
+create function regent.list_tables() returns void language plpgsql as $$
+begin
+    execute format('create or replace function regent.join_state(table_number int, state jsonb) returns text language plpgsql as %L',
+        concat('begin ', (select string_agg(format('if table_number = %1$s then return regent.join_%1$s(state); end if; ', number), '')
+            from regent.shared), 'return ''unknown''; end'));
+end $$;
+select regent.list_tables();
+
+-- The same in a subtransaction. An error becomes a reason to wait.
+create function regent.try_to_join(table_number int, state jsonb, out outcome text, out error text) language plpgsql as $$
+begin
+    outcome := regent.join_state(table_number, state);
+exception
+    when lock_not_available or deadlock_detected then outcome := 'lock';
+    when others then outcome := 'error'; error := sqlerrm;
+end $$;
+
+-- A subtransaction for each state would be expensive, so a state that fails ends its apply worker. PostgreSQL starts
+-- another one, which begins with the same transaction. Therefore each worker is careful at first, and for as long as
+-- states fail: it puts such a state aside, and continues.
+create function regent.receive() returns trigger language plpgsql as $$
+declare
+    careful_until float8 := nullif(current_setting('regent_union.careful_until', true), '');
+    outcome text := 'unknown';
+    error text;
+begin
+    if careful_until is null then
+        perform regent.prepare_session();
+        careful_until := regent.be_careful();
+    end if;
+    if new.kind = 'beat' then
+        perform regent.hear(new.writer, new.written_at, new.content);
+        return null;
+    elsif new.kind = 'keys' then
+        insert into regent.highest_keys values (new.table_number, new.content) on conflict do nothing;
+        return null;
+    elsif new.kind <> 'state' or new.format > {{format}} then
+        null;
+    elsif date_part('epoch', now()) < careful_until then
+        -- While one state waits for a lock, no other one holds the link up.
+        perform set_config('lock_timeout', case when exists (select from regent.waiting where reason = 'lock') then '2ms' else '400ms' end, true);
+        select * into outcome, error from regent.try_to_join(new.table_number, new.content);
+        if outcome in ('lock', 'error') then perform regent.be_careful(); end if;
+    else
+        outcome := regent.join_state(new.table_number, new.content);
+    end if;
+    -- A state that teaches nothing is not kept, so it is never sent again. That ends every circle.
+    if outcome = 'known' then return null; end if;
+    if outcome <> 'joined' then
+        insert into regent.waiting (table_number, format, state, reason, error)
+        values (coalesce(new.table_number, 0), new.format, new.content, outcome, error) on conflict do nothing;
+    end if;
+    -- A write that an earlier primary of this region has lost. Not all other regions may have it.
+    if regent.region_of(new.writer) = regent.region() then new.sender := regent.region(); end if;
+    new.recipient := 0;
+    return new;
+end $$;
+
+create function regent.be_careful() returns float8 language sql as $$
+    select set_config('regent_union.careful_until', (date_part('epoch', clock_timestamp()) + 5)::text, false)::float8
+$$;
+
+create trigger receive before insert on regent.journal for each row when (new.sender <> {{region}}) execute function regent.receive();
+alter table regent.journal enable replica trigger receive;
+
+-- Joins the states that wait, for a moment. The one that was not tried for the longest time comes first.
+create function regent.retry() returns void language plpgsql set lock_timeout = '2ms' as $$
+declare
+    attempt record;
+    outcome text;
+    failure text;
+begin
+    for attempt in
+        select * from regent.waiting
+        where format <= {{format}} and table_number in (select number from regent.shared)
+            and (reason <> 'error' or tried_at not between now() - interval '1 s' and now())
+        order by tried_at limit 2000
+    loop
+        select * into outcome, failure from regent.try_to_join(attempt.table_number, attempt.state);
+        if outcome in ('joined', 'known') then
+            delete from regent.waiting where id = attempt.id;
+        else
+            update regent.waiting set reason = outcome, error = failure, tried_at = clock_timestamp() where id = attempt.id;
+        end if;
+        exit when clock_timestamp() > now() + interval '100 ms';
+    end loop;
+end $$;
+
+create function regent.loss(kind text, lost jsonb, winning_stamp bigint) returns jsonb language sql stable as $$
+    select jsonb_build_object('kind', kind, 'lost', lost, 'winner', nullif(regent.region_of_stamp(winning_stamp), 0))
+$$;
+
+-- Whether this writer has written a stamp, with an event that a vector lacks.
+create function regent.is_unseen(stamp bigint, event bigint, vector jsonb) returns boolean language sql stable as $$
+    select stamp & 4095 = regent.mark(regent.timeline()) and event > coalesce((vector ->> regent.writer())::bigint, 0)
+$$;
+
+create function regent.note_losses(table_number int, whole_row jsonb, losses jsonb[]) returns void language sql as $$
+    insert into regent.conflict (table_number, kind, key, lost, winner)
+    select table_number, loss ->> 'kind', regent.key_of(table_number, whole_row), loss -> 'lost', (loss ->> 'winner')::smallint
+    from unnest(losses) as loss
+$$;

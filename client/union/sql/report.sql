@@ -1,0 +1,53 @@
+-- What coordinator/core/src/union/report.rs describes, and the same for people.
+
+create view regent.conflicts as
+select noted_at, name as table_name, kind, key, lost, winner from regent.conflict left join regent.shared on number = table_number;
+
+create function regent.millis(span interval) returns bigint language sql immutable as $$
+    select (date_part('epoch', span) * 1000)::bigint
+$$;
+
+create function regent.describe(state regent.waiting) returns text language plpgsql as $$
+declare
+    key jsonb := regent.key_of(state.table_number, state.state -> 'row');
+    locker xid;
+begin
+    if state.reason = 'lock' then execute format('select regent.locker_%s($1)', state.table_number) into locker using key; end if;
+    return left(concat('key ', left(key::text, 80), ', ' || state.error, (
+        select format(', locked by process %s of user %s (%s)', pid, usename, application_name) from pg_stat_activity where backend_xid = locker limit 1
+    )), 200);
+end $$;
+
+create function regent.report() returns jsonb language sql as $$
+    with conflicts as (
+        select table_number, kind, count from regent.conflict_count
+        union all select table_number, kind, count(*) from regent.conflict group by 1, 2
+    ), waiting as (
+        select table_number, reason, count(*), min(id) as oldest from regent.waiting group by 1, 2
+    )
+    select jsonb_build_object(
+        'links', array(
+            select jsonb_build_object(
+                'region', region,
+                'silent_ms', regent.millis(greatest(clock_timestamp(), arrived_at) - arrived_at),
+                'lag_ms', coalesce(regent.millis(lag), 0),
+                'gap_ms', regent.millis(greatest(clock_timestamp(), gap_since) - gap_since),
+                'kept_bytes', (greatest(pg_current_wal_lsn(), restart_lsn) - restart_lsn)::bigint,
+                'room_bytes', case when safe_wal_size < 0 then 0 else safe_wal_size end)
+            from regent.sent left join regent.heard using (region) left join lateral (
+                select restart_lsn, safe_wal_size from pg_replication_slots where slot_name ~ ('^{{slot_prefix}}.*_to_' || region || '_') limit 1
+            ) as slot on true order by region),
+        'tables', array(
+            select jsonb_build_object(
+                'number', number,
+                'joined', coalesce(pg_sequence_last_value(format('regent.joined_%s', number)::regclass), 0),
+                'conflicts', coalesce(pg_sequence_last_value(format('regent.conflicts_%s', number)::regclass), 0),
+                'lost_values', (select coalesce(sum(count), 0) from conflicts where table_number = number and kind <> 'row_returned'),
+                'returned_rows', (select coalesce(sum(count), 0) from conflicts where table_number = number and kind = 'row_returned'),
+                'unsent_rows', greatest(unsent_rows, must_send::int),
+                'waiting', array(
+                    select jsonb_build_object('reason', waiting.reason, 'count', count,
+                        'oldest_ms', regent.millis(greatest(clock_timestamp(), since) - since), 'detail', regent.describe(first))
+                    from waiting join regent.waiting first on id = oldest where waiting.table_number = number order by waiting.reason))
+            from regent.shared order by number))
+$$;

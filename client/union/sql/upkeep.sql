@@ -1,0 +1,117 @@
+-- Parents that have to return, rows that have to be sent, and serial keys.
+
+create function regent.note_missing_parent(table_number int, key jsonb) returns void language plpgsql as $$
+begin
+    insert into regent.missing_parent (table_number, key, beat) values (table_number, key, coalesce((select max(id) from regent.beat), 0));
+end $$;
+
+-- The query for a child of a row of this table, whose key is $1. Null if no foreign key refers to the table.
+create function regent.child_query(parent regclass) returns text language sql stable as $$
+    select 'select ' || string_agg(format('exists (select from %s c where %s)', conrelid::regclass, (
+        select string_agg(format('($1 ->> %L)::%s %s c.%I', p.attname, format_type(p.atttypid, p.atttypmod), regent.operator(equals), c.attname), ' and ')
+        from unnest(conkey, confkey, conpfeqop) as part (child_column, parent_column, equals)
+        join pg_attribute c on (c.attrelid, c.attnum) = (conrelid, child_column)
+        join pg_attribute p on (p.attrelid, p.attnum) = (confrelid, parent_column)
+    )), ' or ')
+    from pg_constraint where contype = 'f' and confrelid = parent and conparentid = 0
+$$;
+
+-- A deleted row returns with its last values if a child refers to it. That is a write of this region.
+-- It waits until every region has answered a later beat: the delete of the child may be on its way.
+create function regent.return_parents() returns void language plpgsql as $$
+declare
+    settled bigint := regent.settled_beat();
+    parent record;
+    key jsonb;
+    state jsonb;
+    has_child boolean;
+begin
+    for parent in
+        select number, regent.child_query(to_regclass(name)) as query from regent.shared
+        where number in (select table_number from regent.missing_parent)
+    loop
+        delete from regent.missing_parent where table_number = parent.number and parent.query is null;
+        continue when exists (select from regent.heard where gap_since is not null) or exists (select from regent.waiting where reason = 'lock');
+        for key in
+            delete from regent.missing_parent
+            where id in (select id from regent.missing_parent where table_number = parent.number and beat < settled order by id limit 1000)
+            returning missing_parent.key
+        loop
+            execute format('select regent.state_%s($1)', parent.number) into state using key;
+            continue when state is null or regent.is_alive(state -> 'v', nullif(state -> 'x', 'null'));
+            execute parent.query into has_child using state -> 'row';
+            continue when not has_child;
+            state := jsonb_set(state, array['v', regent.writer()], to_jsonb(coalesce((state -> 'v' ->> regent.writer())::bigint, 0) + 1));
+            if regent.join_state(parent.number, state) = 'claim' then
+                insert into regent.waiting (table_number, format, state, reason) values (parent.number, {{format}}, state, 'claim') on conflict do nothing;
+            end if;
+            insert into regent.journal (sender, kind, writer, table_number, content) values (regent.region(), 'state', regent.writer(), parent.number, state);
+            insert into regent.conflict (table_number, kind, key) values (parent.number, 'row_returned', key);
+        end loop;
+    end loop;
+end $$;
+
+-- Sends some rows and tombstones of the tables that have to be sent as a whole. Returns whether it has sent any.
+create function regent.send_rows(most int) returns boolean language plpgsql as $$
+declare
+    source int;
+    rows bigint;
+    batch regent.unsent[];
+begin
+    for source in select number from regent.shared where must_send order by number loop
+        delete from regent.unsent where table_number = source;
+        execute format('insert into regent.unsent (table_number, key) select %1$s, regent.keys_%1$s()', source);
+        get diagnostics rows = row_count;
+        update regent.shared set must_send = false, unsent_rows = rows where number = source;
+    end loop;
+    with taken as (delete from regent.unsent where id = any (array(select id from regent.unsent order by id limit most)) returning unsent)
+    select array_agg(unsent) into batch from taken;
+    for source, rows in select table_number, count(*) from unnest(batch) group by 1 order by 1 loop
+        execute format($sql$
+            insert into regent.journal (sender, kind, writer, table_number, content)
+            select regent.region(), 'state', regent.writer(), %1$s, state
+            from (select key from unnest($1) where table_number = %1$s offset 0) as unsent, regent.state_%1$s(key) as state
+            where state is not null$sql$, source) using batch;
+        update regent.shared set unsent_rows = unsent_rows - rows where number = source;
+    end loop;
+    return batch is not null;
+end $$;
+
+-- Lets the sequences give out only keys that no region has. A new primary may lack the last keys that the old one gave
+-- out, and their rows may come back from other regions. A client may have set a sequence to the key of another region.
+create function regent.move_keys_on() returns void language plpgsql as $$
+declare
+    promotions int;
+    name text;
+    most bigint;
+    last bigint;
+    next bigint;
+    is_called boolean;
+begin
+    perform pg_advisory_xact_lock('regent.timeline_of_keys'::regclass::oid::int, 0);
+    -- Each timeline that this server has not seen may have made its own jump.
+    promotions := greatest(regent.timeline() - pg_sequence_last_value('regent.timeline_of_keys'), 0);
+    for name, most in select key, min(value::bigint) from regent.shared, jsonb_each_text(sequences) group by key loop
+        execute format('select last_value, is_called from %s', name) into last, is_called;
+        next := last + ((regent.region() - last) % {{key_step}} + {{key_step}}) % {{key_step}};
+        next := next + {{key_step}} * least(promotions::bigint * case when most > 2147483647 then 16777216 else 65536 end, (most - next) / {{key_step}});
+        if next <> last then perform setval(name, next, is_called); end if;
+    end loop;
+    if promotions > 0 then perform setval('regent.timeline_of_keys', regent.timeline()); end if;
+    raise sqlstate 'RG000'; -- releases the lock before the transaction ends, and leaves the sequences as they are
+exception when sqlstate 'RG000' then
+    null;
+end $$;
+select setval('regent.timeline_of_keys', regent.timeline());
+
+-- A statement trigger fires before any default is evaluated. Therefore no insert has to wait for the agent.
+create function regent.before_insert() returns trigger language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+declare
+    is_right boolean := pg_sequence_last_value('regent.timeline_of_keys') = regent.timeline();
+begin
+    for place in 0 .. tg_nargs - 1 loop
+        is_right := is_right and pg_sequence_last_value(tg_argv[place]::regclass) % {{key_step}} = regent.region();
+    end loop;
+    if is_right is not true then perform regent.move_keys_on(); end if;
+    return null;
+end $$;

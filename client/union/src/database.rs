@@ -1,0 +1,192 @@
+//! A connection to the database of a union: its schema, its beats, and what has to be done all the time.
+
+use crate::Error;
+use crate::text::fill;
+use regent_core::union::orders::{Membership, SLOT_PREFIX};
+use regent_core::union::report::Report;
+use regent_core::union::{FORMAT, KEY_STEP, RegionNumber, TableNumber, Union};
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+use tokio_postgres::types::ToSql;
+use tokio_postgres::{Client, GenericClient};
+
+/// In the order in which they need each other.
+const SCHEMA: [&str; 8] = [
+    include_str!("../sql/schema.sql"),
+    include_str!("../sql/rules.sql"),
+    include_str!("../sql/shape.sql"),
+    include_str!("../sql/beats.sql"),
+    include_str!("../sql/receive.sql"),
+    include_str!("../sql/upkeep.sql"),
+    include_str!("../sql/report.sql"),
+    include_str!("../sql/guard.sql"),
+];
+
+/// As a replica, the session fires no trigger of a shared table. The other settings undo those of applications.
+const SESSION: &str = "
+set session_replication_role = replica; set search_path = pg_catalog; set standard_conforming_strings = on;
+set default_transaction_read_only = off; set idle_session_timeout = 0; set client_min_messages = error;
+set datestyle = iso; set intervalstyle = postgres; set extra_float_digits = 3; set lc_monetary = 'C';
+set timezone = 'UTC'; set bytea_output = hex; set quote_all_identifiers = off; set lock_timeout = '400ms'";
+
+/// The connection must be that of a superuser.
+pub struct Database {
+    pub(crate) client: Client,
+}
+
+impl Database {
+    pub async fn new(client: Client) -> Result<Database, Error> {
+        client.batch_execute(SESSION).await?;
+        Ok(Database { client })
+    }
+
+    /// For what is not in the schema, such as slots and subscriptions.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// `None` if the database has no schema of a union.
+    pub async fn membership(&self) -> Result<Option<Membership>, Error> {
+        if !self
+            .client
+            .query_one("select to_regclass('regent.membership') is not null", &[])
+            .await?
+            .get::<_, bool>(0)
+        {
+            return Ok(None);
+        }
+        let row = self
+            .client
+            .query_one("select union_id, regent.region(), format, version from regent.membership", &[])
+            .await?;
+        Ok(Some(Membership {
+            union_id: row.get::<_, i64>(0).unsigned_abs(),
+            region: row.get::<_, i16>(1) as RegionNumber,
+            format: row.get(2),
+            version: row.get::<_, i64>(3).unsigned_abs(),
+        }))
+    }
+
+    /// Makes the schema, with a publication for each other region.
+    pub async fn install(&mut self, union: &Union, region: RegionNumber) -> Result<(), Error> {
+        let values = [
+            ("region", region.to_string()),
+            ("format", FORMAT.to_string()),
+            ("key_step", KEY_STEP.to_string()),
+            ("slot_prefix", SLOT_PREFIX.to_owned()),
+        ];
+        let transaction = self.client.transaction().await?;
+        for file in SCHEMA {
+            transaction.batch_execute(&fill(file, &values)).await?;
+        }
+        let insert = "insert into regent.membership (union_name, union_id, format) values ($1, $2, $3)";
+        transaction.execute(insert, &[&union.name.as_str(), &(union.id as i64), &FORMAT]).await?;
+        for other in union.members.values().map(|member| member.number).filter(|other| *other != region) {
+            let statements = format!(
+                "insert into regent.sent (region) values ({other});
+                 create publication {} for table regent.journal (sender, recipient, format, kind, writer, written_at, table_number, content)
+                 where (sender = {region} and (recipient = 0 or recipient = {other})) with (publish = 'insert')",
+                Database::publication(other)
+            );
+            transaction.batch_execute(&statements).await?;
+        }
+        Ok(transaction.commit().await?)
+    }
+
+    /// The publication from which that region receives.
+    pub fn publication(region: RegionNumber) -> String {
+        format!("regent_to_{region}")
+    }
+
+    /// Drops the schema. All tables are ordinary ones afterwards.
+    pub async fn remove(&self) -> Result<(), Error> {
+        let rows = self.client.query("select region from regent.sent", &[]).await?;
+        let drops = rows.iter().map(|row| {
+            format!(
+                "drop publication if exists {};",
+                Database::publication(row.get::<_, i16>(0) as RegionNumber)
+            )
+        });
+        Ok(self.client.batch_execute(&(drops.collect::<String>() + "drop schema regent cascade")).await?)
+    }
+
+    /// Lets this session join states. It must not be used for large queries afterwards.
+    pub async fn prepare_to_join(&self) -> Result<(), Error> {
+        Ok(self.client.batch_execute("select regent.prepare_session(), regent.move_keys_on()").await?)
+    }
+
+    /// Notes that orders of this version are followed, so that no agent follows older ones.
+    pub async fn follow(&self, version: u64) -> Result<(), Error> {
+        self.client
+            .execute("update regent.membership set version = $1 where version < $1", &[&(version as i64)])
+            .await?;
+        Ok(())
+    }
+
+    /// Must be called before each new slot for that region.
+    pub async fn begin_run(&self, region: RegionNumber) -> Result<(), Error> {
+        self.client
+            .execute(
+                "update regent.sent set run = run + 1, horizon = null where region = $1",
+                &[&i16::from(region)],
+            )
+            .await?;
+        Ok(())
+    }
+
+    /// Writes a beat, after all that other regions may lack. `linked` has the regions whose slots are ready, and
+    /// `listening` those that are connected to them. Returns whether another beat should follow soon.
+    pub async fn beat(&self, linked: &[RegionNumber], listening: &[RegionNumber]) -> Result<bool, Error> {
+        let [linked, listening] =
+            [linked, listening].map(|regions| regions.iter().copied().map(i16::from).collect::<Vec<_>>());
+        let horizon = "update regent.sent set horizon = pg_current_xact_id() where region = any ($1) and horizon is null";
+        self.client.execute(horizon, &[&linked]).await?;
+        Ok(self.client.query_one("select regent.write_beat($1, $2)", &[&linked, &listening]).await?.get(0))
+    }
+
+    /// Joins the states that wait.
+    pub async fn retry(&self) -> Result<(), Error> {
+        Ok(self.client.batch_execute("select regent.retry()").await?)
+    }
+
+    /// Brings back the deleted rows that children refer to.
+    pub async fn return_parents(&self) -> Result<(), Error> {
+        Ok(self.client.batch_execute("select regent.return_parents()").await?)
+    }
+
+    /// Sends at most so many rows of the tables that have to be sent as a whole. Returns whether there were any.
+    pub async fn send_rows(&self, most: i32) -> Result<bool, Error> {
+        Ok(self.client.query_one("select regent.send_rows($1)", &[&most]).await?.get(0))
+    }
+
+    /// Removes what all regions have had for this long, and the states of tables that are no longer shared.
+    pub async fn prune(&self, kept: Duration, union: &Union) -> Result<(), Error> {
+        self.client.execute("select regent.prune(make_interval(secs => $1))", &[&kept.as_secs_f64()]).await?;
+        let shared: Vec<i32> = union.tables.values().map(|table| table.number as i32).collect();
+        let delete =
+            "delete from regent.waiting where table_number between 1 and $1 and table_number <> all ($2)";
+        self.client.execute(delete, &[&(union.last_table as i32), &shared]).await?;
+        Ok(())
+    }
+
+    /// The numbers of the tables that are shared here.
+    pub async fn tables(&self) -> Result<Vec<TableNumber>, Error> {
+        let rows = self.client.query("select number from regent.shared order by number", &[]).await?;
+        Ok(rows.iter().map(|row| row.get::<_, i32>(0).unsigned_abs()).collect())
+    }
+
+    pub async fn report(&self) -> Result<Report, Error> {
+        json(&self.client, "select regent.report()::text", &[]).await
+    }
+}
+
+/// The result of a query for one text of JSON.
+pub(crate) async fn json<T: DeserializeOwned>(
+    client: &impl GenericClient,
+    query: &str,
+    parameters: &[&(dyn ToSql + Sync)],
+) -> Result<T, Error> {
+    Ok(serde_json::from_str(
+        client.query_one(query, parameters).await?.get::<_, Option<&str>>(0).unwrap_or("null"),
+    )?)
+}

@@ -1,0 +1,70 @@
+//! Hashes the rows of a table, so that regions can compare them.
+
+use crate::Error;
+use crate::database::Database;
+use crate::template::{field, from_text, list};
+use regent_core::union::question::{Digest, PARTS};
+use regent_core::union::rule::{Rule, Rules};
+use regent_core::union::shape::Column;
+
+/// A row that was written this long before the comparison may still be on its way.
+const LATELY: &str = "5 s";
+
+impl Database {
+    pub async fn digest(&self, table: &str, rules: &Rules) -> Result<Digest, Error> {
+        let shape = self.shape_of(table).await?;
+        let key: Vec<&Column> = shape.columns.iter().filter(|column| shape.is_in_key(&column.name)).collect();
+        // Beats tell the time by transactions, whatever the clocks of the writers say.
+        let start = format!(
+            "select coalesce((select pg_snapshot_xmin(snapshot) from regent.beat where written_at < now() - interval '{LATELY}'
+             order by id desc limit 1), '0')::text"
+        );
+        let start: String = self.client.query_one(&start, &[]).await?.get(0);
+        let query = format!(
+            "select {}, count(*), bit_xor({}) from {} t group by 1",
+            part(&list(&key, ", ", |column| field("t", column))),
+            hash(&list(&shape.columns, ", ", |column| value(column, rules))),
+            shape.name
+        );
+        let mut digest = Digest { hashes: vec![0; PARTS], ..Digest::default() };
+        for row in self.client.query(&query, &[]).await? {
+            digest.rows += row.get::<_, i64>(1).unsigned_abs();
+            digest.hashes[row.get::<_, i32>(0) as usize] = row.get::<_, i64>(2) as u64;
+        }
+        let query = format!(
+            "with states as materialized (
+                select content -> 'row' as texts from regent.journal join regent.shared on number = table_number
+                where name = $1 and kind = 'state' and transaction >= $2::text::xid8
+            ) select distinct {} from states",
+            part(&list(&key, ", ", |column| from_text("texts", column)))
+        );
+        digest.busy = self
+            .client
+            .query(&query, &[&shape.name, &start])
+            .await?
+            .iter()
+            .map(|row| row.get::<_, i32>(0).unsigned_abs())
+            .collect();
+        Ok(digest)
+    }
+}
+
+fn hash(values: &str) -> String {
+    format!("hashtextextended(row({values})::text collate \"C\", 0)")
+}
+
+fn part(key: &str) -> String {
+    format!("({} & {})::int", hash(key), PARTS - 1)
+}
+
+/// The order in a set and the zeros at the end of a counter may differ between regions.
+fn value(column: &Column, rules: &Rules) -> String {
+    let value = field("t", column);
+    match rules.of(&column.name) {
+        Rule::Set => {
+            format!("array(select distinct element collate \"C\" from unnest({value}) as element order by 1)")
+        }
+        Rule::Counter => format!("trim_scale({value}::numeric)"),
+        _ => value,
+    }
+}

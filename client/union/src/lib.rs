@@ -1,0 +1,44 @@
+//! The schema `regent` in the database of a union, and the calls to it. `docs/protocol/union.md` explains both.
+//!
+//! `sql/` has the SQL. `table.sql` and `claim.sql` are templates for each shared table, and the other files are installed
+//! once. [`Database`] is the only way to them. It decides nothing: the core says what is refused and what is wanted.
+
+mod database;
+mod digest;
+mod sharing;
+mod template;
+mod text;
+
+use tokio_postgres::error::SqlState;
+
+pub use database::Database;
+pub use sharing::Shared;
+pub use text::{identifier, literal};
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("{}", words(.0))]
+    Sql(#[from] tokio_postgres::Error),
+    #[error("the schema regent has given an answer that cannot be read: {0}")]
+    Answer(#[from] serde_json::Error),
+    /// The reasons, for people.
+    #[error("{}", .0.join("; "))]
+    Refused(Vec<String>),
+}
+
+impl Error {
+    fn refused(reason: impl Into<String>) -> Error {
+        Error::Refused(vec![reason.into()])
+    }
+}
+
+/// The driver's `Display` leaves the server's message out.
+fn words(error: &tokio_postgres::Error) -> String {
+    match error.as_db_error() {
+        Some(answer) if *answer.code() == SqlState::LOCK_NOT_AVAILABLE => {
+            "an open transaction has a lock that is needed. End it; pg_stat_activity shows it".to_owned()
+        }
+        Some(answer) => answer.message().to_owned(),
+        None => error.to_string(),
+    }
+}

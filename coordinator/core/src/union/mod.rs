@@ -1,0 +1,120 @@
+//! A union: groups in several regions that all write the same tables. `docs/protocol/union.md` has the rules.
+//!
+//! The log has the members of a union and its shared tables. Everything else follows from that and from the primaries:
+//! - [`orders`]: the links that one group needs.
+//! - [`admission`]: whether groups can form a union, and where the first rows of a table come from.
+//! - [`shape`] and [`refusal`]: what a table is made of, and whether merging could break it.
+//! - [`report`] and [`problems`]: what the agent of a primary sees, and what is wrong with that.
+//! - [`question`] and [`comparison`]: what a node asks such an agent, and what the answers show.
+//!
+//! Rows are merged by SQL, in `client/union`.
+
+pub mod admission;
+pub mod comparison;
+pub mod orders;
+pub mod problems;
+pub mod question;
+pub mod refusal;
+pub mod report;
+pub mod rule;
+pub mod shape;
+
+use crate::ids::{GroupName, RegionName, Revision, UnionName};
+use rule::Rules;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+/// How many groups a union may have. Each needs a slot, a sender and a worker for each other one.
+pub const MEMBERS: RangeInclusive<usize> = 2..=8;
+/// How many tables a union may share. The orders for an agent have all of them, in one message.
+pub const MAX_TABLES: usize = 500;
+/// Regions take serial keys this far apart. A stamp has room for as many region numbers.
+pub const KEY_STEP: i64 = 64;
+
+/// The version of the schema `regent`, and of the rows of its journal.
+pub const FORMAT: i16 = 1;
+
+/// The number of a region in its union, from 1.
+pub type RegionNumber = u8;
+/// The number of a shared table in its union, from 1. A table that is shared again gets a new one.
+pub type TableNumber = u32;
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Union {
+    pub name: UnionName,
+    /// Tells it from the earlier unions of its groups, which have lower ones.
+    pub id: u64,
+    /// Grows with every change of a field below.
+    pub revision: Revision,
+    /// The database with the shared tables. It has this name in every region.
+    pub database: String,
+    pub members: BTreeMap<GroupName, Member>,
+    /// By their names, with the schema and quoted as in SQL.
+    pub tables: BTreeMap<String, SharedTable>,
+    /// The highest number that a table has had.
+    pub last_table: TableNumber,
+    /// A deleted union stays in the log, so that an agent that was away still removes its links.
+    pub is_deleted: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Member {
+    pub number: RegionNumber,
+    pub region: RegionName,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct SharedTable {
+    pub number: TableNumber,
+    pub terms: TableTerms,
+}
+
+/// What all regions have agreed on before a table became shared.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct TableTerms {
+    pub rules: Rules,
+    /// That of its [`shape::Shape`].
+    pub fingerprint: u64,
+    /// The other tables that its foreign keys refer to.
+    pub parents: BTreeSet<String>,
+    /// The only region that may have had rows. It sends them to the others. `None` if all regions had the same rows.
+    pub source: Option<RegionNumber>,
+}
+
+/// A change of a union, as an entry of the log.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum UnionChange {
+    /// The regions get their numbers in the order of the groups.
+    Create {
+        database: String,
+        groups: Vec<GroupName>,
+    },
+    Delete,
+    Share {
+        table: String,
+        terms: TableTerms,
+    },
+    Unshare {
+        table: String,
+    },
+}
+
+impl Union {
+    /// The region with this number, for texts.
+    pub fn region(&self, number: RegionNumber) -> String {
+        let member = self.members.values().find(|member| member.number == number);
+        member.map_or_else(|| format!("region {number}"), |member| member.region.to_string())
+    }
+
+    pub fn table(&self, number: TableNumber) -> Option<(&String, &SharedTable)> {
+        self.tables.iter().find(|(_, table)| table.number == number)
+    }
+
+    /// The name under which it has a table. People leave out the schema `public`.
+    pub fn full_name(&self, table: &str) -> Option<&String> {
+        let names = [table.to_owned(), format!("public.{table}"), format!("public.{}", table.to_lowercase())];
+        names.iter().find_map(|name| Some(self.tables.get_key_value(name)?.0))
+    }
+}

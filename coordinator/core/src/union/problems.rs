@@ -1,0 +1,128 @@
+//! What is wrong with one group of a union.
+
+use super::Union;
+use super::report::{LinkReport, Report, WaitReason, Waiting};
+use crate::ids::GroupName;
+use crate::status::{Degree, Problem, ProblemKind};
+use crate::time::in_words;
+use std::time::Duration;
+
+/// A silence, a gap or a wait is a problem after this time. A failover causes shorter ones.
+pub const PATIENCE_MS: u64 = 10_000;
+/// A report counts for this long.
+pub const FRESH: Duration = Duration::from_millis(PATIENCE_MS);
+/// A link is behind if its beats take longer than this.
+const LONGEST_LAG_MS: i64 = 60_000;
+/// A beat that arrives this long before it was written shows a wrong clock.
+const CLOCK_MS: i64 = 1_000;
+
+/// `report` is the last one of the group's primary, if it is fresh.
+pub fn problems(union: &Union, group: &GroupName, report: Option<&Report>) -> Vec<Problem> {
+    let mut found = Vec::new();
+    if let Some(report) = report {
+        found.extend(report.failures.iter().map(|text| Problem::new(ProblemKind::UnionTaskFailed, text)));
+        for link in &report.links {
+            of_link(&union.region(link.region), link, &mut found);
+        }
+        for (name, table) in &union.tables {
+            match report.table(table.number) {
+                Some(table) => {
+                    found.extend(table.waiting.iter().filter_map(|waiting| of_waiting(name, waiting)))
+                }
+                None => found.push(note(
+                    ProblemKind::UnionTableMissing,
+                    format!("table {name} is not shared here yet"),
+                )),
+            }
+        }
+    } else {
+        let text = "no agent of a primary reports on it. If the primary runs, see the log of its agent";
+        found.push(Problem::new(ProblemKind::UnionSilent, text));
+    }
+    for problem in &mut found {
+        problem.text = format!("union {}: {}", union.name, problem.text);
+        problem.group = Some(group.clone());
+    }
+    found
+}
+
+fn of_link(region: &str, link: &LinkReport, found: &mut Vec<Problem>) {
+    let advice = "Writes continue on both sides. Check the network, and PostgreSQL's log here";
+    match link.silent_ms {
+        None => found.push(Problem::new(
+            ProblemKind::UnionLinkDown,
+            format!("nothing has arrived from {region} yet. {advice}"),
+        )),
+        Some(silent) if silent >= PATIENCE_MS => {
+            let text = format!("nothing has arrived from {region} for {}. {advice}", span(silent));
+            found.push(Problem::new(ProblemKind::UnionLinkDown, text));
+        }
+        Some(_) => found.extend(of_live_link(region, link)),
+    }
+    if let (Some(kept), Some(room)) = (link.kept_bytes, link.room_bytes)
+        && room < kept / 3
+    {
+        let text = format!(
+            "{} MiB of WAL are kept for {region}, near max_slot_wal_keep_size. Beyond it, the journal is sent in one \
+             large transaction: repair the link, or raise the limit",
+            kept >> 20
+        );
+        found.push(Problem::new(ProblemKind::UnionSlotNearLimit, text));
+    }
+}
+
+fn of_live_link(region: &str, link: &LinkReport) -> Option<Problem> {
+    let lag = span(link.lag_ms.unsigned_abs());
+    let (kind, text) = if let Some(gap) = link.gap_ms.filter(|gap| *gap >= PATIENCE_MS) {
+        let text = format!(
+            "states of {region} are missing for {}. They are sent again when both directions work",
+            span(gap)
+        );
+        (ProblemKind::UnionGap, text)
+    } else if link.lag_ms <= -CLOCK_MS {
+        let text = format!(
+            "the clock of {region} is at least {lag} ahead, so it wins concurrent writes: correct the clocks"
+        );
+        (ProblemKind::UnionClock, text)
+    } else if link.lag_ms >= LONGEST_LAG_MS {
+        let text = format!(
+            "writes of {region} arrive after {lag}, or its clock is behind. If that lasts, write less to shared tables"
+        );
+        (ProblemKind::UnionLinkBehind, text)
+    } else {
+        return None;
+    };
+    Some(Problem::new(kind, text))
+}
+
+fn of_waiting(table: &str, waiting: &Waiting) -> Option<Problem> {
+    let Waiting { reason, count, oldest_ms, detail } = waiting;
+    let states =
+        if *count == 1 { format!("1 state of {table}") } else { format!("{count} states of {table}") };
+    let cause = match reason {
+        WaitReason::Error => {
+            let text = format!(
+                "{states} cannot be applied: {detail}. Remove the cause; the next attempt follows within a second"
+            );
+            return Some(Problem::new(ProblemKind::UnionStateStuck, text));
+        }
+        WaitReason::Lock => "a client to end its transaction",
+        WaitReason::Row => "the whole row from another region",
+        WaitReason::Claim => "another region to give up a unique value",
+        WaitReason::Unknown => "an upgrade of this group's agents",
+    };
+    let text = format!("{states}, {} old, waiting for {cause}: {detail}", span(*oldest_ms));
+    match *oldest_ms {
+        PATIENCE_MS.. => Some(Problem::new(ProblemKind::UnionStateWaits, text)),
+        1_000.. => Some(note(ProblemKind::UnionStateWaits, text)),
+        _ => None,
+    }
+}
+
+fn note(kind: ProblemKind, text: String) -> Problem {
+    Problem { degree: Degree::Note, ..Problem::new(kind, text) }
+}
+
+fn span(millis: u64) -> String {
+    in_words(Duration::from_millis(millis))
+}

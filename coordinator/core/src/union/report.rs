@@ -1,0 +1,120 @@
+//! What the agent of a primary sees of its union. It tells every node each second.
+
+use super::{RegionNumber, TableNumber};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
+pub struct Report {
+    /// One for each other region.
+    pub links: Vec<LinkReport>,
+    /// The tables that are shared in this region.
+    pub tables: Vec<TableReport>,
+    /// What the agent has tried without success, for people.
+    #[serde(default)]
+    pub failures: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
+pub struct LinkReport {
+    pub region: RegionNumber,
+    /// The time since its last beat arrived. `None` if none has.
+    pub silent_ms: Option<u64>,
+    /// How long that beat was on its way, by the clocks of both regions.
+    pub lag_ms: i64,
+    /// For how long states of that region are known to be missing. `None` if this region has all.
+    pub gap_ms: Option<u64>,
+    /// The WAL that is kept for that region. `None` without a slot.
+    pub kept_bytes: Option<u64>,
+    /// How much more can be kept before the slot is lost. `None` without a limit.
+    pub room_bytes: Option<u64>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
+pub struct TableReport {
+    pub number: TableNumber,
+    /// States that have changed a row. This count and the next may jump by 32 in a failover.
+    pub joined: u64,
+    /// Those of them that were concurrent with a write that the row had.
+    pub conflicts: u64,
+    /// Values of this region that concurrent writes have replaced.
+    pub lost_values: u64,
+    /// Deleted rows that this region has brought back for their children.
+    pub returned_rows: u64,
+    /// Rows that this region still has to send, after the table became shared.
+    pub unsent_rows: u64,
+    pub waiting: Vec<Waiting>,
+}
+
+/// The states of one table that wait for the same reason.
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
+pub struct Waiting {
+    pub reason: WaitReason,
+    pub count: u64,
+    /// The age of the oldest one.
+    pub oldest_ms: u64,
+    /// For people: its key, and its error or the session that has its lock.
+    pub detail: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WaitReason {
+    /// A client has locked the row.
+    Lock,
+    /// The state lacks a large value, and no whole state of the row has arrived.
+    Row,
+    /// Another region has to give up a unique value.
+    Claim,
+    /// The state cannot be applied.
+    Error,
+    /// The table is not shared here yet, or the state has a newer format.
+    Unknown,
+}
+
+impl WaitReason {
+    pub fn word(self) -> &'static str {
+        match self {
+            WaitReason::Lock => "lock",
+            WaitReason::Row => "row",
+            WaitReason::Claim => "claim",
+            WaitReason::Error => "error",
+            WaitReason::Unknown => "unknown",
+        }
+    }
+
+    /// A word of a later release counts as [`WaitReason::Unknown`].
+    pub fn named(word: &str) -> WaitReason {
+        let reasons = [WaitReason::Lock, WaitReason::Row, WaitReason::Claim, WaitReason::Error];
+        reasons.into_iter().find(|reason| reason.word() == word).unwrap_or(WaitReason::Unknown)
+    }
+}
+
+/// A link that keeps up has had a beat within this time, which took at most half as long.
+const KEEPS_UP_MS: u64 = 2_000;
+
+impl Report {
+    /// Whether nothing is left to send or to apply but the writes of the last moment.
+    pub fn is_settled(&self) -> bool {
+        let keeps_up = self.links.iter().all(|link| {
+            let is_quick = link.lag_ms.unsigned_abs() < KEEPS_UP_MS / 2;
+            link.gap_ms.is_none() && is_quick && link.silent_ms.is_some_and(|silent| silent < KEEPS_UP_MS)
+        });
+        keeps_up && self.tables.iter().all(|table| table.unsent_rows == 0 && table.waiting.is_empty())
+    }
+
+    pub fn table(&self, number: TableNumber) -> Option<&TableReport> {
+        self.tables.iter().find(|table| table.number == number)
+    }
+}
+
+impl LinkReport {
+    /// Whether beats arrive.
+    pub fn is_live(&self) -> bool {
+        self.silent_ms.is_some_and(|silent| silent < super::problems::PATIENCE_MS)
+    }
+
+    /// Whether they do, and nothing before them is missing.
+    pub fn is_whole(&self) -> bool {
+        self.is_live() && self.gap_ms.is_none()
+    }
+}

@@ -1,0 +1,258 @@
+//! The calls about unions. A change is checked by the primary of every region first, so a refusal changes nothing.
+
+use super::admin::{Service, Turn};
+use super::peers::Peers;
+use super::{patience, stopping};
+use crate::node::Knowledge;
+use futures::future::try_join_all;
+use regent_core::ids::{GroupName, InstanceName, UnionName};
+use regent_core::log::command::Command;
+use regent_core::log::level::{Level, check_agents};
+use regent_core::log::state::{Rejected, State};
+use regent_core::union::admission::{difference, source};
+use regent_core::union::comparison::{Comparison, Verdict};
+use regent_core::union::question::{Answer, Question, TableFacts, Topic};
+use regent_core::union::rule::Rules;
+use regent_core::union::{Member, SharedTable, TableTerms, Union, UnionChange};
+use regent_proto::api::{NewUnion, Sharing, TableOfUnion, UnionStatus};
+use regent_proto::convert::{name, outdated, rejection};
+use regent_proto::v1;
+use regent_proto::v1::unions_server::Unions;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::time::{Instant, timeout_at};
+use tonic::{Request, Response, Status};
+
+#[tonic::async_trait]
+impl Unions for Service {
+    async fn create_union(
+        &self,
+        request: Request<v1::CreateUnionRequest>,
+    ) -> Result<Response<v1::Union>, Status> {
+        match self.turn_to(request, NewUnion::try_from, Peers::unions).await? {
+            Turn::Pass(mut leader, request) => self.heard_newer(leader.create_union(request).await),
+            Turn::Here(new, deadline) => Ok(Response::new(self.unite(new, deadline).await?.into())),
+        }
+    }
+
+    async fn delete_union(
+        &self,
+        request: Request<v1::DeleteUnionRequest>,
+    ) -> Result<Response<v1::DeleteUnionResponse>, Status> {
+        let read = |request: v1::DeleteUnionRequest| name::<UnionName>("union", request.union);
+        match self.turn_to(request, read, Peers::unions).await? {
+            Turn::Pass(mut leader, request) => self.heard_newer(leader.delete_union(request).await),
+            Turn::Here(union, deadline) => {
+                self.change_union(&union, UnionChange::Delete, deadline).await?;
+                Ok(Response::new(v1::DeleteUnionResponse {}))
+            }
+        }
+    }
+
+    async fn share_table(
+        &self,
+        request: Request<v1::ShareTableRequest>,
+    ) -> Result<Response<v1::SharedTable>, Status> {
+        match self.turn_to(request, Sharing::try_from, Peers::unions).await? {
+            Turn::Pass(mut leader, request) => self.heard_newer(leader.share_table(request).await),
+            Turn::Here(sharing, deadline) => Ok(Response::new(self.share(sharing, deadline).await?.into())),
+        }
+    }
+
+    async fn unshare_table(
+        &self,
+        request: Request<v1::UnshareTableRequest>,
+    ) -> Result<Response<v1::Union>, Status> {
+        let read = |request: v1::UnshareTableRequest| TableOfUnion::read(request.union, request.table);
+        match self.turn_to(request, read, Peers::unions).await? {
+            Turn::Pass(mut leader, request) => self.heard_newer(leader.unshare_table(request).await),
+            Turn::Here(TableOfUnion { union, table }, deadline) => {
+                self.change_union(&union, UnionChange::Unshare { table }, deadline).await?;
+                Ok(Response::new(self.union(&union)?.into()))
+            }
+        }
+    }
+
+    async fn get_unions(
+        &self,
+        _: Request<v1::GetUnionsRequest>,
+    ) -> Result<Response<v1::GetUnionsResponse>, Status> {
+        let look = |knowledge: &Knowledge, now| {
+            let state = knowledge.state();
+            state
+                .live_unions()
+                .map(|union| knowledge.union_status(&state, union, now))
+                .collect::<Vec<UnionStatus>>()
+        };
+        let unions = self.node.ask(look).await.map_err(stopping)?;
+        Ok(Response::new(v1::GetUnionsResponse { unions: unions.into_iter().map(Into::into).collect() }))
+    }
+
+    async fn compare_table(
+        &self,
+        request: Request<v1::CompareTableRequest>,
+    ) -> Result<Response<v1::Comparison>, Status> {
+        let deadline = Instant::now() + patience(&request);
+        let request = request.into_inner();
+        let TableOfUnion { union, table } = TableOfUnion::read(request.union, request.table)?;
+        let union = self.union(&union)?;
+        let not_shared =
+            || rejection(&Rejected::NotShared { union: union.name.clone(), table: table.clone() });
+        let table = union.full_name(&table).ok_or_else(not_shared)?;
+        Ok(Response::new(
+            self.compare(&union, table, &union.tables[table].terms.rules, deadline).await?.into(),
+        ))
+    }
+}
+
+impl Service {
+    fn state(&self) -> Arc<State> {
+        self.raft.state().borrow().state.clone()
+    }
+
+    fn union(&self, name: &UnionName) -> Result<Union, Status> {
+        self.state().union(name).cloned().map_err(|unknown| rejection(&unknown))
+    }
+
+    /// The union as it would be after a change, if the log and all agents would accept that.
+    async fn try_change(&self, name: &UnionName, change: &UnionChange) -> Result<Union, Status> {
+        let state = self.state();
+        let changed = state.changed_union(name, change).map_err(|no| rejection(&no))?;
+        for group in changed.members.keys() {
+            let group = self.group(group)?;
+            group.check_running().map_err(|paused| rejection(&paused))?;
+            let look = move |knowledge: &Knowledge, now| {
+                check_agents(Level::FIFTH, knowledge.view.group(&group.name).all_fresh(&group, now))
+            };
+            self.node.ask(look).await.map_err(stopping)?.map_err(|behind| outdated(&behind))?;
+        }
+        Ok(changed)
+    }
+
+    async fn change_union(
+        &self,
+        union: &UnionName,
+        change: UnionChange,
+        deadline: Instant,
+    ) -> Result<(), Status> {
+        self.try_change(union, &change).await?;
+        self.write(Command::ChangeUnion { union: union.clone(), change }, deadline).await
+    }
+
+    async fn unite(&self, new: NewUnion, deadline: Instant) -> Result<Union, Status> {
+        let NewUnion { union: name, database, groups } = new;
+        let topic = Topic::Server { regions: groups.len() as u32 };
+        let change = UnionChange::Create { database, groups };
+        let union = self.try_change(&name, &change).await?;
+        self.ask_all(&union, topic, &format!("union {name} cannot be made"), deadline).await?;
+        self.change_union(&name, change, deadline).await?;
+        self.union(&name)
+    }
+
+    async fn share(&self, sharing: Sharing, deadline: Instant) -> Result<(String, SharedTable), Status> {
+        let Sharing { table: TableOfUnion { union: name, table }, rules, is_dry_run } = sharing;
+        let (union, refusal) = (self.union(&name)?, format!("table {table} cannot be shared"));
+        let topic = Topic::Table { table, rules: rules.clone() };
+        let mut regions: Vec<(&Member, TableFacts)> = Vec::new();
+        for (member, answer) in self.ask_all(&union, topic, &refusal, deadline).await? {
+            let Answer::Table(facts) = answer else { return Err(unexpected(member)) };
+            regions.push((member, facts));
+        }
+        if let Some(difference) = difference(&regions) {
+            return Err(Status::failed_precondition(format!("{refusal}: {difference}")));
+        }
+        let source = source(&regions);
+        let TableFacts { name: table, fingerprint, parents, .. } =
+            regions.pop().map(|(_, facts)| facts).unwrap_or_default();
+        let terms = TableTerms { rules: rules.clone(), fingerprint, parents, source };
+        let change = UnionChange::Share { table: table.clone(), terms };
+        let mut changed = self.try_change(&name, &change).await?;
+        if source.is_none() {
+            let comparison = self.compare(&union, &table, &rules, deadline).await?;
+            if comparison.verdict() != Verdict::Equal {
+                let rows: Vec<String> =
+                    comparison.rows.iter().map(|(region, rows)| format!("{rows} in {region}")).collect();
+                return Err(Status::failed_precondition(format!(
+                    "{refusal}: its rows differ between the regions ({}). Empty it in all regions but one, which then \
+                     sends its rows. Or make it equal everywhere, and do not write it until it is shared",
+                    rows.join(", ")
+                )));
+            }
+        }
+        if !is_dry_run {
+            self.change_union(&name, change, deadline).await?;
+            changed = self.union(&name)?;
+        }
+        changed
+            .tables
+            .remove_entry(&table)
+            .ok_or_else(|| Status::aborted(format!("table {table} has just been unshared")))
+    }
+
+    async fn compare(
+        &self,
+        union: &Union,
+        table: &str,
+        rules: &Rules,
+        deadline: Instant,
+    ) -> Result<Comparison, Status> {
+        let topic = Topic::Rows { table: table.to_owned(), rules: rules.clone() };
+        let mut digests = Vec::new();
+        for (member, answer) in
+            self.ask_all(union, topic, &format!("table {table} cannot be compared"), deadline).await?
+        {
+            let Answer::Rows(digest) = answer else { return Err(unexpected(member)) };
+            digests.push((member.region.clone(), digest));
+        }
+        Ok(Comparison::of(table, &digests))
+    }
+
+    /// The answers of all primaries. If one has none or refuses, the error has `refusal` and all reasons.
+    async fn ask_all<'a>(
+        &self,
+        union: &'a Union,
+        topic: Topic,
+        refusal: &str,
+        deadline: Instant,
+    ) -> Result<Vec<(&'a Member, Answer)>, Status> {
+        let question = Question { database: union.database.clone(), topic };
+        let answers =
+            try_join_all(union.members.keys().map(|group| self.ask(group, question.clone(), deadline)))
+                .await?;
+        let mut regions_by_reason: BTreeMap<&String, Vec<&str>> = BTreeMap::new();
+        for (member, answer) in union.members.values().zip(&answers) {
+            let Answer::Refused(reasons) = answer else { continue };
+            reasons
+                .iter()
+                .for_each(|reason| regions_by_reason.entry(reason).or_default().push(member.region.as_str()));
+        }
+        if regions_by_reason.is_empty() {
+            return Ok(union.members.values().zip(answers).collect());
+        }
+        // The message travels in a header.
+        let reasons =
+            regions_by_reason.iter().take(8).map(|(reason, regions)| match regions.len() == answers.len() {
+                true => (*reason).clone(),
+                false => format!("in {}, {reason}", regions.join(" and ")),
+            });
+        Err(Status::failed_precondition(format!("{refusal}: {}", reasons.collect::<Vec<_>>().join("; "))))
+    }
+
+    async fn ask(&self, group: &GroupName, question: Question, deadline: Instant) -> Result<Answer, Status> {
+        let primary: Option<InstanceName> = self.group(group)?.primary;
+        let answer = async { self.union_agents.ask(group, primary.as_ref()?, question).await };
+        let reason = match timeout_at(deadline, answer).await {
+            Ok(Some(answer)) => return Ok(answer),
+            Ok(None) => format!(
+                "the agent of the primary is not connected to node {}: see `regent status {group}`",
+                self.config.node
+            ),
+            Err(_) => "the primary has not answered in time: try again with a longer --wait".to_owned(),
+        };
+        Ok(Answer::Refused(vec![reason]))
+    }
+}
+
+fn unexpected(member: &Member) -> Status {
+    Status::internal(format!("the agent in {} has answered another question", member.region))
+}
