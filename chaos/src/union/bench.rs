@@ -239,7 +239,7 @@ async fn large_table(stage: &Stage) -> anyhow::Result<()> {
             "create table large {COLUMNS}; insert into large (id) select generate_series(1, 1000000)"
         ))
         .await?;
-    let (client, share) = (stage.connect(1).await?, format!("union share {UNION} large {RULES}"));
+    let (client, share) = (stage.connect(1).await?, format!("union share {UNION} large {RULES} --wait 3m"));
     let mut longest = Duration::ZERO;
     let writes = async {
         loop {

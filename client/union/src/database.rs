@@ -25,7 +25,7 @@ const SCHEMA: [&str; 8] = [
 /// As a replica, the session fires no trigger of a shared table. The other settings undo those of applications.
 const SESSION: &str = "
 set session_replication_role = replica; set search_path = pg_catalog; set standard_conforming_strings = on;
-set default_transaction_read_only = off; set idle_session_timeout = 0; set client_min_messages = error;
+set default_transaction_read_only = off; set idle_session_timeout = 0; set synchronous_commit = on; set client_min_messages = error;
 set datestyle = iso; set intervalstyle = postgres; set extra_float_digits = 3; set lc_monetary = 'C';
 set timezone = 'UTC'; set bytea_output = hex; set quote_all_identifiers = off; set lock_timeout = '400ms'";
 

@@ -61,9 +61,10 @@ fn part(key: &str) -> String {
 fn value(column: &Column, rules: &Rules) -> String {
     let value = field("t", column);
     match rules.of(&column.name) {
-        Rule::Set => {
-            format!("array(select distinct element collate \"C\" from unnest({value}) as element order by 1)")
-        }
+        Rule::Set => format!(
+            "case when cardinality({value}) < 2 then {value}
+             else array(select distinct element collate \"C\" from unnest({value}) as element order by 1) end collate \"C\""
+        ),
         Rule::Counter => format!("trim_scale({value}::numeric)"),
         _ => value,
     }

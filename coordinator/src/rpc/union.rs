@@ -9,6 +9,7 @@ use regent_core::ids::{GroupName, InstanceName, UnionName};
 use regent_core::log::command::Command;
 use regent_core::log::level::{Level, check_agents};
 use regent_core::log::state::{Rejected, State};
+use regent_core::time::Time;
 use regent_core::union::admission::{difference, source};
 use regent_core::union::comparison::{Comparison, Verdict};
 use regent_core::union::question::{Answer, Question, TableFacts, Topic};
@@ -39,8 +40,10 @@ impl Unions for Service {
         &self,
         request: Request<v1::DeleteUnionRequest>,
     ) -> Result<Response<v1::DeleteUnionResponse>, Status> {
-        let read = |request: v1::DeleteUnionRequest| name::<UnionName>("union", request.union);
-        match self.turn_to(request, read, Peers::unions).await? {
+        match self
+            .turn_to(request, |request| name::<UnionName>("union", request.union), Peers::unions)
+            .await?
+        {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.delete_union(request).await),
             Turn::Here(union, deadline) => {
                 self.change_union(&union, UnionChange::Delete, deadline).await?;
@@ -63,8 +66,10 @@ impl Unions for Service {
         &self,
         request: Request<v1::UnshareTableRequest>,
     ) -> Result<Response<v1::Union>, Status> {
-        let read = |request: v1::UnshareTableRequest| TableOfUnion::read(request.union, request.table);
-        match self.turn_to(request, read, Peers::unions).await? {
+        match self
+            .turn_to(request, |request| TableOfUnion::read(request.union, request.table), Peers::unions)
+            .await?
+        {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.unshare_table(request).await),
             Turn::Here(TableOfUnion { union, table }, deadline) => {
                 self.change_union(&union, UnionChange::Unshare { table }, deadline).await?;
@@ -77,14 +82,7 @@ impl Unions for Service {
         &self,
         _: Request<v1::GetUnionsRequest>,
     ) -> Result<Response<v1::GetUnionsResponse>, Status> {
-        let look = |knowledge: &Knowledge, now| {
-            let state = knowledge.state();
-            state
-                .live_unions()
-                .map(|union| knowledge.union_status(&state, union, now))
-                .collect::<Vec<UnionStatus>>()
-        };
-        let unions = self.node.ask(look).await.map_err(stopping)?;
+        let unions = self.node.ask(all_unions).await.map_err(stopping)?;
         Ok(Response::new(v1::GetUnionsResponse { unions: unions.into_iter().map(Into::into).collect() }))
     }
 
@@ -96,9 +94,9 @@ impl Unions for Service {
         let request = request.into_inner();
         let TableOfUnion { union, table } = TableOfUnion::read(request.union, request.table)?;
         let union = self.union(&union)?;
-        let not_shared =
-            || rejection(&Rejected::NotShared { union: union.name.clone(), table: table.clone() });
-        let table = union.full_name(&table).ok_or_else(not_shared)?;
+        let Some(table) = union.full_name(&table) else {
+            return Err(rejection(&Rejected::NotShared { union: union.name.clone(), table }));
+        };
         Ok(Response::new(
             self.compare(&union, table, &union.tables[table].terms.rules, deadline).await?.into(),
         ))
@@ -121,10 +119,10 @@ impl Service {
         for group in changed.members.keys() {
             let group = self.group(group)?;
             group.check_running().map_err(|paused| rejection(&paused))?;
-            let look = move |knowledge: &Knowledge, now| {
+            let agents = self.node.ask(move |knowledge: &Knowledge, now| {
                 check_agents(Level::FIFTH, knowledge.view.group(&group.name).all_fresh(&group, now))
-            };
-            self.node.ask(look).await.map_err(stopping)?.map_err(|behind| outdated(&behind))?;
+            });
+            agents.await.map_err(stopping)?.map_err(|behind| outdated(&behind))?;
         }
         Ok(changed)
     }
@@ -251,6 +249,11 @@ impl Service {
         };
         Ok(Answer::Refused(vec![reason]))
     }
+}
+
+fn all_unions(knowledge: &Knowledge, now: Time) -> Vec<UnionStatus> {
+    let state = knowledge.state();
+    state.live_unions().map(|union| knowledge.union_status(&state, union, now)).collect()
 }
 
 fn unexpected(member: &Member) -> Status {

@@ -5,8 +5,9 @@ use regent_core::ids::GroupName;
 use regent_core::union::question::{Answer, Question, Topic};
 use regent_union::{Database, Error};
 
-/// No node waits longer for an answer.
-const LIMITS: &str = "set statement_timeout = '200s'; set lock_timeout = '5s'";
+/// No node waits longer for an answer. A comparison takes one processor of the primary, and no more.
+const LIMITS: &str =
+    "set statement_timeout = '200s'; set lock_timeout = '5s'; set max_parallel_workers_per_gather = 0";
 
 pub(super) async fn answer(server: &Server, group: &GroupName, question: Question) -> Answer {
     match find(server, group, question).await {

@@ -103,9 +103,9 @@ fn of_rule(shape: &Shape, name: &str, rule: &Rule) -> Option<String> {
 
 fn of_unique(shape: &Shape, unique: &Unique, rules: &Rules) -> Option<String> {
     let name = &unique.name;
-    let columns = || unique.parts.iter().map(|part| part.column.as_str());
+    let columns: Vec<&str> = unique.parts.iter().map(|part| part.column.as_str()).collect();
     let reason = format!("{name} is unique, and two regions can write the same value at the same time");
-    if !unique.is_plain || columns().any(|column| is_generated(shape, column)) {
+    if !unique.is_plain || columns.iter().any(|column| is_generated(shape, column)) {
         return Some(format!(
             "{reason}: replace it by a constraint on plain columns, without a condition, DEFERRABLE or NULLS NOT DISTINCT"
         ));
@@ -124,7 +124,7 @@ fn of_unique(shape: &Shape, unique: &Unique, rules: &Rules) -> Option<String> {
             yielding.name
         ));
     }
-    if let Some(column) = columns().find(|column| !rules.of(column).is_stamped()) {
+    if let Some(column) = columns.iter().find(|column| !rules.of(column).is_stamped()) {
         return Some(format!("{reason}: give column {column} the rule lww"));
     }
     let check = shape

@@ -37,13 +37,14 @@ impl Server {
 
     pub(crate) async fn facts_for_union(&self, database: &Database) -> Result<admission::Server, Error> {
         let row = database.client().query_one(FACTS, &[&SLOT_PREFIX]).await?;
-        let count = |index| u32::try_from(row.get::<_, i32>(index)).unwrap_or(0);
+        let [free_workers, free_slots, retry_ms] =
+            [1, 2, 3].map(|index| u32::try_from(row.get::<_, i32>(index)).unwrap_or(0));
         Ok(admission::Server {
             version: self.version(),
             wal_level: row.get(0),
-            free_workers: count(1),
-            free_slots: count(2),
-            retry_ms: count(3),
+            free_workers,
+            free_slots,
+            retry_ms,
             has_login: self.settings.has_link_login(),
             has_schema: row.get(4),
         })
