@@ -102,21 +102,26 @@ pub struct Share {
 fn column(text: &str) -> Result<(String, Rule), String> {
     let (column, rule) =
         text.rsplit_once('=').ok_or("expected a column and its rule, like balance=counter")?;
-    Ok((column.to_owned(), rule.parse::<Rule>().map_err(|error| error.to_string())?))
+    Ok((unquoted(column), rule.parse::<Rule>().map_err(|error| error.to_string())?))
 }
 
 fn together(text: &str) -> Result<(Rule, Vec<String>), String> {
     let expected = "expected a name and its columns, like address=street,city,zip";
     let (name, columns) = text.split_once('=').ok_or(expected)?;
     let rule = format!("lww:{name}").parse().map_err(|_| expected)?;
-    Ok((rule, columns.split(',').map(|column| column.trim().to_owned()).collect()))
+    Ok((rule, columns.split(',').map(unquoted).collect()))
 }
 
 fn unique(text: &str) -> Result<String, String> {
-    Ok(text
-        .strip_suffix("=first")
-        .ok_or("expected a constraint and first, like users_email_key=first")?
-        .to_owned())
+    Ok(unquoted(
+        text.strip_suffix("=first").ok_or("expected a constraint and first, like users_email_key=first")?,
+    ))
+}
+
+/// Columns and constraints are named exactly, so the quotes of SQL change nothing.
+fn unquoted(name: &str) -> String {
+    let name = name.trim();
+    name.strip_prefix('"').and_then(|name| name.strip_suffix('"')).unwrap_or(name).to_owned()
 }
 
 impl Share {
@@ -351,7 +356,7 @@ impl Run<'_, '_> {
             self.session.remark(&format!("regent: {}", clean(&problem.with_group())))?;
         }
         self.session.remark(&format!(
-            "regent: union {name} is changed, but after {} {missing}. The agents continue to try: see `regent union status {name}`",
+            "regent: the nodes have the change, but after {} {missing}. The agents continue to try: see `regent union status {name}`",
             words::span(wait.limit)
         ))?;
         Ok(None)

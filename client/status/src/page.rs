@@ -193,8 +193,11 @@ fn forecast(status: &GroupStatus) -> String {
     let Some(heir) = &forecast.heir else {
         let explained =
             !status.troubles.is_empty() || status.instances.iter().any(|one| !one.why_not.is_empty());
-        let why =
-            if explained { "for the reasons above and below" } else { "because too few nodes would be left" };
+        let why = match (explained, status.instances.len()) {
+            (true, _) => "for the reasons above and below",
+            (false, 1) => "because the group has none",
+            (false, _) => "because too few nodes would be left",
+        };
         return format!("if {primary} died now: NO STANDBY could take over, {why}");
     };
     let group = &status.group;

@@ -13,6 +13,7 @@ declare
     relation text;
     has_rows boolean;
 begin
+    update regent.shared s set labels = regent.labels(s.name::regclass) where s.number = shared.number and labels <> regent.labels(s.name::regclass);
     if present = shared.relations then return; end if;
     -- First, because each statement below fires the guard again.
     update regent.shared s set relations = present where s.number = shared.number;
@@ -42,7 +43,8 @@ declare
 begin
     if (select bool_and(schema_name is not distinct from 'pg_temp') from pg_event_trigger_ddl_commands()) then return; end if;
     for shared in select * from regent.shared loop
-        if regent.shape(to_regclass(shared.name), false) is distinct from shared.outline or exists (
+        if regent.shape(to_regclass(shared.name), false) is distinct from shared.outline
+            or not regent.labels(to_regclass(shared.name)) @> shared.labels or exists (
             select from unnest(regent.relations(to_regclass(shared.name))) as relation
             where not exists (select from pg_trigger where tgrelid = relation and tgname = '!regent' and tgenabled = 'O')
         ) or exists (
@@ -51,8 +53,9 @@ begin
         then
             raise exception 'table % is shared with other regions, and this would change its columns, constraints, triggers or sequences', shared.name
                 using errcode = 'feature_not_supported', hint = format(
-                    'Stop writing it, run `regent union unshare %s %s`, change it in every region, and share it again.',
-                    (select union_name from regent.membership), shared.name);
+                    'Stop writing it, run `regent union unshare %s %s`, change it in every region, and share it again.%s',
+                    (select union_name from regent.membership), case when shared.name ~ '"' then quote_literal(shared.name) else shared.name end,
+                    case when tg_tag = 'CREATE INDEX' then ' With CONCURRENTLY, an invalid index is left now: drop it.' end);
         end if;
         perform regent.protect(shared);
     end loop;

@@ -44,7 +44,8 @@ create function regent.report() returns jsonb language sql as $$
                 'conflicts', coalesce(pg_sequence_last_value(format('regent.conflicts_%s', number)::regclass), 0),
                 'lost_values', (select coalesce(sum(count), 0) from conflicts where table_number = number and kind <> 'row_returned'),
                 'returned_rows', (select coalesce(sum(count), 0) from conflicts where table_number = number and kind = 'row_returned'),
-                'unsent_rows', greatest(unsent_rows, must_send::int),
+                -- At least 1 until all regions have the last of them.
+                'unsent_rows', greatest(unsent_rows, must_send::int, (sent_after >= (select coalesce(regent.settled_beat(), 0)))::int),
                 'waiting', array(
                     select jsonb_build_object('reason', waiting.reason, 'count', count,
                         'oldest_ms', regent.millis(greatest(clock_timestamp(), since) - since), 'detail', regent.describe(first))

@@ -26,7 +26,11 @@ create table regent.shared (
     must_send boolean not null,
     unsent_rows bigint not null default 0,
     -- The names of the table and its partitions.
-    relations text[] not null default '{}'
+    relations text[] not null default '{}',
+    -- The values of its enums. None may be renamed.
+    labels text[] not null default '{}',
+    -- The last beat before the last of its rows was sent.
+    sent_after bigint
 );
 
 -- Only this table is replicated, and only its inserts.

@@ -20,7 +20,8 @@ create function regent.relations(relation regclass) returns regclass[] language 
     select array_agg(member::regclass) from family
 $$;
 
--- Without `has_texts` it leaves out expressions, which another version of PostgreSQL may write differently.
+-- Without `has_texts` it leaves out expressions, which another version of PostgreSQL may write differently, and the
+-- invalid indexes that a refused or failed statement has left.
 create function regent.shape(relation regclass, has_texts boolean) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp set quote_all_identifiers = off as $$
 declare
@@ -59,7 +60,7 @@ begin
                     from unnest(indkey::int2[], indclass::oid[]) with ordinality as part (number, class, place)
                     where place <= indnkeyatts order by place))
             from pg_index join pg_class index on index.oid = indexrelid
-            where indrelid = any (family) and indisunique and not index.relispartition order by index.relname),
+            where indrelid = any (family) and indisunique and (indisvalid or has_texts) and not index.relispartition order by index.relname),
         'checks', array(
             select jsonb_build_object(
                 'name', conname,
@@ -82,6 +83,13 @@ begin
         'replica_triggers', array(select distinct tgname from pg_trigger where tgrelid = any (family) and tgenabled in ('A', 'R') order by tgname)
     ) from pg_class where oid = relation);
 end $$;
+
+-- The values of the enums among its columns.
+create function regent.labels(relation regclass) returns text[] language sql stable as $$
+    select array(
+        select distinct attname || ': ' || enumlabel from pg_attribute join pg_type t on t.oid = atttypid
+        join pg_enum on enumtypid in (atttypid, typelem, typbasetype) where attrelid = relation and not attisdropped order by 1)
+$$;
 
 -- The sequences that give out columns of the primary key.
 create function regent.sequences(relation regclass) returns jsonb language plpgsql as $$

@@ -72,7 +72,7 @@ begin
             select regent.region(), 'state', regent.writer(), %1$s, state
             from (select key from unnest($1) where table_number = %1$s offset 0) as unsent, regent.state_%1$s(key) as state
             where state is not null$sql$, source) using batch;
-        update regent.shared set unsent_rows = unsent_rows - rows where number = source;
+        update regent.shared set unsent_rows = unsent_rows - rows, sent_after = coalesce((select max(id) from regent.beat), 0) where number = source;
     end loop;
     return batch is not null;
 end $$;

@@ -76,7 +76,7 @@ impl Database {
             case when cardinality(parse_ident($1)) = 1 then 'public.' || $1 else $1 end), true)::text";
         let shape: Option<Shape> = json(&self.client, query, &[&table]).await?;
         shape.ok_or_else(|| {
-            Error::refused("there is no such table: create it in every region, as by `pg_dump --schema-only`")
+            Error::refused("there is no such table: create it in every region. A name with capitals needs quotes, like '\"Order\"'")
         })
     }
 

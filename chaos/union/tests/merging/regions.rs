@@ -179,12 +179,11 @@ impl<'a> Regions<'a> {
         let agent = &self.region(number).agent;
         agent.beat(&ALL, &ALL).await.unwrap();
         agent.return_parents().await.unwrap();
-        agent
-            .client()
-            .batch_execute("update regent.waiting set tried_at = tried_at - interval '2 s'")
-            .await
-            .unwrap();
-        agent.retry().await.unwrap();
+        let due = "update regent.waiting set tried_at = tried_at - interval '2 s'";
+        // On a busy machine, the time of one call may suffice for only one state.
+        for _ in 0..agent.client().execute(due, &[]).await.unwrap() {
+            agent.retry().await.unwrap();
+        }
         agent.send_rows(1_000).await.unwrap();
     }
 

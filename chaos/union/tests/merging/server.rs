@@ -41,6 +41,8 @@ impl Server {
             "wal_level=logical",
             "-c",
             "shared_buffers=32MB",
+            "-c",
+            "autovacuum=off",
         ]);
         let server = Server { postmaster: command.stderr(Stdio::null()).spawn().unwrap(), dir };
         let deadline = Instant::now() + Duration::from_secs(60);

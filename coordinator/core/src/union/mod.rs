@@ -114,7 +114,12 @@ impl Union {
 
     /// The name under which it has a table. People leave out the schema `public`.
     pub fn full_name(&self, table: &str) -> Option<&String> {
-        let names = [table.to_owned(), format!("public.{table}"), format!("public.{}", table.to_lowercase())];
+        let names = [
+            table.to_owned(),
+            format!("public.{table}"),
+            format!("public.{}", table.to_lowercase()),
+            format!("public.\"{table}\""),
+        ];
         names.iter().find_map(|name| Some(self.tables.get_key_value(name)?.0))
     }
 }

@@ -47,7 +47,7 @@ pub fn problems(union: &Union, group: &GroupName, report: Option<&Report>) -> Ve
 }
 
 fn of_link(region: &str, link: &LinkReport, found: &mut Vec<Problem>) {
-    let advice = "Writes continue on both sides. Check the network, and PostgreSQL's log here";
+    let advice = "Writes continue on both sides. Check the network, postgres.link_password or the certificates, and PostgreSQL's log here";
     match link.silent_ms {
         None => found.push(Problem::new(
             ProblemKind::UnionLinkDown,

@@ -115,7 +115,8 @@ fn of_unique(shape: &Shape, unique: &Unique, rules: &Rules) -> Option<String> {
     }
     let Some(yielding) = shape.yielding_column(unique) else {
         return Some(format!(
-            "{reason}: make it the primary key, or let one of its columns be null and add --unique {name}=first"
+            "{reason}: the later one would have to become null, but it is NOT NULL. Make it the primary key, or let one of \
+             its columns be null in every region and use --unique {name}=first"
         ));
     };
     if !rules.first_claims.contains(name) {

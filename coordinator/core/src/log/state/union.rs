@@ -138,10 +138,9 @@ fn refuse<T>(reason: String) -> Result<T, Rejected> {
 
 fn deleted(union: Union) -> Result<Union, Rejected> {
     match union.tables.keys().next() {
-        Some(table) => refuse(format!(
-            "union {0} still shares tables: begin with `regent union unshare {0} {table}`",
-            union.name
-        )),
+        Some(table) => {
+            refuse(format!("union {} still shares tables: unshare them first, such as {table}", union.name))
+        }
         None => Ok(Union { is_deleted: true, ..union }),
     }
 }
