@@ -31,8 +31,6 @@ pub async fn drain(
     wait: Duration,
 ) -> Outcome {
     let drained = client.set_drained(region, true).await?;
-    let end = Instant::now() + wait;
-    let mut status = client.status(&[]).await?;
     // Nodes of earlier releases know no unions, and are asked until the time is up.
     let unions = timeout(UNIONS, client.unions()).await.ok().and_then(Result::ok).unwrap_or_default();
     let mut staying = Vec::new();
@@ -45,6 +43,8 @@ pub async fn drain(
             staying.push(group);
         }
     }
+    let end = Instant::now() + wait;
+    let mut status = client.status(&[]).await?;
     let mut left = primaries_in(&status, region, &staying);
     let mut forced_at = BTreeMap::new();
     while !left.is_empty() && Instant::now() < end {
