@@ -207,7 +207,8 @@ async fn first_row_after_failover(stage: &mut Stage, freezes: bool) -> anyhow::R
         .iter()
         .find(|machine| machine.name.starts_with("shop-us-east") && machine.name != stage.machines[old].name);
     let heir = heir.context("us-east has no standby")?.address;
-    let session = connect(&format!("postgresql://app:app@{heir}/{UNION}").parse()?).await?;
+    let heir = format!("postgresql://app:app@{heir}/{UNION}").parse()?;
+    let mut session = connect(&heir).await?;
     if freezes {
         stage.signal(old, Signal::SIGSTOP)?
     } else {
@@ -216,6 +217,9 @@ async fn first_row_after_failover(stage: &mut Stage, freezes: bool) -> anyhow::R
     let (mark, deadline) = (rand::random::<u64>(), Instant::now() + Duration::from_secs(60));
     while session.batch_execute(&format!("update shared set name = '{mark}' where id = 2")).await.is_err() {
         ensure!(Instant::now() < deadline, "the standby does not take over");
+        if session.is_closed() {
+            session = until("the standby runs again", async || connect(&heir).await).await?;
+        }
         sleep(Duration::from_millis(2)).await;
     }
     let start = Instant::now();
