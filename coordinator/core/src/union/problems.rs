@@ -63,8 +63,8 @@ fn of_link(region: &str, link: &LinkReport, found: &mut Vec<Problem>) {
         && room < kept / 3
     {
         let text = format!(
-            "{} MiB of WAL are kept for {region}, near max_slot_wal_keep_size. Beyond it, the journal is sent in one \
-             large transaction: repair the link, or raise the limit",
+            "{} MiB of WAL are kept for {region}, near max_slot_wal_keep_size. Beyond it, nothing is lost, but \
+             catching up takes longer: repair the link, or raise the limit",
             kept >> 20
         );
         found.push(Problem::new(ProblemKind::UnionSlotNearLimit, text));
