@@ -41,7 +41,8 @@ pub struct Options {
     /// is made for.
     pub connect_timeout: Duration,
     /// How long a connection may be silent, although the client asks, before it is given up. Default: 1 s.
-    /// This limits how long a watch can hang on a node that vanished silently.
+    /// This limits how long a watch can hang on a node that vanished silently. A call that changes something waits
+    /// at least 5 s, because it cannot be repeated.
     pub idle_timeout: Duration,
 }
 
@@ -60,8 +61,7 @@ impl Default for Options {
 struct Link {
     name: String,
     target: Target,
-    /// The same node, for calls that change something, and after a connection has broken: only this tells why a node
-    /// refuses a caller.
+    /// The same node, after a connection has broken: only this tells why a node refuses a caller.
     accepting: Target,
     /// Whether the last connection has broken.
     broken: AtomicBool,
@@ -138,9 +138,8 @@ impl Connection {
         let begun = Instant::now();
         let deadline = begun + self.timeout();
         let mut failures = Failures::new(self);
-        // The connection is new and accepted. On any other, a failure would not tell whether the request was
-        // carried out. Only the connections are made side by side.
-        let connect = |index: usize, limit: Duration| self.links[index].connect_anew(limit);
+        // Only the connections are made side by side.
+        let connect = |index: usize, limit: Duration| self.links[index].connect_for_change(limit);
         // A near node that cannot would otherwise be connected first every time, and keep the change from a distant one.
         let mut connections = self.attempts(deadline, self.head_start(), &connect);
         while let Some((index, result)) = connections.next().await {
@@ -291,15 +290,11 @@ impl Link {
         timeout(limit, connecting).await.unwrap_or(Err(Verdict::Late))
     }
 
-    /// A new connection that the node has accepted. Concurrent callers do not wait for each other.
-    async fn connect_anew(&self, limit: Duration) -> Result<Channel, Verdict> {
-        let connected = timeout(limit, self.accepting.connect()).await.map_err(|_| Verdict::Late)?;
-        let channel = connected.map_err(|error| judge_connection(&error))?;
-        // If another caller is connecting, its connection is as good for later calls.
-        if let Ok(mut kept) = self.channel.try_lock() {
-            *kept = Some(channel.clone());
-        }
-        Ok(channel)
+    /// Concurrent callers do not wait for each other. The connection is not kept: it is too patient for a watch.
+    async fn connect_for_change(&self, limit: Duration) -> Result<Channel, Verdict> {
+        let target = self.target.clone().for_change();
+        let connected = timeout(limit, target.connect()).await.map_err(|_| Verdict::Late)?;
+        connected.map_err(|error| judge_connection(&error))
     }
 
     async fn attempt<T, F>(&self, limit: Duration, call: &impl Fn(Attempt) -> F) -> Result<T, Verdict>

@@ -53,6 +53,11 @@ impl PeerChannel {
         self.channel.subscribe()
     }
 
+    /// A new connection for one change. If the node does not accept it, the call fails as one that was never sent.
+    pub fn for_change(&self) -> Channel {
+        self.target.clone().for_change().connect_lazily()
+    }
+
     /// Replaces the connection, because the wrong node may have answered on it. The name may resolve to the
     /// right host by now, but a connection to the wrong host would stay open.
     pub fn reconnect(&self) {

@@ -64,7 +64,7 @@ impl Admin for Service {
         request: Request<v1::CreateGroupRequest>,
     ) -> Result<Response<v1::Group>, Status> {
         match self.turn(request, NewGroup::try_from).await? {
-            Turn::Pass(mut leader, request) => self.heard(leader.create_group(request).await),
+            Turn::Pass(mut leader, request) => heard(leader.create_group(request).await),
             Turn::Here(new, deadline) => {
                 let group = self.create(new, deadline).await?;
                 Ok(Response::new(group.into()))
@@ -140,7 +140,7 @@ impl Admin for Service {
         request: Request<v1::SwitchoverRequest>,
     ) -> Result<Response<v1::Assignment>, Status> {
         match self.turn(request, SwitchoverOrder::try_from).await? {
-            Turn::Pass(mut leader, request) => self.heard(leader.switchover(request).await),
+            Turn::Pass(mut leader, request) => heard(leader.switchover(request).await),
             Turn::Here(wish, deadline) => Ok(Response::new(self.switch(wish, deadline).await?.into())),
         }
     }
@@ -150,7 +150,7 @@ impl Admin for Service {
         request: Request<v1::SwitchoverRequest>,
     ) -> Result<Response<v1::SwitchoverPlan>, Status> {
         match self.turn(request, SwitchoverOrder::try_from).await? {
-            Turn::Pass(mut leader, request) => self.heard(leader.plan_switchover(request).await),
+            Turn::Pass(mut leader, request) => heard(leader.plan_switchover(request).await),
             Turn::Here(wish, _) => Ok(Response::new(self.plan(wish).await?.into())),
         }
     }
@@ -160,7 +160,7 @@ impl Admin for Service {
         request: Request<v1::RestartRequest>,
     ) -> Result<Response<v1::RestartPlan>, Status> {
         match self.turn(request, Restart::try_from).await? {
-            Turn::Pass(mut leader, request) => self.heard(leader.restart(request).await),
+            Turn::Pass(mut leader, request) => heard(leader.restart(request).await),
             Turn::Here(wish, deadline) => {
                 Ok(Response::new(self.carry_out_restart(wish, deadline).await?.into()))
             }
@@ -172,7 +172,7 @@ impl Admin for Service {
         request: Request<v1::RestartRequest>,
     ) -> Result<Response<v1::RestartPlan>, Status> {
         match self.turn(request, Restart::try_from).await? {
-            Turn::Pass(mut leader, request) => self.heard(leader.plan_restart(request).await),
+            Turn::Pass(mut leader, request) => heard(leader.plan_restart(request).await),
             Turn::Here(wish, _) => Ok(Response::new(self.look_at_restart(wish).await?.into())),
         }
     }
@@ -182,7 +182,7 @@ impl Admin for Service {
         request: Request<v1::SetDrainedRequest>,
     ) -> Result<Response<v1::SetDrainedResponse>, Status> {
         match self.turn(request, Drain::try_from).await? {
-            Turn::Pass(mut leader, request) => self.heard(leader.set_drained(request).await),
+            Turn::Pass(mut leader, request) => heard(leader.set_drained(request).await),
             Turn::Here(Drain { region, drained }, deadline) => {
                 self.write(Command::SetDrained { region, drained }, deadline).await?;
                 let drained = self.raft.state().borrow().state.drained.clone();
@@ -197,14 +197,14 @@ impl Admin for Service {
         request: Request<v1::SetElectorateRequest>,
     ) -> Result<Response<v1::Group>, Status> {
         match self.turn(request, NewElectorate::try_from).await? {
-            Turn::Pass(mut leader, request) => self.heard(leader.set_electorate(request).await),
+            Turn::Pass(mut leader, request) => heard(leader.set_electorate(request).await),
             Turn::Here(wish, deadline) => Ok(Response::new(self.govern(wish, deadline).await?.into())),
         }
     }
 
     async fn set_mode(&self, request: Request<v1::SetModeRequest>) -> Result<Response<v1::Group>, Status> {
         match self.turn(request, NewMode::try_from).await? {
-            Turn::Pass(mut leader, request) => self.heard(leader.set_mode(request).await),
+            Turn::Pass(mut leader, request) => heard(leader.set_mode(request).await),
             Turn::Here(wish, deadline) => Ok(Response::new(self.change_mode(wish, deadline).await?.into())),
         }
     }
@@ -277,7 +277,7 @@ impl Admin for Service {
             Err(rejection(&Rejected::UnknownNode { got: to, known }))
         };
         match self.turn(request, member).await? {
-            Turn::Pass(mut leader, request) => self.heard(leader.transfer_leader(request).await),
+            Turn::Pass(mut leader, request) => heard(leader.transfer_leader(request).await),
             Turn::Here(to, deadline) => {
                 let moved = timeout_at(deadline, self.raft.transfer(to.0)).await;
                 let moved = moved.map_err(|_| {
@@ -299,7 +299,7 @@ impl Admin for Service {
         // The leader checks it, by a call to the node there.
         let address = |request: v1::AddNodeRequest| Ok::<String, Status>(request.address);
         match self.turn(request, address).await? {
-            Turn::Pass(mut leader, request) => self.heard(leader.add_node(request).await),
+            Turn::Pass(mut leader, request) => heard(leader.add_node(request).await),
             Turn::Here(address, deadline) => Ok(Response::new(self.add(&address, deadline).await?.into())),
         }
     }
@@ -310,7 +310,7 @@ impl Admin for Service {
     ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
         let node = |request: v1::RemoveNodeRequest| node_id("node", request.node);
         match self.turn(request, node).await? {
-            Turn::Pass(mut leader, request) => self.heard(leader.remove_node(request).await),
+            Turn::Pass(mut leader, request) => heard(leader.remove_node(request).await),
             Turn::Here(node, deadline) => {
                 self.remove(node, deadline).await?;
                 Ok(Response::new(v1::RemoveNodeResponse {}))
@@ -337,21 +337,10 @@ impl Service {
         Ok(passed)
     }
 
-    /// Returns the leader's answer. A refusal may come from the wrong node, so the connections are then
-    /// replaced.
-    fn heard<T>(&self, answer: Result<T, Status>) -> Result<T, Status> {
-        answer.map_err(|status| {
-            if status.code() == Code::FailedPrecondition {
-                self.peers.reconnect();
-            }
-            if is_of_transport(&status) { without_answer(&status) } else { status }
-        })
-    }
-
-    /// The same for a call that the first release does not know.
+    /// As [`heard`], for a call that the first release does not know.
     pub(super) fn heard_newer<T>(&self, answer: Result<T, Status>) -> Result<T, Status> {
         let leader = self.raft.leadership().borrow().leader;
-        match (self.heard(answer), leader) {
+        match (heard(answer), leader) {
             (Err(status), Some(leader)) if status.code() == Code::Unimplemented => {
                 Err(outdated(&Outdated { nodes: vec![NodeId(leader)], instances: Vec::new() }))
             }
@@ -505,6 +494,11 @@ impl Service {
             ))),
         }
     }
+}
+
+/// The leader's answer to a call that was passed on.
+fn heard<T>(answer: Result<T, Status>) -> Result<T, Status> {
+    answer.map_err(|status| if is_of_transport(&status) { without_answer(&status) } else { status })
 }
 
 /// What the caller of a call that was passed on is told when the connection with the leader failed.

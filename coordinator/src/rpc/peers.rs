@@ -80,7 +80,8 @@ impl Peers {
     /// The status from a node that knows a leader, if there is one.
     pub async fn led(&self) -> Option<api::Status> {
         let ask = async |peer: NodeId| {
-            let mut admin = self.admin(peer)?;
+            let channel = self.peer_channel(peer)?.current();
+            let mut admin = AdminClient::new(channel).max_decoding_message_size(MAX_STATUS);
             let asked = admin.get_status(GetStatusRequest::default());
             let answer = tokio::time::timeout(self.patience(), asked).await.ok()?.ok()?;
             let status = api::Status::try_from(answer.into_inner()).ok()?;
@@ -126,20 +127,13 @@ impl Peers {
         )))
     }
 
-    /// Replaces all connections. A node refused a call, perhaps because it was not the intended one. The next
-    /// call resolves the addresses again.
-    pub fn reconnect(&self) {
-        self.locked().values().for_each(|(_, peer_channel)| peer_channel.reconnect());
-    }
-
-    /// A client for the admin's calls to another node.
+    /// A client for one call of an admin that is passed on to another node.
     pub fn admin(&self, peer: NodeId) -> Option<AdminClient<Channel>> {
-        let peer_channel = self.peer_channel(peer)?;
-        Some(AdminClient::new(peer_channel.current()).max_decoding_message_size(MAX_STATUS))
+        Some(AdminClient::new(self.peer_channel(peer)?.for_change()).max_decoding_message_size(MAX_STATUS))
     }
 
-    /// The same for the calls about unions.
+    /// The same for a call about unions.
     pub fn unions(&self, peer: NodeId) -> Option<UnionsClient<Channel>> {
-        Some(UnionsClient::new(self.peer_channel(peer)?.current()))
+        Some(UnionsClient::new(self.peer_channel(peer)?.for_change()))
     }
 }

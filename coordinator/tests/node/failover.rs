@@ -1,6 +1,7 @@
 //! Leases and promotions, with and without a Raft leader.
 
 use super::support::{Agent, Cluster, eventually, led, patient};
+use nix::sys::signal::Signal;
 use regent_core::message::{Refusal, ToAgent};
 use regent_proto::v1::{
     GetHistoryRequest, RestartHow, RestartRequest, SetElectorateRequest, SwitchoverRequest,
@@ -245,6 +246,19 @@ async fn raft_leadership_moves_where_it_is_asked_to() {
     let unknown =
         cluster.nodes[0].admin().await.transfer_leader(TransferLeaderRequest { to: 9 }).await.unwrap_err();
     assert_eq!((unknown.code(), unknown.message()), (tonic::Code::NotFound, "no node 9: known are 1, 2, 3"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_is_not_passed_on_to_a_leader_that_has_vanished() {
+    let mut cluster = Cluster::start().await;
+    let leader = cluster.leader().await;
+    let admin = cluster.node(1 + leader % 3).admin().await;
+    let request = SetElectorateRequest { group: "unknown".into(), electorate: vec![1] };
+    let change = || async { admin.clone().set_electorate(patient(request.clone())).await };
+    assert_eq!(led(change).await.unwrap_err().code(), tonic::Code::NotFound);
+    cluster.node(leader).signal(Signal::SIGSTOP);
+    // The answer of the next leader, and never that the change may have taken effect.
+    assert_eq!(led(change).await.unwrap_err().code(), tonic::Code::NotFound);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -62,6 +62,8 @@ type Opening = Pin<Box<dyn Future<Output = io::Result<TokioIo<Connection>>> + Se
 const HTTP: u16 = 80;
 /// The pause after a node could not be called with a new certificate.
 const AGAIN: Duration = Duration::from_secs(5);
+/// How long a node may be silent while it carries out a change. A busy machine stands still for a second or two.
+const LONGEST_STALL: Duration = Duration::from_secs(5);
 
 impl Dialer {
     /// Opens connections with TLS, if there is a certificate.
@@ -127,6 +129,17 @@ impl Target {
     pub fn that_accepts(mut self) -> Target {
         self.accepted = true;
         self
+    }
+
+    /// The same node, for a new connection that carries one change.
+    ///
+    /// After a failure on an older connection, nobody knows whether the change was carried out. The same holds if the
+    /// caller gives up a silent node, so this connection is more patient.
+    pub fn for_change(mut self) -> Target {
+        self.limits.connect = self.limits.connect.saturating_mul(2);
+        self.limits.silence = self.limits.silence.max(LONGEST_STALL);
+        self.endpoint = self.endpoint.keep_alive_timeout(self.limits.silence);
+        self.that_accepts()
     }
 
     /// Begins to look up the name of the node, so that a later connection needs no name server. This never waits.
