@@ -4,8 +4,8 @@ use super::admin::{Service, Turn};
 use super::peers::Peers;
 use super::{patience, stopping};
 use crate::node::Knowledge;
-use futures::future::try_join_all;
-use regent_core::ids::{GroupName, InstanceName, UnionName};
+use futures::future::join_all;
+use regent_core::ids::{GroupName, UnionName};
 use regent_core::log::command::Command;
 use regent_core::log::level::{Level, check_agents};
 use regent_core::log::state::{Rejected, State};
@@ -21,8 +21,13 @@ use regent_proto::v1;
 use regent_proto::v1::unions_server::Unions;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::time::{Instant, timeout_at};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Request, Response, Status};
+
+/// How often a primary is asked before its region counts as unreachable.
+const ATTEMPTS: u32 = 8;
+const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(500);
 
 #[tonic::async_trait]
 impl Unions for Service {
@@ -215,8 +220,7 @@ impl Service {
     ) -> Result<Vec<(&'a Member, Answer)>, Status> {
         let question = Question { database: union.database.clone(), topic };
         let answers =
-            try_join_all(union.members.keys().map(|group| self.ask(group, question.clone(), deadline)))
-                .await?;
+            join_all(union.members.keys().map(|group| self.ask(group, question.clone(), deadline))).await;
         let mut regions_by_reason: BTreeMap<&String, Vec<&str>> = BTreeMap::new();
         for (member, answer) in union.members.values().zip(&answers) {
             let Answer::Refused(reasons) = answer else { continue };
@@ -236,18 +240,29 @@ impl Service {
         Err(Status::failed_precondition(format!("{refusal}: {}", reasons.collect::<Vec<_>>().join("; "))))
     }
 
-    async fn ask(&self, group: &GroupName, question: Question, deadline: Instant) -> Result<Answer, Status> {
-        let primary: Option<InstanceName> = self.group(group)?.primary;
-        let answer = async { self.union_agents.ask(group, primary.as_ref()?, question).await };
-        let reason = match timeout_at(deadline, answer).await {
-            Ok(Some(answer)) => return Ok(answer),
+    async fn ask(&self, group: &GroupName, question: Question, deadline: Instant) -> Answer {
+        let reason = match timeout_at(deadline, self.answer_of_primary(group, question)).await {
+            Ok(Some(answer)) => return answer,
             Ok(None) => format!(
                 "the agent of the primary is not connected to node {}: see `regent status {group}`",
                 self.config.node
             ),
             Err(_) => "the primary has not answered in time: try again with a longer --wait".to_owned(),
         };
-        Ok(Answer::Refused(vec![reason]))
+        Answer::Refused(vec![reason])
+    }
+
+    /// A question changes nothing, so it is repeated while the agent connects again or the group gets a new primary.
+    async fn answer_of_primary(&self, group: &GroupName, question: Question) -> Option<Answer> {
+        for _ in 0..ATTEMPTS {
+            if let Some(primary) = self.group(group).ok()?.primary
+                && let Some(answer) = self.union_agents.ask(group, &primary, question.clone()).await
+            {
+                return Some(answer);
+            }
+            sleep(BETWEEN_ATTEMPTS).await;
+        }
+        None
     }
 }
 
