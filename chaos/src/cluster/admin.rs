@@ -225,7 +225,7 @@ pub async fn wait_for(
 pub async fn retry<T>(
     what: &str,
     limit: Duration,
-    call: impl AsyncFn() -> anyhow::Result<T>,
+    mut call: impl AsyncFnMut() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let start = Instant::now();
     loop {

@@ -55,7 +55,8 @@ impl Files<'_> {
         );
         let others = self.machines.iter().zip(seen);
         if let Part::Node(id) = machine.part {
-            let round_trip = self.layout.round_trips.longest_ms().max(1);
+            // With less, Raft elects a new leader whenever the load takes both processors.
+            let round_trip = self.layout.round_trips.longest_ms().max(140);
             write!(
                 text,
                 "node = {id}\nlisten = \"{}\"\ndata_dir = \"{dir}/data\"\nmax_round_trip_ms = {round_trip}\n",

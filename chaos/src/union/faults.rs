@@ -160,7 +160,10 @@ impl Fault {
             Ok(())
         })
         .await?;
-        sleep(Duration::from_secs(2)).await;
+        // The others lack this write until the region is back.
+        let write = "update account set changed = now() where id = 1";
+        until("the new primary commits", async || Ok(stage.connect(0).await?.batch_execute(write).await?))
+            .await?;
         stage.relays.heal(REGIONS[0]);
         match self {
             Fault::Freeze => stage.signal(old, Signal::SIGCONT),

@@ -2,19 +2,20 @@
 //! Everything is done through `regent` and `psql`, as an admin would.
 
 use super::config::{Files, issue};
+use crate::cluster::admin::retry;
 use crate::cluster::network::free_port;
 use crate::cluster::run_dir::{Programs, RunDir};
 use crate::cluster::topology::{REGIONS, RoundTrips, address};
 use crate::cluster::{CLUSTER, ending, processes};
 use crate::wan::relays::{LinkSpec, Relays};
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use nix::sys::signal::Signal;
 use regent_pki::{Authority, Names};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Child;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::process::Command;
 use tokio_postgres::config::TargetSessionAttrs;
 use tokio_postgres::{Client, Config, NoTls};
@@ -354,13 +355,6 @@ pub async fn connect(config: &Config) -> anyhow::Result<Client> {
 }
 
 /// Repeats an attempt until it succeeds.
-pub async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        match attempt().await {
-            Ok(value) => return Ok(value),
-            Err(error) if Instant::now() > deadline => bail!("waited in vain until {what}: {error:#}"),
-            Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-        }
-    }
+pub async fn until<T>(what: &str, attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    retry(&format!("waited in vain until {what}"), PATIENCE, attempt).await
 }
