@@ -89,6 +89,7 @@ mutants! {
     CountedFromReceipt: "A primary counts a promise from the arrival of the answer instead of the sending of its report.",
     OldIncarnationCounts: "An agent counts promises that answer reports from before its restart.",
     ReportsIntoOverload: "An agent reports as often as ever while the answers come too late for a lease.",
+    DeafPrimaryClaims: "A primary without a lease goes on claiming its epoch at witnesses that it does not hear.",
 
     // Taking over, stepping down, and the gate.
     ReleaseNotDurable: "An agent sends a release before it is on disk.",

@@ -31,6 +31,8 @@ pub(super) struct Links {
     /// The present time between two reports.
     interval: Duration,
     round_trips: BTreeMap<NodeId, Duration>,
+    /// When each witness was sent its first claim since its last answer.
+    open_claims: BTreeMap<NodeId, Time>,
 }
 
 impl Links {
@@ -45,6 +47,7 @@ impl Links {
             flushed: Lsn(0),
             interval: Duration::ZERO,
             round_trips: BTreeMap::new(),
+            open_claims: BTreeMap::new(),
         }
     }
 
@@ -58,6 +61,7 @@ impl Links {
 
     pub fn connect(&mut self, node: NodeId) {
         self.connected.insert(node);
+        self.open_claims.remove(&node);
     }
 
     pub fn disconnect(&mut self, node: NodeId) {
@@ -120,6 +124,18 @@ impl Links {
         Seq { incarnation: self.incarnation, number }
     }
 
+    /// The present report claims an epoch at every witness.
+    pub fn claim(&mut self, now: Time) {
+        for node in &self.connected {
+            self.open_claims.entry(*node).or_insert(now);
+        }
+    }
+
+    /// How long that witness has left all claims unanswered.
+    pub fn unanswered_for(&self, node: NodeId, now: Time) -> Duration {
+        self.open_claims.get(&node).map_or(Duration::ZERO, |sent| now.since(*sent))
+    }
+
     /// When that report was sent, if it is of this incarnation.
     /// Rule "An answer counts for one run of the agent" in `docs/protocol.md`.
     pub fn sent_at(&self, seq: Seq) -> Option<Time> {
@@ -136,6 +152,7 @@ impl Links {
     pub fn answered(&mut self, node: NodeId, seq: Seq, now: Time) -> Option<Time> {
         let sent = self.sent_at(seq)?;
         self.round_trips.insert(node, now.since(sent));
+        self.open_claims.remove(&node);
         Some(if mutant::on(Mutant::CountedFromReceipt) { now } else { sent })
     }
 

@@ -445,7 +445,10 @@ impl Agent {
         }
         let seq = self.links.number_report(self.postgres.seen().position.flushed, now);
         let setup = self.postgres.setup_to_tell(now);
-        for node in self.links.connected() {
+        if self.decisions.own_epoch().is_some() {
+            self.links.claim(now);
+        }
+        for node in self.links.connected().filter(|node| !self.withholds_claim(*node, now)) {
             let report = Report { setup: setup.clone(), ..self.report(node, seq, now) };
             out.push(Effect::Send(node, ToWitness::Report(Box::new(report))));
         }

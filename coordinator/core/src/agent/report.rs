@@ -51,6 +51,18 @@ impl Agent {
         longest.min(group.terms.ttl.saturating_sub(gone)).max(REPORT_INTERVAL)
     }
 
+    /// Whether a primary without a lease keeps its report from a witness that it does not hear. The reports may still
+    /// arrive, and keep that witness from voting. The pause lasts long enough for a vote, and then ends by itself.
+    /// Rule "A deaf primary falls silent" in `docs/protocol.md`.
+    pub(super) fn withholds_claim(&self, node: NodeId, now: Time) -> bool {
+        let Some(group) = self.group() else { return false };
+        let pause = group.terms.suspicion..group.terms.suspicion * 3;
+        self.decisions.own_epoch().is_some()
+            && !self.lease.runs(&self.decisions, now)
+            && pause.contains(&self.links.unanswered_for(node, now))
+            && !mutant::on(Mutant::DeafPrimaryClaims)
+    }
+
     pub(super) fn report(&self, node: NodeId, seq: Seq, now: Time) -> Report {
         let (decisions, postgres) = (&self.decisions, &self.postgres);
         let (me, claims, seen) = (decisions.identity(), decisions.own_epoch(), postgres.seen());

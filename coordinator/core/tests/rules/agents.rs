@@ -233,3 +233,31 @@ fn an_agent_whose_answers_come_too_late_for_a_lease_reports_less_often() {
         );
     }
 }
+
+/// The pause ends by itself: a witness that ignores an agent has to get reports, so that the agent notices that.
+#[test]
+fn a_primary_without_a_lease_pauses_its_reports_to_a_witness_that_it_does_not_hear() {
+    for (answering, longest_pause_ms) in [(vec![1, 2, 3], 50), (vec![1, 2], 50), (vec![1], 850)] {
+        let (mut agent, _) = in_office(primary());
+        let mut effects = Vec::new();
+        for node in 1..=3 {
+            effects.extend(agent.step(agent::Event::Linked(NodeId(node)), Time::ZERO));
+        }
+        let mut reported = Vec::new();
+        for millis in (10..2_000).step_by(10) {
+            let now = Time::ZERO + Duration::from_millis(millis);
+            for effect in std::mem::take(&mut effects) {
+                let agent::Effect::Send(node, ToWitness::Report(report)) = effect else { continue };
+                reported.extend((node == NodeId(3)).then_some(millis));
+                if answering.contains(&node.0) {
+                    let (seq, ttl, revision) = (report.seq, Terms::default().ttl, Revision(1));
+                    let promise = ToAgent::Promised { group: group(), epoch: Epoch(1), seq, ttl, revision };
+                    effects.extend(agent.step(agent::Event::Heard(node, promise), now));
+                }
+            }
+            effects.extend(agent.step(agent::Event::Wake, now));
+        }
+        let pauses = reported.windows(2).map(|pair| pair[1] - pair[0]);
+        assert_eq!(pauses.max(), Some(longest_pause_ms), "nodes {answering:?} answer");
+    }
+}

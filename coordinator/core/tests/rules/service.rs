@@ -192,12 +192,17 @@ fn the_service_is_sent_when_it_changes_and_counts_until_then() {
         [(1, &on, true), (2, &on, false), (3, &off, true), (7, &off, false), (8, &off, true)]
     {
         let seen = Observation { setup: Some(Box::new(setup.clone())), ..primary() };
-        let effects = agent.step(agent::Event::Observed(seen), Time::ZERO + Duration::from_secs(second));
-        let sent = effects.iter().find_map(|effect| match effect {
-            agent::Effect::Send(_, regent_core::message::ToWitness::Report(report)) => report.setup.as_ref(),
+        let now = Time::ZERO + Duration::from_secs(second);
+        let effects = agent.step(agent::Event::Observed(seen), now);
+        let report = effects.into_iter().find_map(|effect| match effect {
+            agent::Effect::Send(_, ToWitness::Report(report)) => Some(report),
             _ => None,
         });
-        assert_eq!(sent.map(|setup| setup.service.is_some()), Some(is_sent), "in second {second}");
+        let report = report.expect("a report");
+        assert_eq!(report.setup.map(|setup| setup.service.is_some()), Some(is_sent), "in second {second}");
+        let (seq, ttl, revision) = (report.seq, Terms::default().ttl, Revision(1));
+        let promise = ToAgent::Promised { group: group(), epoch: Epoch(1), seq, ttl, revision };
+        agent.step(agent::Event::Heard(NodeId(1), promise), now);
     }
     let state = begun();
     let mut seen = view(&state, [on.clone(), off, on]);
