@@ -2,7 +2,7 @@
 
 use super::content::{Auditable, Content};
 use super::guard::{IN_THE_NAME_OF, Permit};
-use super::peers::Peers;
+use super::peers::{Passing, Peers};
 use super::status::{STATUS_PART, status};
 use super::witness::wrong_cluster;
 use super::{PATIENCE, patience, stopping};
@@ -54,7 +54,7 @@ pub(super) enum Turn<T, W, C = AdminClient<Channel>> {
     /// This node: what the request asks for, and the time limit.
     Here(W, Instant),
     /// The Raft leader: the client that reaches it, and the request for it.
-    Pass(C, Request<T>),
+    Pass(Passing<C>, Request<T>),
 }
 
 #[tonic::async_trait]
@@ -402,7 +402,7 @@ impl Service {
                  configuration",
             )
         })?;
-        Ok(Turn::Pass(client, self.passed_on(request, deadline)?))
+        Ok(Turn::Pass(self.peers.passing(client)?, self.passed_on(request, deadline)?))
     }
 
     pub(super) fn group(&self, group: &GroupName) -> Result<Group, Status> {

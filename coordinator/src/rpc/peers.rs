@@ -13,8 +13,10 @@ use regent_proto::v1::admin_client::AdminClient;
 use regent_proto::v1::unions_client::UnionsClient;
 use regent_proto::v1::witness_client::WitnessClient;
 use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -22,6 +24,9 @@ use tonic::{Code, Status};
 pub const MAX_MESSAGE: usize = 512 << 10;
 /// The largest status, in bytes. With many groups it is larger than the messages between nodes.
 pub const MAX_STATUS: usize = 64 << 20;
+/// The most calls that a node passes on at a time. Each has a connection, and the leader accepts 256 of one node: Raft
+/// and the votes must always find room.
+const MOST_PASSED_ON: usize = 128;
 
 pub struct Peers {
     cluster: String,
@@ -29,12 +34,39 @@ pub struct Peers {
     dialer: Dialer,
     /// The address of each node, and the connection for calls.
     calls: Mutex<BTreeMap<NodeId, (String, Arc<PeerChannel>)>>,
+    passed_on: Arc<Semaphore>,
+}
+
+/// The client for a call that is passed on. It counts towards the limit until it is dropped.
+pub struct Passing<C> {
+    client: C,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl<C> Deref for Passing<C> {
+    type Target = C;
+
+    fn deref(&self) -> &C {
+        &self.client
+    }
+}
+
+impl<C> DerefMut for Passing<C> {
+    fn deref_mut(&mut self) -> &mut C {
+        &mut self.client
+    }
 }
 
 impl Peers {
     /// Starts without any nodes.
     pub fn new(cluster: String, settings: Settings, dialer: Dialer) -> Peers {
-        Peers { cluster, settings, dialer, calls: Mutex::default() }
+        Peers {
+            cluster,
+            settings,
+            dialer,
+            calls: Mutex::default(),
+            passed_on: Arc::new(Semaphore::new(MOST_PASSED_ON)),
+        }
     }
 
     /// Sets the other nodes and their addresses. Connections are opened when they are first needed.
@@ -127,6 +159,17 @@ impl Peers {
         )))
     }
 
+    /// Makes room for a call that is passed on, or refuses it.
+    pub fn passing<C>(&self, client: C) -> Result<Passing<C>, Status> {
+        match self.passed_on.clone().try_acquire_owned() {
+            Ok(permit) => Ok(Passing { client, _permit: permit }),
+            Err(_) => Err(Status::resource_exhausted(format!(
+                "this node passes {MOST_PASSED_ON} calls on to the Raft leader already, so nothing was changed; \
+                 try again in a moment"
+            ))),
+        }
+    }
+
     /// A client for one call of an admin that is passed on to another node.
     pub fn admin(&self, peer: NodeId) -> Option<AdminClient<Channel>> {
         Some(AdminClient::new(self.peer_channel(peer)?.for_change()).max_decoding_message_size(MAX_STATUS))
@@ -135,5 +178,20 @@ impl Peers {
     /// The same for a call about unions.
     pub fn unions(&self, peer: NodeId) -> Option<UnionsClient<Channel>> {
         Some(UnionsClient::new(self.peer_channel(peer)?.for_change()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_so_many_calls_are_passed_on_at_a_time() {
+        let settings = Settings::for_round_trip(Duration::from_millis(100)).unwrap();
+        let peers = Peers::new("test".to_owned(), settings, Dialer::default());
+        let mut calls: Vec<_> = (0..MOST_PASSED_ON).map(|call| peers.passing(call).unwrap()).collect();
+        assert_eq!(peers.passing(0).err().map(|status| status.code()), Some(Code::ResourceExhausted));
+        calls.pop();
+        assert!(peers.passing(0).is_ok());
     }
 }

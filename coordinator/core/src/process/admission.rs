@@ -10,7 +10,8 @@ use std::time::Duration;
 
 /// The most connections of all readers. With their calls, they take about a gigabyte of memory.
 const READERS: usize = 10_000;
-/// The most connections of any other holder. Nodes and agents need fewer than ten.
+/// The most connections of any other holder. Nodes and agents need fewer than ten, and a node one more for each
+/// call that it passes on.
 const OTHERS: usize = 256;
 /// The most calls of a holder at a time. A watch is one as well.
 const CALLS: usize = 10_000;
