@@ -30,6 +30,12 @@ impl Agent {
             return;
         }
         self.links.accepted(node);
+        // The witness was only late. It must not take the rest of the pause for silence.
+        if matches!(message, ToAgent::Promised { .. } | ToAgent::Heard { .. })
+            && self.withholds_claim(node, now)
+        {
+            out.report_now();
+        }
         let changed = match message {
             ToAgent::Known(group) => {
                 let paused = self.decisions.is_paused();

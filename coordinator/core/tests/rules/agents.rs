@@ -261,3 +261,21 @@ fn a_primary_without_a_lease_pauses_its_reports_to_a_witness_that_it_does_not_he
         assert_eq!(pauses.max(), Some(longest_pause_ms), "nodes {answering:?} answer");
     }
 }
+
+#[test]
+fn a_late_answer_ends_the_pause_of_a_primary_at_once() {
+    let (mut agent, _) = in_office(primary());
+    agent.step(agent::Event::Linked(NodeId(1)), Time::ZERO);
+    let mut report_after = |event, millis| {
+        let effects = agent.step(event, Time::ZERO + Duration::from_millis(millis));
+        effects.into_iter().find_map(|effect| match effect {
+            agent::Effect::Send(_, ToWitness::Report(report)) => Some(report.seq),
+            _ => None,
+        })
+    };
+    let seq = report_after(agent::Event::Wake, 100).expect("a report");
+    assert_eq!(report_after(agent::Event::Wake, 700), None);
+    let (ttl, revision) = (Terms::default().ttl, Revision(1));
+    let promise = ToAgent::Promised { group: group(), epoch: Epoch(1), seq, ttl, revision };
+    assert!(report_after(agent::Event::Heard(NodeId(1), promise), 701).is_some());
+}
