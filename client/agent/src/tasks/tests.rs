@@ -292,9 +292,18 @@ async fn a_standby_that_starts_after_the_time_limit_has_yet_to_follow_its_upstre
     let b = Server::new(settings(fixture.dir.path(), "b")).unwrap();
     let _gone = (KillOnDrop(&a), KillOnDrop(&b));
     let b_upstream = fixture.copy(&b).await;
+    // The recovery of a copy reads this file first. As a pipe, it holds the start up until the test closes it.
+    let pipe = a.settings().data_dir.join("tablespace_map");
+    assert!(std::process::Command::new("mkfifo").args(["-m", "666"]).arg(&pipe).status().unwrap().success());
 
     let why = fixture.done(Task::StartStandby(Some(b_upstream.clone()))).await.unwrap_err();
     assert!(why.contains("57P03"), "expected a server that is starting up, got: {why}");
+    let writer = fs::OpenOptions::new().write(true).open(&pipe).unwrap();
+    // PostgreSQL flushes the file afterwards, which fails for a pipe.
+    fs::remove_file(&pipe).unwrap();
+    fs::write(&pipe, "").unwrap();
+    fs::set_permissions(&pipe, fs::Permissions::from_mode(0o666)).unwrap();
+    drop(writer);
     assert_eq!(fixture.standby().await.following, None);
     // The core asks for this because the standby seems to follow no upstream.
     assert_eq!(fixture.done(Task::Follow(b_upstream.clone())).await, Ok(()));
