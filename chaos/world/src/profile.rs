@@ -246,6 +246,9 @@ const QUORUM_FAILOVER: Profile = Profile {
     name: "quorum-failover",
     about: "in quorum, the region of the primary is lost, again and again",
     durability: Durability::Quorum,
+    // Commits wait for most of the time between two losses, so a run needs more losses to write enough.
+    faults: (40, 40),
+    lasts_ms: (96_000, 96_000),
     ..FAILOVER
 };
 

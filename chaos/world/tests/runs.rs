@@ -21,13 +21,10 @@ fn writing_it_down_changes_nothing() {
 fn runs_do_something() {
     for profile in Profile::ALL {
         let runs: Vec<_> = (0..6).map(|seed| run(seed, &profile)).collect();
-        // Every change of the protocol gives a seed another course, and some courses have few calm moments.
         assert!(
-            runs.iter().all(|run| run.acknowledged > 50 && run.reads > 20),
-            "a run of {profile} writes or reads too little"
+            runs.iter().all(|run| run.acknowledged > 100 && run.reads > 20),
+            "{profile} writes or reads too little"
         );
-        let writes: u64 = runs.iter().map(|run| run.acknowledged).sum();
-        assert!(writes > 600, "{profile} writes too little: {writes}");
         let failovers: u64 = runs.iter().map(|run| run.failovers).sum();
         assert_eq!(failovers > 0, profile.name != "calm", "{profile}: {failovers} failovers");
     }
