@@ -133,7 +133,7 @@ impl Target {
 
     /// The same node, for a new connection that carries one change.
     ///
-    /// After a failure on an older connection, nobody knows whether the change was carried out. The same holds if the
+    /// After a failure on an older connection, it is unknown whether the change was carried out. The same holds if the
     /// caller gives up a silent node, so this connection is more patient.
     pub fn for_change(mut self) -> Target {
         self.limits.connect = self.limits.connect.saturating_mul(2);
