@@ -1,6 +1,6 @@
 //! The course of one group: its start, the events of `--what-if`, and the loss of each region after them.
 
-use crate::design::{Damage, Design, distinct};
+use crate::design::{Damage, Design};
 use crate::loss::{Gap, Origin, Setting, State, Stop};
 use crate::units::ms;
 use regent_core::budget::longer_ttl;
@@ -70,13 +70,7 @@ impl<'a> Course<'a> {
             steps.push(step);
         }
         let members = setting.group.instances.iter().chain(setting.witnesses);
-        let mut regions = distinct(members.filter(|member| !member.is_away()).map(|member| &member.region));
-        let links = design
-            .links
-            .iter()
-            .filter(|((one, other), _)| regions.contains(&one) && regions.contains(&other));
-        let hubs: Vec<&RegionName> = links.filter_map(|(_, link)| link.via.as_ref()).collect();
-        regions = distinct([regions, hubs].concat());
+        let mut regions = design.regions_of(members.filter(|member| !member.is_away()));
         regions.retain(|region| !events.iter().any(|event| event.lost.contains(region)));
         let losses = match &state {
             Ok(before) => {

@@ -175,13 +175,28 @@ impl Damage {
     pub(crate) fn and(&self, more: &Damage) -> Damage {
         Damage { lost: [&self.lost[..], &more.lost].concat(), cuts: [&self.cuts[..], &more.cuts].concat() }
     }
+
+    /// Whether traffic still passes between two regions.
+    pub(crate) fn spares(&self, one: &RegionName, other: &RegionName, hub: Option<&RegionName>) -> bool {
+        self.spares_leg(one, other)
+            && hub.is_none_or(|hub| self.spares_leg(one, hub) && self.spares_leg(hub, other))
+    }
+
+    fn spares_leg(&self, one: &RegionName, other: &RegionName) -> bool {
+        !self.lost.contains(one) && !self.lost.contains(other) && !self.cuts.contains(&pair(one, other))
+    }
 }
 
 impl Design {
     /// The regions with instances, then those with nodes, then hubs.
     pub fn regions(&self) -> Vec<&RegionName> {
         let instances = self.groups.iter().flat_map(|group| &group.instances);
-        let mut regions = distinct(instances.chain(&self.nodes).map(|member| &member.region));
+        self.regions_of(instances.chain(&self.nodes))
+    }
+
+    /// The regions of these members, then the hubs between them.
+    pub(crate) fn regions_of<'a>(&'a self, members: impl Iterator<Item = &'a Member>) -> Vec<&'a RegionName> {
+        let mut regions = distinct(members.map(|member| &member.region));
         let links =
             self.links.iter().filter(|((one, other), _)| regions.contains(&one) && regions.contains(&other));
         let hubs: Vec<&RegionName> = links.filter_map(|(_, link)| link.via.as_ref()).collect();

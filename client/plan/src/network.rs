@@ -44,15 +44,8 @@ impl<'a> Network<'a> {
     }
 
     pub fn is_open(&self, one: &RegionName, other: &RegionName, damage: &Damage) -> bool {
-        is_whole(one, other, damage)
-            && self
-                .hub(one, other)
-                .is_none_or(|hub| is_whole(one, hub, damage) && is_whole(hub, other, damage))
+        damage.spares(one, other, self.hub(one, other))
     }
-}
-
-fn is_whole(one: &RegionName, other: &RegionName, damage: &Damage) -> bool {
-    !damage.lost.contains(one) && !damage.lost.contains(other) && !damage.cuts.contains(&pair(one, other))
 }
 
 fn way<'a>(design: &'a Design, data: &'a Data, one: &RegionName, other: &RegionName) -> Way<'a> {

@@ -2,7 +2,7 @@
 
 use crate::answer::{GroupPlan, Link, Plan, Region, Times};
 use crate::data::Point;
-use crate::design::{Damage, pair};
+use crate::design::Damage;
 use crate::units::span;
 use regent_core::ids::RegionName;
 use std::f64::consts::TAU;
@@ -62,7 +62,8 @@ pub fn map(plan: &Plan, lost: Option<&RegionName>, choices: &[&RegionName]) -> S
         if plan.regions.len() <= MOST_IN_A_MESH || ends.iter().any(|end| primaries.contains(end)) {
             let ends = ends
                 .map(|end| spots[plan.regions.iter().position(|region| region.name == *end).unwrap_or(0)]);
-            links += &curve(link, ends, is_broken(link, &damage), &mut taken);
+            let is_broken = !damage.spares(&link.between.0, &link.between.1, link.via.as_ref());
+            links += &curve(link, ends, is_broken, &mut taken);
         }
     }
     format!(
@@ -87,14 +88,6 @@ fn primary<'a>(group: &'a GroupPlan, lost: Option<&RegionName>) -> Option<&'a Re
     let Some(times) = &group.times else { return group.instances.first() };
     let loss = times.losses.iter().find(|loss| loss.lost.last() == lost);
     loss.map_or(&times.now, |loss| &loss.after).primary.as_ref()
-}
-
-fn is_broken(link: &Link, damage: &Damage) -> bool {
-    let (one, other) = &link.between;
-    let mut regions = [Some(one), Some(other), link.via.as_ref()].into_iter().flatten();
-    let mut legs =
-        link.via.iter().flat_map(|hub| [pair(one, hub), pair(hub, other)]).chain([link.between.clone()]);
-    regions.any(|region| damage.lost.contains(region)) || legs.any(|leg| damage.cuts.contains(&leg))
 }
 
 /// A link bends towards the top, the more the longer it is. So it does not hide shorter ones.
