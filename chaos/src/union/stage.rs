@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::process::Child;
 use std::time::Duration;
 use tokio::process::Command;
-use tokio_postgres::config::TargetSessionAttrs;
+use tokio_postgres::config::{LoadBalanceHosts, TargetSessionAttrs};
 use tokio_postgres::{Client, Config, NoTls};
 
 pub const UNION: &str = "shop";
@@ -308,6 +308,8 @@ impl Stage {
             .password("app")
             .dbname(UNION)
             .application_name("shop")
+            // A frozen server takes the whole time of an attempt, so it must not always be asked first.
+            .load_balance_hosts(LoadBalanceHosts::Random)
             .target_session_attrs(TargetSessionAttrs::ReadWrite);
         config
     }
