@@ -219,7 +219,10 @@ fn events<'a>(record: &'a Record, name: &'a str) -> impl Iterator<Item = &'a Eve
 fn warning(day: &DayRecord) -> Option<String> {
     let Some(heir) = &day.forecast.heir else { return Some("no standby could take over".to_owned()) };
     let named = day.forecast.problems.iter().find(|problem| problem.instance.as_ref() == Some(heir));
-    named.map(|problem| problem.text.clone())
+    // After any other event the old primary is there to confirm.
+    let waits = day.forecast.waits && day.event.event.ends_region();
+    let text = named.map(|problem| problem.text.clone());
+    text.or_else(|| waits.then(|| "no standby would be left to confirm commits".to_owned()))
 }
 
 /// The clients that were served until the first moment, each with its longest pause until the second one.
@@ -249,7 +252,7 @@ fn forecast_comes_true(record: &Record, day: &DayRecord, clients: &[Client]) -> 
     }
     let broken = late.iter().map(|(client, pause)| waited(day, client, pause, allowed)).collect();
     let excuse = excuse_for_all(late.iter().map(|(_, pause)| pause.excuse(&record.end, allowed)));
-    let limit = if is_timed { format!(" within {allowed:.0} ms") } else { String::new() };
+    let limit = if is_timed { format!(" within the limit of {allowed:.0} ms") } else { String::new() };
     Finding::in_time(NAME, format!("every client was served again{limit}"), broken, excuse)
 }
 
@@ -307,7 +310,7 @@ fn announced_is_done(record: &Record, day: &DayRecord, clients: &[Client]) -> Fi
     pauses.retain(|(_, pause)| pause.ms() > allowed);
     let broken = pauses.iter().map(|(client, pause)| waited(day, client, pause, allowed)).collect();
     let excuse = excuse_for_all(pauses.iter().map(|(_, pause)| pause.excuse(&record.end, allowed)));
-    let words = format!("commits waited for {all_ms:.0} ms, announced were {announced:.0} ms");
+    let words = format!("commits waited for {all_ms:.0} ms, of an announced {announced:.0} ms and a second");
     Finding::in_time(NAME, words, broken, excuse)
 }
 

@@ -99,6 +99,16 @@ fn a_client_that_no_new_primary_serves_breaks_the_forecast_after_every_event() {
 }
 
 #[test]
+fn a_forecast_that_commits_wait_counts_only_when_the_region_ends() {
+    for (event, _) in DayEvent::ALL {
+        let mut record = damaged(|record| day(record).event.event = event);
+        silence(&mut record, Some(Caller::Tls), 10 * S, 20 * S);
+        day(&mut record).forecast.waits = true;
+        assert_eq!(broken(&record).contains(&"the forecast comes true"), !event.ends_region(), "{event}");
+    }
+}
+
+#[test]
 fn a_planned_change_is_late_if_it_is_late_for_one_client_unless_the_status_has_warned() {
     let mut record = damaged(|record| {
         day(record).event.event = DayEvent::Switchover;

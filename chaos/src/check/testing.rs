@@ -121,7 +121,7 @@ pub fn good_day() -> Record {
         calls.extend(moments.map(|at| Call { caller, from_ns: at, to_ns: at + 30 * MS, error: None }));
     }
     let heir = Some(WEST.to_owned());
-    let forecast = ForecastRecord { at_ns: 9 * S, heir, outage_ms: 500.0, problems: Vec::new() };
+    let forecast = ForecastRecord { at_ns: 9 * S, heir, outage_ms: 500.0, ..ForecastRecord::default() };
     let event = DayEvent::RegionLost;
     let event = EventRecord { event, region: 0, from_ns: 10 * S, to_ns: 14 * S, planned: None };
     record.end.day = Some(DayRecord { forecast, event, calls, ..DayRecord::default() });

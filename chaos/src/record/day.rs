@@ -37,6 +37,9 @@ pub struct ForecastRecord {
     /// The instance that would take over, and how long writes would stop.
     pub heir: Option<String>,
     pub outage_ms: f64,
+    /// Whether commits would wait after that, because no standby would be left to confirm them.
+    #[serde(default)]
+    pub waits: bool,
     pub problems: Vec<ProblemRecord>,
 }
 

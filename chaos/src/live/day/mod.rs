@@ -137,6 +137,7 @@ async fn forecast(admin: &Admin) -> anyhow::Result<ForecastRecord> {
         at_ns: now_ns(),
         heir: forecast.and_then(|forecast| forecast.heir.as_ref()).map(ToString::to_string),
         outage_ms: forecast.map_or(0.0, |forecast| forecast.outage.as_secs_f64() * 1e3),
+        waits: forecast.is_some_and(|forecast| forecast.waits),
         problems: problems(group),
     })
 }

@@ -32,6 +32,8 @@ pub enum Purpose<'a> {
     Succession,
     /// Commits would wait for its confirmation, in another mode.
     Confirmation,
+    /// The first commits of another primary would wait for its confirmation.
+    ConfirmationAfterChange,
     /// It would take over if the primary were lost now.
     Failover,
     /// An operator moves the primary, or the leader moves it out of one of these regions.
@@ -88,6 +90,8 @@ fn weight(reason: &Obstacle, purpose: Purpose<'_>, is_member: bool) -> Weight {
     const LATER: Weight = Weight::Later;
     const LAST: Weight = Weight::Last;
     let unforced = if matches!(purpose, Purpose::ForcedChange { .. }) { NO } else { YES };
+    // A standby turns to another primary only when its replay goes on.
+    let turning = if matches!(purpose, Purpose::ConfirmationAfterChange) { YES } else { NO };
     // Members keep their place until another standby has taken it.
     let outside = if is_member { NO } else { YES };
     let at_least = if is_member { NO } else { Weight::ExcludesAtLeast };
@@ -124,10 +128,10 @@ fn weight(reason: &Obstacle, purpose: Purpose<'_>, is_member: bool) -> Weight {
         Obstacle::NotInSuccession
         | Obstacle::Unseen { .. }
         | Obstacle::ReplaysLong { .. }             => [NO,      NO,      NO,      YES, NO,       NO],
-        Obstacle::Doubtful(Doubt::Stalled(_))      => [LAST,    NO,      NO,      YES, NO,       NO],
+        Obstacle::Doubtful(Doubt::Stalled(_))      => [LAST,    turning, NO,      YES, NO,       NO],
+        Obstacle::Doubtful(Doubt::Paused)          => [LAST,    turning, NO,      unforced, NO,  NO],
         Obstacle::Doubtful(
-            Doubt::Paused
-            | Doubt::NoClients
+            Doubt::NoClients
             | Doubt::NoStandbys
             | Doubt::FewerClients { .. }
             | Doubt::Lacks(_)
@@ -150,7 +154,7 @@ fn weight(reason: &Obstacle, purpose: Purpose<'_>, is_member: bool) -> Weight {
     };
     match purpose {
         Purpose::Succession => succession,
-        Purpose::Confirmation => confirmation,
+        Purpose::Confirmation | Purpose::ConfirmationAfterChange => confirmation,
         Purpose::Failover => failover,
         Purpose::PlannedChange { .. } | Purpose::ForcedChange { .. } => planned_change,
         Purpose::Status { .. } => status,

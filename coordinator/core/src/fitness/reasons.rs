@@ -73,7 +73,11 @@ impl<'a> Case<'a> {
             Purpose::PlannedChange { drained }
             | Purpose::ForcedChange { drained }
             | Purpose::Status { drained } => Some(drained),
-            Purpose::Succession | Purpose::Confirmation | Purpose::Failover | Purpose::Vote => None,
+            Purpose::Succession
+            | Purpose::Confirmation
+            | Purpose::ConfirmationAfterChange
+            | Purpose::Failover
+            | Purpose::Vote => None,
         };
         Case {
             group,

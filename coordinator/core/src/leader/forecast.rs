@@ -81,7 +81,7 @@ fn after_change(
     if budget::proceeds_alone(&group.terms, is_followed) {
         return Some(Duration::ZERO);
     }
-    let others = view.all_fresh(group, now).filter(|report| {
+    let others = confirming(group, view, now).filter(|report| {
         let place = group.instances.get(&report.instance);
         report.instance != *primary && place.is_some_and(|place| Some(&place.region) != lost_region)
     });
@@ -90,6 +90,14 @@ fn after_change(
         follows: followers.contains(&other.instance),
     });
     budget::first_commit(&group.terms, &standbys.collect::<Vec<_>>())
+}
+
+/// The reports of the instances that could confirm the commits of another primary. The present one is among them.
+fn confirming<'a>(group: &'a Group, view: &'a GroupView, now: Time) -> impl Iterator<Item = &'a Report> {
+    view.all_fresh(group, now).filter(move |report| {
+        view.current(group).1 == Some(&report.instance)
+            || !fitness(group, view, &report.instance, now, Purpose::ConfirmationAfterChange).is_unfit()
+    })
 }
 
 /// The time until a standby confirms to a primary that has just begun.
@@ -177,7 +185,7 @@ pub fn needs_old_primary(
 ) -> bool {
     let waits = group.terms.mode.waits_for_standbys() && group.terms.policy == Policy::Block;
     let others =
-        view.all_fresh(group, now).filter(|report| report.instance != *from && report.instance != *to);
+        confirming(group, view, now).filter(|report| report.instance != *from && report.instance != *to);
     waits && others.count() < group.terms.mode.count()
 }
 

@@ -4,9 +4,10 @@
 use super::*;
 use regent_core::budget::{Standby, first_commit};
 use regent_core::ids::Lsn;
-use regent_core::leader::forecast::{TooFar, forecast, pause, too_far};
+use regent_core::leader::forecast::{TooFar, forecast, needs_old_primary, pause, too_far};
 use regent_core::log::command::Terms;
 use regent_core::log::replication::{Mode, Policy};
+use regent_core::postgres::setup::{Replay, Setup};
 use std::time::Duration;
 
 const NOW: Time = Time(60_000_000_000);
@@ -124,6 +125,47 @@ fn the_forecast_includes_the_wait_for_a_confirming_standby() {
         let expected = (confirmed + more * 140, false);
         let found = foretold_with(sync, Policy::Block, &all, written, wal_segment);
         assert_eq!(found, expected, "{written} bytes in files of {wal_segment:?}");
+    }
+}
+
+/// The agent of c reports in each case. The primary and b go on by 100 bytes a second.
+#[test]
+fn a_standby_that_could_not_turn_to_the_heir_is_not_counted_on() {
+    type Change = fn(&mut Report);
+    let state = begun();
+    let mut known = state.groups[&group()].clone();
+    (known.terms.mode, known.terms.policy) = (Mode::Sync { count: 1 }, Policy::Block);
+    let table: [(&str, Change, bool); 6] = [
+        ("is well", |_| (), false),
+        ("is stopped", |report| report.role = Role::Stopped, true),
+        ("has no stream", |report| report.streaming = false, true),
+        ("stores nothing", |report| report.position = Position::default(), true),
+        ("replays nothing", |report| report.position.replayed = Lsn(0), true),
+        (
+            "is paused",
+            |report| report.setup = Some(Box::new(Setup { replay: Replay::Paused, ..Setup::default() })),
+            true,
+        ),
+    ];
+    for (what, change, waits) in table {
+        let (mut view, mut now) = (view_of(&state, &[], |_| ()), NOW);
+        for second in 1..10 {
+            now = NOW + Duration::from_secs(second);
+            let end = Lsn(second * 100);
+            let position = Position { received: end, flushed: end, replayed: end, ..Position::default() };
+            let mut reports = ["a", "b", "c"].map(|name| Report { position, ..report(name, second) });
+            (reports[0].role, reports[0].claims, reports[0].leased) = (Role::Primary, Some(Epoch(1)), true);
+            reports[2].setup = Some(Box::default());
+            change(&mut reports[2]);
+            for report in &reports {
+                view.report(report, now);
+            }
+        }
+        (1..=3).for_each(|witness| view.standing(&hears(witness), now));
+        let seen = view.group(&group());
+        let found = forecast(&known, seen, region_of, Some(region("a")), now).expect("b would take over");
+        assert_eq!(found.waits, waits, "c {what}");
+        assert_eq!(needs_old_primary(&known, seen, &instance("a"), &instance("b"), now), waits, "c {what}");
     }
 }
 
