@@ -223,6 +223,7 @@ mutants! {
     CopySpeaks: "A process with the name of an instance counts as that instance, whatever its life is.",
     CopyTakesPlace: "A copy may greet a node as its instance while that one is heard.",
     FormerLifeForgotten: "A witness promises the new life of an instance a lease while its promise to the former one runs.",
+    OneWitnessAcceptsLife: "A process takes the place of a silent instance when one witness has accepted it.",
 
     // Rules of the gate and of the agent's process. The simulated world plays them, and switches them off.
     PublisherToldAtOnce: "An apply worker tells its publisher of changes that the standbys have not flushed.",

@@ -15,6 +15,7 @@ use crate::log::state::Group;
 use crate::majority::quorum::is_majority;
 use crate::mutant::{self, Mutant};
 use crate::time::Time;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long the agent of a copy must be stopped before its process counts as a new one.
@@ -81,7 +82,7 @@ pub fn next_change(
     let is_first_life_due = (all_know || !group.lives.is_empty()) && now >= view.new_life_at() + CALM;
     for name in group.instances.keys() {
         let next_life = match group.lives.get(name) {
-            Some(life) => booted(group, view, name, *life, now)
+            Some(_) => booted(group, view, name, now)
                 .filter(|(_, since)| has_left(group, view, name, *since, now))
                 .map(|(life, _)| life),
             None if is_first_life_due => view.greeted(name).and_then(|(life, _)| life),
@@ -100,25 +101,26 @@ fn has_older_agent(view: &GroupView, name: &InstanceName) -> bool {
         || view.last_report(name).is_some_and(|(report, _)| report.level < Level::FOURTH)
 }
 
-/// The life of a process that has greeted a node as an instance with another life, and since when this node knows it.
-fn booted(
-    group: &Group,
-    view: &GroupView,
-    name: &InstanceName,
-    logged: Life,
-    now: Time,
-) -> Option<(Life, Time)> {
-    match view.greeted(name) {
-        Some((Some(life), since)) if life != logged => Some((life, since)),
-        _ => view.standings(group, now).find_map(|standing| Some((*standing.booted.get(name)?, now))),
+/// Another life than the logged one that a majority of the witnesses has accepted for an instance, and since when this
+/// node knows it. One witness is not enough: it forgets a copy when it restarts.
+fn booted(group: &Group, view: &GroupView, name: &InstanceName, now: Time) -> Option<(Life, Time)> {
+    let mut accepted: BTreeMap<Life, Vec<NodeId>> = BTreeMap::new();
+    for standing in view.standings(group, now) {
+        if let Some(life) = standing.booted.get(name).filter(|life| !group.is_itself(name, Some(**life))) {
+            accepted.entry(*life).or_default().push(standing.witness);
+        }
     }
+    let (life, _) = accepted.into_iter().find(|(_, witnesses)| {
+        is_majority(&group.electorate, witnesses) || mutant::on(Mutant::OneWitnessAcceptsLife)
+    })?;
+    let greeting = view.greeted(name).filter(|(greeted, _)| *greeted == Some(life));
+    Some((life, greeting.map_or(now, |(_, since)| since)))
 }
 
 /// Whether an instance has been silent for so long that its place is free for the process that has greeted at
-/// `since`. A majority of the witnesses must say so.
+/// `since`. This node hears a majority of the witnesses, because they have accepted that process.
 fn has_left(group: &Group, view: &GroupView, name: &InstanceName, since: Time, now: Time) -> bool {
-    let witnesses: Vec<NodeId> = view.standings(group, now).map(|standing| standing.witness).collect();
     // A node that has just started may not have heard the instance yet.
     let is_settled = view.last_report(name).is_some() || now >= since + APART;
-    is_settled && is_majority(&group.electorate, &witnesses) && !is_heard(group, view, name, now)
+    is_settled && !is_heard(group, view, name, now)
 }

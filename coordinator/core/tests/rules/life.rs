@@ -22,6 +22,14 @@ fn told(view: &mut View, known: &Group, hears: &[&str], now: Time) {
     }
 }
 
+/// These witnesses hear no instance, and have accepted another process as b.
+fn accepted(view: &mut View, known: &Group, witnesses: &[u64], now: Time) {
+    for id in witnesses {
+        let booted = [(instance("b"), Life(2))].into();
+        view.standing(&Standing { booted, ..standing(known, *id, 1, "a") }, now);
+    }
+}
+
 fn greet(view: &mut View, known: &Group, name: &str, life: Option<Life>, now: Time) {
     view.hello(&group(), instance(name), known.instances[&instance(name)].clone(), life, now);
 }
@@ -100,19 +108,22 @@ fn a_boot_takes_the_place_of_the_life_before_when_no_witness_hears_that_one() {
     greet(&mut view, known, "b", OTHER, back);
     assert!(!speaks(known, view.group(&group()), &instance("b")), "the log has the former life");
     let next = |view: &View| next_change(known, view.group(&group()), Level::PRESENT, back);
+    accepted(&mut view, known, &[1], back);
+    assert_eq!(next(&view), None, "the other witnesses may know that it is a copy");
+    accepted(&mut view, known, &[1, 2], back);
     assert_eq!(next(&view), Some((instance("b"), OTHER)));
-    // Another node may be the only one that it reaches.
+    // It may reach only the other nodes.
     let mut far = view.clone();
     far.leaves(&group(), &instance("b"));
+    told(&mut far, known, &["a"], back);
     assert_eq!(next(&far), None);
-    let booted = [(instance("b"), Life(2))].into();
-    far.standing(&Standing { booted, ..standing(known, 3, 1, "a") }, back);
+    accepted(&mut far, known, &[2, 3], back);
     assert_eq!(next(&far), Some((instance("b"), OTHER)));
     // This node may be the only one that is cut off from the instance.
     told(&mut view, known, &["a", "b"], back);
+    accepted(&mut view, known, &[1, 2], back);
     assert_eq!(next(&view), None);
     let promised = Standing { promised: Some((instance("b"), Epoch(1))), ..standing(known, 3, 1, "a") };
-    told(&mut view, known, &["a"], back);
     view.standing(&promised, back);
     assert_eq!(next(&view), None, "its lease may still run");
 }
