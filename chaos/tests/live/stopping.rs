@@ -21,6 +21,8 @@ const WAL: &str =
     "select pg_logical_emit_message(false, 'test', repeat('x', 1000000)) from generate_series(1, 16)";
 const STREAMS: &str =
     "select count(*) from pg_stat_replication where application_name = 'frozen' and state = 'streaming'";
+const KEEP_UP: &str =
+    "select count(*) from pg_stat_replication where pg_current_wal_lsn() - flush_lsn < 100000";
 
 /// A WAL receiver from outside of the group that takes nothing more.
 struct Frozen(Child);
@@ -83,21 +85,68 @@ async fn moves(
 #[test]
 fn a_frozen_receiver_holds_up_neither_a_shutdown_nor_a_switchover_nor_a_stop_by_another_program() {
     play(async |stage| {
-        moves(stage, async |stage| {
-            stage.cluster.run_dir().set_system_state(HOME, "stopping")?;
-            let status = stage.cluster.terminate_process(HOME, Process::Agent);
-            stage.cluster.run_dir().set_system_state(HOME, "running")?;
-            ensure!(status?.success(), "regent-agent ended with an error");
-            Ok(())
-        })
-        .await?;
+        moves(stage, async |stage| shut_down(stage)).await?;
         moves(stage, async |stage| stage.regent_ends(0, &["switchover", GROUP, "--yes"]).map(drop)).await?;
         moves(stage, async |stage| {
-            // A primary that is younger than this hands nothing over, and fails over instead.
             tokio::time::sleep(NEW_PRIMARY).await;
-            let postmaster = stage.cluster.postmaster(HOME)?.context("a primary runs")?;
-            Ok(kill(Pid::from_raw(postmaster), Signal::SIGINT)?)
+            stop_postgres(stage, Signal::SIGINT)
         })
         .await
     });
+}
+
+/// In a smart stop, PostgreSQL goes on with its open sessions and refuses the checkpoint of the agent.
+#[test]
+fn a_shutdown_hands_over_if_postgres_is_told_to_stop_just_before_its_agent() {
+    play(async |stage| {
+        moves(stage, async |stage| {
+            tokio::time::sleep(NEW_PRIMARY).await;
+            stop_postgres(stage, Signal::SIGTERM)?;
+            shut_down(stage)
+        })
+        .await
+    });
+}
+
+/// With a full connection, PostgreSQL does not even write its last WAL.
+#[test]
+fn a_stop_by_another_program_passes_a_stalled_heir_over() {
+    play(async |stage| {
+        for statement in ["select 1", WAL] {
+            moves(stage, async |stage| stop_beside_stalled_heir(stage, statement).await).await?;
+        }
+        Ok(())
+    });
+}
+
+/// Freezes the WAL receiver of the heir, runs the statement on the primary, and stops that.
+async fn stop_beside_stalled_heir(stage: &mut Stage, statement: &str) -> anyhow::Result<()> {
+    tokio::time::sleep(NEW_PRIMARY).await;
+    let keep_up = || as_superuser(&stage.cluster, HOME, KEEP_UP).ok().filter(|count| count == "2");
+    stage.seen("both standbys keep up", keep_up).await?;
+    let heir = stage.whole().await?.heir.context("there is an heir")?;
+    let receiver = as_superuser(&stage.cluster, heir, "select pid from pg_stat_wal_receiver")?;
+    let receiver = Pid::from_raw(receiver.parse()?);
+    kill(receiver, Signal::SIGSTOP)?;
+    let stopped =
+        as_superuser(&stage.cluster, HOME, statement).and_then(|_| stop_postgres(stage, Signal::SIGINT));
+    let has_moved = |view: &View| view.primary.is_some_and(|primary| primary != HOME && primary != heir);
+    let moved = stage.until("the other standby is primary", has_moved).await;
+    kill(receiver, Signal::SIGCONT)?;
+    stopped.and(moved).map(drop)
+}
+
+/// Does what another program would. A primary that is younger than [`NEW_PRIMARY`] fails over instead of handing over.
+fn stop_postgres(stage: &Stage, signal: Signal) -> anyhow::Result<()> {
+    let postmaster = stage.cluster.postmaster(HOME)?.context("a primary runs")?;
+    Ok(kill(Pid::from_raw(postmaster), signal)?)
+}
+
+/// Ends the agent of the primary as the shutdown of its machine does.
+fn shut_down(stage: &mut Stage) -> anyhow::Result<()> {
+    stage.cluster.run_dir().set_system_state(HOME, "stopping")?;
+    let status = stage.cluster.terminate_process(HOME, Process::Agent);
+    stage.cluster.run_dir().set_system_state(HOME, "running")?;
+    ensure!(status?.success(), "regent-agent ended with an error");
+    Ok(())
 }

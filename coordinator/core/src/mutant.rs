@@ -125,6 +125,7 @@ mutants! {
     HandsOverUnasked: "A primary hands over after a clean stop, although its successor has not confirmed all WAL.",
     HandsOverLate: "A primary hands over only when its PostgreSQL has ended, although its last WAL was written long before.",
     OutsideStopUnseen: "A primary whose PostgreSQL is stopped by another program hands over only when PostgreSQL has ended.",
+    StalledHeirAwaited: "A primary that another program stops waits for a stalled heir, although another standby has everything.",
     StepWithoutEnd: "A switchover waits forever for a step that cannot begin.",
     HeldForEver: "A switchover holds commits forever when the successor falls behind.",
     ArchiveHoldsCommits: "A switchover makes commits wait for a WAL archive that is slow or fails.",
@@ -222,8 +223,8 @@ mutants! {
     // An instance and copies of it.
     CopySpeaks: "A process with the name of an instance counts as that instance, whatever its life is.",
     CopyTakesPlace: "A copy may greet a node as its instance while that one is heard.",
-    FormerLifeForgotten: "A witness promises the new life of an instance a lease while its promise to the former one runs.",
     OneWitnessAcceptsLife: "A process takes the place of a silent instance when one witness has accepted it.",
+    FormerLifeForgotten: "A witness promises the new life of an instance a lease while its promise to the former one runs.",
 
     // Rules of the gate and of the agent's process. The simulated world plays them, and switches them off.
     PublisherToldAtOnce: "An apply worker tells its publisher of changes that the standbys have not flushed.",

@@ -278,7 +278,7 @@ impl Agent {
             self.exited(now, out);
         }
         let was_observed = self.postgres.is_observed();
-        let heir = self.heir_to_ask().cloned();
+        let heirs = if seen.stops { self.heirs_to_ask() } else { Vec::new() };
         if self.postgres.observe(seen) {
             out.report_now();
             // During a stop, this is a look that began before the end of the process.
@@ -289,7 +289,7 @@ impl Agent {
                 out.note(Note::Promoted(epoch));
             }
         }
-        self.join_outside_stop(heir, now, out);
+        self.join_outside_stop(heirs, now, out);
         if self.postgres.watch_streaming(&self.decisions, now) {
             out.push(self.persist());
         }
@@ -344,7 +344,7 @@ impl Agent {
     /// This agent has to end. If PostgreSQL ends with it, its heir takes over before.
     fn leave(&mut self, why: Leaving, now: Time, out: &mut Output) {
         self.departure.begin(why, now);
-        let heir = self.heir_to_ask().cloned();
+        let heir = self.heirs_to_ask().into_iter().next();
         let (Leaving::Shutdown, Some(epoch), Some(to)) = (why, self.decisions.own_epoch(), heir) else {
             return;
         };

@@ -10,25 +10,27 @@ use std::time::Duration;
 pub const NEW_PRIMARY: Duration = Duration::from_secs(3);
 
 impl Agent {
-    /// The heir of a primary. One that streams from here comes before those that do not.
-    pub(super) fn heir_to_ask(&self) -> Option<&InstanceName> {
-        if !self.decisions.has_heir() {
-            return None;
-        }
-        let group = self.group()?;
+    /// The standbys that a primary can hand over to, the best first: those of the succession that stream from here.
+    /// If none does, it is the heir.
+    pub(super) fn heirs_to_ask(&self) -> Vec<InstanceName> {
+        let (true, Some(group)) = (self.decisions.has_heir(), self.group()) else { return Vec::new() };
         let standbys = &self.postgres.seen().standbys;
-        let streams = group.succession.iter().find(|name| standbys.contains_key(*name));
-        streams.or_else(|| group.succession.first())
+        let mut heirs = group.succession.clone();
+        heirs.retain(|name| standbys.contains_key(name));
+        if heirs.is_empty() {
+            heirs.extend(group.succession.first().cloned());
+        }
+        heirs
     }
 
     /// If another program stops this primary's PostgreSQL, the heir takes over as soon as it has everything.
-    pub(super) fn join_outside_stop(&mut self, heir: Option<InstanceName>, now: Time, out: &mut Output) {
+    pub(super) fn join_outside_stop(&mut self, heirs: Vec<InstanceName>, now: Time, out: &mut Output) {
         // Soon after a promotion a standby may have more WAL than this primary, on the former timeline. Its position would
         // say that it has everything.
         let is_settled = now >= self.lease.primary_since() + NEW_PRIMARY;
         let is_new = is_settled && self.postgres.seen().stops && !self.postgres.stops();
-        if let (true, Some(epoch), Some(heir)) = (is_new, self.decisions.own_epoch(), heir)
-            && self.planned_stop.join_stop(epoch, heir, now, out)
+        if let (true, Some(epoch)) = (is_new, self.decisions.own_epoch())
+            && self.planned_stop.join_stop(epoch, heirs, now, out)
         {
             self.lease.close("its PostgreSQL stops", out);
         }

@@ -350,6 +350,7 @@ impl Switching {
             && progress.ticket == self.ticket
         {
             (self.step, self.why) = (progress.step, progress.why.clone());
+            self.to.clone_from(&progress.to); // a stop from outside replaces a stalled successor
             // The restart of a standby holds no commits.
             if progress.step.holds() && report.claims.is_some() {
                 self.held.get_or_insert(now);

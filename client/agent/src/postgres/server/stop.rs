@@ -26,7 +26,7 @@ use super::files::off_thread;
 use super::lsn::Lsn;
 use super::process::{Postmaster, end_senders, kill_leftovers, senders};
 use super::run::{Mode, Stopped};
-use super::streams::{Stream, Streams};
+use super::streams::{Sender, Stream, Streams};
 use super::{ControlState, Directory, Server, lockfile, login, session};
 use crate::tasks::work;
 
@@ -123,7 +123,8 @@ impl Server {
     }
 
     /// Stops a primary cleanly. `heirs` are the instances that must receive everything. The streams to other physical
-    /// receivers are ended if they do not keep up. `wal_ended` is called once the last WAL is written, with its end.
+    /// receivers are ended if they do not keep up, and so is that of an heir which stalls behind another one.
+    /// `wal_ended` is called once the last WAL is written, with its end.
     ///
     /// If no last WAL is written within `patience`, this uses harder modes, like [`stop`](Self::stop).
     pub async fn stop_primary(
@@ -138,6 +139,7 @@ impl Server {
         postmaster.ask();
         postmaster.signal(Signal::SIGINT);
         let (began, mut disk_answers) = (Instant::now(), true);
+        let mut heir_senders = Vec::new();
         let end = loop {
             if postmaster.ends_within(LOOK).await {
                 return self.stopped(Mode::Fast).await;
@@ -156,6 +158,7 @@ impl Server {
                 let written = others.written;
                 others = self.present_streams_except(heirs);
                 self.end_streams_behind(&others.physical, written).await;
+                heir_senders = self.end_stalled_heirs(heirs, &heir_senders).await;
                 due = began.elapsed() + CATCHES_UP;
             }
             let waits = match subscribers {
@@ -169,6 +172,26 @@ impl Server {
         };
         wal_ended(end).await;
         self.wait_for_archive(&postmaster, heirs, patience).await
+    }
+
+    /// Ends the streams to heirs that were sent nothing since the look `before`, and less than another heir. PostgreSQL
+    /// would not write its last WAL. Returns the present look.
+    async fn end_stalled_heirs(&self, heirs: &[InstanceName], before: &[Sender]) -> Vec<Sender> {
+        let names: Vec<String> = heirs.iter().map(|heir| self.names().of(heir)).collect();
+        let mut streams = self.observed_streams().physical;
+        streams.retain(|stream| names.contains(&stream.name));
+        if streams.len() < 2 {
+            return Vec::new();
+        }
+        let mut present = senders(self.data_dir());
+        present.retain(|sender| streams.iter().any(|stream| stream.pid == sender.pid));
+        if let Some(furthest) = present.iter().filter_map(|sender| sender.sent).max() {
+            streams.retain(|stream| {
+                present.iter().any(|sender| sender.pid == stream.pid && before.contains(sender))
+            });
+            self.end_streams_behind(&streams, Some(furthest)).await;
+        }
+        present
     }
 
     /// The last WAL is written. PostgreSQL archives its last files, which no other instance does.

@@ -1,5 +1,5 @@
-//! A planned stop of PostgreSQL, for a `switchover` or a `restart`. What takes long happens while commits
-//! still pass: a checkpoint, which makes the stop short, and waiting until the next primary, or the heir in a
+//! A planned stop of PostgreSQL, for a `switchover` or a `restart`, or from `outside`. What takes long happens
+//! while commits still pass: a checkpoint, which makes the stop short, and waiting until the next primary, or the heir in a
 //! restart, receives and is close. Then commits wait for a short time, and PostgreSQL sends everything and
 //! stops.
 //!
@@ -15,18 +15,12 @@
 //! for more than that: `Event::WalEnded` tells its end. From then on PostgreSQL counts as stopped, and the successor
 //! or the heir can have everything. The stop itself goes on, because no other instance archives these files.
 //!
-//! # PostgreSQL is stopped from outside
-//!
-//! An operator, a package or the shutdown of the machine may stop PostgreSQL without asking the agent. This is a
-//! switchover to the heir that begins with its last step. Its stop joins the one that is under way. If the heir does
-//! not have everything when PostgreSQL has ended, PostgreSQL is started again, as after any switchover that is called
-//! off.
-//!
 //! # Every step ends
 //!
 //! A checkpoint and a stop end by themselves once they run. But another task may be under way, or fail again
 //! and again, so that they cannot begin. So every step has a time limit, after which all is called off.
 
+mod outside;
 mod restart;
 mod switchover;
 
@@ -36,14 +30,14 @@ use super::hindrance::Hindrance;
 use super::interface::{Effect, Note, Observation, Output, Task, Upstream};
 use super::lease::START_PATIENCE;
 use super::postgres::Postgres;
-use crate::ids::{Epoch, InstanceName, Lsn};
+use crate::ids::{InstanceName, Lsn};
 use crate::majority::vote::Reason;
 use crate::message::{HandOver, PlannedChange, Progress, Step};
 use crate::mutant::{self, Mutant};
-use crate::planned::switchover::WAIT;
 use crate::postgres::archive::Archive;
 use crate::postgres::subscriber::{SlowSubscribers, Subscriber, stay_behind};
 use crate::time::Time;
+use outside::OutsideStop;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
@@ -87,7 +81,7 @@ struct Request {
     /// The end of the WAL here, known once PostgreSQL has written its last.
     end: Option<Lsn>,
     /// PostgreSQL was told to stop by another program.
-    is_from_outside: bool,
+    outside: Option<OutsideStop>,
     /// Why it was called off.
     why: String,
 }
@@ -139,7 +133,7 @@ impl Request {
     fn slow_subscribers(&self, seen: &Observation, ends_anyway: bool) -> SlowSubscribers {
         let is_kept = self.wish.change.is_restart()
             || (!seen.subscribers().is_empty() && !stay_behind(seen.subscribers()));
-        let cannot_wait = self.wish.is_forced || self.is_from_outside || ends_anyway;
+        let cannot_wait = self.wish.is_forced || self.outside.is_some() || ends_anyway;
         match (is_kept, cannot_wait) {
             (true, _) => SlowSubscribers::Deferred,
             (false, true) => SlowSubscribers::Ended,
@@ -241,33 +235,10 @@ impl PlannedStop {
             reached: Lsn(0),
             refused: String::new(),
             end: None,
-            is_from_outside: false,
+            outside: None,
             why: String::new(),
             wish,
         });
-    }
-
-    /// Another program has told PostgreSQL to stop. What is under way goes on with its last step. Otherwise `heir`
-    /// is to take over. Returns whether commits have to wait from now on.
-    pub fn join_stop(&mut self, epoch: Epoch, heir: InstanceName, now: Time, out: &mut Output) -> bool {
-        if self.at(Step::Stopping) || mutant::on(Mutant::OutsideStopUnseen) {
-            return false;
-        }
-        if !self.is_under_way() {
-            let wish = HandOver {
-                epoch,
-                change: PlannedChange::Switchover { to: heir.clone() },
-                ticket: now.0,
-                wait: WAIT,
-                is_forced: false,
-            };
-            self.begin(wish, Step::Stopping, now, out);
-        }
-        if let Some(request) = &mut self.request {
-            (request.heir, request.is_from_outside) = (Some(heir), true);
-        }
-        self.enter(Step::Stopping, now, out);
-        true
     }
 
     /// The next task on a running primary.
@@ -285,12 +256,14 @@ impl PlannedStop {
             }
             Step::Stopping => {
                 let why = match request.wish.change {
-                    _ if request.is_from_outside => "another program has told it to stop",
+                    _ if request.outside.is_some() => "another program has told it to stop",
                     PlannedChange::Switchover { .. } => "a switchover was requested",
                     PlannedChange::Restart { .. } => "a restart was requested",
                 };
                 let subscribers = request.slow_subscribers(seen, ends_anyway);
-                Some((Task::StopFor { without: self.cut_off(decisions), subscribers }, why))
+                let mut without = self.cut_off(decisions);
+                without.retain(|name| !request.may_turn_to(name));
+                Some((Task::StopFor { without, subscribers }, why))
             }
             _ => None,
         }
@@ -452,6 +425,7 @@ impl PlannedStop {
             // A checkpoint or a stop ends by itself once it runs.
             Step::Checkpoint if parts.postgres.makes_checkpoint() => (*until + GRACE, wish.wait, ""),
             Step::Stopping if parts.postgres.stops() => return,
+            Step::Stopping if end.is_some() && self.running().is_some_and(Request::has_turns_left) => return,
             Step::Checkpoint | Step::CatchUp => (*until, wish.wait, ""),
             Step::Held if mutant::on(Mutant::HeldForEver) => return,
             Step::Stopping if end.is_some() => (*since + CONFIRM, CONFIRM, ""),

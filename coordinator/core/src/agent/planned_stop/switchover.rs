@@ -66,6 +66,7 @@ impl PlannedStop {
         if self.at(Step::Held) && self.successor_is_near(LAG_TO_STOP, parts) {
             self.enter(Step::Stopping, now, out);
         }
+        self.replace_stalled_successor(parts, now, out);
         match self.successor() {
             Some(to) if self.has_everything() => Next::StepDown(to.clone()),
             _ => next,
