@@ -7,6 +7,7 @@
  *	bound.c			acknowledgements in the mode "bounded"
  *	origin.c		tells an instance from a copy of its data directory
  *	restored.c		a database that was restored from a backup
+ *	start.c			a standby that was started without its agent
  *	commits.c		tells the agent whether clients' commits succeed
  *	agent_wal.c		WAL without content: tests of the disk, and the rest of a file
  *	subscription.c	what an apply worker reports to its publisher
@@ -98,6 +99,10 @@ extern void look_for_origin(void);
 
 extern bool restored;
 extern void look_for_restore(void);
+
+/* ---------- start.c ---------- */
+
+extern void settle_start(void);
 
 /* ---------- commits.c ---------- */
 

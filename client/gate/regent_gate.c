@@ -166,6 +166,7 @@ _PG_init(void)
 
 	look_for_origin();
 	look_for_restore();
+	settle_start();
 	DefineCustomBoolVariable("regent.restored",
 							 "This database was restored from a backup and is in no group: its commits need no lease.",
 							 NULL, &restored, restored, PGC_INTERNAL, 0, NULL, NULL, NULL);

@@ -26,7 +26,7 @@ fn a_copy_of_a_standby_confirms_no_commit() {
         stage.change_mode("sync").await?;
         let writing = stage.start_writing().await?;
         stage.nearest_is_heir().await?;
-        let copy = Copy::of(&stage.cluster, HEIR)?.stream_from(&stage.cluster, HOME)?;
+        let copy = Copy::of(&stage.cluster, HEIR)?.start_as_standby()?;
         stage.says(&format!("a copy of {}", instance(HEIR))).await?;
 
         let (lost, before) = (stage.lost(), stage.before_loss()?);
@@ -69,6 +69,31 @@ fn a_copy_of_the_primarys_machine_gets_no_lease() {
     });
 }
 
+/// It lacks the command line of the agent, as a copy does.
+#[test]
+fn a_standby_that_is_started_by_hand_is_no_copy() {
+    play(async |stage| {
+        let (data, log) =
+            (stage.cluster.data_dir(HEIR), stage.cluster.run_dir().region(HEIR).join("by-hand.log"));
+        let name = instance(HEIR);
+        // Only a start by the agent puts the life on the command line.
+        stage.carried_out(&["restart", &name, "--yes"]).await?;
+        stage.regent_ends(0, &["pause", GROUP])?;
+        stage.cluster.run_of_postgres("pg_ctl", &["stop", "-m", "fast", "-D", text(&data)])?;
+        let stopped = as_superuser(&stage.cluster, HOME, "select now()")?;
+        stage.cluster.run_of_postgres("pg_ctl", &["start", "-D", text(&data), "-l", text(&log)])?;
+        stage.regent_ends(0, &["resume", GROUP])?;
+        let query = format!(
+            "select count(*) from pg_stat_replication where application_name like '{name}:%' and backend_start > '{stopped}'"
+        );
+        let streams = || as_superuser(&stage.cluster, HOME, &query).ok().filter(|count| count == "1");
+        stage.seen("it streams as the instance", streams).await?;
+        stage.is_well("it is taken for no copy").await?;
+        // Other tests find the standby as the agent starts it.
+        stage.carried_out(&["restart", &name, "--yes"]).await.map(drop)
+    });
+}
+
 /// A copy of an instance. What it runs ends with it.
 struct Copy {
     of: usize,
@@ -97,15 +122,10 @@ impl Copy {
         self.dir.join("postgres")
     }
 
-    /// Starts it as a standby of that region.
-    fn stream_from(self, cluster: &Cluster, region: usize) -> anyhow::Result<Copy> {
+    /// Starts it with the upstream and the name that its files have.
+    fn start_as_standby(self) -> anyhow::Result<Copy> {
         fs::write(self.data().join("standby.signal"), "")?;
-        let (socket, port) = (cluster.run_dir().region(region), cluster.postgres(region).port());
-        let options = format!(
-            "-c listen_addresses= -c unix_socket_directories={} -c 'primary_conninfo=host={} port={port} user=postgres'",
-            self.dir.display(),
-            socket.display(),
-        );
+        let options = format!("-c listen_addresses= -c unix_socket_directories={}", self.dir.display());
         let (data, log) = (self.data(), self.dir.join("postgres.log"));
         let start = ["start", "-w", "-D", text(&data), "-l", text(&log), "-o", &options];
         self.run("pg_ctl", &start)?;

@@ -14,6 +14,8 @@ mod by_command;
 mod certificates;
 #[path = "postgres/closed_archive.rs"]
 mod closed_archive;
+#[path = "postgres/copies.rs"]
+mod copies;
 #[path = "postgres/elsewhere.rs"]
 mod elsewhere;
 #[path = "../../tests/fake/mod.rs"]

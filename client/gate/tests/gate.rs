@@ -49,6 +49,8 @@ mod restored;
 mod second_look;
 #[path = "gate/standbys.rs"]
 mod standbys;
+#[path = "gate/start.rs"]
+mod start;
 #[path = "gate/subscription.rs"]
 mod subscription;
 
@@ -172,6 +174,10 @@ fn template() -> &'static Path {
         ]));
         data
     })
+}
+
+async fn shown(server: &Server, name: &str) -> String {
+    server.connect().await.query_one("SELECT current_setting($1)", &[&name]).await.unwrap().get(0)
 }
 
 /// Leaves the note in a data directory that a start by an agent would leave.

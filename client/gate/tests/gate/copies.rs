@@ -50,10 +50,6 @@ async fn refusal(server: &Server) -> Option<String> {
     Some(error.as_db_error().unwrap().hint().unwrap().to_owned())
 }
 
-async fn shown(server: &Server, name: &str) -> String {
-    server.connect().await.query_one("SELECT current_setting($1)", &[&name]).await.unwrap().get(0)
-}
-
 #[tokio::test]
 async fn a_copy_beside_its_instance_touches_nothing_of_it() {
     let (instance, file) = instance().await;

@@ -203,6 +203,16 @@ impl Monitor {
         self.facts().pending_restart = (of, parameters);
     }
 
+    /// Notes a stop that another program has begun. Nothing takes such a stop back.
+    pub async fn look_for_stop(&self, server: &Server) {
+        let pid = server.postmaster_pid();
+        if server.is_told_to_stop().await {
+            self.facts().stops = pid;
+        } else {
+            self.facts().stops.take_if(|stopped| Some(*stopped) != pid);
+        }
+    }
+
     pub fn set_shared_parameters(&self, shared: SharedParameters) {
         self.facts().shared = Some(shared);
     }
@@ -278,11 +288,11 @@ async fn watch_starts(server: Arc<Server>, monitor: Arc<Monitor>) {
         tokio::time::sleep(START_INTERVAL).await;
         if let Some(pid) = server.notice_start().await {
             tracing::warn!(pid, "PostgreSQL was started without the agent, which supervises it from now on");
+            // It lacks the life in the name under which it streams, so it has to be told its upstream again.
+            monitor.set_upstream(None);
             monitor.request();
         }
-        let pid = server.postmaster_pid();
-        let stops = if server.is_told_to_stop().await { pid } else { None };
-        monitor.facts().stops = stops;
+        monitor.look_for_stop(&server).await;
     }
 }
 
@@ -433,17 +443,17 @@ impl Observer {
                 observed.behind = self.nearness.percent();
                 Some(observed)
             }
-            (Some(_), _) => self.unanswered(seen.trouble).await,
+            (Some(_), _) => self.unanswered(seen.trouble, facts.stops == seen.pid).await,
         };
         self.last = observed.clone().or(self.last.take());
         observed
     }
 
     /// The server runs and does not answer: the last observation counts, with the trouble added.
-    async fn unanswered(&self, trouble: Option<String>) -> Option<Observation> {
+    async fn unanswered(&self, trouble: Option<String>, was_told_to_stop: bool) -> Option<Observation> {
         let last = self.last.clone().filter(|last| last.role.runs())?;
         let trouble = trouble.unwrap_or_default();
-        let stops = last.role == Role::Primary && self.server.is_told_to_stop().await;
+        let stops = last.role == Role::Primary && (was_told_to_stop || self.server.is_told_to_stop().await);
         Some(Observation { stops, streaming: false, standbys: BTreeMap::new(), trouble, ..last })
     }
 

@@ -85,7 +85,7 @@ fn read_into(
 
 /// Whether an included file is one of the agent's.
 pub(crate) fn is_own(included: &str) -> bool {
-    Path::new(included).file_name().is_some_and(|name| FILES.iter().any(|own| name == *own))
+    FILES.iter().any(|own| Path::new(included).ends_with(own))
 }
 
 /// The files that `include_dir` reads, in PostgreSQL's order.

@@ -3,7 +3,7 @@
 //! The agent has up to four files in the data directory. `postgresql.conf` includes them, with one line each
 //! at its end:
 //! - `regent.conf` changes only with the agent's settings, and with the operator's files (`refresh`).
-//! - `regent.upstream.conf` has the upstream.
+//! - `regent.upstream.conf` has the upstream. It may include a file in `pg_wal`, see `life`.
 //! - `regent.synchronous.conf` has the standbys that commits wait for.
 //! - `regent.slots.conf`, from version 17 on, has the slots that no logical subscriber may get ahead of.
 //!
@@ -30,6 +30,8 @@ use crate::postgres::union::LINK_USER;
 pub(crate) const FIXED_FILE: &str = "regent.conf";
 /// Holds the upstream.
 pub(crate) const UPSTREAM_FILE: &str = "regent.upstream.conf";
+/// Holds the same with the life of the instance, for one run of a server. The gate knows this name too.
+pub(crate) const STREAM_FILE: &str = "pg_wal/regent.stream.conf";
 /// Holds the standbys that commits wait for.
 pub(crate) const SYNCHRONOUS_FILE: &str = "regent.synchronous.conf";
 /// Holds the slots that no logical subscriber may get ahead of.
@@ -40,7 +42,7 @@ pub(crate) const SLOTS_FILE: &str = "regent.slots.conf";
 pub(crate) const PASSWORD_FILE: &str = "regent.password";
 
 /// All configuration files of the agent.
-pub(crate) const FILES: [&str; 4] = [FIXED_FILE, UPSTREAM_FILE, SYNCHRONOUS_FILE, SLOTS_FILE];
+pub(crate) const FILES: [&str; 5] = [FIXED_FILE, UPSTREAM_FILE, STREAM_FILE, SYNCHRONOUS_FILE, SLOTS_FILE];
 /// Those that are only there when they are needed.
 pub(crate) const OPTIONAL_FILES: [&str; 3] = [UPSTREAM_FILE, SYNCHRONOUS_FILE, SLOTS_FILE];
 

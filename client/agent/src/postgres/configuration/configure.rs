@@ -158,7 +158,7 @@ impl Server {
     /// The same for a connection string.
     pub(crate) async fn write_conninfo(&self, conninfo: &str) -> Result<(), PostgresError> {
         self.write_password().await?;
-        self.write_config(config::UPSTREAM_FILE, config::upstream_by(&self.settings, conninfo)).await
+        self.write_upstream_files(conninfo).await
     }
 
     /// Writes the password that the upstream accepts. PostgreSQL reads it whenever it connects.

@@ -6,6 +6,7 @@ pub(super) mod config;
 pub(super) mod configure;
 pub(super) mod defaults;
 pub(super) mod inherit;
+mod life;
 pub(super) mod names;
 mod overruled;
 pub(super) mod own;

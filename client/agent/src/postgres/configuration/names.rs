@@ -1,8 +1,8 @@
 //! The names under which the instances of a group stream from each other.
 //!
 //! A copy of an instance has its files, and so the name in them. So the name also has the life of the instance, which
-//! no copy has. PostgreSQL gets it on its command line, as `cluster_name`, and streams under it by itself. It is in no
-//! file, except while a server runs that was started without it.
+//! no copy has. PostgreSQL gets it on its command line, as `cluster_name`, and streams under it by itself. `life`
+//! keeps it out of the files of a copy.
 //!
 //! Agents of earlier releases know only the plain name. The log has no lives as long as a group has one of them.
 //! Rule "A copy is not the instance" in `docs/protocol.md`.

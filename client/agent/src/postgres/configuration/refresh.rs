@@ -155,10 +155,14 @@ fn pending_restart(settings: &Settings, postmaster: i32) -> Result<Vec<String>, 
     }
     if dir.join("standby.signal").exists() {
         let restores = settings.filed(dir)?.remove(RESTORE).filter(|command| !command.is_empty());
-        if restores.is_some() == given.value(RESTORE).is_empty() {
+        let is_given = !given.value(RESTORE).is_empty();
+        if restores.is_some() != is_given {
             pending.push(RESTORE.to_owned());
-        } else if let Some(command) = restores {
-            files::write_if_different(&dir.join(ARCHIVE_FILE), &restore::script(&command), settings.run_as)?;
+        }
+        // A command that was removed stays in use until the restart.
+        if restores.is_some() || !is_given {
+            let script = restore::script(&restores.unwrap_or_default());
+            files::write_if_different(&dir.join(ARCHIVE_FILE), &script, settings.run_as)?;
         }
     }
     Ok(pending)

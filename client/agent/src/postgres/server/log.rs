@@ -50,7 +50,9 @@ fn without_passwords(text: &str) -> String {
 /// Without the lines about files of the agent that need not exist: PostgreSQL names each of them whenever it
 /// reads its configuration.
 pub(crate) fn without_missing_files(text: &str) -> String {
-    let optional = |line: &str| config::OPTIONAL_FILES.iter().any(|file| line.contains(file));
+    let optional = |line: &str| {
+        config::OPTIONAL_FILES.iter().chain([&config::STREAM_FILE]).any(|file| line.contains(file))
+    };
     text.lines().filter(|line| !optional(line)).collect::<Vec<_>>().join("\n")
 }
 

@@ -107,7 +107,14 @@ impl Server {
         ports_are_free(&self.settings)?;
         self.settle_failover_slots();
         self.prepare(role, &cluster).await?;
-        self.launch(self.given(role, &cluster).await?).await
+        let pid = self.launch(self.given(role, &cluster).await?).await?;
+        if let Err(error) = self.remove_life_from_options().await {
+            let error = crate::with_causes(&error);
+            tracing::warn!(
+                "start a copy of this disk with `pg_ctl start`, not with `pg_ctl restart`: {error}"
+            );
+        }
+        Ok(pid)
     }
 
     /// Starts a prepared server with these parameters on its command line. Returns its process id when it

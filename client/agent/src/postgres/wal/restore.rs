@@ -11,6 +11,9 @@
 //! The archive is closed up to a time, which is the modification time of a file. So a standby without an agent
 //! can use its archive again after a minute.
 //!
+//! A standby that is started by hand lacks the script on its command line. Its gate then has PostgreSQL call the
+//! script with the operator's command as a fourth argument, so every standby has the script.
+//!
 //! PostgreSQL ends its recovery if the script dies by a signal or returns more than 125. So the agent ends only
 //! the processes below the script, and the script returns 1 for them.
 
@@ -70,13 +73,11 @@ impl Server {
     pub(crate) async fn archive(&self) -> Result<(String, String), PostgresError> {
         let own = self.settings.own.clone().unwrap_or_default();
         let command = self.configured(&own, RESTORE).await?;
-        if command.is_empty() {
-            return Ok((RESTORE.to_owned(), command));
-        }
         let (path, owner) = (self.data_dir().join(ARCHIVE_FILE), self.settings.run_as);
         let script = script(&command);
         files::off_thread(move || files::write_if_different(&path, &script, owner)).await?;
-        Ok((RESTORE.to_owned(), format!("sh {ARCHIVE_FILE} %f %p %r")))
+        let call = if command.is_empty() { command } else { format!("sh {ARCHIVE_FILE} %f %p %r") };
+        Ok((RESTORE.to_owned(), call))
     }
 
     /// Keeps a standby from its archive for a minute. It replays the WAL that it has, and streams.
@@ -345,7 +346,7 @@ pub(crate) fn script(command: &str) -> String {
          case $1 in *.history) test ! -d pg_wal/{HELD} || exit 1;; esac\n\
          {{ echo \"$$ $1\" > pg_wal/{ASKED}; }} 2> /dev/null\n\
          case $1 in *.history) ;; *) ! is_closed || exit 1;; esac\n\
-         (\n{}\nexit $?\n)\n\
+         (\ntest $# -lt 4 || {{ eval \"$4\"; exit $?; }}\n{}\nexit $?\n)\n\
          status=$?\n\
          # The agent has ended the command. PostgreSQL would take a signal for a reason to end as well.\n\
          test $status -le 125 || ! is_closed || exit 1\n\
@@ -412,6 +413,21 @@ mod tests {
         assert_eq!(started_by(12, Some(10), &all), [13, 14, 15, 16]);
         assert_eq!(started_by(12, None, &all), [13, 14, 16]);
         assert!(started_by(99, None, &all).is_empty());
+    }
+
+    #[test]
+    fn a_command_from_the_gate_replaces_that_of_the_script_and_obeys_a_closed_archive() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("pg_wal")).unwrap();
+        fs::write(dir.path().join(ARCHIVE_FILE), script("exit 2")).unwrap();
+        let code = |given: &[&str]| {
+            let mut shell = std::process::Command::new("sh");
+            shell.args([ARCHIVE_FILE, "file", "path", "point"]).args(given).current_dir(dir.path());
+            shell.status().unwrap().code()
+        };
+        assert_eq!((code(&[]), code(&["true"]), code(&["exit 3"])), (Some(2), Some(0), Some(3)));
+        put_mark(&dir.path().join("pg_wal").join(PROMOTES), SystemTime::now() + PROMOTION, None).unwrap();
+        assert_eq!(code(&["true"]), Some(1));
     }
 
     /// As when the agent has called the script. The shell has a session of its own, so a failure harms nothing else.
