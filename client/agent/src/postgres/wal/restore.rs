@@ -420,14 +420,17 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("pg_wal")).unwrap();
         fs::write(dir.path().join(ARCHIVE_FILE), script("exit 2")).unwrap();
-        let code = |given: &[&str]| {
+        for (given, is_closed, expected) in
+            [(None, false, 2), (Some("true"), false, 0), (Some("exit 3"), false, 3), (Some("true"), true, 1)]
+        {
+            if is_closed {
+                put_mark(&dir.path().join("pg_wal").join(PROMOTES), SystemTime::now() + PROMOTION, None)
+                    .unwrap();
+            }
             let mut shell = std::process::Command::new("sh");
             shell.args([ARCHIVE_FILE, "file", "path", "point"]).args(given).current_dir(dir.path());
-            shell.status().unwrap().code()
-        };
-        assert_eq!((code(&[]), code(&["true"]), code(&["exit 3"])), (Some(2), Some(0), Some(3)));
-        put_mark(&dir.path().join("pg_wal").join(PROMOTES), SystemTime::now() + PROMOTION, None).unwrap();
-        assert_eq!(code(&["true"]), Some(1));
+            assert_eq!(shell.status().unwrap().code(), Some(expected), "{given:?} {is_closed}");
+        }
     }
 
     /// As when the agent has called the script. The shell has a session of its own, so a failure harms nothing else.
