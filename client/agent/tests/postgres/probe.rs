@@ -74,6 +74,29 @@ async fn a_stopped_postmaster_does_not_answer_nor_do_stopped_backends() {
     assert!(matches!(gone, Answer::Failed(_)), "{gone:?}");
 }
 
+/// Clients that connect again are served, so their commits would hide that every earlier process hangs.
+#[tokio::test(flavor = "multi_thread")]
+async fn backends_that_are_stopped_during_a_test_commit_do_not_answer() {
+    const SLOW: &str = "create function public.pg_logical_emit_message(boolean, text, text) returns void
+      language sql as 'select pg_sleep(1000)';
+    alter role postgres set search_path = public, pg_catalog";
+    let bench = Bench::new();
+    let server = bench.primary("a").await;
+    sql(&server, SLOW).await;
+    let mut kept = ProbeSessions::default();
+    server.keep_session(&mut kept).await;
+    let deadline = Instant::now() + PATIENCE;
+    while server.answers(&mut kept).await != Answer::Answered {
+        assert!(Instant::now() < deadline, "it never answers");
+    }
+    let mut backends = processes_below(&server.settings().data_dir);
+    backends.retain(|pid| Some(*pid) != server.postmaster_pid());
+    signal(&backends, Signal::SIGSTOP);
+    let early = tokio::time::timeout(A_WHILE, server.answers(&mut kept)).await;
+    signal(&backends, Signal::SIGCONT);
+    assert!(early.is_err(), "{early:?}");
+}
+
 /// Refuses test commits with the SQLSTATE of a shut gate, and at the same moment.
 const SHUT: &str = "create table tests (x int);
 create function refuse() returns trigger language plpgsql as

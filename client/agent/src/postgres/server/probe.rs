@@ -117,15 +117,18 @@ impl Server {
     /// Begins a test commit over the open session, unless one is running. Asks that session and a new
     /// connection for an answer, and waits until the server answers.
     pub async fn answers(&self, kept: &mut ProbeSessions) -> Answer {
-        let open = kept.open.take();
-        // A session that is busy with a commit is not asked: the commit is its answer.
+        // A session that is busy with a commit cannot be asked, and may wait for the disk. The newest one stands in for it.
+        let (open, newest) = (kept.open.take(), kept.next.take());
+        let idle = if kept.committing.is_some() { newest } else { open };
         let answered = async {
-            let session = open?;
+            let session = idle?;
             session.unless_ended("an answer", ANSWER).await?.ok().map(|()| session)
         };
         let (mut session, connected) = tokio::join!(answered, self.connects(&mut kept.connecting));
+        if kept.committing.is_some() {
+            session = None;
+        }
         let can_commit = session.is_some() || kept.committing.is_some();
-        kept.next = None;
         let answer = match connected {
             // A limit for idle sessions may end each one before the next probe.
             Connected::Session(new) if !can_commit => {
