@@ -110,6 +110,8 @@ pub struct Postgres {
     pub locks_out: bool,
     /// It refuses its agent's test commits, and serves its clients.
     pub denies_tests: bool,
+    /// It accepts no new session, which a checkpoint needs, and goes on with the open ones. A smart stop begins like that.
+    pub refuses_checkpoints: bool,
     /// What its disk does with a new file.
     pub files: Filed,
     /// What its agent reports of its setup. None while nothing in it is unusual.
@@ -159,6 +161,7 @@ impl Postgres {
             disk_stuck: false,
             locks_out: false,
             denies_tests: false,
+            refuses_checkpoints: false,
             files: Filed::Written,
             setup: None,
             deaf: false,
@@ -371,6 +374,9 @@ impl Postgres {
                 self.following = upstream;
                 self.streaming = false; // from now on it receives from another upstream, or from none
                 self.shipped = None;
+            }
+            Task::Checkpoint { .. } if self.refuses_checkpoints => {
+                return Err("the database system is shutting down".to_owned());
             }
             Task::Checkpoint { .. } => self.lsn += 100, // the checkpoint's own record
             // A process that waits for its disk does not die.

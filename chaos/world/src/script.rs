@@ -147,6 +147,9 @@ impl World {
             ["postgres", who, verb @ ("refuses" | "accepts"), "tests"] => {
                 self.script_postgres(who, |postgres| postgres.denies_tests = verb == "refuses");
             }
+            ["postgres", who, "refuses", "checkpoints"] => {
+                self.script_postgres(who, |postgres| postgres.refuses_checkpoints = true);
+            }
             ["postgres", who, "commits", "in", time] => {
                 self.script_postgres(who, |postgres| postgres.commit_takes = span(time));
             }

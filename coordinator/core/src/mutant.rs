@@ -126,6 +126,7 @@ mutants! {
     HandsOverLate: "A primary hands over only when its PostgreSQL has ended, although its last WAL was written long before.",
     OutsideStopUnseen: "A primary whose PostgreSQL is stopped by another program hands over only when PostgreSQL has ended.",
     StalledHeirAwaited: "A primary that another program stops waits for a stalled heir, although another standby has everything.",
+    ShutdownNeedsCheckpoint: "A primary whose machine shuts down hands nothing over if PostgreSQL refuses a checkpoint.",
     StepWithoutEnd: "A switchover waits forever for a step that cannot begin.",
     HeldForEver: "A switchover holds commits forever when the successor falls behind.",
     ArchiveHoldsCommits: "A switchover makes commits wait for a WAL archive that is slow or fails.",

@@ -211,10 +211,6 @@ impl Runner {
             Err(occupied) => Err(occupied),
         };
         self.monitor.set_warning(About::Promotion, String::new());
-        if result.is_err() && matches!(task, Task::Checkpoint { .. }) {
-            // A server that was just told to stop refuses the checkpoint. The core joins that stop if it knows of it.
-            self.monitor.look_for_stop(&self.server).await;
-        }
         // The core must not decide on an observation that is older than the end of the task.
         self.monitor.refresh().await;
         let _ = self.events.send(Event::Done(task, result)).await; // this fails only when the agent has ended

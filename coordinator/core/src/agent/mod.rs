@@ -321,7 +321,9 @@ impl Agent {
         }
         let seen = self.postgres.seen();
         match (task, result) {
-            (Task::Checkpoint { .. }, result) => self.planned_stop.checkpointed(result, seen, now, out),
+            (Task::Checkpoint { .. }, result) => {
+                self.planned_stop.checkpointed(result, seen, self.departure.is_shutdown(), now, out);
+            }
             (Task::StopFor { .. }, result) if self.planned_stop.is_under_way() => {
                 self.planned_stop.stopped(result, seen, now, out);
             }

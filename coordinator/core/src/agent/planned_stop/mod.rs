@@ -321,21 +321,25 @@ impl PlannedStop {
         }
     }
 
-    /// The checkpoint has ended.
+    /// The checkpoint has ended. It only makes the stop short, so a PostgreSQL that `ends_anyway` hands over without it.
+    /// The proof that the successor has all WAL does not rest on it.
     pub fn checkpointed(
         &mut self,
         result: Result<(), String>,
         seen: &Observation,
+        ends_anyway: bool,
         now: Time,
         out: &mut Output,
     ) {
         let Some(request) = self.request.as_mut().filter(|request| request.step == Step::Checkpoint) else {
             return;
         };
-        if let Err(why) = result {
+        if let Err(why) = &result
+            && (!ends_anyway || mutant::on(Mutant::ShutdownNeedsCheckpoint))
+        {
             return self.call_off(format!("the checkpoint before the stop failed: {why}"), out);
         }
-        let long = now >= request.since + LONG_CHECKPOINT;
+        let long = result.is_ok() && now >= request.since + LONG_CHECKPOINT;
         request.since = now;
         if !long {
             request.step = Step::CatchUp;
