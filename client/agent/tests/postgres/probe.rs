@@ -97,6 +97,45 @@ async fn backends_that_are_stopped_during_a_test_commit_do_not_answer() {
     assert!(early.is_err(), "{early:?}");
 }
 
+/// The stopped postmaster holds the new connection of a probe up, so that this connection is younger than the fault.
+#[tokio::test(flavor = "multi_thread")]
+async fn backends_that_are_stopped_during_a_probe_do_not_answer() {
+    let bench = Bench::new();
+    let server = bench.primary("a").await;
+    let mut kept = ProbeSessions::default();
+    server.keep_session(&mut kept).await;
+    becomes_well(&server, &mut kept).await;
+    let postmaster = server.postmaster_pid().unwrap();
+    signal(&[postmaster], Signal::SIGSTOP);
+    let mut answer = std::pin::pin!(server.answers(&mut kept));
+    let before = tokio::time::timeout(A_WHILE, &mut answer).await;
+    let mut backends = processes_below(&server.settings().data_dir);
+    backends.retain(|pid| *pid != postmaster);
+    signal(&backends, Signal::SIGSTOP);
+    signal(&[postmaster], Signal::SIGCONT);
+    let after = tokio::time::timeout(A_WHILE, &mut answer).await;
+    signal(&backends, Signal::SIGCONT);
+    assert!(before.is_err() && after.is_err(), "{before:?}, then {after:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_is_well_although_the_sessions_of_its_agent_are_stopped() {
+    let bench = Bench::new();
+    let server = bench.primary("a").await;
+    let mut kept = ProbeSessions::default();
+    server.keep_session(&mut kept).await;
+    becomes_well(&server, &mut kept).await;
+    let mut sessions = processes_below(&server.settings().data_dir);
+    sessions.retain(|pid| {
+        std::fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|title| title.contains("[local]"))
+    });
+    assert!(!sessions.is_empty());
+    signal(&sessions, Signal::SIGSTOP);
+    let well = tokio::time::timeout(PATIENCE, becomes_well(&server, &mut kept)).await;
+    signal(&sessions, Signal::SIGCONT);
+    assert!(well.is_ok());
+}
+
 /// Refuses test commits with the SQLSTATE of a shut gate, and at the same moment.
 const SHUT: &str = "create table tests (x int);
 create function refuse() returns trigger language plpgsql as

@@ -27,7 +27,7 @@ use tokio_postgres::{Client, Error};
 
 use super::error::PostgresError;
 use super::files::off_thread;
-use super::{Server, Settings, login, session};
+use super::{Server, Settings, login, process, session};
 use regent_gate::boottime_ns;
 
 /// An empty query: it needs no disk, no lock and no time.
@@ -114,19 +114,29 @@ impl Server {
         }
     }
 
-    /// Begins a test commit over the open session, unless one is running. Asks that session and a new
-    /// connection for an answer, and waits until the server answers.
+    /// Begins a test commit over the open session, unless one is running. Asks a new connection and an
+    /// older session for an answer, and waits until the server answers.
     pub async fn answers(&self, kept: &mut ProbeSessions) -> Answer {
         // A session that is busy with a commit cannot be asked, and may wait for the disk. The newest one stands in for it.
         let (open, newest) = (kept.open.take(), kept.next.take());
         let idle = if kept.committing.is_some() { newest } else { open };
+        // The older session is asked last. Otherwise all processes could stop between its answer and the new connection,
+        // and that connection would hide them from then on.
+        let connected = self.connects(&mut kept.connecting).await;
         let answered = async {
             let session = idle?;
             session.unless_ended("an answer", ANSWER).await?.ok().map(|()| session)
         };
-        let (mut session, connected) = tokio::join!(answered, self.connects(&mut kept.connecting));
+        let mut session = tokio::select! {
+            session = answered => session,
+            // The session of the test commit may be stopped as well. The new connection replaces both.
+            () = self.until_partly_stopped(), if matches!(connected, Connected::Session(_)) => {
+                kept.committing = None;
+                None
+            }
+        };
         if kept.committing.is_some() {
-            session = None;
+            kept.next = session.take();
         }
         let can_commit = session.is_some() || kept.committing.is_some();
         let answer = match connected {
@@ -193,6 +203,17 @@ impl Server {
             }
         };
         Some((began, probe))
+    }
+
+    /// A session that a debugger holds says nothing about a server whose own processes go on.
+    async fn until_partly_stopped(&self) {
+        loop {
+            tokio::time::sleep(WAITS).await;
+            let data_dir = self.data_dir().to_owned();
+            if off_thread(move || Ok(process::is_partly_stopped(&data_dir))).await.unwrap_or(false) {
+                return;
+            }
+        }
     }
 
     /// Makes a new connection, or goes on with the one that is being made. It counts as refused if only new sessions

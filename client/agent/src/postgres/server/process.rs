@@ -155,6 +155,19 @@ pub(crate) fn startup(data_dir: &Path) -> Option<(String, Duration)> {
     })
 }
 
+/// Whether some processes of the server are stopped, as by a debugger, while the one for checkpoints is not.
+pub(crate) fn is_partly_stopped(data_dir: &Path) -> bool {
+    let (mut is_any_stopped, mut checkpointer_runs) = (false, false);
+    for (pid, _) in processes_in(data_dir) {
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+        let is_stopped = stat.rsplit_once(") ").is_some_and(|(_, state)| state.starts_with(['T', 't']));
+        let title = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        is_any_stopped |= is_stopped;
+        checkpointer_runs |= !is_stopped && title.trim_end_matches(['\0', ' ']).ends_with(": checkpointer");
+    }
+    is_any_stopped && checkpointer_runs
+}
+
 /// What the process does, according to its title, if it is the one that replays WAL.
 fn replays(pid: i32) -> Option<String> {
     let title = fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
