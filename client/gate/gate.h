@@ -147,6 +147,7 @@ extern Counters *counters;
 extern bool is_agent(void);
 extern void wait_instead_of_postgres(void);
 extern void wait_no_longer(void);
+extern bool ends_behind_closed_gate(void);
 extern void require_lease(const char *what);
 extern void require_lease_to_acknowledge(const char *what, XLogRecPtr end);
 

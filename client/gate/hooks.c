@@ -1,12 +1,13 @@
 /*
  * hooks.c - the hooks that call the gate: at the events of a transaction, at
- * COMMIT PREPARED, and at the end of a read.
+ * COMMIT PREPARED, at the end of a read, and at the end of a session.
  */
 #include "postgres.h"
 
 #include "access/parallel.h"
 #include "access/xact.h"
 #include "access/xlog.h"
+#include "catalog/objectaccess.h"
 #include "executor/executor.h"
 #include "executor/instrument.h"
 #include "miscadmin.h"
@@ -18,6 +19,7 @@ bool		gate_reads = false;
 
 static ExecutorRun_hook_type prev_ExecutorRun = NULL;
 static ProcessUtility_hook_type prev_ProcessUtility = NULL;
+static object_access_hook_type prev_object_access = NULL;
 
 /*
  * A commit is gated if its process may tell others about it.  That is true for
@@ -211,9 +213,21 @@ gate_ExecutorRun(QueryDesc *queryDesc, ScanDirection direction, uint64 count
 		require_lease("read");
 }
 
+/* Thousands of temporary tables take seconds, and the commit would be refused afterwards. */
+static void
+gate_object_access(ObjectAccessType access, Oid classId, Oid objectId, int subId, void *arg)
+{
+	if (access == OAT_DROP && commits_are_gated() && ends_behind_closed_gate())
+		require_lease("removal of temporary tables");
+	if (prev_object_access)
+		prev_object_access(access, classId, objectId, subId, arg);
+}
+
 void
 look_hooks(void)
 {
+	prev_object_access = object_access_hook;
+	object_access_hook = gate_object_access;
 	prev_ExecutorRun = ExecutorRun_hook;
 	ExecutorRun_hook = gate_ExecutorRun;
 	prev_ProcessUtility = ProcessUtility_hook;

@@ -9,6 +9,7 @@
 #include "access/xact.h"
 #include "miscadmin.h"
 #include "pgstat.h"
+#include "storage/ipc.h"
 #include "storage/latch.h"
 #include "storage/pmsignal.h"
 #include "tcop/dest.h"
@@ -142,6 +143,17 @@ errdetail_no_lease(bool confirmed)
 }
 
 /*
+ * A session that ends removes its temporary tables, in a transaction.  The agent
+ * closes the gate before it stops PostgreSQL, so that transaction would only hold
+ * up the stop.  Autovacuum removes the tables later, as after a crash.
+ */
+bool
+ends_behind_closed_gate(void)
+{
+	return proc_exit_inprogress && !lease_is_open() && lease_deadline() == 0;
+}
+
+/*
  * Returns true as soon as there is a lease and everything up to `end` is
  * confirmed, and false if that takes longer than regent.commit_wait.
  *
@@ -166,6 +178,8 @@ wait_for_lease(const char *what, bool durable, XLogRecPtr end, bool *confirmed)
 	*confirmed = !durable || is_confirmed(end);
 	if (*confirmed && lease_is_open())
 		return true;
+	if (!durable && ends_behind_closed_gate())
+		return false;
 
 	pg_atomic_fetch_add_u64(&counters->waits, 1);
 	count_for_agent(COUNTED_WAITS);

@@ -48,6 +48,26 @@ async fn a_lease_that_comes_back_in_time_lets_the_commit_through() {
     assert_eq!(counters(&watcher).await, counted(1, 0, 0));
 }
 
+/// A stop of PostgreSQL waits for all sessions.
+#[tokio::test]
+async fn a_session_that_ends_behind_a_closed_gate_leaves_its_temporary_tables() {
+    let server = Server::start_with(Build::Real, "regent.commit_wait = 600s\nautovacuum = off").await;
+    let (watcher, lease) = (server.connect().await, server.lease());
+    for (is_closed, left) in [(false, 0), (true, 1)] {
+        lease.open_until(1, until(LONG));
+        let client = server.connect().await;
+        sql(&client, "CREATE TEMP TABLE tmp (v int)").await.unwrap();
+        let sessions = format!("SELECT count(*) FROM pg_stat_activity WHERE pid = {}", pid(&client).await);
+        if is_closed {
+            lease.close();
+        }
+        drop(client);
+        eventually("the session has ended", async || number(&watcher, &sessions).await == 0).await;
+        assert_eq!(number(&watcher, "SELECT count(*) FROM pg_class WHERE relname = 'tmp'").await, left);
+        assert_eq!(server.log().contains("removal of temporary tables refused"), is_closed);
+    }
+}
+
 #[tokio::test]
 async fn every_kind_of_write_is_gated() {
     let server = Server::start_with(Build::Real, "regent.commit_wait = 20ms").await;
