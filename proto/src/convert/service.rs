@@ -10,10 +10,19 @@ const MAX_ENTRIES: usize = 1_000;
 
 /// Whether a report can have all of it. A part would seem to differ from what other instances report.
 pub(super) fn fits(service: &Service) -> bool {
-    let Service { parameters, libraries, extensions, tls: _, missorted, missing_locales } = service;
-    let lengths =
-        [parameters.len(), libraries.len(), extensions.len(), missorted.len(), missing_locales.len()];
-    lengths.iter().all(|length| *length <= MAX_ENTRIES)
+    let Service {
+        parameters,
+        libraries,
+        extensions,
+        tls: _,
+        missorted,
+        missing_locales,
+        missing_libraries,
+        at_limit,
+    } = service;
+    let lists = [libraries, extensions, missing_locales, missing_libraries, at_limit];
+    let mut lengths = lists.iter().map(|list| list.len()).chain([parameters.len(), missorted.len()]);
+    lengths.all(|length| length <= MAX_ENTRIES)
 }
 
 impl From<Service> for v1::Service {
@@ -35,6 +44,8 @@ impl From<Service> for v1::Service {
                 .map(|(name, version)| (fitting(name), fitting(version)))
                 .collect(),
             missing_locales: service.missing_locales.into_iter().map(fitting).collect(),
+            missing_libraries: service.missing_libraries.into_iter().map(fitting).collect(),
+            at_limit: service.at_limit.into_iter().map(fitting).collect(),
         }
     }
 }
@@ -62,6 +73,8 @@ impl TryFrom<v1::Service> for Service {
             tls,
             missorted: missorted.collect::<Result<_, ConvertError>>()?,
             missing_locales: texts("service.missing_locales", service.missing_locales, MAX_ENTRIES)?,
+            missing_libraries: texts("service.missing_libraries", service.missing_libraries, MAX_ENTRIES)?,
+            at_limit: texts("service.at_limit", service.at_limit, MAX_ENTRIES)?,
         })
     }
 }

@@ -289,15 +289,30 @@ fn service() -> impl Strategy<Value = Service> {
         tls,
         btree_map(".{0,20}", ".{0,9}", 0..2),
         names(),
+        names(),
+        names(),
     );
-    parts.prop_map(|(parameters, libraries, extensions, tls, missorted, missing_locales)| Service {
-        parameters,
-        libraries,
-        extensions,
-        tls,
-        missorted,
-        missing_locales,
-    })
+    parts.prop_map(
+        |(
+            parameters,
+            libraries,
+            extensions,
+            tls,
+            missorted,
+            missing_locales,
+            missing_libraries,
+            at_limit,
+        )| Service {
+            parameters,
+            libraries,
+            extensions,
+            tls,
+            missorted,
+            missing_locales,
+            missing_libraries,
+            at_limit,
+        },
+    )
 }
 
 fn shared_parameters() -> impl Strategy<Value = SharedParameters> {

@@ -213,9 +213,11 @@ impl Settings {
         if self.parameter("dynamic_library_path").is_some() {
             return None;
         }
-        let library = Path::new(name.strip_prefix("$libdir/").unwrap_or(name));
-        let file =
-            if library.is_absolute() { library.to_owned() } else { self.library_dir.as_ref()?.join(library) };
+        let file = match name.strip_prefix("$libdir/") {
+            // PostgreSQL works in its data directory.
+            None if name.contains('/') => self.data_dir.join(name),
+            below => self.library_dir.as_ref()?.join(below.unwrap_or(name)),
+        };
         // PostgreSQL adds the ending if there is no file without it.
         let mut whole = file.clone().into_os_string();
         whole.push(".so");

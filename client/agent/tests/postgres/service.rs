@@ -93,6 +93,69 @@ async fn settings_are_compared_as_clients_get_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn libraries_that_sessions_or_functions_lack_are_named() {
+    let bench = Bench::new();
+    let a = bench.primary("a").await;
+    assert!(service_of(&a).await.missing_libraries.is_empty());
+    fs::write(a.settings().data_dir.join("there.so"), "").unwrap();
+    let needs =
+        "create role shop; alter role shop set session_preload_libraries = plpgsql, './there', './apm';
+        alter role shop in database postgres set local_preload_libraries = plpgsql;
+        set check_function_bodies = off; create function f() returns int language sql as 'select 1';
+        update pg_proc set probin = '$libdir/gone' where proname = 'f'";
+    sql(&a, needs).await;
+    let missing = Vec::from_iter(service_of(&a).await.missing_libraries);
+    assert_eq!(missing, ["$libdir/gone", "$libdir/plugins/plpgsql", "./apm"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_at_the_end_of_a_promotion_needs_a_time_limit() {
+    let bench = Bench::new();
+    let a = bench.primary("a").await;
+    for (command, is_unlimited) in
+        [("notify timeout", true), ("/usr/bin/timeout 1 notify", false), ("", false)]
+    {
+        configure(&a, &format!("recovery_end_command = '{command}'")).await;
+        assert_eq!(service_of(&a).await.has_unlimited_end_command(), is_unlimited, "{command}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_that_do_not_belong_in_a_running_server_are_named() {
+    let bench = Bench::new();
+    let a = bench.primary("a").await;
+    for (name, since) in [("recovery.conf", 12), ("backup_label", 15)] {
+        let file = a.settings().data_dir.join(name);
+        fs::write(&file, "").unwrap();
+        let found = inspected(&a).await.start_obstacles.concat();
+        assert_eq!(found.contains(name), a.version() >= since, "{found}");
+        fs::remove_file(file).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_that_the_server_cannot_write_to_is_named() {
+    let bench = Bench::new();
+    let a = bench.primary("a").await;
+    let wal = a.settings().data_dir.join("pg_wal");
+    for (mode, is_named) in [(0o500, true), (0o700, false)] {
+        fs::set_permissions(&wal, fs::Permissions::from_mode(mode)).unwrap();
+        let found = a.unwritable_directory().await.unwrap_or_default();
+        assert_eq!(found.contains("pg_wal"), is_named, "{found}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_limit_that_is_reached_is_named() {
+    let bench = Bench::new();
+    let a = bench.primary("a").await;
+    for (limit, expected) in [(1, &["database postgres"][..]), (50, &[]), (0, &[]), (-1, &[])] {
+        sql(&a, &format!("alter database postgres connection limit {limit}")).await;
+        assert_eq!(Vec::from_iter(service_of(&a).await.at_limit), expected, "{limit}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_database_that_was_sorted_elsewhere_or_lacks_its_locale_is_named() {
     let bench = Bench::new();
     let a = bench.primary("a").await;

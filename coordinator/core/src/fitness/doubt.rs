@@ -12,7 +12,7 @@ use crate::message::Role;
 use crate::mutant::{self, Mutant};
 use crate::postgres::access::Rule;
 use crate::postgres::service::parameter::Concern;
-use crate::postgres::service::{Comparison, Difference, Lack, READ_ONLY, listed};
+use crate::postgres::service::{Comparison, Difference, END_COMMAND, Lack, READ_ONLY, listed};
 use crate::postgres::setup::{ARCHIVE_PARAMETERS, Replay, Setup, TooLow};
 use crate::status::{Degree, ProblemKind};
 use crate::time::Time;
@@ -40,6 +40,8 @@ pub enum Doubt {
         /// The rules of the primary for these clients.
         rules: Vec<Rule>,
     },
+    /// Sessions outlive a promotion, so no client of these roles or databases would get in.
+    AtLimit(Vec<String>),
     /// Clients of the primary would get errors or wrong results.
     Lacks(Lack),
     /// The subscribers of these failover slots would have to copy their tables again.
@@ -50,6 +52,8 @@ pub enum Doubt {
     OtherSettings { primary: InstanceName, differences: Vec<Difference> },
     /// It may be quicker or slower than the primary.
     OtherTuning { primary: InstanceName, differences: Vec<Difference> },
+    /// Its promotion would wait for a command, which may need the region that is lost.
+    UnlimitedPromotion,
     /// It streams, and gets no further.
     Stalled(Stall),
     /// It runs, but would not start again with its present files.
@@ -97,10 +101,11 @@ impl Doubt {
             Doubt::FewerExtensions { .. } => ProblemKind::SoftwareMissing,
             Doubt::OtherSettings { .. } => ProblemKind::OtherSettings,
             Doubt::OtherTuning { .. } => ProblemKind::OtherTuning,
+            Doubt::UnlimitedPromotion => ProblemKind::PromotionUnlimited,
             Doubt::Stalled(_) => ProblemKind::StandbyStalled,
             Doubt::WouldNotStart { .. } => ProblemKind::WouldNotStart,
             Doubt::Paused => ProblemKind::ReplayPaused,
-            Doubt::NoClients | Doubt::FewerClients { .. } => ProblemKind::ClientsKeptOut,
+            Doubt::NoClients | Doubt::FewerClients { .. } | Doubt::AtLimit(_) => ProblemKind::ClientsKeptOut,
             Doubt::NoStandbys => ProblemKind::StandbysKeptOut,
             Doubt::OldAgent => ProblemKind::AgentOutdated,
             Doubt::HeldUp { .. } => ProblemKind::ReplayHeldUp,
@@ -128,6 +133,12 @@ impl fmt::Display for Doubt {
                     more => write!(f, ", and {more} more"),
                 }
             }
+            Doubt::AtLimit(names) => write!(
+                f,
+                "its sessions have reached the connection limit of {}, so clients of the primary would not get in. Raise \
+                 that limit, or let fewer clients read here",
+                listed(names)
+            ),
             Doubt::Lacks(lack) => fmt::Display::fmt(lack, f),
             Doubt::MissingSlots(slots) => write!(
                 f,
@@ -149,6 +160,11 @@ impl fmt::Display for Doubt {
                 let names: Vec<&String> = differences.iter().map(|difference| &difference.name).collect();
                 write!(f, "it is tuned differently than {primary}: {}", listed(&names))
             }
+            Doubt::UnlimitedPromotion => write!(
+                f,
+                "a promotion would wait for its {END_COMMAND} without a limit. Begin that command with `timeout 1`, \
+                 or remove it"
+            ),
             Doubt::Stalled(stall) => fmt::Display::fmt(stall, f),
             Doubt::WouldNotStart { why } => {
                 write!(f, "its PostgreSQL runs, but would not start again: {why}")
@@ -233,6 +249,12 @@ fn service_doubts(primary: &InstanceName, there: &Setup, here: &Setup, pending: 
     }
     let comparison = Comparison { primary: there, standby: here, pending };
     let mut doubts: Vec<Doubt> = comparison.lacks().into_iter().map(Doubt::Lacks).collect();
+    if !here.at_limit.is_empty() {
+        doubts.push(Doubt::AtLimit(here.at_limit.iter().cloned().collect()));
+    }
+    if here.has_unlimited_end_command() {
+        doubts.push(Doubt::UnlimitedPromotion);
+    }
     let extensions = comparison.missing_extensions();
     if !extensions.is_empty() {
         doubts.push(Doubt::FewerExtensions { primary: primary.clone(), extensions });

@@ -142,6 +142,8 @@ fn weight(reason: &Obstacle, purpose: Purpose<'_>, is_member: bool) -> Weight {
         Obstacle::Doubtful(
             Doubt::FewerExtensions { .. }
             | Doubt::OtherSettings { .. }
+            | Doubt::AtLimit(_)
+            | Doubt::UnlimitedPromotion
         )                                          => [LATER,   NO,      NO,      NO,  NO,       NO],
         Obstacle::Doubtful(
             Doubt::HeldUp { .. }

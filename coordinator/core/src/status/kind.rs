@@ -90,6 +90,7 @@ kinds! {
     OtherTuning = "other_tuning",
     WouldNotStart = "would_not_start",
     SlotsMissing = "slots_missing",
+    PromotionUnlimited = "promotion_unlimited",
 
     // Reported by an agent: what keeps its instance from its work.
     OtherDatabase = "other_database",

@@ -6,7 +6,7 @@ use regent_core::fitness::doubts;
 use regent_core::ids::Lsn;
 use regent_core::planned::switchover::{self, WAIT, Wish};
 use regent_core::postgres::service::parameter::{Concern, Parameter, Value};
-use regent_core::postgres::service::{LIBRARIES, READ_ONLY, Service, Tls};
+use regent_core::postgres::service::{END_COMMAND, LIBRARIES, READ_ONLY, Service, Tls};
 use regent_core::postgres::setup::{Replay, Setup};
 use regent_core::status::Degree;
 use std::collections::BTreeSet;
@@ -72,6 +72,12 @@ fn every_difference_is_named_unless_there_is_a_reason() {
     let postgis = || serving(Service { extensions: ["postgis".to_owned()].into(), ..Service::default() });
     let no_locale =
         || serving(Service { missing_locales: ["de_DE".to_owned()].into(), ..Service::default() });
+    let no_library =
+        || serving(Service { missing_libraries: ["apm".to_owned()].into(), ..Service::default() });
+    let ends_with = |value| {
+        let command = Parameter { value, concern: Concern::Speed };
+        serving(Service { parameters: [(END_COMMAND.to_owned(), command)].into(), ..Service::default() })
+    };
     let state = begun();
     for (primary, standby, follows, text) in [
         (plain(), plain(), Follows::Nothing, ""),
@@ -114,6 +120,16 @@ fn every_difference_is_named_unless_there_is_a_reason() {
         (plain(), sorts_by("2.36"), Follows::Refusal, "indexes of database shop"),
         (sorts_by("2.31"), sorts_by("2.36"), Follows::Refusal, "indexes of database shop"),
         (plain(), no_locale(), Follows::Refusal, "lacks the locale de_DE"),
+        (plain(), no_library(), Follows::Refusal, "lacks the library apm"),
+        (
+            plain(),
+            serving(Service { at_limit: ["role shop".to_owned()].into(), ..Service::default() }),
+            Follows::Later,
+            "the connection limit of role shop",
+        ),
+        (no_library(), no_library(), Follows::Nothing, ""),
+        (plain(), ends_with(Value::Hidden(7)), Follows::Later, "recovery_end_command without a limit"),
+        (plain(), ends_with(Value::Shown("limited".into())), Follows::Nothing, ""),
         (loads("auto_explain"), plain(), Follows::Nothing, ""),
         // The way back after a failover to such an instance.
         (tls(Tls::Off), tls(Tls::On), Follows::Nothing, ""),

@@ -115,7 +115,7 @@ struct Facts {
     archive: Option<Archive>,
     /// The free space on the disk, in bytes.
     room: Option<u64>,
-    /// Why the agent's record cannot be written, if that is so.
+    /// Why the agent's record or the data directory cannot be written, if that is so.
     unwritable: Option<String>,
     /// How the server of that process is set up.
     setup: Option<(i32, Box<Setup>)>,
@@ -204,7 +204,7 @@ impl Monitor {
     }
 
     /// Notes a stop that another program has begun. Nothing takes such a stop back.
-    pub async fn look_for_stop(&self, server: &Server) {
+    async fn look_for_stop(&self, server: &Server) {
         let pid = server.postmaster_pid();
         if server.is_told_to_stop().await {
             self.facts().stops = pid;
@@ -259,7 +259,7 @@ pub(crate) fn start(server: Arc<Server>, state_dir: PathBuf, events: mpsc::Sende
     tokio::spawn(watch_exits(server.clone(), monitor.clone(), events.clone()));
     tokio::spawn(watch_starts(server.clone(), monitor.clone()));
     tokio::spawn(watch_free_space(server.clone(), monitor.clone()));
-    tokio::spawn(watch_record(state_dir, monitor.clone()));
+    tokio::spawn(watch_writable(server.clone(), state_dir, monitor.clone()));
     tokio::spawn(watch_setup(server.clone(), monitor.clone()));
     tokio::spawn(watch_service(server.clone(), monitor.clone()));
     tokio::spawn(watch_wal_end(server.clone(), monitor.clone()));
@@ -305,13 +305,14 @@ async fn watch_free_space(server: Arc<Server>, monitor: Arc<Monitor>) {
     }
 }
 
-/// Checks whether the agent's record can be written. Otherwise the agent would notice it only when its instance
-/// has to take over.
-async fn watch_record(state_dir: PathBuf, monitor: Arc<Monitor>) {
+/// Checks whether the agent's record and the data directory can be written. Otherwise the agent would notice it only
+/// when its instance has to take over.
+async fn watch_writable(server: Arc<Server>, state_dir: PathBuf, monitor: Arc<Monitor>) {
     loop {
         let dir = state_dir.clone();
         if let Ok(found) = tokio::task::spawn_blocking(move || Store::obstacle(&dir)).await {
-            monitor.facts().unwritable = found;
+            let directory = server.unwritable_directory().await;
+            monitor.facts().unwritable = found.or(directory);
         }
         tokio::time::sleep(RECORD_INTERVAL).await;
     }

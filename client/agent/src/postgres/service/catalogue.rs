@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use regent_core::postgres::service::Service;
 use regent_core::postgres::service::parameter::{Concern, Parameter, Value};
+use regent_core::postgres::service::{END_COMMAND, Service};
 use tokio_postgres::{Client, Error, Row};
 
 use super::{digest, spelling};
+use crate::postgres::files::off_thread;
 use crate::postgres::tool::Tool;
 use crate::postgres::{Server, items};
 
@@ -41,6 +42,24 @@ select current_setting('ssl')::bool as has_ssl, current_setting('shared_preload_
   (select format('line %s of pg_hba.conf is wrong: %s', line_number, error) from pg_hba_file_rules
     where error is not null and type is null order by line_number limit 1) as wrong_rule";
 
+/// The lists of libraries that sessions of any role or database load, each with the directory of its libraries. Also the
+/// libraries of the functions in this database.
+const NEEDED_LIBRARIES: &str = "
+with lines as (
+  select unnest(setconfig) as line from pg_db_role_setting
+  union select name || '=' || setting from pg_settings where name in ('session_preload_libraries', 'local_preload_libraries'))
+select case when line like 'local%' then '$libdir/plugins/' else '' end, substr(line, strpos(line, '=') + 1)
+from lines where line ~ '^(session|local)_preload_libraries='
+union select '', probin from pg_proc where probin <> ''";
+
+/// The roles and databases that get no further session. A limit of 0 keeps clients out of the primary too.
+const AT_LIMIT: &str = "
+with sessions as materialized (select usesysid, datid from pg_stat_activity where backend_type = 'client backend')
+select 'role ' || rolname from pg_roles
+where not rolsuper and rolconnlimit > 0 and rolconnlimit <= (select count(*) from sessions where usesysid = oid)
+union all select 'database ' || datname from pg_database
+where datconnlimit > 0 and datconnlimit <= (select count(*) from sessions where datid = oid)";
+
 /// The version of each library that sorts texts. Columns of any database may use it, which one session cannot see.
 const SORTERS: &str = "
 select case collprovider when 'i' then 'version of ICU' else 'version of the C library' end,
@@ -69,11 +88,13 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Answer {
-    /// Without what only the machine knows: its TLS, and the locales that it lacks.
+    /// Without what only the machine knows: its TLS, and the locales and libraries that it lacks.
     pub(super) service: Service,
     pub(super) has_ssl: bool,
     /// The locales of the databases.
     pub(super) locales: Vec<String>,
+    /// The libraries that sessions load or functions need.
+    pub(super) libraries: BTreeSet<String>,
     /// The first line of `pg_hba.conf` with which the server would not start.
     pub(super) wrong_rule: Option<String>,
 }
@@ -91,15 +112,31 @@ pub(super) async fn ask(client: &Client) -> Result<Answer, Error> {
     for (name, version) in versions(client, SORTERS).await {
         parameters.insert(name, Parameter { value: Value::Shown(version), concern: Concern::Clients });
     }
+    // An operator may have libraries in other places.
+    let is_searched = parameters.contains_key("dynamic_library_path");
+    let mut libraries = needed_libraries(client).await?;
+    libraries.retain(|library| !is_searched || library.contains('/'));
     let service = Service {
         parameters,
         libraries: items(machine.get("libraries")).map(library).collect(),
         extensions: machine.get::<_, Vec<String>>("extensions").into_iter().collect(),
         missorted: versions(client, if is_before_15 { MISSORTED_BEFORE_15 } else { MISSORTED }).await,
+        at_limit: client.query(AT_LIMIT, &[]).await?.iter().map(|row| row.get(0)).collect(),
         ..Service::default()
     };
     let (has_ssl, locales) = (machine.get("has_ssl"), machine.get("locales"));
-    Ok(Answer { service, has_ssl, locales, wrong_rule: machine.get("wrong_rule") })
+    Ok(Answer { service, has_ssl, locales, libraries, wrong_rule: machine.get("wrong_rule") })
+}
+
+async fn needed_libraries(client: &Client) -> Result<BTreeSet<String>, Error> {
+    let mut libraries = BTreeSet::new();
+    for row in client.query(NEEDED_LIBRARIES, &[]).await? {
+        for name in items(row.get(1)) {
+            let directory: &str = if name.contains('/') { "" } else { row.get(0) };
+            libraries.insert(format!("{directory}{name}"));
+        }
+    }
+    Ok(libraries)
 }
 
 /// The question fails on a machine without a library or a locale that it concerns. It has no version of it then.
@@ -118,10 +155,17 @@ fn parameter(row: &Row) -> Option<(String, Parameter)> {
     }
     let value = match kind {
         _ if name == AUTHORITY => Value::Shown("a file".to_owned()),
+        _ if name == END_COMMAND && is_limited(&value) => {
+            Value::Shown("a command with a time limit".to_owned())
+        }
         "string" if !category.starts_with(OPEN_CATEGORY) => Value::Hidden(digest(&value)),
         _ => Value::Shown(value),
     };
     Some((name, Parameter { value, concern: Concern::of_category(category) }))
+}
+
+fn is_limited(command: &str) -> bool {
+    command.split_whitespace().next().is_some_and(|program| Path::new(program).ends_with("timeout"))
 }
 
 /// Machines have the same library in different places.
@@ -131,6 +175,16 @@ fn library(path: &str) -> String {
 }
 
 impl Server {
+    /// Those of these libraries that this machine does not have.
+    pub(super) async fn absent_libraries(&self, mut libraries: BTreeSet<String>) -> BTreeSet<String> {
+        let settings = self.settings.clone();
+        let missing = off_thread(move || {
+            libraries.retain(|library| settings.missing_library(library).is_some());
+            Ok(libraries)
+        });
+        missing.await.unwrap_or_default()
+    }
+
     /// Those of these locales that this machine does not have. None if it does not say which it has.
     pub(super) async fn missing_locales(&self, mut locales: Vec<String>) -> BTreeSet<String> {
         locales.retain(|locale| !["c", "posix", "c.utf8"].contains(&plain(locale).as_str()));

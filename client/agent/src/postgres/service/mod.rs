@@ -5,6 +5,7 @@ mod catalogue;
 mod certificates;
 mod spelling;
 mod start;
+mod writable;
 
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
@@ -67,10 +68,12 @@ impl Server {
             start_obstacles: self.start_obstacles().await,
             expiring: self.expiring(handshake).await,
         };
+        inspection.start_obstacles.extend(self.stray_label().await);
         if let Some(answer) = answer {
             let tls = handshake.map(Handshake::tls).unwrap_or_default();
             let missing_locales = self.missing_locales(answer.locales).await;
-            inspection.service = Some(Service { tls, missing_locales, ..answer.service });
+            let missing_libraries = self.absent_libraries(answer.libraries).await;
+            inspection.service = Some(Service { tls, missing_locales, missing_libraries, ..answer.service });
             inspection.start_obstacles.extend(answer.wrong_rule);
         }
         Some(inspection)

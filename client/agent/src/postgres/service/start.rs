@@ -33,6 +33,9 @@ const FILES: [(&str, &str); 5] = [
     ("ssl_dh_params_file", ""),
 ];
 
+/// Before this version, a running server has a `backup_label` during an exclusive backup.
+const NO_OWN_LABEL_SINCE: u32 = 15;
+
 type Filed = BTreeMap<String, String>;
 
 impl Server {
@@ -66,12 +69,20 @@ impl Server {
                     .as_ref()
                     .and_then(|own| own.unwritable(&settings))
                     .map(|error| error.to_string()),
+                former_recovery_file(&settings.data_dir),
                 missing_library(&settings, &filed),
                 tls_mistake(&settings, &files, &filed),
             ])
         });
         obstacles.extend(found.await.unwrap_or_default().into_iter().flatten());
         obstacles
+    }
+
+    /// A running server has put the label of its own backup aside. With another one it would replay WAL that may be gone.
+    pub(super) async fn stray_label(&self) -> Option<String> {
+        let label = self.data_dir().join("backup_label");
+        let is_stray = self.version() >= NO_OWN_LABEL_SINCE && tokio::fs::metadata(&label).await.is_ok();
+        is_stray.then(|| format!("{} belongs in a backup: remove it here", label.display()))
     }
 
     /// An agent that runs as root can read more than PostgreSQL. A look that takes too long says nothing.
@@ -101,6 +112,11 @@ fn missing_rules(files: &BTreeMap<&str, PathBuf>) -> Option<String> {
     let text = read_text(file).ok()?;
     let is_empty = text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#'));
     is_empty.then(|| format!("{} ({RULES}) has no rule", file.display()))
+}
+
+fn former_recovery_file(data_dir: &Path) -> Option<String> {
+    let file = data_dir.join("recovery.conf");
+    file.exists().then(|| format!("PostgreSQL refuses {} since version 12: remove it", file.display()))
 }
 
 fn missing_library(settings: &Settings, filed: &Filed) -> Option<String> {

@@ -17,6 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const READ_ONLY: &str = "default_transaction_read_only";
 /// The parameter with the libraries that a server loads at its start.
 pub const LIBRARIES: &str = "shared_preload_libraries";
+/// The parameter with the command that every promotion waits for.
+pub const END_COMMAND: &str = "recovery_end_command";
 /// A library that gives clients nothing.
 const ONLY_LOGS: &str = "auto_explain";
 
@@ -35,6 +37,10 @@ pub struct Service {
     pub missorted: BTreeMap<String, String>,
     /// The locales of databases that its machine does not have.
     pub missing_locales: BTreeSet<String>,
+    /// The libraries that sessions load or functions need, and that its machine does not have.
+    pub missing_libraries: BTreeSet<String>,
+    /// The roles and databases whose sessions have reached their limit, as in `role shop`.
+    pub at_limit: BTreeSet<String>,
 }
 
 /// What a client gets that asks for TLS.
@@ -56,6 +62,8 @@ pub enum Lack {
     /// New sessions are read-only.
     Writes,
     Libraries(Vec<String>),
+    /// Sessions load these libraries, or functions need them.
+    LibraryFiles(Vec<String>),
     Locales(Vec<String>),
     /// These databases have indexes in an order that this machine does not have.
     Order(Vec<String>),
@@ -82,6 +90,11 @@ impl Service {
     pub fn is_read_only(&self) -> bool {
         self.parameters.contains_key(READ_ONLY)
     }
+
+    /// Whether a promotion would wait for a command without a time limit. Agents show only one that has a limit.
+    pub fn has_unlimited_end_command(&self) -> bool {
+        self.parameters.get(END_COMMAND).is_some_and(|command| matches!(command.value, Value::Hidden(_)))
+    }
 }
 
 impl Comparison<'_> {
@@ -101,6 +114,10 @@ impl Comparison<'_> {
         libraries.retain(|library| library != ONLY_LOGS);
         if !libraries.is_empty() && !self.is_pending(LIBRARIES) {
             lacks.push(Lack::Libraries(libraries));
+        }
+        let files = only_in(&standby.missing_libraries, &primary.missing_libraries);
+        if !files.is_empty() {
+            lacks.push(Lack::LibraryFiles(files));
         }
         let locales = only_in(&standby.missing_locales, &primary.missing_locales);
         if !locales.is_empty() {

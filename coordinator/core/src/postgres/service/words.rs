@@ -22,7 +22,7 @@ impl Lack {
         match self {
             Lack::Tls | Lack::ValidCertificate => ProblemKind::TlsMissing,
             Lack::Writes => ProblemKind::ReadOnly,
-            Lack::Libraries(_) | Lack::Locales(_) => ProblemKind::SoftwareMissing,
+            Lack::Libraries(_) | Lack::LibraryFiles(_) | Lack::Locales(_) => ProblemKind::SoftwareMissing,
             Lack::Order(_) => ProblemKind::OtherSorting,
         }
     }
@@ -48,6 +48,11 @@ impl Display for Lack {
             Lack::Libraries(libraries) => write!(
                 f,
                 "it has not loaded {}, as the primary has. Add that to its shared_preload_libraries, and restart it",
+                listed(libraries)
+            ),
+            Lack::LibraryFiles(libraries) => write!(
+                f,
+                "its machine lacks the library {}, which sessions load or functions need. Install it as on the primary",
                 listed(libraries)
             ),
             Lack::Locales(locales) => write!(
