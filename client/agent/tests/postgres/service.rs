@@ -109,14 +109,20 @@ async fn libraries_that_sessions_or_functions_lack_are_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_at_the_end_of_a_promotion_needs_a_time_limit() {
+async fn a_command_that_a_promotion_waits_for_needs_a_time_limit() {
     let bench = Bench::new();
     let a = bench.primary("a").await;
-    for (command, is_unlimited) in
-        [("notify timeout", true), ("/usr/bin/timeout 1 notify", false), ("", false)]
-    {
-        configure(&a, &format!("recovery_end_command = '{command}'")).await;
-        assert_eq!(service_of(&a).await.has_unlimited_end_command(), is_unlimited, "{command}");
+    for (lines, unlimited) in [
+        ("recovery_end_command = 'notify timeout'", &["recovery_end_command"][..]),
+        ("recovery_end_command = '/usr/bin/timeout 1 notify'", &[]),
+        ("ssl_passphrase_command = 'vault'", &[]),
+        (
+            "ssl_passphrase_command = 'vault'\nssl_passphrase_command_supports_reload = on",
+            &["ssl_passphrase_command"],
+        ),
+    ] {
+        configure(&a, lines).await;
+        assert_eq!(service_of(&a).await.unlimited_commands(), unlimited, "{lines}");
     }
 }
 

@@ -148,6 +148,24 @@ async fn the_rules_for_clients_are_those_of_the_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_primary_reports_the_rules_that_it_has_loaded() {
+    let bench = Bench::new();
+    let a = bench.primary("a").await;
+    let memory = tokio::sync::Mutex::new(SetupMemory::default());
+    let rules = async || {
+        a.observe().await; // opens the connection
+        a.setup(&mut *memory.lock().await).await.and_then(|(_, setup)| Some(setup.access?.clients.len()))
+    };
+    until("it has one rule", || async { rules().await == Some(1) }).await;
+    let file = a.settings().data_dir.join("pg_hba.conf");
+    let made = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, format!("{made}host books all 10.1.2.0/24 scram-sha-256\n")).unwrap();
+    until("it still has one rule", || async { rules().await == Some(1) }).await;
+    sql(&a, "select pg_reload_conf()").await;
+    until("it has both", || async { rules().await == Some(2) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn another_archive_and_missing_rights_are_seen() {
     let bench = Bench::new();
     let a = bench.primary("a").await;

@@ -12,7 +12,7 @@ use crate::message::Role;
 use crate::mutant::{self, Mutant};
 use crate::postgres::access::Rule;
 use crate::postgres::service::parameter::Concern;
-use crate::postgres::service::{Comparison, Difference, END_COMMAND, Lack, READ_ONLY, listed};
+use crate::postgres::service::{Comparison, Difference, Lack, READ_ONLY, listed};
 use crate::postgres::setup::{ARCHIVE_PARAMETERS, Replay, Setup, TooLow};
 use crate::status::{Degree, ProblemKind};
 use crate::time::Time;
@@ -53,7 +53,7 @@ pub enum Doubt {
     /// It may be quicker or slower than the primary.
     OtherTuning { primary: InstanceName, differences: Vec<Difference> },
     /// Its promotion would wait for a command, which may need the region that is lost.
-    UnlimitedPromotion,
+    UnlimitedPromotion { parameter: &'static str },
     /// It streams, and gets no further.
     Stalled(Stall),
     /// It runs, but would not start again with its present files.
@@ -101,7 +101,7 @@ impl Doubt {
             Doubt::FewerExtensions { .. } => ProblemKind::SoftwareMissing,
             Doubt::OtherSettings { .. } => ProblemKind::OtherSettings,
             Doubt::OtherTuning { .. } => ProblemKind::OtherTuning,
-            Doubt::UnlimitedPromotion => ProblemKind::PromotionUnlimited,
+            Doubt::UnlimitedPromotion { .. } => ProblemKind::PromotionUnlimited,
             Doubt::Stalled(_) => ProblemKind::StandbyStalled,
             Doubt::WouldNotStart { .. } => ProblemKind::WouldNotStart,
             Doubt::Paused => ProblemKind::ReplayPaused,
@@ -160,9 +160,9 @@ impl fmt::Display for Doubt {
                 let names: Vec<&String> = differences.iter().map(|difference| &difference.name).collect();
                 write!(f, "it is tuned differently than {primary}: {}", listed(&names))
             }
-            Doubt::UnlimitedPromotion => write!(
+            Doubt::UnlimitedPromotion { parameter } => write!(
                 f,
-                "a promotion would wait for its {END_COMMAND} without a limit. Begin that command with `timeout 1`, \
+                "a promotion would wait for its {parameter} without a limit. Begin that command with `timeout 1`, \
                  or remove it"
             ),
             Doubt::Stalled(stall) => fmt::Display::fmt(stall, f),
@@ -252,9 +252,9 @@ fn service_doubts(primary: &InstanceName, there: &Setup, here: &Setup, pending: 
     if !here.at_limit.is_empty() {
         doubts.push(Doubt::AtLimit(here.at_limit.iter().cloned().collect()));
     }
-    if here.has_unlimited_end_command() {
-        doubts.push(Doubt::UnlimitedPromotion);
-    }
+    doubts.extend(
+        here.unlimited_commands().into_iter().map(|parameter| Doubt::UnlimitedPromotion { parameter }),
+    );
     let extensions = comparison.missing_extensions();
     if !extensions.is_empty() {
         doubts.push(Doubt::FewerExtensions { primary: primary.clone(), extensions });

@@ -143,7 +143,7 @@ fn weight(reason: &Obstacle, purpose: Purpose<'_>, is_member: bool) -> Weight {
             Doubt::FewerExtensions { .. }
             | Doubt::OtherSettings { .. }
             | Doubt::AtLimit(_)
-            | Doubt::UnlimitedPromotion
+            | Doubt::UnlimitedPromotion { .. }
         )                                          => [LATER,   NO,      NO,      NO,  NO,       NO],
         Obstacle::Doubtful(
             Doubt::HeldUp { .. }

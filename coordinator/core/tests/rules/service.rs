@@ -6,7 +6,7 @@ use regent_core::fitness::doubts;
 use regent_core::ids::Lsn;
 use regent_core::planned::switchover::{self, WAIT, Wish};
 use regent_core::postgres::service::parameter::{Concern, Parameter, Value};
-use regent_core::postgres::service::{END_COMMAND, LIBRARIES, READ_ONLY, Service, Tls};
+use regent_core::postgres::service::{LIBRARIES, READ_ONLY, Service, Tls};
 use regent_core::postgres::setup::{Replay, Setup};
 use regent_core::status::Degree;
 use std::collections::BTreeSet;
@@ -76,7 +76,10 @@ fn every_difference_is_named_unless_there_is_a_reason() {
         || serving(Service { missing_libraries: ["apm".to_owned()].into(), ..Service::default() });
     let ends_with = |value| {
         let command = Parameter { value, concern: Concern::Speed };
-        serving(Service { parameters: [(END_COMMAND.to_owned(), command)].into(), ..Service::default() })
+        serving(Service {
+            parameters: [("recovery_end_command".to_owned(), command)].into(),
+            ..Service::default()
+        })
     };
     let state = begun();
     for (primary, standby, follows, text) in [

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use regent_core::postgres::access::{Access, Address, Rule};
 use regent_core::postgres::setup::{ARCHIVE_PARAMETERS, CAPACITY_PARAMETERS, Capacity, Replay, Setup};
@@ -27,7 +27,7 @@ select r.recovering,
   array(select current_setting(name)::int
     from unnest($1::text[]) with ordinality wanted(name, place) order by place) as capacity,
   case when r.recovering then pg_is_wal_replay_paused() else false end as paused,
-  pg_last_wal_replay_lsn() as replayed,
+  pg_last_wal_replay_lsn() as replayed, pg_conf_load_time() as loaded,
   (select case when bool_or(h.error is not null and h.type is null) then null else coalesce(
       json_agg(json_build_array(h.type, h.database, h.user_name, h.address, h.netmask, h.auth_method))
         filter (where h.type <> 'local'), '[]') end from pg_hba_file_rules h)::text as rules,
@@ -47,6 +47,19 @@ type HeldUp = Option<(Lsn, Instant)>;
 pub struct SetupMemory {
     held_up: HeldUp,
     clients: Seen,
+    /// When the server has read its files, and the access rules at the first look after that.
+    loaded_rules: Option<(SystemTime, String)>,
+}
+
+impl SetupMemory {
+    /// A primary goes by the rules that it has loaded. A standby goes by its file, because it loads that as the primary.
+    fn rules(&mut self, row: &Row) -> Option<Vec<Rule>> {
+        let (loaded, filed): (SystemTime, Option<&str>) = (row.get("loaded"), row.get("rules"));
+        self.loaded_rules.take_if(|(before, _)| *before != loaded);
+        let filed = filed?;
+        let (_, in_force) = self.loaded_rules.get_or_insert_with(|| (loaded, filed.to_owned()));
+        read_rules(if row.get("recovering") { filed } else { in_force.as_str() }, row.get("md5"))
+    }
 }
 
 impl Server {
@@ -77,7 +90,7 @@ impl Server {
         let filed = off_thread(move || settings.filed(&settings.data_dir)).await.ok();
         let next = filed.as_ref().map(|filed| capacity::configured(filed, &capacity));
         let seen = memory.clients.with(connected, Instant::now());
-        let access = read_rules(&row).map(|rules| access(&rules, seen, &self.settings));
+        let access = memory.rules(&row).map(|rules| access(&rules, seen, &self.settings));
         let setup = Setup {
             capacity,
             next_capacity: next.unwrap_or(capacity),
@@ -156,9 +169,9 @@ fn held_since(held_up: &mut HeldUp, conflicts: bool, replayed: Lsn) -> Option<In
 }
 
 /// The rules for connections over TCP, one for each database and user. `None` if they are not known.
-fn read_rules(row: &Row) -> Option<Vec<Rule>> {
-    let lines: Vec<Line> = serde_json::from_str(row.get::<_, Option<&str>>("rules")?).ok()?;
-    Some(lines.into_iter().flat_map(|line| rules_of(line, row.get("md5"))).collect())
+fn read_rules(lines: &str, md5: bool) -> Option<Vec<Rule>> {
+    let lines: Vec<Line> = serde_json::from_str(lines).ok()?;
+    Some(lines.into_iter().flat_map(|line| rules_of(line, md5)).collect())
 }
 
 /// `md5` says whether any user has a password that only the method `md5` accepts.

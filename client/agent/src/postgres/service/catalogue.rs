@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use regent_core::postgres::service::parameter::{Concern, Parameter, Value};
-use regent_core::postgres::service::{END_COMMAND, Service};
+use regent_core::postgres::service::{PROMOTION_COMMANDS, Service};
 use tokio_postgres::{Client, Error, Row};
 
 use super::{digest, spelling};
@@ -155,7 +155,7 @@ fn parameter(row: &Row) -> Option<(String, Parameter)> {
     }
     let value = match kind {
         _ if name == AUTHORITY => Value::Shown("a file".to_owned()),
-        _ if name == END_COMMAND && is_limited(&value) => {
+        _ if PROMOTION_COMMANDS.iter().any(|(command, _)| name == *command) && is_limited(&value) => {
             Value::Shown("a command with a time limit".to_owned())
         }
         "string" if !category.starts_with(OPEN_CATEGORY) => Value::Hidden(digest(&value)),

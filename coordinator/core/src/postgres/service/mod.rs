@@ -17,8 +17,12 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const READ_ONLY: &str = "default_transaction_read_only";
 /// The parameter with the libraries that a server loads at its start.
 pub const LIBRARIES: &str = "shared_preload_libraries";
-/// The parameter with the command that every promotion waits for.
-pub const END_COMMAND: &str = "recovery_end_command";
+/// The parameters with a command that a promotion may wait for, each with the parameter without which it does not. The
+/// agent reloads PostgreSQL in a promotion.
+pub const PROMOTION_COMMANDS: [(&str, Option<&str>); 2] = [
+    ("recovery_end_command", None),
+    ("ssl_passphrase_command", Some("ssl_passphrase_command_supports_reload")),
+];
 /// A library that gives clients nothing.
 const ONLY_LOGS: &str = "auto_explain";
 
@@ -91,9 +95,18 @@ impl Service {
         self.parameters.contains_key(READ_ONLY)
     }
 
-    /// Whether a promotion would wait for a command without a time limit. Agents show only one that has a limit.
-    pub fn has_unlimited_end_command(&self) -> bool {
-        self.parameters.get(END_COMMAND).is_some_and(|command| matches!(command.value, Value::Hidden(_)))
+    /// The commands without a time limit that a promotion would wait for. Agents show only those that have a limit.
+    pub fn unlimited_commands(&self) -> Vec<&'static str> {
+        let mut commands = Vec::new();
+        for (name, condition) in PROMOTION_COMMANDS {
+            let is_run = condition.is_none_or(|condition| self.parameters.contains_key(condition));
+            if is_run
+                && self.parameters.get(name).is_some_and(|command| matches!(command.value, Value::Hidden(_)))
+            {
+                commands.push(name);
+            }
+        }
+        commands
     }
 }
 
