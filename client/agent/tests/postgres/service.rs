@@ -115,9 +115,10 @@ async fn a_command_that_a_promotion_waits_for_needs_a_time_limit() {
     for (lines, unlimited) in [
         ("recovery_end_command = 'notify timeout'", &["recovery_end_command"][..]),
         ("recovery_end_command = '/usr/bin/timeout 1 notify'", &[]),
-        ("ssl_passphrase_command = 'vault'", &[]),
+        ("ssl = on\nssl_passphrase_command = 'vault'", &[]),
+        ("ssl_passphrase_command = 'vault'\nssl_passphrase_command_supports_reload = on", &[]),
         (
-            "ssl_passphrase_command = 'vault'\nssl_passphrase_command_supports_reload = on",
+            "ssl = on\nssl_passphrase_command = 'vault'\nssl_passphrase_command_supports_reload = on",
             &["ssl_passphrase_command"],
         ),
     ] {
@@ -152,12 +153,25 @@ async fn a_directory_that_the_server_cannot_write_to_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_limit_that_is_reached_is_named() {
+async fn a_connection_limit_is_named_when_it_stays_filled() {
     let bench = Bench::new();
     let a = bench.primary("a").await;
-    for (limit, expected) in [(1, &["database postgres"][..]), (50, &[]), (0, &[]), (-1, &[])] {
+    let mut inspector = Inspector::default();
+    let filled = &["database postgres"][..];
+    for (limit, expected) in
+        [(1, &[][..]), (1, &[]), (1, filled), (50, &[]), (1, &[]), (0, &[]), (0, &[]), (-1, &[])]
+    {
         sql(&a, &format!("alter database postgres connection limit {limit}")).await;
-        assert_eq!(Vec::from_iter(service_of(&a).await.at_limit), expected, "{limit}");
+        let deadline = std::time::Instant::now() + PATIENCE;
+        reload(&a).await;
+        let service = loop {
+            a.observe().await;
+            if let Some(inspection) = a.inspect(&mut inspector).await {
+                break inspection.service.expect("the server answers");
+            }
+            assert!(std::time::Instant::now() < deadline, "no inspection is due");
+        };
+        assert_eq!(Vec::from_iter(service.at_limit), expected, "{limit}");
     }
 }
 

@@ -135,8 +135,8 @@ impl fmt::Display for Doubt {
             }
             Doubt::AtLimit(names) => write!(
                 f,
-                "its sessions have reached the connection limit of {}, so clients of the primary would not get in. Raise \
-                 that limit, or let fewer clients read here",
+                "its sessions fill the connection limit of {}, so no further client would get in after a failover. \
+                 Raise that limit, or let fewer clients read here",
                 listed(names)
             ),
             Doubt::Lacks(lack) => fmt::Display::fmt(lack, f),
@@ -162,8 +162,8 @@ impl fmt::Display for Doubt {
             }
             Doubt::UnlimitedPromotion { parameter } => write!(
                 f,
-                "a promotion would wait for its {parameter} without a limit. Begin that command with `timeout 1`, \
-                 or remove it"
+                "a promotion would wait for its {parameter} without a limit. Give it one, as in \
+                 `timeout 2 sh -c 'COMMAND'`, or remove it"
             ),
             Doubt::Stalled(stall) => fmt::Display::fmt(stall, f),
             Doubt::WouldNotStart { why } => {

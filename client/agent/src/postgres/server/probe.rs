@@ -129,9 +129,9 @@ impl Server {
         };
         let mut session = tokio::select! {
             session = answered => session,
-            // The session of the test commit may be stopped as well. The new connection replaces both.
+            // The sessions of the test commit and of the file may be stopped as well. The new connection replaces all.
             () = self.until_partly_stopped(), if matches!(connected, Connected::Session(_)) => {
-                kept.committing = None;
+                (kept.committing, kept.filing) = (None, None);
                 None
             }
         };

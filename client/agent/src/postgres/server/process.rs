@@ -156,14 +156,16 @@ pub(crate) fn startup(data_dir: &Path) -> Option<(String, Duration)> {
 }
 
 /// Whether some processes of the server are stopped, as by a debugger, while the one for checkpoints is not.
+/// A process that waits for its disk stops only afterwards, so it does not count as running.
 pub(crate) fn is_partly_stopped(data_dir: &Path) -> bool {
     let (mut is_any_stopped, mut checkpointer_runs) = (false, false);
     for (pid, _) in processes_in(data_dir) {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        let is_stopped = stat.rsplit_once(") ").is_some_and(|(_, state)| state.starts_with(['T', 't']));
+        let state = stat.rsplit_once(") ").map_or("", |(_, state)| state);
         let title = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        is_any_stopped |= is_stopped;
-        checkpointer_runs |= !is_stopped && title.trim_end_matches(['\0', ' ']).ends_with(": checkpointer");
+        is_any_stopped |= state.starts_with(['T', 't']);
+        checkpointer_runs |=
+            state.starts_with(['R', 'S']) && title.trim_end_matches(['\0', ' ']).ends_with(": checkpointer");
     }
     is_any_stopped && checkpointer_runs
 }

@@ -55,7 +55,8 @@ impl SetupMemory {
     /// A primary goes by the rules that it has loaded. A standby goes by its file, because it loads that as the primary.
     fn rules(&mut self, row: &Row) -> Option<Vec<Rule>> {
         let (loaded, filed): (SystemTime, Option<&str>) = (row.get("loaded"), row.get("rules"));
-        self.loaded_rules.take_if(|(before, _)| *before != loaded);
+        // A new session has the time of the postmaster, which is a little earlier than that of an old one.
+        self.loaded_rules.take_if(|(before, _)| *before < loaded);
         let filed = filed?;
         let (_, in_force) = self.loaded_rules.get_or_insert_with(|| (loaded, filed.to_owned()));
         read_rules(if row.get("recovering") { filed } else { in_force.as_str() }, row.get("md5"))

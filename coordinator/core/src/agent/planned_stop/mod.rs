@@ -72,7 +72,7 @@ struct Request {
     /// In a restart: until then this instance does not step down for a complete heir.
     stays_until: Time,
     /// The successor must have flushed up to here. This was written after the request, so it proves that the
-    /// stream works.
+    /// stream works. Only at a shutdown without a checkpoint it may be older.
     proof: Lsn,
     /// How far the awaited instance has flushed, by its own answers since the request.
     reached: Lsn,

@@ -17,6 +17,9 @@
 //! which this release is worth nothing. What it has flushed it keeps. A successor that does not answer in
 //! time costs a switchover, which is called off, and no commit.
 //!
+//! At a shutdown whose checkpoint has failed, nothing may have been written since the request. Then it is enough that
+//! the successor was seen to stream from this PostgreSQL after the request: it has turned to this timeline.
+//!
 //! # Why the other standbys may be cut off
 //!
 //! Waiting for the most distant standby would be most of the pause. So the streams of all instances but the

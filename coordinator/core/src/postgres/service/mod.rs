@@ -17,11 +17,11 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const READ_ONLY: &str = "default_transaction_read_only";
 /// The parameter with the libraries that a server loads at its start.
 pub const LIBRARIES: &str = "shared_preload_libraries";
-/// The parameters with a command that a promotion may wait for, each with the parameter without which it does not. The
+/// The parameters with a command that a promotion may wait for, each with the parameters that have to be on for that. The
 /// agent reloads PostgreSQL in a promotion.
-pub const PROMOTION_COMMANDS: [(&str, Option<&str>); 2] = [
-    ("recovery_end_command", None),
-    ("ssl_passphrase_command", Some("ssl_passphrase_command_supports_reload")),
+pub const PROMOTION_COMMANDS: [(&str, &[&str]); 2] = [
+    ("recovery_end_command", &[]),
+    ("ssl_passphrase_command", &["ssl", "ssl_passphrase_command_supports_reload"]),
 ];
 /// A library that gives clients nothing.
 const ONLY_LOGS: &str = "auto_explain";
@@ -43,7 +43,7 @@ pub struct Service {
     pub missing_locales: BTreeSet<String>,
     /// The libraries that sessions load or functions need, and that its machine does not have.
     pub missing_libraries: BTreeSet<String>,
-    /// The roles and databases whose sessions have reached their limit, as in `role shop`.
+    /// The roles and databases whose sessions have filled their limit for some time, as in `role shop`.
     pub at_limit: BTreeSet<String>,
 }
 
@@ -98,8 +98,8 @@ impl Service {
     /// The commands without a time limit that a promotion would wait for. Agents show only those that have a limit.
     pub fn unlimited_commands(&self) -> Vec<&'static str> {
         let mut commands = Vec::new();
-        for (name, condition) in PROMOTION_COMMANDS {
-            let is_run = condition.is_none_or(|condition| self.parameters.contains_key(condition));
+        for (name, conditions) in PROMOTION_COMMANDS {
+            let is_run = conditions.iter().all(|condition| self.parameters.contains_key(*condition));
             if is_run
                 && self.parameters.get(name).is_some_and(|command| matches!(command.value, Value::Hidden(_)))
             {
