@@ -111,8 +111,8 @@ pub struct Server {
     changing: Mutex<()>,
     /// True while histories are fetched from an upstream.
     takes_histories: AtomicBool,
-    /// True while `postmaster.pid` is read: on a disk that hangs, one thread waits for it and not more.
-    reads_lock: Arc<AtomicBool>,
+    /// Held while `postmaster.pid` is read: on a disk that hangs, one thread waits for it and not more.
+    reads_lock: Arc<Mutex<()>>,
     /// The streams from this server at the last observation.
     streams: std::sync::Mutex<streams::Streams>,
     /// Keeps other agents away from the data directory.

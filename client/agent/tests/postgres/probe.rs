@@ -136,6 +136,19 @@ async fn a_server_is_well_although_the_sessions_of_its_agent_are_stopped() {
     assert!(well.is_ok());
 }
 
+/// A look that misses a stop costs the list of the standbys that could take over.
+#[tokio::test(flavor = "multi_thread")]
+async fn two_looks_at_once_both_see_a_stop() {
+    let bench = Bench::new();
+    let server = bench.primary("a").await;
+    let _session = connect(&server).await; // a smart stop waits for it
+    signal(&[server.postmaster_pid().unwrap()], Signal::SIGTERM);
+    until("both see it", || async {
+        tokio::join!(server.is_told_to_stop(), server.is_told_to_stop()) == (true, true)
+    })
+    .await;
+}
+
 /// Refuses test commits with the SQLSTATE of a shut gate, and at the same moment.
 const SHUT: &str = "create table tests (x int);
 create function refuse() returns trigger language plpgsql as

@@ -13,7 +13,6 @@ use std::fs;
 use std::io::Read;
 use std::path::Path;
 use std::sync::PoisonError;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
@@ -48,6 +47,8 @@ const ARCHIVES_A_FILE: Duration = Duration::from_secs(30);
 const LOOK_AT_ARCHIVE: Duration = Duration::from_millis(100);
 /// How long a look at a file may take. A disk that hangs answers late or never.
 const DISK_ANSWERS: Duration = Duration::from_secs(1);
+/// How long a look waits for another one at the same file. On a busy machine, the timers of two tasks often end together.
+const OTHER_LOOK: Duration = Duration::from_millis(200);
 
 /// The state of a cluster that was shut down as a primary, in the control file of every version.
 const SHUT_DOWN: i32 = 1;
@@ -57,13 +58,13 @@ const STATE_AT: usize = 16;
 impl Server {
     /// Whether this server was told to stop, by the agent or by another program.
     pub async fn is_told_to_stop(&self) -> bool {
-        if self.reads_lock.swap(true, Ordering::Relaxed) {
+        let Ok(turn) = tokio::time::timeout(OTHER_LOOK, self.reads_lock.clone().lock_owned()).await else {
             return false; // the disk does not answer
-        }
-        let (data_dir, reads) = (self.data_dir().to_owned(), self.reads_lock.clone());
+        };
+        let data_dir = self.data_dir().to_owned();
         let look = off_thread(move || {
             let lock = lockfile::read(&data_dir);
-            reads.store(false, Ordering::Relaxed);
+            drop(turn);
             Ok(lock)
         });
         match tokio::time::timeout(DISK_ANSWERS, look).await {
