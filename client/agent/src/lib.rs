@@ -64,7 +64,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use upkeep::addresses::AddressKeeper;
-use upkeep::group_parameters::GroupParameters;
+use upkeep::group_parameters::{GroupParameters, ParameterSource};
 use upkeep::lease_place::LeasePlace;
 use upkeep::parameters::ParameterKeeper;
 use upkeep::{archive, slots};
@@ -306,8 +306,14 @@ where
     }
     archive::start(server.clone(), monitor.clone());
     archive::watch(server.clone(), monitor.clone());
-    let (told, shared) = watch::channel(shared);
-    slots::start(server.clone(), configs.clone(), monitor.clone(), told, readings.clone());
+    let (parameter_source, shared) = ParameterSource::new(shared);
+    slots::start(
+        server.clone(),
+        configs.clone(),
+        monitor.clone(),
+        parameter_source.clone(),
+        readings.clone(),
+    );
     tokio::spawn(check::report(config.clone(), server.clone(), known));
     let parameters = ParameterKeeper::new(server.clone(), monitor.clone(), configs.clone(), shared);
     tokio::spawn(parameters.run());
@@ -333,6 +339,7 @@ where
         fence,
         tasks,
         addresses,
+        parameter_source,
         links,
         unanswered,
         notifier,
@@ -357,6 +364,7 @@ struct Shell {
     fence: Option<Fence>,
     tasks: Tasks,
     addresses: AddressKeeper,
+    parameter_source: ParameterSource,
     links: BTreeMap<NodeId, Link>,
     unanswered: Unanswered,
     notifier: Notifier,
@@ -405,6 +413,7 @@ impl Shell {
             self.readings.set_health(|gate_until| self.agent.health(gate_until, now()));
             self.follow_lives();
             self.addresses.set_group(self.agent.group());
+            self.parameter_source.hear_witness(self.agent.group());
             let leaves = self.carry_out(effects).await?;
             self.tasks.keep_connections(self.agent.spares());
             self.describe_certificate();

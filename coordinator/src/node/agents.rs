@@ -76,6 +76,8 @@ pub struct Agents {
     of: BTreeMap<GroupName, BTreeMap<InstanceName, Arc<AgentStream>>>,
     /// The instances that each stream is assigned to.
     assigned: BTreeMap<u64, BTreeSet<(GroupName, InstanceName)>>,
+    /// The groups with PostgreSQL parameters, as the log has them. The witness has them without.
+    with_parameters: BTreeMap<GroupName, Arc<Group>>,
 }
 
 impl Agents {
@@ -136,8 +138,24 @@ impl Agents {
         self.of.get(group).into_iter().flat_map(BTreeMap::values)
     }
 
+    /// Notes the parameters of a group, which its agents get with each later word of it.
+    pub fn set_parameters(&mut self, group: &Arc<Group>) {
+        if group.deleted || group.parameters.is_empty() {
+            self.with_parameters.remove(&group.name);
+        } else {
+            self.with_parameters.insert(group.name.clone(), group.clone());
+        }
+    }
+
     /// Sends a message to an agent. An agent that cannot take it loses its stream.
-    pub fn tell(&mut self, stream: &AgentStream, message: ToAgent) {
+    pub fn tell(&mut self, stream: &AgentStream, mut message: ToAgent) {
+        // The log may be behind the witness after a start, and ahead of it at the end of a turn.
+        if let ToAgent::Known(group) = &mut message
+            && let Some(logged) = self.with_parameters.get(&group.name)
+            && logged.parameters_since == group.parameters_since
+        {
+            group.parameters.clone_from(&logged.parameters);
+        }
         if !stream.tell(message) {
             self.detach(stream.id);
         }

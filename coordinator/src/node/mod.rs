@@ -449,7 +449,8 @@ impl Node {
             self.knowledge.view.applied(group, clock::now());
         }
         // The witness does not use the history, the parameters, nor the names of instances that are gone, and
-        // a record must stay small. Agents hear of the parameters in the status.
+        // a record must stay small. Agents get the parameters all the same.
+        self.agents.set_parameters(group);
         let (name, mut group) = (&group.name, Group::clone(group));
         let is_deleted = group.deleted;
         group.history.clear();

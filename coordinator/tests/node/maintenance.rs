@@ -1,8 +1,10 @@
-//! Paused groups, and instances that stay stopped.
+//! Paused groups, parameters, and instances that stay stopped.
 
 use super::failover::{CALM, QUICK, calm};
-use super::support::{Cluster, eventually, led, patient};
+use super::support::{Agent, Cluster, eventually, led, patient};
+use regent_core::message::ToAgent;
 use regent_proto::v1::{SetParametersRequest, SetPausedRequest, SetStoppedRequest};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tonic::Code;
 
@@ -47,4 +49,30 @@ async fn a_standby_that_shall_stop_leaves_the_succession_first() {
         (cluster.nodes[0].group().await?.group?.succession == ["c"]).then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_witness_sends_the_parameters_to_present_and_new_agents() {
+    let cluster = Cluster::start().await;
+    let mut agents = calm(&cluster, CALM).await;
+    let admin = cluster.nodes[1].admin().await;
+    let set = [("work_mem".to_owned(), "8MB".to_owned())].into();
+    let change = SetParametersRequest { group: "g".into(), set, unset: Vec::new() };
+    let hears_them = async |agent: &Agent| {
+        eventually("the parameters from all nodes", || async {
+            let nodes = agent.heard(|node, message| match message {
+                ToAgent::Known(group) => (group.parameters.get("work_mem")? == "8MB").then_some(node),
+                _ => None,
+            });
+            (BTreeSet::from_iter(nodes).len() == 3).then_some(())
+        })
+        .await;
+    };
+    // These agents try no parameter, so the call gets no answer.
+    tokio::select! {
+        () = hears_them(&agents[0]) => {}
+        answer = led(|| async { admin.clone().set_parameters(patient(change.clone())).await }) => panic!("{answer:?}"),
+    }
+    agents.pop();
+    hears_them(&Agent::faithful(&cluster, "c")).await;
 }

@@ -1,5 +1,7 @@
 //! The PostgreSQL parameters that all instances of the group share, as this agent last heard of them.
 //!
+//! They come with the streams of the witnesses. A released node leaves them out there, and then the status tells them.
+//!
 //! They are also kept on disk. An agent that starts while it reaches no node must not take them away from its
 //! PostgreSQL.
 
@@ -13,6 +15,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::watch;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GroupParameters {
@@ -30,13 +35,45 @@ pub(crate) struct GroupParameters {
     pub paused: bool,
 }
 
-impl GroupParameters {
-    pub fn of(group: &Group) -> GroupParameters {
-        let (since, values) = (group.parameters_since, group.parameters.clone());
-        let waits = group.terms.mode.confirms_each_commit();
-        GroupParameters { since, values, refused: BTreeMap::new(), waits, paused: group.paused.is_some() }
+/// Passes on the parameters of the newest state of the log, wherever that comes from.
+#[derive(Clone)]
+pub(crate) struct ParameterSource {
+    parameters: watch::Sender<GroupParameters>,
+    revision: Arc<AtomicU64>,
+}
+
+impl ParameterSource {
+    pub fn new(saved: GroupParameters) -> (ParameterSource, watch::Receiver<GroupParameters>) {
+        let (parameters, changes) = watch::channel(saved);
+        (ParameterSource { parameters, revision: Arc::default() }, changes)
     }
 
+    /// Takes the group as a witness has sent it.
+    pub fn hear_witness(&self, group: Option<&Group>) {
+        if let Some(group) = group.filter(|group| group.shows_parameters()) {
+            self.hear(group);
+        }
+    }
+
+    /// Takes the group with all its parameters.
+    pub fn hear(&self, group: &Group) {
+        self.parameters.send_if_modified(|last| {
+            if self.revision.fetch_max(group.revision.0, Ordering::Relaxed) >= group.revision.0 {
+                return false;
+            }
+            let (since, paused) = (group.parameters_since, group.paused.is_some());
+            let waits = group.terms.mode.confirms_each_commit();
+            let is_changed = (last.since, last.paused, last.waits) != (since, paused, waits);
+            if is_changed {
+                let values = group.parameters.clone();
+                *last = GroupParameters { since, values, refused: BTreeMap::new(), waits, paused };
+            }
+            is_changed
+        });
+    }
+}
+
+impl GroupParameters {
     /// The last ones that were saved. Without a file that can be read there are none, until a node tells
     /// them.
     pub fn load(state_dir: &Path) -> GroupParameters {
@@ -85,9 +122,41 @@ fn file(state_dir: &Path) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use regent_core::ids::{GroupName, NodeId};
+    use regent_core::log::command::{Command, Node, Terms};
+    use regent_core::log::state::State;
 
     fn pairs(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+    }
+
+    /// The group after each of these values of `jit`.
+    fn groups(values: [Option<&str>; 3]) -> [Group; 3] {
+        let (mut state, group) = (State::new("demo"), GroupName::new("orders").unwrap());
+        let node = Node { region: "east".parse().unwrap(), address: "n:1".into() };
+        state.apply(&Command::SetNode { id: NodeId(1), node }).unwrap();
+        let (terms, electorate) = (Terms::default(), [NodeId(1)].into());
+        state.apply(&Command::CreateGroup { group: group.clone(), terms, electorate, first: None }).unwrap();
+        values.map(|value| {
+            let since = state.groups[&group].parameters_since;
+            let changes = [("jit".to_owned(), value.map(str::to_owned))].into();
+            state.apply(&Command::SetParameters { group: group.clone(), since, changes }).unwrap();
+            state.groups[&group].clone()
+        })
+    }
+
+    #[test]
+    fn the_newest_ones_count_and_a_released_node_takes_none_away() {
+        let [off, on, removed] = groups([Some("off"), Some("on"), None]);
+        let (source, heard) = ParameterSource::new(GroupParameters::default());
+        source.hear_witness(Some(&off));
+        source.hear_witness(Some(&Group { parameters: BTreeMap::new(), ..on.clone() }));
+        assert_eq!(heard.borrow().values, pairs(&[("jit", "off")]), "a released node has left them out");
+        source.hear(&on);
+        source.hear_witness(Some(&off));
+        assert_eq!(heard.borrow().values, pairs(&[("jit", "on")]), "the witness is behind the status");
+        source.hear(&removed);
+        assert_eq!(heard.borrow().values, pairs(&[]));
     }
 
     #[test]

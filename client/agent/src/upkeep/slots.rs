@@ -3,13 +3,14 @@
 //! A node says which instances there are, and how far each has flushed: the witnesses hear all positions. An
 //! old answer has lower positions. A slot can therefore lag behind, but never move too far.
 //!
-//! `replication_role`, `parameters`, `reach` and the metrics need the same answers, and get them from here.
+//! `replication_role`, `reach` and the metrics need the same answers, and get them from here. So do the parameters,
+//! if the witnesses have not sent them.
 
 use crate::http::Readings;
 use crate::observe::monitor::{About, Monitor};
 use crate::observe::reach::ReachWatcher;
 use crate::postgres::{self, Owner, PostgresError, Server, slot_name};
-use crate::upkeep::group_parameters::GroupParameters;
+use crate::upkeep::group_parameters::ParameterSource;
 use crate::upkeep::replication_role::RoleKeeper;
 use crate::{Config, now, with_causes};
 use regent_client::Client;
@@ -43,8 +44,7 @@ struct SlotUpdater {
     warned: String,
     role: RoleKeeper,
     reach: ReachWatcher,
-    /// The parameters that the instances of the group share, for `parameters`.
-    parameters: watch::Sender<GroupParameters>,
+    parameters: ParameterSource,
     readings: Arc<Readings>,
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn start(
     server: Arc<Server>,
     mut configs: watch::Receiver<Arc<Config>>,
     monitor: Arc<Monitor>,
-    parameters: watch::Sender<GroupParameters>,
+    parameters: ParameterSource,
     readings: Arc<Readings>,
 ) {
     tokio::spawn(keep_outside_slots(server.clone(), monitor.clone()));
@@ -121,7 +121,7 @@ impl SlotUpdater {
         // A server that was removed from its group keeps nothing for the others.
         let removed = has_left(&status.group, &self.instance);
         if !removed {
-            self.pass_parameters(&status.group);
+            self.parameters.hear(&status.group);
         }
         let (owners, heirs) =
             if removed { Default::default() } else { (self.owners(&status), possible_heirs(&status.group)) };
@@ -188,17 +188,6 @@ impl SlotUpdater {
         }
         self.known = status.group.revision;
         Some((status, running))
-    }
-
-    fn pass_parameters(&self, group: &Group) {
-        let now = GroupParameters::of(group);
-        self.parameters.send_if_modified(|last| {
-            let changed = (last.since, last.paused, last.waits) != (now.since, now.paused, now.waits);
-            if changed {
-                *last = now;
-            }
-            changed
-        });
     }
 
     async fn take_slots_from_removed(&self, group: &Group) {

@@ -4,13 +4,19 @@ use super::{Applied, Group, Rejected};
 use crate::ids::Revision;
 use std::collections::BTreeMap;
 
-/// How many bytes the names and values of a group's parameters may have, all together. The status of the
-/// group has them, and every agent asks for it all the time.
+/// How many bytes the names and values of a group's parameters may have, all together. Every agent gets them
+/// with each change of its group.
 pub const MAX_PARAMETERS: usize = 4_096;
 /// The longest name of a parameter.
 const MAX_NAME: usize = 63;
 
 impl Group {
+    /// Whether a group that a witness has sent is known to have all its parameters. A released node leaves them out,
+    /// which looks as if the last one had been removed.
+    pub fn shows_parameters(&self) -> bool {
+        !self.deleted && (self.parameters_since.is_zero() || !self.parameters.is_empty())
+    }
+
     /// `since` is the revision of the parameters that this change was decided on.
     pub(super) fn set_parameters(
         &mut self,
