@@ -53,7 +53,7 @@ pub enum Doubt {
     /// It may be quicker or slower than the primary.
     OtherTuning { primary: InstanceName, differences: Vec<Difference> },
     /// Its promotion would wait for a command, which may need the region that is lost.
-    UnlimitedPromotion { parameter: &'static str },
+    UnlimitedPromotion { parameter: String },
     /// It streams, and gets no further.
     Stalled(Stall),
     /// It runs, but would not start again with its present files.
@@ -252,9 +252,9 @@ fn service_doubts(primary: &InstanceName, there: &Setup, here: &Setup, pending: 
     if !here.at_limit.is_empty() {
         doubts.push(Doubt::AtLimit(here.at_limit.iter().cloned().collect()));
     }
-    doubts.extend(
-        here.unlimited_commands().into_iter().map(|parameter| Doubt::UnlimitedPromotion { parameter }),
-    );
+    for parameter in here.unlimited_commands() {
+        doubts.push(Doubt::UnlimitedPromotion { parameter: parameter.to_owned() });
+    }
     let extensions = comparison.missing_extensions();
     if !extensions.is_empty() {
         doubts.push(Doubt::FewerExtensions { primary: primary.clone(), extensions });

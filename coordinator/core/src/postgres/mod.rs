@@ -4,6 +4,7 @@ pub mod access;
 pub mod archive;
 pub mod bound;
 pub mod password;
+pub mod processes;
 pub mod service;
 pub mod setup;
 pub mod subscriber;

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
 use regent_core::agent::{Answer, Filed, Probe};
+use regent_core::postgres::processes::is_partly_stopped;
 use regent_core::time::Time;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
@@ -210,7 +211,9 @@ impl Server {
         loop {
             tokio::time::sleep(WAITS).await;
             let data_dir = self.data_dir().to_owned();
-            if off_thread(move || Ok(process::is_partly_stopped(&data_dir))).await.unwrap_or(false) {
+            if is_partly_stopped(
+                &off_thread(move || Ok(process::states(&data_dir))).await.unwrap_or_default(),
+            ) {
                 return;
             }
         }

@@ -11,6 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
+use regent_core::postgres::processes::{Process, ProcessState};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -155,19 +156,21 @@ pub(crate) fn startup(data_dir: &Path) -> Option<(String, Duration)> {
     })
 }
 
-/// Whether some processes of the server are stopped, as by a debugger, while the one for checkpoints is not.
-/// A process that waits for its disk stops only afterwards, so it does not count as running.
-pub(crate) fn is_partly_stopped(data_dir: &Path) -> bool {
-    let (mut is_any_stopped, mut checkpointer_runs) = (false, false);
+/// The state of each process of the server.
+pub(crate) fn states(data_dir: &Path) -> Vec<Process> {
+    let mut processes = Vec::new();
     for (pid, _) in processes_in(data_dir) {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        let state = stat.rsplit_once(") ").map_or("", |(_, state)| state);
+        let state = match stat.rsplit_once(") ").and_then(|(_, state)| state.chars().next()) {
+            Some('R' | 'S') => ProcessState::Awake,
+            Some('T' | 't') => ProcessState::Stopped,
+            _ => ProcessState::Other,
+        };
         let title = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        is_any_stopped |= state.starts_with(['T', 't']);
-        checkpointer_runs |=
-            state.starts_with(['R', 'S']) && title.trim_end_matches(['\0', ' ']).ends_with(": checkpointer");
+        let is_checkpointer = title.trim_end_matches(['\0', ' ']).ends_with(": checkpointer");
+        processes.push(Process { is_checkpointer, state });
     }
-    is_any_stopped && checkpointer_runs
+    processes
 }
 
 /// What the process does, according to its title, if it is the one that replays WAL.

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use regent_core::postgres::service::parameter::{Concern, Parameter, Value};
-use regent_core::postgres::service::{PROMOTION_COMMANDS, Service};
+use regent_core::postgres::service::{Service, command};
 use tokio_postgres::{Client, Error, Row};
 
 use super::{digest, spelling};
@@ -155,17 +155,12 @@ fn parameter(row: &Row) -> Option<(String, Parameter)> {
     }
     let value = match kind {
         _ if name == AUTHORITY => Value::Shown("a file".to_owned()),
-        _ if PROMOTION_COMMANDS.iter().any(|(command, _)| name == *command) && is_limited(&value) => {
-            Value::Shown("a command with a time limit".to_owned())
+        "string" if !category.starts_with(OPEN_CATEGORY) => {
+            command::limited(&name, &value).unwrap_or_else(|| Value::Hidden(digest(&value)))
         }
-        "string" if !category.starts_with(OPEN_CATEGORY) => Value::Hidden(digest(&value)),
         _ => Value::Shown(value),
     };
     Some((name, Parameter { value, concern: Concern::of_category(category) }))
-}
-
-fn is_limited(command: &str) -> bool {
-    command.split_whitespace().next().is_some_and(|program| Path::new(program).ends_with("timeout"))
 }
 
 /// Machines have the same library in different places.

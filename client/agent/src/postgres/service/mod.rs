@@ -7,11 +7,11 @@ mod spelling;
 mod start;
 mod writable;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use regent_core::postgres::service::Service;
+use regent_core::postgres::service::filled::FilledLimits;
 use tokio::task::JoinHandle;
 
 use super::{Server, Settings, login};
@@ -21,9 +21,6 @@ use certificates::Handshake;
 /// The time between two inspections of a server that was not reloaded. Files, packages and databases change without a
 /// reload.
 const INTERVAL: Duration = Duration::from_secs(5);
-
-/// In how many inspections in a row a connection limit has to be filled. A pool may touch its limit now and then.
-const FILLED: u32 = 3;
 
 /// What an inspection has found.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,8 +43,7 @@ pub struct Inspector {
     handshake: Option<(Loaded, Handshake)>,
     /// Questions that wait for a lock. Their backend would stay if they were given up, and each next one with it.
     waiting: Option<JoinHandle<Option<Answer>>>,
-    /// The connection limits that are filled, each with the number of inspections in a row.
-    filled: BTreeMap<String, u32>,
+    filled: FilledLimits,
 }
 
 /// A postmaster, and when it has loaded its configuration.
@@ -79,7 +75,7 @@ impl Server {
             let tls = handshake.map(Handshake::tls).unwrap_or_default();
             let missing_locales = self.missing_locales(answer.locales).await;
             let missing_libraries = self.absent_libraries(answer.libraries).await;
-            let at_limit = inspector.lasting(&answer.service.at_limit);
+            let at_limit = inspector.filled.note(&answer.service.at_limit);
             inspection.service =
                 Some(Service { tls, missing_locales, missing_libraries, at_limit, ..answer.service });
             inspection.start_obstacles.extend(answer.wrong_rule);
@@ -96,16 +92,6 @@ impl Server {
 }
 
 impl Inspector {
-    /// Those of these filled limits that were filled at the last inspections too.
-    fn lasting(&mut self, at_limit: &BTreeSet<String>) -> BTreeSet<String> {
-        self.filled.retain(|name, _| at_limit.contains(name));
-        for name in at_limit {
-            let count = self.filled.entry(name.clone()).or_default();
-            *count = count.saturating_add(1);
-        }
-        self.filled.iter().filter(|(_, count)| **count >= FILLED).map(|(name, _)| name.clone()).collect()
-    }
-
     /// Asks in a session of its own, which has the values that a client gets now. `pg_file_settings` also changes its
     /// session.
     async fn ask(&mut self, settings: &Settings) -> Option<Answer> {

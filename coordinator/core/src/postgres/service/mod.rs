@@ -4,6 +4,8 @@
 //! exceptions are listed ([`parameter`]). A new kind of difference is named although no rule here knows it.
 //! [`crate::postgres::access`] compares the rules that let clients in.
 
+pub mod command;
+pub mod filled;
 pub mod parameter;
 mod words;
 
@@ -17,12 +19,6 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const READ_ONLY: &str = "default_transaction_read_only";
 /// The parameter with the libraries that a server loads at its start.
 pub const LIBRARIES: &str = "shared_preload_libraries";
-/// The parameters with a command that a promotion may wait for, each with the parameters that have to be on for that. The
-/// agent reloads PostgreSQL in a promotion.
-pub const PROMOTION_COMMANDS: [(&str, &[&str]); 2] = [
-    ("recovery_end_command", &[]),
-    ("ssl_passphrase_command", &["ssl", "ssl_passphrase_command_supports_reload"]),
-];
 /// A library that gives clients nothing.
 const ONLY_LOGS: &str = "auto_explain";
 
@@ -93,20 +89,6 @@ pub struct Comparison<'a> {
 impl Service {
     pub fn is_read_only(&self) -> bool {
         self.parameters.contains_key(READ_ONLY)
-    }
-
-    /// The commands without a time limit that a promotion would wait for. Agents show only those that have a limit.
-    pub fn unlimited_commands(&self) -> Vec<&'static str> {
-        let mut commands = Vec::new();
-        for (name, conditions) in PROMOTION_COMMANDS {
-            let is_run = conditions.iter().all(|condition| self.parameters.contains_key(*condition));
-            if is_run
-                && self.parameters.get(name).is_some_and(|command| matches!(command.value, Value::Hidden(_)))
-            {
-                commands.push(name);
-            }
-        }
-        commands
     }
 }
 
