@@ -1,6 +1,6 @@
 //! Gives any bytes to the readers of PostgreSQL's texts, and any settings to the writers. See [`crate::fuzz`].
 
-use super::configuration::{conf, config};
+use super::configuration::{conf, config, conninfo};
 use super::copy::{directory, survey};
 use super::own::Kept;
 use super::server::{binaries, log};
@@ -19,7 +19,7 @@ pub(crate) fn read(bytes: &[u8]) {
         tail::Found::default().take(line);
     }
     let _ = (directory::parse(&text, 15, 1), lineage::parse(3, &text), survey::arguments(&text));
-    let _ = (places(&text, &StreamNames::default()), wanted(&text), config::pairs(&text));
+    let _ = (places(&text, &StreamNames::default()), wanted(&text), conninfo::pairs(&text));
     let _ = (log::cause(&text), log::without_missing_files(&text));
     let _ = CommandLine(text.clone().into_owned()).value("port");
     let _ = (config::with_block(&text, "a\n", true), config::block_in(&text));
@@ -32,7 +32,7 @@ fn written(value: &str) {
     config::line(&mut line, "name", value);
     assert_eq!(line.matches('\n').count(), 1, "one line");
     assert_eq!(conf::parse(&line), Ok(Some(("name".to_owned(), value.to_owned()))));
-    let pairs = config::pairs(&with_password(value)).unwrap_or_default();
+    let pairs = conninfo::pairs(&with_password(value)).unwrap_or_default();
     assert_eq!(pairs.get(1), Some(&("password".to_owned(), value.to_owned())));
 }
 
@@ -40,7 +40,7 @@ fn written(value: &str) {
 pub(crate) fn with_password(password: &str) -> String {
     let mut text = String::new();
     for (name, value) in [("host", "a"), ("password", password), ("port", "1")] {
-        config::pair(&mut text, name, value);
+        conninfo::pair(&mut text, name, value);
     }
     text
 }

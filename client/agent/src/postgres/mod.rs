@@ -41,7 +41,7 @@ use crate::configuration::replaceable::Replaceable;
 use crate::relay::Relay;
 
 use config::Streams;
-use configuration::{capacity, conf, config, configure, names, own, refresh, synchronous};
+use configuration::{capacity, conf, config, configure, conninfo, names, own, refresh, synchronous};
 use copy::{by_command, claim, clone, directory, place, recovery, rewind, survey, takeover};
 pub use server::unit;
 use server::{
@@ -55,8 +55,8 @@ pub use by_command::CloneCommand;
 pub use clone::Cloned;
 pub use command_line::CommandLine;
 pub use conf::Setting;
-pub(crate) use config::first_value;
 pub use configuration::defaults::all as defaults;
+pub(crate) use conninfo::first_value;
 pub use directory::{Cluster, ControlState, Directory};
 pub(crate) use environment::withheld as withheld_variables;
 pub use error::PostgresError;
@@ -204,7 +204,7 @@ impl Server {
     /// All names under which these instances stream.
     fn stream_names(&self, instances: &[InstanceName]) -> Vec<String> {
         let present = instances.iter().map(|name| self.names.of(name));
-        instances.iter().flat_map(|name| config::stream_names(name.as_str())).chain(present).collect()
+        instances.iter().flat_map(|name| conninfo::stream_names(name.as_str())).chain(present).collect()
     }
 
     /// The name under which this instance streams.
@@ -242,9 +242,9 @@ impl Server {
     /// The connection string of the relay for that upstream, unless the standby has to connect by itself.
     pub fn relay_conninfo(&self, upstream: &Upstream) -> Option<String> {
         let settings = self.settings_for_upstream();
-        let conninfo = || config::standby_conninfo(&settings, upstream, Streams::As(self.own_name()));
+        let conninfo = || conninfo::of_standby(&settings, upstream, Streams::As(self.own_name()));
         // Before version 15, a connection that was made to a standby streams nothing after its promotion.
-        (self.version() >= 15 && config::may_relay(&settings)).then(conninfo)
+        (self.version() >= 15 && conninfo::may_relay(&settings)).then(conninfo)
     }
 
     /// The major version of the programs.

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::configuration::defaults;
 use super::error::PostgresError;
 use super::own::Own;
-use super::{config, slots};
+use super::{config, conninfo, slots};
 
 /// The settings for the server of one instance.
 #[derive(Debug, Clone)]
@@ -259,7 +259,7 @@ impl Settings {
                 wrong.push((key.to_owned(), invalid(key, expected, name)));
             }
         }
-        if self.link_password.as_ref().is_some_and(|password| !config::is_one_line(&password.0)) {
+        if self.link_password.as_ref().is_some_and(|password| !conninfo::is_one_line(&password.0)) {
             wrong.push(("link_password".to_owned(), invalid("link_password", "one line", "several")));
         }
         if self.link_parameters.0.contains_key("password") {

@@ -12,7 +12,7 @@ use super::encoding::read_text;
 use super::error::PostgresError;
 use super::settings::{Settings, Upstream};
 use super::synchronous::Synchronous;
-use super::{Server, config, files, hostaddr, own, tail};
+use super::{Server, config, conninfo, files, hostaddr, own, tail};
 
 /// Writes all configuration that does not depend on the role.
 pub(crate) fn write_fixed(settings: &Settings, data_dir: &Path) -> Result<(), PostgresError> {
@@ -71,7 +71,7 @@ pub(crate) fn write_rules(
 
 /// Writes the password for the upstream into a data directory. A former one is removed if there is none now.
 pub(crate) fn write_password(settings: &Settings, data_dir: &Path) -> Result<(), PostgresError> {
-    let Some((path, text)) = config::password_file(settings, data_dir) else {
+    let Some((path, text)) = conninfo::password_file(settings, data_dir) else {
         return files::remove_if_there(&data_dir.join(config::PASSWORD_FILE));
     };
     // libpq ignores the file while other users may read it, for example after a `chmod -R`.
@@ -151,7 +151,7 @@ impl Server {
         streams: Streams,
     ) -> Result<(), PostgresError> {
         let settings = self.settings_for_upstream();
-        let conninfo = upstream.map(|upstream| config::standby_conninfo(&settings, upstream, streams));
+        let conninfo = upstream.map(|upstream| conninfo::of_standby(&settings, upstream, streams));
         self.write_conninfo(&hostaddr::add(&conninfo.unwrap_or_default())).await
     }
 

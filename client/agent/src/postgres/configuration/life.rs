@@ -7,6 +7,7 @@
 use std::fs;
 
 use super::config::{self, STREAM_FILE, UPSTREAM_FILE};
+use super::conninfo;
 use super::error::PostgresError;
 use super::{Server, files, names};
 
@@ -15,7 +16,7 @@ impl Server {
     pub(super) async fn write_upstream_files(&self, conninfo: &str) -> Result<(), PostgresError> {
         let mut name = String::new();
         if let Some(living) = self.name_with_life() {
-            config::pair(&mut name, "application_name", &living);
+            conninfo::pair(&mut name, "application_name", &living);
         }
         let has_life = !name.is_empty() && conninfo.contains(&name);
         let (stream_text, upstream_text) = if has_life {

@@ -4,6 +4,7 @@ pub(super) mod capacity;
 pub(super) mod conf;
 pub(super) mod config;
 pub(super) mod configure;
+pub(super) mod conninfo;
 pub(super) mod defaults;
 pub(super) mod inherit;
 mod life;

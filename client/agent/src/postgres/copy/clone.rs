@@ -6,7 +6,9 @@ use super::config::Streams;
 use super::configuration::own_files;
 use super::error::PostgresError;
 use super::settings::{Settings, Upstream};
-use super::{Server, Synchronous, config, configure, elsewhere, files, hostaddr, lockfile, place, recovery};
+use super::{
+    Server, Synchronous, config, configure, conninfo, elsewhere, files, hostaddr, lockfile, place, recovery,
+};
 
 /// A finished clone.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,7 +92,7 @@ impl Server {
             .arg("-D")
             .arg(scratch)
             .arg("-d")
-            .arg(hostaddr::add(&config::copy_conninfo(&self.settings, upstream, None)))
+            .arg(hostaddr::add(&conninfo::of_copy(&self.settings, upstream, None)))
             .args(["--wal-method=stream", "--checkpoint=fast", "--progress", "--no-password"]);
         for tablespace in tablespaces {
             tool = tool.arg(tablespace);

@@ -8,7 +8,7 @@ use super::error::PostgresError;
 use super::lineage::{Lineage, fork, segment, shared};
 use super::lsn::{Lsn, timeline_of_segment};
 use super::settings::Upstream;
-use super::{Cluster, Mode, Role, Server, config, files, hostaddr, lockfile, tail};
+use super::{Cluster, Mode, Role, Server, conninfo, files, hostaddr, lockfile, tail};
 
 /// Time limit for the first checkpoint of a new primary, and for a killed standby to become consistent.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -149,7 +149,7 @@ impl Server {
         }
         let ran = tool
             .arg("--source-server")
-            .arg(hostaddr::add(&config::copy_conninfo(&self.settings, upstream, Some("postgres"))))
+            .arg(hostaddr::add(&conninfo::of_copy(&self.settings, upstream, Some("postgres"))))
             .run()
             .await;
         let (settings, again) = (self.settings_for_upstream(), upstream.clone());

@@ -14,7 +14,8 @@ use super::run::ports_are_free;
 use super::settings::Settings;
 use super::survey::{Live, MOVED, Survey};
 use super::{
-    Mode, Role, Server, capacity, conf, config, configure, files, lockfile, role, session, timelines,
+    Mode, Role, Server, capacity, conf, config, configure, conninfo, files, lockfile, role, session,
+    timelines,
 };
 
 /// Time limit for a server's last checkpoint, and for its start.
@@ -163,7 +164,7 @@ impl Server {
         let conninfo = found.get("primary_conninfo").map(|setting| setting.value.clone());
         // No agent starts a relay for it any more, or keeps its addresses current.
         let conninfo = conninfo.map(|conninfo| super::hostaddr::remove(&conninfo));
-        Ok(conninfo.filter(|conninfo| !conninfo.is_empty()).map(|conninfo| config::direct(&conninfo).0))
+        Ok(conninfo.filter(|conninfo| !conninfo.is_empty()).map(|conninfo| conninfo::direct(&conninfo).0))
     }
 }
 

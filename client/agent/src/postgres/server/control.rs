@@ -10,7 +10,7 @@ use super::error::PostgresError;
 use super::process::end_receiver;
 use super::settings::{Settings, Upstream};
 use super::synchronous::Synchronous;
-use super::{Server, config, files, hostaddr, login, session};
+use super::{Server, conninfo, files, hostaddr, login, session};
 use crate::relay::Shortcut;
 
 /// The parameter with the upstream of a standby.
@@ -58,7 +58,7 @@ impl Server {
         let settings = self.settings_for_upstream();
         let given = self.running().map(|postmaster| CommandLine::of(postmaster.pid));
         let streams = self.streams_with(given.as_ref().map_or("", |given| given.value("cluster_name")));
-        let conninfo = config::standby_conninfo(&settings, upstream, streams);
+        let conninfo = conninfo::of_standby(&settings, upstream, streams);
         let relay = relay.zip(self.relay_conninfo(upstream));
         self.turn_to(conninfo, relay).await
     }
@@ -97,7 +97,7 @@ impl Server {
         relay: Option<(Shortcut<'_>, String)>,
     ) -> Result<Option<Upstream>, PostgresError> {
         let shown = self.shown(CONNINFO).await.map(|(shown, _)| shown);
-        let former = shown.as_ref().ok().map(|shown| config::direct(&hostaddr::remove(shown)));
+        let former = shown.as_ref().ok().map(|shown| conninfo::direct(&hostaddr::remove(shown)));
         let mut told = former.as_ref().is_some_and(|(direct, _)| *direct == conninfo);
         if told
             && let Ok(shown) = &shown
@@ -110,12 +110,12 @@ impl Server {
         } else {
             self.hold_histories().await?;
             end_receiver(&self.settings).await?;
-            if let Some((relay, present)) = relay.filter(|_| config::may_relay(&self.settings))
+            if let Some((relay, present)) = relay.filter(|_| conninfo::may_relay(&self.settings))
                 && let former = former.and_then(|(_, socket)| socket)
                 && let Some(socket) =
                     relay.prepare(present, self.observe().await, &self.settings, former.as_ref()).await
             {
-                conninfo = config::relayed(&conninfo, &socket);
+                conninfo = conninfo::relayed(&conninfo, &socket);
             }
             conninfo = hostaddr::add(&conninfo);
         }
@@ -131,7 +131,7 @@ impl Server {
             let copy = files::copy_mark(self.data_dir());
             files::off_thread(move || files::remove_if_there(&copy)).await?;
         }
-        Ok(config::direct(&hostaddr::remove(&conninfo)).1)
+        Ok(conninfo::direct(&hostaddr::remove(&conninfo)).1)
     }
 
     /// Sets the standbys that commits wait for. On a stopped server it takes effect at the next start.

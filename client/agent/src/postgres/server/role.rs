@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::error::PostgresError;
 use super::settings::Settings;
-use super::{Secret, Server, conf, config, files, login, scram, session};
+use super::{Secret, Server, conf, config, conninfo, files, login, scram, session};
 
 /// How long PostgreSQL may take to change the role. The gate refuses a commit without a lease after a second.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -171,10 +171,10 @@ impl Server {
 pub(crate) fn former_password(settings: &Settings) -> Option<Secret> {
     let configured = settings.replication_password.as_ref()?;
     let filed = conf::read_if_there(&settings.data_dir.join(config::UPSTREAM_FILE)).ok()?;
-    let pairs = config::pairs(&filed.get("primary_conninfo")?.value)?;
+    let pairs = conninfo::pairs(&filed.get("primary_conninfo")?.value)?;
     let value = |name: &str| pairs.iter().rev().find(|(key, _)| key == name).map(|(_, value)| value);
     let same_role = value("user") == Some(&settings.replication_user);
-    let former = value("password").cloned().or_else(|| config::filed_password(&settings.data_dir));
+    let former = value("password").cloned().or_else(|| conninfo::filed_password(&settings.data_dir));
     former.filter(|password| same_role && *password != configured.0).map(Secret)
 }
 
@@ -206,7 +206,7 @@ mod tests {
         settings.replication_password = Some(Secret("it's \\ old".into()));
         let text = config::upstream(&settings, Some(&far), config::Streams::As("a".to_owned()));
         std::fs::write(dir.path().join(config::UPSTREAM_FILE), text).unwrap();
-        let (path, text) = config::password_file(&settings, dir.path()).unwrap();
+        let (path, text) = conninfo::password_file(&settings, dir.path()).unwrap();
         std::fs::write(path, text).unwrap();
         assert_eq!(former_password(&settings), None, "nothing has changed");
         settings.replication_password = Some(Secret("new".into()));

@@ -3,7 +3,7 @@
 use regent_union::{Database, Error, identifier, literal};
 
 use crate::postgres::settings::Upstream;
-use crate::postgres::{Server, config, files, scram};
+use crate::postgres::{Server, conninfo, files, scram};
 
 pub(crate) const LINK_USER: &str = "regent_link";
 /// Relative to the data directory, in which apply workers run.
@@ -26,7 +26,7 @@ impl Server {
             let Some(password) = password else {
                 return files::remove_if_there(&path).map(|()| stored.map(|_| "null".to_owned()));
             };
-            files::write_if_different(&path, &config::password_line(&password.0), owner)?;
+            files::write_if_different(&path, &conninfo::password_line(&password.0), owner)?;
             let is_right = stored.is_some_and(|stored| scram::verifies(&stored, &password.0));
             Ok((!is_right).then(|| literal(&scram::verifier(&password.0))))
         });
@@ -55,11 +55,11 @@ impl Server {
         let passfile = self.settings.link_password.as_ref().map(|_| ("passfile", PASSWORD_FILE));
         let parameters = &self.settings.link_parameters.0;
         let configured = parameters.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        for (name, value) in basics.into_iter().chain(config::SECONDS).chain(passfile).chain(configured) {
-            config::pair(&mut text, name, value);
+        for (name, value) in basics.into_iter().chain(conninfo::SECONDS).chain(passfile).chain(configured) {
+            conninfo::pair(&mut text, name, value);
         }
         let options = parameters.get("options").map_or("", String::as_str);
-        config::pair(&mut text, "options", format!("{SENDER} {options}").trim_end());
+        conninfo::pair(&mut text, "options", format!("{SENDER} {options}").trim_end());
         text
     }
 }

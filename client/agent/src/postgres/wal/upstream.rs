@@ -11,7 +11,7 @@ use super::error::PostgresError;
 use super::lsn::Lsn;
 use super::settings::{Secret, Settings, Upstream};
 use super::tool::Tool;
-use super::{Server, config, names};
+use super::{Server, conninfo, names};
 
 /// Facts about another instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +98,7 @@ impl Server {
             .upstream_tool("psql")
             .env("PGOPTIONS", OPTIONS)
             .args(["--no-psqlrc", "--no-align", "--tuples-only", "--no-password", "--dbname"])
-            .arg(hostaddr::add(&config::conninfo(&self.settings, upstream, Some("postgres"))))
+            .arg(hostaddr::add(&conninfo::of_program(&self.settings, upstream, Some("postgres"))))
             .args(["--command"])
             .arg(question)
             .timeout(Duration::from_secs(10))
@@ -125,7 +125,7 @@ impl Server {
         let tool = self
             .upstream_tool("psql")
             .args(["--no-psqlrc", "--no-password", "--quiet", "--set=ON_ERROR_STOP=1", "--dbname"])
-            .arg(hostaddr::add(&config::conninfo(&self.settings, of, Some("postgres"))))
+            .arg(hostaddr::add(&conninfo::of_program(&self.settings, of, Some("postgres"))))
             .args(["--command", SEND_NOTICES, "--command"])
             .arg(flushed_query);
         tool.run_with_progress(&mut line).await.map(drop)

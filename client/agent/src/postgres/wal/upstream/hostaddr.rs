@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use regent_proto::transport::Host;
 
-use crate::postgres::config::{first_value, pair, pairs};
+use crate::postgres::conninfo::{first_value, pair, pairs};
 
 /// A connection string of the agent, split into its servers and the other parameters.
 struct Parts<'a> {
