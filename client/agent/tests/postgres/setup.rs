@@ -160,7 +160,8 @@ async fn a_primary_reports_the_rules_that_it_has_loaded() {
     let file = a.settings().data_dir.join("pg_hba.conf");
     let made = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, format!("{made}host books all 10.1.2.0/24 scram-sha-256\n")).unwrap();
-    until("it still has one rule", || async { rules().await == Some(1) }).await;
+    let is_unchanged = |count: &usize| assert_eq!(*count, 1, "it has not loaded the second rule");
+    until("it answers again", || async { rules().await.inspect(is_unchanged).is_some() }).await;
     sql(&a, "select pg_reload_conf()").await;
     until("it has both", || async { rules().await == Some(2) }).await;
 }
