@@ -20,7 +20,7 @@ const FAILED: u8 = 1;
 /// A node of Regent: a Raft member with a witness in it.
 ///
 /// Each key of the configuration file but `peers` can be overridden by an environment variable (REGENT_LISTEN for
-/// `listen`), and that by a flag. The keys for TLS have only flags. RUST_LOG sets what is logged.
+/// `listen`), and that by a flag. The keys for TLS have only flags. REGENT_LOG sets what is logged.
 #[derive(Parser)]
 #[command(name = "regentd", version)]
 struct Args {
@@ -51,7 +51,7 @@ fn main() -> ExitCode {
     if args.check {
         // A running node says this by itself.
         hints.extend(security::load(&config).ok().flatten().and_then(|tls| tls.advice()));
-        hints.iter().for_each(|hint| eprintln!("regentd: to know: {hint}"));
+        hints.iter().for_each(|hint| eprintln!("regentd: note: {hint}"));
         // The start asks this too: a new node may join a cluster without TLS, but not create one.
         faults.extend(runtime.block_on(security::allow(&config)).err().map(|error| error.to_string()));
         if !faults.is_empty() {
@@ -110,7 +110,9 @@ fn allow_connections() {
 }
 
 fn log(format: LogFormat) {
-    let usual = || EnvFilter::new(format!("info,{}", raft::LOG_FILTER));
+    // REGENT_LOG only changes the usual filter, because it may name nothing but the agent on the same machine.
+    let changes = std::env::var("REGENT_LOG").unwrap_or_default();
+    let usual = || EnvFilter::new(format!("info,{},{changes}", raft::LOG_FILTER));
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| usual());
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     match format {

@@ -139,7 +139,7 @@ fn checked(path: &Path, findings: &[Finding]) -> ExitCode {
     for finding in findings {
         match finding {
             Finding::Refusal(what) | Finding::Fault(what) => say(what),
-            Finding::Hint(what) => eprintln!("regent-agent: to know: {what}"),
+            Finding::Hint(what) => eprintln!("regent-agent: note: {what}"),
         }
     }
     if findings.iter().all(|finding| matches!(finding, Finding::Hint(_))) {

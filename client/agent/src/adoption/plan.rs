@@ -326,7 +326,7 @@ impl fmt::Display for Plan {
                 writeln!(f, "  {name:width$}  {from} -> {}", shown(to))?;
             }
         }
-        let lists = [("what is done", &self.steps), ("to know", &self.notes), ("refused", &self.refusals)];
+        let lists = [("what is done", &self.steps), ("notes", &self.notes), ("refused", &self.refusals)];
         for (title, lines) in lists {
             let mute = lines.is_empty() || (!self.refusals.is_empty() && title != "refused");
             if !mute {
