@@ -76,7 +76,6 @@ pub(crate) struct Connection {
     options: Options,
 }
 
-/// The result of [`Connection::open`].
 pub(crate) struct Opening<T> {
     /// The stream and its endpoint, if a node has opened one.
     pub stream: Option<(T, String)>,
@@ -104,7 +103,6 @@ impl Connection {
         self.links.len()
     }
 
-    /// The limit of a call.
     pub fn timeout(&self) -> Duration {
         self.options.timeout
     }

@@ -27,7 +27,6 @@ use tonic::transport::Channel;
 /// The largest answer that is accepted from a node: the status of some thousand groups.
 const MAX_ANSWER: usize = 64 << 20;
 
-/// Why one call to one node failed.
 #[derive(Debug)]
 pub(crate) enum Fault {
     /// The node, or the transport, returned an error.

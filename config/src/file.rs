@@ -106,7 +106,6 @@ impl Reader<'_> {
     }
 }
 
-/// The number of the line at this position.
 fn line(text: &str, at: usize) -> usize {
     1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count()
 }

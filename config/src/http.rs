@@ -5,7 +5,6 @@ use serde::de::{Deserialize, Deserializer, Error};
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
-/// Where a process answers HTTP.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HttpListen {
     /// On the addresses of its service, and the usual port.

@@ -107,7 +107,6 @@ impl Document {
         }
     }
 
-    /// Where each value was set.
     pub fn places(&self) -> Places {
         let mut places = Places { file: self.file.clone(), ..Places::default() };
         note_places(&self.root, String::new(), &mut places);

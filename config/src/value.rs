@@ -23,7 +23,6 @@ pub(crate) enum Content {
     PassedOver,
 }
 
-/// How a text was typed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Typed {
     /// In quotes, or on the command line: it means itself.

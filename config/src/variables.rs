@@ -16,7 +16,6 @@ pub struct Keys {
     tables: &'static [&'static str],
 }
 
-/// The keys of a node.
 pub const NODE: Keys = Keys {
     single: &[
         "cluster",
@@ -34,7 +33,6 @@ pub const NODE: Keys = Keys {
     tables: &[],
 };
 
-/// The keys of an agent.
 pub const AGENT: Keys = Keys {
     single: &[
         "cluster",

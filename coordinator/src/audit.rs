@@ -45,12 +45,10 @@ impl Audit {
         Ok((Audit { stamp, lines: Some(lines) }, Writer(Some(thread))))
     }
 
-    /// Records an event with the current time.
     pub fn note(&self, event: &str, fields: Value) {
         self.note_at(clock::now(), event, fields);
     }
 
-    /// Records an event that happened at `at`.
     pub fn note_at(&self, at: Time, event: &str, fields: Value) {
         let Some(lines) = &self.lines else { return };
         let mut line = Map::new();

@@ -23,7 +23,6 @@ pub struct Config {
     /// The address on which the node serves. Port 0 takes any free port.
     #[serde(deserialize_with = "regent_config::socket")]
     pub listen: SocketAddr,
-    /// The directory for everything that the node stores.
     pub data_dir: PathBuf,
     /// The longest round trip between two nodes with which the cluster still has to work.
     #[serde(default = "default_round_trip")]
@@ -39,12 +38,10 @@ pub struct Config {
     /// The certificates of the authorities that this cluster trusts.
     #[serde(default)]
     pub tls_ca: Option<PathBuf>,
-    /// The certificate of this node.
     #[serde(default)]
     pub tls_cert: Option<PathBuf>,
     #[serde(default)]
     pub tls_key: Option<PathBuf>,
-    /// The revocation lists of the authorities.
     #[serde(default)]
     pub tls_revoked: Option<PathBuf>,
     /// A new cluster may use a network without TLS, and a node that has used TLS may go on without it.
@@ -74,7 +71,6 @@ pub struct Peer {
     pub advertise: Option<String>,
 }
 
-/// How log lines look.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {

@@ -8,7 +8,6 @@ use crate::config::{Config, EXAMPLES, Flags};
 use crate::node::record;
 use regent_config::Document;
 
-/// The record of a witness.
 pub fn witness(bytes: &[u8]) {
     if let Ok(durable) = record::decode(bytes) {
         let stored = |durable| record::encode(&durable).expect("a record can be written again");
@@ -18,7 +17,6 @@ pub fn witness(bytes: &[u8]) {
     }
 }
 
-/// The configuration of a node.
 pub fn configuration(bytes: &[u8]) {
     if let Ok(document) = Document::parse("node.toml", bytes, EXAMPLES) {
         let _ = Config::read(document, [], &Flags::default());

@@ -43,7 +43,6 @@ impl PeerChannel {
         Ok(PeerChannel { target, channel, _renewing: AbortOnDropHandle::new(renewing) })
     }
 
-    /// The current connection.
     pub fn current(&self) -> Channel {
         self.channel.borrow().clone()
     }

@@ -21,7 +21,6 @@ use tokio::time::Instant;
 /// The pause between two rounds that settled nothing.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Why a read has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     #[error(transparent)]

@@ -33,20 +33,12 @@ pub enum ServeError {
     #[error(
         "cannot listen on {address}: {source}; stop what uses it (`ss -ltnp` shows it), or correct `listen`"
     )]
-    Listen {
-        address: SocketAddr,
-        /// The error of the operating system.
-        source: io::Error,
-    },
+    Listen { address: SocketAddr, source: io::Error },
     #[error(
         "cannot open the audit file {}: {source}; correct `audit`, or let this user write into its directory",
         .file.display()
     )]
-    Audit {
-        file: PathBuf,
-        /// The error of the operating system.
-        source: io::Error,
-    },
+    Audit { file: PathBuf, source: io::Error },
     #[error(transparent)]
     Raft(#[from] StartError),
     #[error(transparent)]

@@ -40,7 +40,6 @@ struct Known {
     writable: Writable,
 }
 
-/// Why a watch cannot begin.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchError {
     #[error(transparent)]
@@ -59,9 +58,7 @@ pub enum WatchError {
     },
 }
 
-/// A watch that has begun.
 pub struct Watch {
-    /// The events to send first.
     pub first: Vec<Arc<Told>>,
     /// All later events, of all groups. Their epochs are above those in `first`.
     pub news: broadcast::Receiver<Arc<Told>>,

@@ -12,7 +12,6 @@ pub mod v1 {
     tonic::include_proto!("regent.v1");
 }
 
-/// The Raft messages between nodes.
 #[allow(clippy::all)] // generated; the .proto file has the comments
 pub mod raft {
     tonic::include_proto!("regent.raft.v1");

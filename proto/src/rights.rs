@@ -139,7 +139,6 @@ pub fn allowed_roles(rights: &Rights) -> String {
     allowed.map(|(role, _)| *role).collect::<Vec<_>>().join(" or ")
 }
 
-/// Whether only nodes call this RPC.
 pub fn is_between_nodes(rights: &Rights) -> bool {
     *rights == NODES
 }

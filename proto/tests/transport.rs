@@ -359,7 +359,6 @@ fn a_key_that_every_user_can_read_is_reported() {
     }
 }
 
-/// The lines of a log.
 #[derive(Clone, Default)]
 struct Lines(Arc<Mutex<Vec<String>>>);
 

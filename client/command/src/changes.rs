@@ -88,7 +88,6 @@ pub fn assignment(assignment: &Assignment) -> String {
     format!("{group} epoch {epoch}: {} in {} at {address}", primary.instance, primary.region)
 }
 
-/// An event of a watch, in one line.
 pub fn event(event: &Event, now_unix_ms: u64) -> String {
     let words = match event {
         Event::Present(at) => assignment(at),

@@ -25,7 +25,6 @@ pub struct Confirmation {
     yes: bool,
 }
 
-/// A switchover or a restart.
 pub struct PlannedChange<'a, 'b> {
     /// For requests that are answered at once.
     pub client: &'a Client,

@@ -43,7 +43,6 @@ pub struct Session<'a> {
     pub terminal: Terminal,
 }
 
-/// Why a command ended early.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     #[error("{0}")]

@@ -17,7 +17,6 @@ use tokio::time::{Instant, sleep};
 /// How long a stop and a start may take, in addition to the checkpoint.
 pub const PATIENCE: Duration = Duration::from_secs(130);
 
-/// The options on the command line.
 pub struct Options {
     pub instance: InstanceName,
     pub group: Option<GroupName>,
@@ -95,7 +94,6 @@ impl PlannedChange<'_, '_> {
     }
 }
 
-/// Describes what a restart would do.
 pub fn words_of(plan: &RestartPlan) -> String {
     let RestartPlan { group, instance, how, pause, pending } = plan;
     let long = pause.is_some_and(|pause| pause > IN_PLACE);

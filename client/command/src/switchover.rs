@@ -112,7 +112,6 @@ impl PlannedChange<'_, '_> {
     }
 }
 
-/// Describes what a switchover would do.
 pub fn words_of(plan: &SwitchoverPlan) -> String {
     let SwitchoverPlan { group, from, to, lag_bytes, pause, archive, remarks } = plan;
     let behind = match lag_bytes {

@@ -24,7 +24,6 @@ const CA_VALIDITY: Duration = Duration::days(3_650);
 /// Clocks may be slow, so everything is valid from a day before it was made.
 const HEAD_START: Duration = Duration::days(1);
 
-/// A certificate authority in its directory.
 pub struct Authority {
     dir: PathBuf,
     cluster: String,
@@ -106,7 +105,6 @@ impl Authority {
         (self.dir.join(format!("{name}.pem")), self.dir.join(format!("{name}.key")))
     }
 
-    /// Makes a certificate and its key.
     pub fn issue(&self, holder: Holder, names: &Names, lasts: Duration) -> Result<Certificate, PkiError> {
         let (name, path) = (name_of(&holder), holder.to_string());
         names.check()?;
@@ -193,7 +191,6 @@ impl Authority {
         Ok(damaged.iter().filter(|one| one.state != State::Revoked).map(Damaged::problem).collect())
     }
 
-    /// Those with a name that is wanted.
     fn select(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Issued, PkiError> {
         let (dir, revocations) = (self.dir.join(ISSUED), Revocations::read(&self.revoked())?);
         let (mut all, mut damaged) = (Vec::new(), Vec::new());
@@ -310,7 +307,6 @@ fn read_key(path: &Path) -> Result<KeyPair, PkiError> {
     KeyPair::from_pem(&files::read(path)?).map_err(|_| PkiError::damaged(path, "it has no private key"))
 }
 
-/// Whether there is a file in the directory.
 fn has_files(dir: &Path) -> Result<bool, PkiError> {
     Ok(files::exists(dir)? && std::fs::read_dir(dir).map_err(PkiError::file(dir))?.next().is_some())
 }

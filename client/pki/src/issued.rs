@@ -8,7 +8,6 @@ use time::OffsetDateTime;
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
 
-/// An issued certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Certificate {
     /// The name of its files, like `node.1`.
@@ -103,7 +102,6 @@ impl Damaged {
 }
 
 impl Issued {
-    /// The newest certificate of a name.
     pub fn newest(&self, name: &str) -> Result<&Certificate, PkiError> {
         let newest = self.certificates.iter().find(|one| one.name == name && one.is_newest());
         newest.ok_or_else(|| {

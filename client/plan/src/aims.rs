@@ -47,7 +47,6 @@ impl Verdict {
 /// A verdict, the value that it rests on, and the reason in words.
 type Finding = (Verdict, f64, String);
 
-/// What the aims are judged by.
 pub struct Assessment<'a> {
     /// One for each group, or the distances that it lacks.
     pub courses: Vec<Result<Course<'a>, Vec<Pair>>>,

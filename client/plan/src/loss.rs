@@ -153,7 +153,6 @@ impl<'a> Setting<'a> {
         of_majority(round_trips, self.witnesses.len())
     }
 
-    /// The group before any loss.
     pub fn start(&self) -> Result<State, Stop> {
         if self.group.instances[0].is_away() {
             return Err(Stop::NoPrimary);

@@ -23,7 +23,6 @@ pub fn in_words(status: &Status, degree: Degree) -> Vec<String> {
     texts(all(status).into_iter().filter(|problem| problem.degree == degree), Problem::with_group)
 }
 
-/// Whether nobody has to do anything.
 pub fn is_healthy(status: &Status) -> bool {
     all(status).iter().all(|problem| problem.degree == Degree::Note)
 }

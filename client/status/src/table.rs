@@ -12,7 +12,6 @@ pub enum Tone {
     Bad,
 }
 
-/// Colours the text, if colours are wanted.
 pub fn painted(text: &str, tone: Tone, colour: bool) -> String {
     let code = match tone {
         Tone::Head => "1",

@@ -35,7 +35,6 @@ pub struct Inner {
     pub groups: Vec<v1::Group>,
     pub changes: Vec<v1::Change>,
     pub explanations: Vec<v1::Explanation>,
-    /// The names of the calls that came.
     pub calls: Vec<String>,
     /// The `from` of each watch that came.
     pub watched: Vec<BTreeMap<String, u64>>,

@@ -70,7 +70,6 @@ impl<'a> Template<'a> {
         Template { shape, rules, union, number, region, key, merged, stamps, records }
     }
 
-    /// The statements that make the table shared.
     pub fn statements(&self) -> String {
         let (table, key_columns) = (&self.shape.name, self.key_columns());
         let stored: Vec<&Column> = key_columns.iter().chain(&self.merged).copied().collect();

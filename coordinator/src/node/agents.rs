@@ -36,7 +36,6 @@ pub struct AgentStream {
 
 /// The gRPC service's end of an agent's stream.
 pub struct AgentQueue {
-    /// Messages for the agent.
     pub messages: mpsc::Receiver<ToAgent>,
     /// Set when the stream has to end.
     pub gone: watch::Receiver<Option<Gone>>,
@@ -70,7 +69,6 @@ impl AgentStream {
     }
 }
 
-/// The agents' streams by group and instance.
 #[derive(Default)]
 pub struct Agents {
     of: BTreeMap<GroupName, BTreeMap<InstanceName, Arc<AgentStream>>>,

@@ -28,23 +28,28 @@ pub(super) enum Input {
         life: Option<Life>,
         reply: oneshot::Sender<Result<(), Rejected>>,
     },
-    /// An agent's stream has ended.
     Detach(u64),
     /// A message on the agent's stream with that id.
     Agent(u64, ToWitness),
     /// Another node has opened a stream to this one.
-    NodeUp { id: NodeId, takes_several: bool },
+    NodeUp {
+        id: NodeId,
+        takes_several: bool,
+    },
     /// A stream from another node has ended.
     NodeDown(NodeId),
     /// Messages from another node.
     Node(NodeId, FromNode),
     /// Replaces the outboxes of the other nodes.
     Outboxes(BTreeMap<NodeId, Arc<Outbox>>),
-    /// A request for a switchover.
-    HandOver { wish: SwitchoverOrder, reply: oneshot::Sender<Result<Plan, Refused>> },
-    /// A request for a restart.
-    Restart { wish: Restart, reply: oneshot::Sender<Result<restart::Plan, Refused>> },
-    /// A proposal to the log has ended.
+    HandOver {
+        wish: SwitchoverOrder,
+        reply: oneshot::Sender<Result<Plan, Refused>>,
+    },
+    Restart {
+        wish: Restart,
+        reply: oneshot::Sender<Result<restart::Plan, Refused>>,
+    },
     Proposed(Subject, Ending),
     /// How the connections of this node are protected now.
     Protection(Protection),
@@ -94,12 +99,10 @@ impl Handle {
         answer.await.map_err(|_| Stopping)
     }
 
-    /// Reports the end of an agent's stream.
     pub async fn detach(&self, stream: u64) -> Result<(), Stopping> {
         self.send(Input::Detach(stream)).await
     }
 
-    /// Passes on a message from that agent's stream.
     pub async fn agent(&self, stream: u64, message: ToWitness) -> Result<(), Stopping> {
         self.send(Input::Agent(stream, message)).await
     }
@@ -114,7 +117,6 @@ impl Handle {
         self.send(Input::NodeDown(node)).await
     }
 
-    /// Passes on messages from another node.
     pub async fn node(&self, node: NodeId, messages: FromNode) -> Result<(), Stopping> {
         self.send(Input::Node(node, messages)).await
     }

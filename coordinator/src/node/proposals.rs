@@ -15,12 +15,9 @@ const AFTER_FAILURE: Duration = Duration::from_millis(100);
 /// What a proposal is about. Two proposals with the same subject are never under way at once.
 pub type Subject = String;
 
-/// How a proposal ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// The state has applied it.
     Applied,
-    /// The state refused it.
     Rejected,
     /// It did not get into the log, as far as this node knows.
     Failed,
@@ -48,7 +45,6 @@ impl Proposals {
         true
     }
 
-    /// Ends a proposal that was under way.
     pub fn end(&mut self, subject: &Subject, ending: Ending, now: Time) {
         let pause = match ending {
             Ending::Applied => {

@@ -20,7 +20,6 @@ use super::snapshot::Kept;
 use super::types::{LogId, SnapshotMeta};
 use super::{fatal, record};
 
-/// The size of a length.
 const LENGTH: usize = 4;
 
 /// What has changed from one snapshot to the next.

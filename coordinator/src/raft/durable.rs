@@ -12,7 +12,6 @@ use super::error::PutError;
 use super::record::{self, MAX_VALUE};
 use super::writer::Writer;
 
-/// A record to store.
 pub struct Record {
     /// A node below this level does not start with the record.
     pub level: Level,

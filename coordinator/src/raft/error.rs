@@ -15,7 +15,6 @@ pub const REPLACE_NODE: &str = "Do not empty the directory to start again under 
                                 remove the node from the cluster, and add a new node under an id that was \
                                 never used";
 
-/// Why a node does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error("settings: {0}")]
@@ -27,10 +26,7 @@ pub enum StartError {
         members: Vec<u64>,
     },
     #[error("{}: another process is using this data directory; stop it, or give this node its own directory", .dir.display())]
-    Locked {
-        /// The data directory that is in use.
-        dir: PathBuf,
-    },
+    Locked { dir: PathBuf },
     /// The directory belongs to another node or cluster. It was left unchanged.
     #[error(
         "{}: expected {expected}, got {got}; nothing was changed. Correct `data_dir`, `cluster` or `node`",
@@ -45,30 +41,14 @@ pub enum StartError {
     /// The directory has contents, but no marker file.
     #[error("{}: expected an empty directory or one with the file {marker}, got other files; nothing was \
              changed. Correct data_dir, or bring the file back. {REPLACE_NODE}", .dir.display())]
-    Unmarked {
-        dir: PathBuf,
-        /// The missing file.
-        marker: &'static str,
-    },
+    Unmarked { dir: PathBuf, marker: &'static str },
     /// The store contains less than it did before.
     #[error("{}: the store has lost data: {what}. {REPLACE_NODE}", .file.display())]
-    Lost {
-        file: PathBuf,
-        /// What is missing.
-        what: String,
-    },
+    Lost { file: PathBuf, what: String },
     #[error("{}: damaged: {what}. {REPLACE_NODE}", .file.display())]
-    Corrupt {
-        file: PathBuf,
-        /// What is wrong with the file.
-        what: String,
-    },
+    Corrupt { file: PathBuf, what: String },
     #[error("{}: {source}; check the disk, its free space and the permissions, then start again", .file.display())]
-    Io {
-        file: PathBuf,
-        /// The error of the operating system.
-        source: io::Error,
-    },
+    Io { file: PathBuf, source: io::Error },
     #[error(
         "node {node_id}: expected an address like host:port, got {addr:?}; correct it in the configuration"
     )]
@@ -104,7 +84,6 @@ fn ask_leader(leader: Option<u64>) -> String {
     }
 }
 
-/// Why a command was not decided.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// The command was not proposed.
@@ -118,10 +97,7 @@ pub enum ProposeError {
         "no answer within {}: the command may still take effect; look at the status before you repeat it",
         in_words(*.waited)
     )]
-    Undecided {
-        /// How long the node waited for the result.
-        waited: Duration,
-    },
+    Undecided { waited: Duration },
     /// The command was not proposed.
     #[error("command of {got} bytes, expected at most {max}; split it")]
     TooLarge {
@@ -137,7 +113,6 @@ pub enum ProposeError {
     Stopped(String),
 }
 
-/// Why the members were not changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MembersError {
     /// Only the leader changes members.
@@ -155,16 +130,11 @@ pub enum MembersError {
          repeat the command",
         in_words(*.waited)
     )]
-    Unfinished {
-        /// The node to be added or removed.
-        node_id: u64,
-        waited: Duration,
-    },
+    Unfinished { node_id: u64, waited: Duration },
     #[error("this node is stopping: {0}")]
     Stopped(String),
 }
 
-/// Why a record was not stored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PutError {
     #[error("record {name:?} of {got} bytes, expected at most {max}; split it")]
@@ -178,7 +148,6 @@ pub enum PutError {
     Closed(#[from] super::writer::Closed),
 }
 
-/// Why the Raft leadership was not handed over.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StepDownError {
     /// No other voter could take over.
@@ -191,11 +160,7 @@ pub enum StepDownError {
          stopped",
         waited.as_millis()
     )]
-    NotTaken {
-        /// The node that was to become the leader.
-        heir: u64,
-        waited: Duration,
-    },
+    NotTaken { heir: u64, waited: Duration },
     #[error("this node is stopping: {0}")]
     Stopped(String),
 }

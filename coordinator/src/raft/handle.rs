@@ -44,7 +44,6 @@ pub struct RaftConfig {
     pub members: BTreeMap<u64, Member>,
     /// The longest round trip between two nodes with which the cluster still has to work.
     pub max_round_trip: Duration,
-    /// Opens the connections to the other nodes.
     pub dialer: Dialer,
 }
 

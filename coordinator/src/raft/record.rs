@@ -18,7 +18,6 @@ const HEADER: usize = 5;
 /// The largest value that may be written, in bytes. The store is for small data that changes often.
 pub const MAX_VALUE: usize = 90 * 1024;
 
-/// Why stored bytes are not a valid value.
 #[derive(Debug, thiserror::Error)]
 pub enum BadRecord {
     #[error("expected at least {HEADER} bytes, got {0}")]

@@ -37,7 +37,6 @@ pub struct Settings {
     pub election_max: Duration,
 }
 
-/// The rule that a set of times breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SettingsError {
     /// No leader would hold a lease.
@@ -95,7 +94,6 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Refuses times that break a rule.
     pub fn check(&self) -> Result<(), SettingsError> {
         let Self { max_round_trip: r, heartbeat, election_min, election_max } = *self;
         if heartbeat <= r {

@@ -29,7 +29,6 @@ const LARGE: u64 = 256 << 10;
 /// the file: no record begins with this byte.
 const WITH_CHANGES: u8 = 0x80;
 
-/// The contents of the file.
 #[derive(Serialize, Deserialize)]
 struct Contents {
     meta: SnapshotMeta,

@@ -6,7 +6,6 @@ use regent_core::log::command::Command;
 use regent_core::log::state::{Applied, Rejected};
 use serde::{Deserialize, Serialize};
 
-/// The region and address of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub region: String,
@@ -29,7 +28,6 @@ impl fmt::Display for Proposal {
 pub type Outcome = Option<Result<Applied, Rejected>>;
 
 openraft::declare_raft_types!(
-    /// The types of Regent's log.
     pub Types:
         D = Proposal,
         R = Outcome,

@@ -23,7 +23,6 @@ pub const IN_THE_NAME_OF: &str = "regent-caller";
 /// Stands for a caller without TLS.
 const UNKNOWN: &str = "unknown";
 
-/// Everything that the decision needs.
 pub struct Guard {
     pub cluster: String,
     /// `None` if this node has no certificate.
@@ -135,11 +134,9 @@ fn held(body: Body, place: CallPlace) -> Body {
     }))
 }
 
-/// Puts the guard in front of the services.
 #[derive(Clone)]
 pub struct GuardLayer(pub Arc<Guard>);
 
-/// A service behind the guard.
 #[derive(Clone)]
 pub struct Guarded<S> {
     guard: Arc<Guard>,

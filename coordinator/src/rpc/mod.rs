@@ -67,7 +67,6 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// checkpoint before it, and may have much to replay when it starts.
 const MOST_PATIENCE: Duration = Duration::from_secs(200);
 
-/// What the services need.
 pub struct Parts {
     pub config: Arc<Config>,
     pub node: Handle,
@@ -158,7 +157,6 @@ pub async fn mount(parts: Parts) -> Result<(Services, HealthReporter), MountErro
     Ok((Services { processes, others, apart: Apart::new()? }, health))
 }
 
-/// Reports all services as not serving.
 pub async fn not_serving(health: &HealthReporter) {
     health.set_not_serving::<WitnessServer<witness::Service>>().await;
     health.set_not_serving::<LeadershipServer<leadership::Service>>().await;

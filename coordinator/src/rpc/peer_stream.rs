@@ -28,7 +28,6 @@ const STEADY: Duration = Duration::from_secs(2);
 
 /// The stream to one other node, for as long as this node runs.
 pub struct PeerStream {
-    /// The first message on the stream.
     pub hello: NodeHello,
     pub address: String,
     pub settings: Settings,

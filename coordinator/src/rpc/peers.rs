@@ -86,7 +86,6 @@ impl Peers {
         }
     }
 
-    /// Opens the connections of this node.
     pub fn dialer(&self) -> &Dialer {
         &self.dialer
     }

@@ -18,7 +18,6 @@ pub enum Consistency {
     Local,
 }
 
-/// A request for the primary of a group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PrimaryQuery {
     pub group: GroupName,
@@ -27,7 +26,6 @@ pub struct PrimaryQuery {
     pub awaits_writes: bool,
 }
 
-/// A request to watch groups.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct WatchQuery {
     /// All groups when empty.
@@ -164,7 +162,6 @@ pub struct Removal {
     pub removed: bool,
 }
 
-/// A change of whether a group is paused.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewPause {
     pub group: GroupName,

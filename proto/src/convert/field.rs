@@ -14,7 +14,6 @@ use std::time::Duration;
 pub struct ConvertError {
     /// The field, with the messages around it: `certificate.votes.floor`.
     pub field: String,
-    /// What the field may be.
     pub expected: String,
     /// The value, shortened if it is long.
     pub got: String,

@@ -19,9 +19,7 @@ use regent_core::message::{Standing, ToNode};
 /// The first message on a stream between nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeHello {
-    /// The cluster of the sender.
     pub cluster: String,
-    /// The sender.
     pub from: NodeId,
     /// The node that the sender means.
     pub to: NodeId,

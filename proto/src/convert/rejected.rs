@@ -14,7 +14,6 @@ const DISMISSED: &str = "regent-dismissed";
 const OUTDATED_NODES: &str = "regent-outdated-nodes";
 const OUTDATED_INSTANCES: &str = "regent-outdated-instances";
 
-/// The gRPC status of a rejected command.
 pub fn rejection(rejected: &Rejected) -> Status {
     let code = match rejected {
         Rejected::UnknownGroup { .. }

@@ -7,14 +7,12 @@ use regent_core::postgres::access::{Access, Rule};
 use regent_core::postgres::setup::{Capacity, Replay, Setup, SharedParameters};
 use regent_core::postgres::subscriber::Subscriber;
 
-/// The most access rules in a report.
 const MAX_RULES: usize = 100;
 /// The most refused parameters, and the most obstacles to a start, in a report, because each has a text. One is enough to know that something is
 /// wrong.
 const MAX_REFUSED: usize = 10;
 /// The most parameters in a report with a value of the instance's own.
 const MAX_OWN: usize = 100;
-/// The most subscribers in a report.
 const MAX_SUBSCRIBERS: usize = 1_000;
 
 impl From<Setup> for v1::Setup {

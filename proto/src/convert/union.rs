@@ -159,7 +159,6 @@ impl TryFrom<v1::CreateUnionRequest> for NewUnion {
 }
 
 impl TableOfUnion {
-    /// Reads the two fields of a request.
     pub fn read(union: String, table: String) -> Result<TableOfUnion, ConvertError> {
         Ok(TableOfUnion { union: name("union", union)?, table: table_name(table)? })
     }

@@ -29,7 +29,6 @@ const TURN: Duration = Duration::from_millis(500);
 /// The first byte of a greeting in TLS. One in HTTP begins with `P`.
 pub(super) const GREETING: u8 = 0x16;
 
-/// The handshakes of a listener.
 pub struct Handshakes {
     /// The runtime that carries them out. They need much processor time.
     pub on: Handle,

@@ -267,7 +267,6 @@ impl Credentials {
         between(UnixTime::now(), self.expires)
     }
 
-    /// Whether the own certificate should be renewed.
     pub fn needs_renewal(&self) -> bool {
         needs_renewal(self.valid_from, self.expires)
     }

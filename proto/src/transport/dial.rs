@@ -45,7 +45,6 @@ pub struct Target {
     accepted: bool,
 }
 
-/// The time limits of a connection.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
     /// For the attempt to connect, with the handshake.
@@ -187,7 +186,6 @@ impl Target {
         Box::pin(self.endpoint.connect_with_connector(service_fn(self.opener()))).await
     }
 
-    /// Connects when the first call needs it.
     pub fn connect_lazily(&self) -> Channel {
         self.endpoint.connect_with_connector_lazy(service_fn(self.opener()))
     }

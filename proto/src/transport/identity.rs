@@ -13,7 +13,6 @@ pub struct Identity {
     pub holder: Holder,
 }
 
-/// The holder of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Holder {
     Node { region: RegionName, id: NodeId },

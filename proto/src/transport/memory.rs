@@ -92,7 +92,6 @@ impl Memory {
     }
 }
 
-/// The names in the text of a file.
 fn names(text: &str) -> impl Iterator<Item = String> {
     text.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned)
 }

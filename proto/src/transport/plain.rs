@@ -13,7 +13,6 @@ const MEMORY: Duration = Duration::from_secs(86_400);
 /// The most peers that are remembered. The latest ones stay, so the list is empty only if there were none.
 const MOST: usize = 256;
 
-/// A peer that has connected without TLS.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PlainPeer {
     /// The node or agent that it says it is. Other clients say nothing.

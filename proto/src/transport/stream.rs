@@ -27,7 +27,6 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// How long a caller may take to send them. Clients do so as soon as they are connected, even without a call.
 const PREFACE_LIMIT: Duration = Duration::from_secs(3);
 
-/// An open connection.
 pub struct Connection {
     stream: Stream,
     caller: Caller,

@@ -146,7 +146,6 @@ impl Tls {
         self.credentials().own.clone()
     }
 
-    /// When the certificate of this process expires.
     pub fn expires_unix_ms(&self) -> u64 {
         self.credentials().expires.as_secs().saturating_mul(1_000)
     }

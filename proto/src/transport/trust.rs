@@ -27,14 +27,12 @@ pub(super) struct Trust {
     pub revoked: Vec<CertRevocationList<'static>>,
 }
 
-/// An accepted certificate.
 pub(super) struct Accepted {
     pub identity: Identity,
     /// Whether the certificate is valid now.
     pub in_time: bool,
 }
 
-/// Why a certificate is not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
     #[error("{0} has expired, or is not valid yet: renew it, or correct the clock")]

@@ -6,7 +6,6 @@ use rcgen::{BasicConstraints, DnType, IsCa, KeyUsagePurpose, SanType};
 /// The name and the serial number of the authority between the root and the nodes.
 const BETWEEN: (&str, u64) = ("Between", 1);
 
-/// An authority with its certificate.
 struct Signer {
     issuer: Issuer<'static, KeyPair>,
     certificate: String,

@@ -26,7 +26,6 @@ async fn start_node(authority: &Authority) -> String {
     address
 }
 
-/// Asks for the status with this certificate.
 async fn status(authority: &Authority, name: Option<&str>, timeout: &str, nodes: &[&str]) -> Ran {
     let mut args = vec!["status".to_owned()];
     if let Some(name) = name {

@@ -73,7 +73,6 @@ async fn a_revocation_list_is_written_only_if_it_gets_longer() {
     }
 }
 
-/// The files of the authority with their contents.
 fn files(place: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let entries = [place.to_owned(), place.join("issued")].map(|dir| std::fs::read_dir(dir).unwrap());
     let paths = entries.into_iter().flatten().map(|entry| entry.unwrap().path());

@@ -107,7 +107,6 @@ pub(crate) fn check_round_trip(rtt_ms: f64, ends: [(&str, Option<Point>); 2]) ->
 }
 
 impl Data {
-    /// The data that is compiled in.
     pub fn shipped() -> Data {
         let (cities, round_trips) =
             (include_str!("../../data/regions.csv"), include_str!("../../data/rtt.csv"));
@@ -225,7 +224,6 @@ impl Data {
         self.cities.iter().map(|city| city.continent.as_str()).collect()
     }
 
-    /// The regions of each cloud.
     pub(crate) fn clouds(&self) -> BTreeMap<&str, BTreeSet<&str>> {
         let ends = self.round_trips.keys().flat_map(|[cloud, from, to]| [(cloud, from), (cloud, to)]);
         let machines = self.prices.keys().filter(|(item, _)| *item != Item::Transfer);

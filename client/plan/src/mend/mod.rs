@@ -30,7 +30,6 @@ pub struct Mend {
     pub commit_ms: f64,
 }
 
-/// What the search has found.
 #[derive(Default)]
 pub struct Mends {
     pub best: Vec<Mend>,

@@ -38,7 +38,6 @@ fn open(dir: &Path) -> Result<Disk, StartError> {
     Disk::open(dir, "test", 1, Durability::Full)
 }
 
-/// The error of a start that must fail.
 fn refused(result: Result<Disk, StartError>) -> StartError {
     result.err().expect("the start should have been refused")
 }

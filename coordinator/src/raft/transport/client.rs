@@ -128,7 +128,6 @@ impl Network {
     }
 }
 
-/// Whether the address has a valid form.
 pub fn check_addr(addr: &str) -> bool {
     addr.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
         && is_address(addr)
@@ -153,7 +152,6 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// Sends messages to one peer.
 pub struct Client {
     network: Network,
     target: u64,

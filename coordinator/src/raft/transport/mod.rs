@@ -67,7 +67,6 @@ impl Address {
     }
 }
 
-/// Why a message is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Misdirected {
     #[error(

@@ -33,7 +33,6 @@ pub struct Words {
     pub starts_in: Duration,
     /// The reason with which it calls off a requested restart. If empty, the restart succeeds at once.
     pub restarts_not: String,
-    /// It sends nothing.
     pub silent: bool,
     /// It sends nothing to this node.
     pub avoids: Option<u64>,

@@ -233,12 +233,10 @@ impl Node {
         before.rlim_cur
     }
 
-    /// The number of open file descriptors.
     pub fn descriptors(&self) -> u64 {
         fs::read_dir(format!("/proc/{}/fd", self.child.as_ref().unwrap().id())).unwrap().count() as u64
     }
 
-    /// The processor time that the process has used.
     pub fn processor_time(&self) -> Duration {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.child.as_ref().unwrap().id())).unwrap();
         // The name of the program ends with a parenthesis. After it, user and system time are fields 12 and 13.
