@@ -19,7 +19,7 @@ use regent_core::majority::quorum::Electorate;
 use regent_core::planned::switchover::WAIT;
 use regent_proto::api::{Consistency, Halt, NewGroup, NewMode, NewTerms, Switchover, SwitchoverOrder};
 use regent_status::view::{
-    AssignmentView, ChangeView, DeletedView, GroupView, LeaderView, NodeView, RemovedView, ReplicaView,
+    AssignmentView, ChangeView, DeletedView, GroupView, LeaderView, RemovedView, ReplicaView,
 };
 use regent_status::{page, words};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -378,7 +378,7 @@ impl<'b> Run<'_, 'b> {
     async fn add_node(&mut self, address: &str) -> Outcome {
         let new = self.client.add_node(address).await?;
         let words = || format!("node {} in {} is a member of the cluster\n", new.id, new.region);
-        self.session.answer(self.format, &NodeView::from(&new), words)?;
+        self.session.answer(self.format, &new, words)?;
         // The node may have been a member before. It is one now, also if this question gets no answer.
         let groups = self.client.groups().await.unwrap_or_default();
         if groups.iter().any(|group| group.electorate.contains(&new.id)) {

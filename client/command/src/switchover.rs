@@ -9,7 +9,7 @@ use super::{changes, moment};
 use regent_core::ids::InstanceName;
 use regent_core::planned::restart::IN_PLACE;
 use regent_proto::api::{Assignment, Consistency, Switchover, SwitchoverOrder, SwitchoverPlan};
-use regent_status::view::{PlanView, SwitchoverView};
+use regent_status::view::SwitchoverView;
 use regent_status::words;
 use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, sleep};
@@ -35,7 +35,7 @@ impl PlannedChange<'_, '_> {
             return self.moved(&assignment, &primary, None);
         }
         let mut plan = self.client.plan_order(&order).await?;
-        if !self.confirm(&words_of(&plan), &PlanView::from(&plan), confirmation)? {
+        if !self.confirm(&words_of(&plan), &plan, confirmation)? {
             return Ok(Exit::Ok);
         }
         if let Some(at) = at {

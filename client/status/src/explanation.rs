@@ -1,7 +1,7 @@
 //! Why a primary changed, in words and as JSON. Both come from the log's record of the change and from what one node
 //! has heard of it. Either may be missing.
 
-use crate::view::{TailView, millis};
+use crate::view::TailView;
 use crate::words::{bytes, clean, list, span, time};
 use regent_core::explanation::{
     Ballot, Candidate, Condition, Explanation, KEPT, Phase, Symptom, SymptomKind,
@@ -10,6 +10,7 @@ use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
 use regent_core::log::state::Change;
 use regent_core::majority::vote::Reason;
 use regent_proto::api::History;
+use regent_proto::api::json::millis;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -2,12 +2,13 @@
 
 use crate::explanation::{ExplanationView, epochs};
 use crate::problems;
-use crate::view::{GroupStatusView, NodeView, ProblemView, millis};
+use crate::view::{GroupStatusView, ProblemView};
 use regent_core::explanation::KEPT;
 use regent_core::ids::RegionName;
 use regent_core::majority::quorum::majority;
 use regent_core::status::{Degree, NodeState, Problem, ProblemKind};
-use regent_proto::api::{GroupStatus, History, Status};
+use regent_proto::api::json::millis;
+use regent_proto::api::{GroupStatus, History, NodeStatus, Status};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +28,7 @@ pub struct Picture {
     problem_count: usize,
     problems: Vec<ProblemView>,
     problems_left_out: usize,
-    nodes: Vec<NodeView>,
+    nodes: Vec<NodeStatus>,
     regions: Vec<Region>,
     links: Vec<Link>,
     groups: Vec<Row>,
@@ -93,7 +94,7 @@ impl Picture {
             problem_count,
             problems_left_out: all - problems.len(),
             problems: problems.into_iter().map(Into::into).collect(),
-            nodes: status.nodes.iter().map(Into::into).collect(),
+            nodes: status.nodes.clone(),
             links: links(&regions, status),
             regions,
             groups: status.groups.iter().map(row).collect(),

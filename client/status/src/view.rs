@@ -1,19 +1,16 @@
-//! The formats of `-o json` and `-o yaml`. Scripts rely on them: fields are added, never renamed.
-//!
-//! Durations are in whole milliseconds (`_ms`), sizes in bytes (`_bytes`), and WAL positions as PostgreSQL
-//! writes them.
+//! The formats of `-o json` and `-o yaml` that are not those of a single type of [`regent_proto::api`].
+//! The rules in [`regent_proto::api::json`] hold for them too.
 
 use crate::page::raft_leader;
 use crate::problems;
-use regent_core::ids::Position;
 use regent_core::log::state::{Change, Group};
 use regent_core::log::tags::Tags;
 use regent_core::log::tail::Tail;
 use regent_core::planned::restart::How;
 use regent_core::status::{Degree, Problem};
+use regent_proto::api::json::{PositionView, millis};
 use regent_proto::api::{
     Assignment, Forecast, GroupStatus, InstanceStatus, NodeStatus, RestartPlan, Status, Switching,
-    SwitchoverPlan,
 };
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -31,7 +28,7 @@ pub struct StatusView {
     problem_details: Vec<ProblemView>,
     raft_leader: Option<u64>,
     raft_term: u64,
-    nodes: Vec<NodeView>,
+    nodes: Vec<NodeStatus>,
     groups: Vec<GroupStatusView>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     drained: Vec<String>,
@@ -50,21 +47,6 @@ pub(crate) struct ProblemView {
 }
 
 #[derive(Debug, Serialize)]
-pub struct NodeView {
-    id: u64,
-    region: String,
-    address: String,
-    state: String,
-    heard_ms_ago: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    tls: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    certificate_expires_in_ms: Option<i64>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    connected_without_tls: Vec<String>,
-}
-
-#[derive(Debug, Serialize)]
 pub(crate) struct GroupStatusView {
     #[serde(flatten)]
     group: GroupView,
@@ -72,52 +54,18 @@ pub(crate) struct GroupStatusView {
     decided_primary: Option<String>,
     leased: bool,
     promised_by: Vec<u64>,
-    forecast: Option<ForecastView>,
+    forecast: Option<Forecast>,
     troubles: Vec<String>,
     instances: Vec<InstanceView>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    switchover: Option<SwitchingView>,
-}
-
-#[derive(Debug, Serialize)]
-struct ForecastView {
-    heir: Option<String>,
-    outage_ms: u64,
-    lost_bytes: u64,
-    waits_for_another: bool,
-    words: String,
+    switchover: Option<Switching>,
 }
 
 #[derive(Debug, Serialize)]
 struct InstanceView {
-    name: String,
-    region: String,
-    address: String,
-    role: Option<String>,
-    streaming: bool,
-    position: Option<PositionView>,
-    lag_bytes: Option<u64>,
-    heard_ms_ago: Option<u64>,
-    fences: Vec<String>,
-    place_in_succession: Option<u32>,
-    why_not: Option<String>,
-    trouble: Option<String>,
-    progress: Option<String>,
-    pending_restart: Vec<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    own_parameters: Vec<String>,
-    receives_through: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    certificate_expires_in_ms: Option<i64>,
-    tags: TagsView,
-}
-
-#[derive(Debug, Default, Serialize)]
-struct TagsView {
-    no_promote: bool,
-    priority: u32,
-    no_load_balance: bool,
-    replicate_from: Option<String>,
+    #[serde(flatten)]
+    status: InstanceStatus,
+    tags: Tags,
 }
 
 #[derive(Debug, Serialize)]
@@ -126,14 +74,6 @@ pub struct ReplicaView {
     region: String,
     address: String,
     lag_bytes: Option<u64>,
-}
-
-#[derive(Debug, Serialize)]
-struct PositionView {
-    timeline: u32,
-    received: String,
-    flushed: String,
-    replayed: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -228,29 +168,6 @@ pub struct SwitchoverView {
 }
 
 #[derive(Debug, Serialize)]
-pub struct PlanView {
-    group: String,
-    from: String,
-    to: String,
-    lag_bytes: Option<u64>,
-    commits_wait_ms: Option<u64>,
-    archive: Option<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    remarks: Vec<String>,
-}
-
-#[derive(Debug, Serialize)]
-struct SwitchingView {
-    from: String,
-    to: String,
-    step: String,
-    why: Option<String>,
-    began_ms_ago: u64,
-    commits_waited_ms: Option<u64>,
-    over: bool,
-}
-
-#[derive(Debug, Serialize)]
 pub struct ChangeView {
     at: String,
     at_unix_ms: u64,
@@ -320,14 +237,6 @@ pub struct RemovedView {
     pub removed: u64,
 }
 
-pub(crate) fn millis(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn some(text: &str) -> Option<String> {
-    (!text.is_empty()).then(|| text.to_owned())
-}
-
 fn texts<T: ToString>(items: &[T]) -> Vec<String> {
     items.iter().map(T::to_string).collect()
 }
@@ -343,7 +252,7 @@ impl From<&Status> for StatusView {
             problem_details: problems::all(status).into_iter().map(Into::into).collect(),
             raft_leader: raft_leader(status).map(|node| node.id.0),
             raft_term: status.term,
-            nodes: status.nodes.iter().map(Into::into).collect(),
+            nodes: status.nodes.clone(),
             groups: status.groups.iter().map(Into::into).collect(),
             drained: texts(&status.drained),
         }
@@ -367,21 +276,6 @@ impl From<&Problem> for ProblemView {
     }
 }
 
-impl From<&NodeStatus> for NodeView {
-    fn from(node: &NodeStatus) -> NodeView {
-        NodeView {
-            id: node.id.0,
-            region: node.region.to_string(),
-            address: node.address.clone(),
-            state: node.state.to_string(),
-            heard_ms_ago: node.heard.map(millis),
-            tls: some(&node.tls),
-            certificate_expires_in_ms: node.certificate_expires_in_ms,
-            connected_without_tls: node.plain.clone(),
-        }
-    }
-}
-
 impl From<&GroupStatus> for GroupStatusView {
     fn from(status: &GroupStatus) -> GroupStatusView {
         GroupStatusView {
@@ -390,60 +284,18 @@ impl From<&GroupStatus> for GroupStatusView {
             decided_primary: status.primary.as_ref().map(ToString::to_string),
             leased: status.leased,
             promised_by: status.promised_by.iter().map(|id| id.0).collect(),
-            forecast: status.forecast.as_ref().map(Into::into),
+            forecast: status.forecast.clone(),
             troubles: status.troubles.clone(),
             instances: status.instances.iter().map(|one| InstanceView::of(one, &status.group)).collect(),
-            switchover: status.switching.as_ref().map(Into::into),
-        }
-    }
-}
-
-impl From<&Forecast> for ForecastView {
-    fn from(forecast: &Forecast) -> ForecastView {
-        ForecastView {
-            heir: forecast.heir.as_ref().map(ToString::to_string),
-            outage_ms: millis(forecast.outage),
-            lost_bytes: forecast.lost_bytes,
-            waits_for_another: forecast.waits,
-            words: forecast.words.clone(),
+            switchover: status.switching.clone(),
         }
     }
 }
 
 impl InstanceView {
     fn of(instance: &InstanceStatus, group: &Group) -> InstanceView {
-        let tags = group.instances.get(&instance.name).map(|at| (&at.tags).into());
-        InstanceView {
-            name: instance.name.to_string(),
-            region: instance.region.to_string(),
-            address: instance.address.clone(),
-            role: instance.role.map(|role| role.to_string()),
-            streaming: instance.streaming,
-            position: instance.position.map(Into::into),
-            lag_bytes: instance.lag_bytes,
-            heard_ms_ago: instance.heard.map(millis),
-            fences: instance.fences.clone(),
-            place_in_succession: instance.place,
-            why_not: some(&instance.why_not),
-            trouble: some(&instance.trouble),
-            progress: some(&instance.progress),
-            pending_restart: instance.pending_restart.clone(),
-            own_parameters: instance.own_parameters.clone(),
-            receives_through: instance.through.as_ref().map(ToString::to_string),
-            certificate_expires_in_ms: instance.certificate_expires_in_ms,
-            tags: tags.unwrap_or_default(),
-        }
-    }
-}
-
-impl From<&Tags> for TagsView {
-    fn from(tags: &Tags) -> TagsView {
-        TagsView {
-            no_promote: tags.no_promote,
-            priority: tags.priority,
-            no_load_balance: tags.no_load_balance,
-            replicate_from: tags.replicate_from.as_ref().map(ToString::to_string),
-        }
+        let tags = group.instances.get(&instance.name).map(|registered| registered.tags.clone());
+        InstanceView { status: instance.clone(), tags: tags.unwrap_or_default() }
     }
 }
 
@@ -454,17 +306,6 @@ impl From<&InstanceStatus> for ReplicaView {
             region: instance.region.to_string(),
             address: instance.address.clone(),
             lag_bytes: instance.lag_bytes,
-        }
-    }
-}
-
-impl From<Position> for PositionView {
-    fn from(position: Position) -> PositionView {
-        PositionView {
-            timeline: position.timeline,
-            received: position.received.to_string(),
-            flushed: position.flushed.to_string(),
-            replayed: position.replayed.to_string(),
         }
     }
 }
@@ -548,20 +389,6 @@ impl SwitchoverView {
     }
 }
 
-impl From<&SwitchoverPlan> for PlanView {
-    fn from(plan: &SwitchoverPlan) -> PlanView {
-        PlanView {
-            group: plan.group.to_string(),
-            from: plan.from.to_string(),
-            to: plan.to.to_string(),
-            lag_bytes: plan.lag_bytes,
-            commits_wait_ms: plan.pause.map(millis),
-            archive: some(&plan.archive),
-            remarks: plan.remarks.clone(),
-        }
-    }
-}
-
 impl RestartView {
     /// A restart that is planned or done. `waited` is how long commits waited for it.
     pub fn of(plan: &RestartPlan, waited: Option<Duration>) -> RestartView {
@@ -578,20 +405,6 @@ impl RestartView {
             commits_wait_ms: plan.pause.map(millis),
             commits_waited_ms: waited.map(millis),
             pending: plan.pending.clone(),
-        }
-    }
-}
-
-impl From<&Switching> for SwitchingView {
-    fn from(switching: &Switching) -> SwitchingView {
-        SwitchingView {
-            from: switching.from.to_string(),
-            to: switching.to.to_string(),
-            step: switching.step.to_string(),
-            why: some(&switching.why),
-            began_ms_ago: millis(switching.began),
-            commits_waited_ms: switching.held.map(millis),
-            over: switching.over,
         }
     }
 }

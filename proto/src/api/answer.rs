@@ -1,9 +1,11 @@
 //! Answers about the primary of a group, and about planned changes.
 
+use super::json;
 use regent_core::explanation::Explanation;
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId, RegionName, Revision};
 use regent_core::log::state::Change;
 use regent_core::planned::restart::How;
+use serde::Serialize;
 use std::time::Duration;
 
 /// The primary of a group in an epoch.
@@ -30,7 +32,7 @@ pub struct Primary {
 }
 
 /// What a switchover would do.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct SwitchoverPlan {
     pub group: GroupName,
     pub from: InstanceName,
@@ -38,11 +40,14 @@ pub struct SwitchoverPlan {
     /// The WAL that the new primary lacks, in bytes.
     pub lag_bytes: Option<u64>,
     /// About how long commits will wait. `None` while the round trips are not known.
+    #[serde(rename = "commits_wait_ms", serialize_with = "json::optional_span")]
     pub pause: Option<Duration>,
     /// What the WAL archive of the old primary adds to that, or why it has to be mended first. Empty if
     /// there is nothing to say.
+    #[serde(serialize_with = "json::text_or_null")]
     pub archive: String,
     /// What would not work afterwards, and what else is waited for. Each is a sentence without its full stop.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
 }
 

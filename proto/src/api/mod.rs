@@ -2,12 +2,12 @@
 //! library share them, so neither has to use a wire type.
 
 mod answer;
+pub mod json;
 mod request;
 mod status;
 mod union;
 
-pub use answer::{Assignment, History, Primary, Told};
-pub use answer::{RestartPlan, SwitchoverPlan};
+pub use answer::{Assignment, History, Primary, RestartPlan, SwitchoverPlan, Told};
 pub use request::{
     Consistency, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms,
     PrimaryQuery, Removal, Restart, Switchover, SwitchoverOrder, WatchQuery,

@@ -1,9 +1,13 @@
 //! The status of the cluster, for an admin with an urgent problem.
+//!
+//! Where a type derives `Serialize`, that is its format in `-o json` and `-o yaml`: see [`json`].
 
+use super::json;
 use regent_core::ids::{Epoch, InstanceName, NodeId, Position, RegionName};
 use regent_core::log::state::Group;
 use regent_core::message::{Role, Step};
 use regent_core::status::{NodeState, Problem};
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -46,21 +50,27 @@ impl Status {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct NodeStatus {
     pub id: NodeId,
     pub region: RegionName,
     /// `host:port` of its services.
     pub address: String,
+    #[serde(serialize_with = "json::word")]
     pub state: NodeState,
     /// How long ago the answering node heard it. `None` if it never did.
+    #[serde(rename = "heard_ms_ago", serialize_with = "json::optional_span")]
     pub heard: Option<Duration>,
     /// See [`Protection::tls`]. Empty if the answering node does not know it.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub tls: String,
     /// The time until its certificate expires. Negative after that. `None` if it has none, or if that is not known.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_expires_in_ms: Option<i64>,
+    #[serde(skip)]
     pub certificate_needs_renewal: bool,
     /// See [`Protection::plain`].
+    #[serde(rename = "connected_without_tls", skip_serializing_if = "Vec::is_empty")]
     pub plain: Vec<String>,
 }
 
@@ -112,23 +122,27 @@ pub struct RoundTrip {
 }
 
 /// A switchover, as the answering node has heard of it.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Switching {
     pub from: InstanceName,
     pub to: InstanceName,
     /// How far the old primary is.
+    #[serde(serialize_with = "json::word")]
     pub step: Step,
     /// Why the switchover was called off. Empty otherwise.
+    #[serde(serialize_with = "json::text_or_null")]
     pub why: String,
     /// How long ago the answering node first heard of it.
+    #[serde(rename = "began_ms_ago", serialize_with = "json::span")]
     pub began: Duration,
     /// How long commits have waited for it, exact to a round trip. `None` if they have not waited.
+    #[serde(rename = "commits_waited_ms", serialize_with = "json::optional_span")]
     pub held: Option<Duration>,
     /// Whether commits pass again.
     pub over: bool,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct InstanceStatus {
     pub name: InstanceName,
     pub region: RegionName,
@@ -139,49 +153,63 @@ pub struct InstanceStatus {
     /// Whether it receives WAL as a standby at the moment.
     pub streaming: bool,
     /// `None` if it never reported.
+    #[serde(serialize_with = "json::position")]
     pub position: Option<Position>,
     /// Bytes of WAL behind the primary's last reported position.
     pub lag_bytes: Option<u64>,
     /// How long ago its last report came. `None` if it never reported.
+    #[serde(rename = "heard_ms_ago", serialize_with = "json::optional_span")]
     pub heard: Option<Duration>,
     /// The fences that are armed: `gate`, `agent`, `kernel`.
     pub fences: Vec<String>,
     /// Its place in the succession: 1 for the heir, `None` if it is not in the succession.
+    #[serde(rename = "place_in_succession")]
     pub place: Option<u32>,
     /// Why it cannot take over now. Empty if it can, and for the primary.
+    #[serde(serialize_with = "json::text_or_null")]
     pub why_not: String,
     /// The problem that its agent reports. Empty if there is none.
+    #[serde(serialize_with = "json::text_or_null")]
     pub trouble: String,
     /// Whether `why_not` repeats `trouble`.
+    #[serde(skip)]
     pub is_kept_out_by_trouble: bool,
     /// The progress of a long task of its agent. Empty if there is none.
+    #[serde(serialize_with = "json::text_or_null")]
     pub progress: String,
     /// Changed parameters that wait for a restart.
     pub pending_restart: Vec<String>,
     /// Whether the replication password in its agent's configuration is that of the group's role. `None` if
     /// that is not known.
+    #[serde(skip)]
     pub knows_password: Option<bool>,
     /// The parameters of the group for which it has another value of its own, which wins.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub own_parameters: Vec<String>,
     /// The standby from which it receives WAL, if it does not receive from the primary.
+    #[serde(rename = "receives_through")]
     pub through: Option<InstanceName>,
     /// The time until its agent's certificate expires. Negative after that. `None` if it has none, or if that is not
     /// known.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_expires_in_ms: Option<i64>,
+    #[serde(skip)]
     pub certificate_needs_renewal: bool,
 }
 
 /// What would happen if the primary died now.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Forecast {
     /// `None` if no instance could take over.
     pub heir: Option<InstanceName>,
     /// About how long writes would stop: from the primary's death to the heir's first commit.
+    #[serde(rename = "outage_ms", serialize_with = "json::span")]
     pub outage: Duration,
     /// About how many bytes of WAL only the primary has.
     pub lost_bytes: u64,
     /// Whether commits then wait until another instance comes back, because none would be left to confirm
     /// them.
+    #[serde(rename = "waits_for_another")]
     pub waits: bool,
     /// The forecast as a text for people.
     pub words: String,

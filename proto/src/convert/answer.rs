@@ -1,14 +1,11 @@
 //! Conversion of answers about the primary.
 
 use super::field::{ConvertError, address, epoch, name, required, revision};
+use crate::api::json::millis;
 use crate::api::{Assignment, Primary, Told};
 use crate::v1;
 use regent_core::ids::Revision;
 use std::time::Duration;
-
-pub(super) fn millis(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
-}
 
 impl From<Assignment> for v1::Assignment {
     fn from(assignment: Assignment) -> v1::Assignment {

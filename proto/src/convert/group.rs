@@ -1,7 +1,6 @@
 //! Conversion of a group as the log has it.
 
 use super::MAX_INSTANCES;
-use super::answer::millis;
 use super::field::{
     ConvertError, address, at_most, electorate, epoch, name, names, nodes, optional_name, quoted,
     real_electorate, real_epoch, required, revision, span,
@@ -10,6 +9,7 @@ use super::field::{micros, number};
 use super::status::optional_instance;
 use super::tail::tails;
 use super::vote::{ids, optional_configuration, reason, texts};
+use crate::api::json::millis;
 use crate::v1;
 use regent_core::ids::{Epoch, InstanceName, Life, Position};
 use regent_core::log::command::{Instance, Terms};

@@ -1,8 +1,8 @@
 //! Conversion of switchovers and restarts: the request to an instance, its progress, and the report to the
 //! admin.
 
-use super::answer::millis;
 use super::field::{ConvertError, fitting, micros, name, optional_name, real_epoch, required, span, text};
+use crate::api::json::millis;
 use crate::api::{RestartPlan, Switching, SwitchoverPlan};
 use crate::v1;
 use regent_core::ids::GroupName;

@@ -1,12 +1,12 @@
 //! Conversion of requests to a node.
 
 use super::MAX_SPAN_US;
-use super::answer::millis;
 use super::field::{
     ConvertError, at_most, electorate, epoch, name, number, optional_name, quoted, real_electorate,
 };
 use super::group::{mode, pause_length, policy};
 use super::vote::ids;
+use crate::api::json::millis;
 use crate::api::{
     Consistency, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms,
     PrimaryQuery, Removal, Restart, Switchover, SwitchoverOrder, WatchQuery,

@@ -1,9 +1,9 @@
 //! Conversion of the status.
 
-use super::answer::millis;
 use super::field::{ConvertError, epoch, filled, name, node, nodes, required};
 use super::problem::{self, wire_problems};
 use super::vote::role;
+use crate::api::json::millis;
 use crate::api::{Forecast, GroupStatus, InstanceStatus, NodeStatus, RoundTrip, Status, Switching};
 use crate::v1;
 use regent_core::ids::{InstanceName, NodeId, RegionName};
