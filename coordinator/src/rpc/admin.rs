@@ -5,7 +5,7 @@ use super::guard::{IN_THE_NAME_OF, Permit};
 use super::peers::{Passing, Peers};
 use super::status::{STATUS_PART, status};
 use super::witness::wrong_cluster;
-use super::{PATIENCE, patience, stopping};
+use super::{PATIENCE, Reply, patience, reply, stopping};
 use crate::config::Config;
 use crate::membership;
 use crate::node::{Handle, Knowledge};
@@ -16,7 +16,7 @@ use regent_core::ids::{GroupName, NodeId};
 use regent_core::log::command::{Command, Terms};
 use regent_core::log::level::Outdated;
 use regent_core::log::replication::{Policy, check_change};
-use regent_core::log::state::{Group, Rejected};
+use regent_core::log::state::{Group, Rejected, State};
 use regent_core::majority::quorum::Electorate;
 use regent_proto::api::{
     self, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms, Removal, Restart,
@@ -32,7 +32,7 @@ use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Request, Status};
 
 /// The metadata key of a call that another node has passed on. The value is the cluster that the call is for.
 /// Such a call is not passed on again.
@@ -59,51 +59,35 @@ pub(super) enum Turn<T, W, C = AdminClient<Channel>> {
 
 #[tonic::async_trait]
 impl Admin for Service {
-    async fn create_group(
-        &self,
-        request: Request<v1::CreateGroupRequest>,
-    ) -> Result<Response<v1::Group>, Status> {
+    async fn create_group(&self, request: Request<v1::CreateGroupRequest>) -> Reply<v1::Group> {
         match self.turn(request, NewGroup::try_from).await? {
             Turn::Pass(mut leader, request) => heard(leader.create_group(request).await),
-            Turn::Here(new, deadline) => {
-                let group = self.create(new, deadline).await?;
-                Ok(Response::new(group.into()))
-            }
+            Turn::Here(new, deadline) => reply(self.create(new, deadline).await?),
         }
     }
 
-    async fn delete_group(
-        &self,
-        request: Request<v1::DeleteGroupRequest>,
-    ) -> Result<Response<v1::DeleteGroupResponse>, Status> {
+    async fn delete_group(&self, request: Request<v1::DeleteGroupRequest>) -> Reply<v1::DeleteGroupResponse> {
         let group = |request: v1::DeleteGroupRequest| name::<GroupName>("group", request.group);
         match self.turn(request, group).await? {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.delete_group(request).await),
             Turn::Here(group, deadline) => {
                 self.delete(&group, deadline).await?;
-                Ok(Response::new(v1::DeleteGroupResponse {}))
+                reply(v1::DeleteGroupResponse {})
             }
         }
     }
 
-    async fn list_groups(
-        &self,
-        _: Request<v1::ListGroupsRequest>,
-    ) -> Result<Response<v1::ListGroupsResponse>, Status> {
-        let state = self.raft.state().borrow().state.clone();
-        let groups = state.groups.values().map(|group| group.clone().into()).collect();
-        Ok(Response::new(v1::ListGroupsResponse { groups }))
+    async fn list_groups(&self, _: Request<v1::ListGroupsRequest>) -> Reply<v1::ListGroupsResponse> {
+        let groups = self.state().groups.values().map(|group| group.clone().into()).collect();
+        reply(v1::ListGroupsResponse { groups })
     }
 
-    async fn get_status(
-        &self,
-        request: Request<v1::GetStatusRequest>,
-    ) -> Result<Response<v1::Status>, Status> {
+    async fn get_status(&self, request: Request<v1::GetStatusRequest>) -> Reply<v1::Status> {
         let permit = Permit::of(&request)?;
         let groups = request.into_inner().groups.into_iter().map(|group| name("groups", group));
         let groups: BTreeSet<GroupName> = groups.collect::<Result<_, _>>()?;
         permit.allow(&groups)?;
-        let state = self.raft.state().borrow().state.clone();
+        let state = self.state();
         groups.iter().try_for_each(|group| state.group(group).map(drop)).map_err(|no| rejection(&no))?;
         let groups: Vec<GroupName> = match groups.is_empty() {
             true => state.groups.keys().cloned().collect(),
@@ -119,97 +103,73 @@ impl Admin for Service {
             // The histories would be much larger than the rest, and `GetHistory` has them.
             seen.groups.iter_mut().for_each(|status| status.group.history.clear());
         }
-        Ok(Response::new(seen.into()))
+        reply(seen)
     }
 
-    async fn get_history(
-        &self,
-        request: Request<v1::GetHistoryRequest>,
-    ) -> Result<Response<v1::GetHistoryResponse>, Status> {
+    async fn get_history(&self, request: Request<v1::GetHistoryRequest>) -> Reply<v1::GetHistoryResponse> {
         let group = self.group(&name("group", request.into_inner().group)?)?;
         let explanations =
             self.node.ask(move |knowledge, _| knowledge.chronicle.explanations(&group.name).to_vec());
         let explanations = explanations.await.map_err(stopping)?;
         let history =
             api::History { changes: group.history, node: Some(NodeId(self.config.node)), explanations };
-        Ok(Response::new(history.into()))
+        reply(history)
     }
 
-    async fn switchover(
-        &self,
-        request: Request<v1::SwitchoverRequest>,
-    ) -> Result<Response<v1::Assignment>, Status> {
+    async fn switchover(&self, request: Request<v1::SwitchoverRequest>) -> Reply<v1::Assignment> {
         match self.turn(request, SwitchoverOrder::try_from).await? {
             Turn::Pass(mut leader, request) => heard(leader.switchover(request).await),
-            Turn::Here(wish, deadline) => Ok(Response::new(self.switch(wish, deadline).await?.into())),
+            Turn::Here(wish, deadline) => reply(self.switch(wish, deadline).await?),
         }
     }
 
-    async fn plan_switchover(
-        &self,
-        request: Request<v1::SwitchoverRequest>,
-    ) -> Result<Response<v1::SwitchoverPlan>, Status> {
+    async fn plan_switchover(&self, request: Request<v1::SwitchoverRequest>) -> Reply<v1::SwitchoverPlan> {
         match self.turn(request, SwitchoverOrder::try_from).await? {
             Turn::Pass(mut leader, request) => heard(leader.plan_switchover(request).await),
-            Turn::Here(wish, _) => Ok(Response::new(self.plan(wish).await?.into())),
+            Turn::Here(wish, _) => reply(self.plan(wish).await?),
         }
     }
 
-    async fn restart(
-        &self,
-        request: Request<v1::RestartRequest>,
-    ) -> Result<Response<v1::RestartPlan>, Status> {
+    async fn restart(&self, request: Request<v1::RestartRequest>) -> Reply<v1::RestartPlan> {
         match self.turn(request, Restart::try_from).await? {
             Turn::Pass(mut leader, request) => heard(leader.restart(request).await),
-            Turn::Here(wish, deadline) => {
-                Ok(Response::new(self.carry_out_restart(wish, deadline).await?.into()))
-            }
+            Turn::Here(wish, deadline) => reply(self.carry_out_restart(wish, deadline).await?),
         }
     }
 
-    async fn plan_restart(
-        &self,
-        request: Request<v1::RestartRequest>,
-    ) -> Result<Response<v1::RestartPlan>, Status> {
+    async fn plan_restart(&self, request: Request<v1::RestartRequest>) -> Reply<v1::RestartPlan> {
         match self.turn(request, Restart::try_from).await? {
             Turn::Pass(mut leader, request) => heard(leader.plan_restart(request).await),
-            Turn::Here(wish, _) => Ok(Response::new(self.look_at_restart(wish).await?.into())),
+            Turn::Here(wish, _) => reply(self.look_at_restart(wish).await?),
         }
     }
 
-    async fn set_drained(
-        &self,
-        request: Request<v1::SetDrainedRequest>,
-    ) -> Result<Response<v1::SetDrainedResponse>, Status> {
+    async fn set_drained(&self, request: Request<v1::SetDrainedRequest>) -> Reply<v1::SetDrainedResponse> {
         match self.turn(request, Drain::try_from).await? {
             Turn::Pass(mut leader, request) => heard(leader.set_drained(request).await),
             Turn::Here(Drain { region, drained }, deadline) => {
                 self.write(Command::SetDrained { region, drained }, deadline).await?;
-                let drained = self.raft.state().borrow().state.drained.clone();
-                let drained = drained.into_iter().map(Into::into).collect();
-                Ok(Response::new(v1::SetDrainedResponse { drained }))
+                let drained = self.state().drained.iter().cloned().map(Into::into).collect();
+                reply(v1::SetDrainedResponse { drained })
             }
         }
     }
 
-    async fn set_electorate(
-        &self,
-        request: Request<v1::SetElectorateRequest>,
-    ) -> Result<Response<v1::Group>, Status> {
+    async fn set_electorate(&self, request: Request<v1::SetElectorateRequest>) -> Reply<v1::Group> {
         match self.turn(request, NewElectorate::try_from).await? {
             Turn::Pass(mut leader, request) => heard(leader.set_electorate(request).await),
-            Turn::Here(wish, deadline) => Ok(Response::new(self.govern(wish, deadline).await?.into())),
+            Turn::Here(wish, deadline) => reply(self.govern(wish, deadline).await?),
         }
     }
 
-    async fn set_mode(&self, request: Request<v1::SetModeRequest>) -> Result<Response<v1::Group>, Status> {
+    async fn set_mode(&self, request: Request<v1::SetModeRequest>) -> Reply<v1::Group> {
         match self.turn(request, NewMode::try_from).await? {
             Turn::Pass(mut leader, request) => heard(leader.set_mode(request).await),
-            Turn::Here(wish, deadline) => Ok(Response::new(self.change_mode(wish, deadline).await?.into())),
+            Turn::Here(wish, deadline) => reply(self.change_mode(wish, deadline).await?),
         }
     }
 
-    async fn set_terms(&self, request: Request<v1::SetTermsRequest>) -> Result<Response<v1::Group>, Status> {
+    async fn set_terms(&self, request: Request<v1::SetTermsRequest>) -> Reply<v1::Group> {
         match self.turn(request, NewTerms::try_from).await? {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.set_terms(request).await),
             Turn::Here(wish, deadline) => {
@@ -217,57 +177,43 @@ impl Admin for Service {
                 let name = group.clone();
                 self.write(Command::SetTerms { group, ttl, suspicion, max_promotion_lag, first }, deadline)
                     .await?;
-                Ok(Response::new(self.group(&name)?.into()))
+                reply(self.group(&name)?)
             }
         }
     }
 
-    async fn set_parameters(
-        &self,
-        request: Request<v1::SetParametersRequest>,
-    ) -> Result<Response<v1::GroupStatus>, Status> {
+    async fn set_parameters(&self, request: Request<v1::SetParametersRequest>) -> Reply<v1::GroupStatus> {
         match self.turn(request, NewParameters::try_from).await? {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.set_parameters(request).await),
-            Turn::Here(wish, deadline) => {
-                Ok(Response::new(self.change_parameters(wish, deadline).await?.into()))
-            }
+            Turn::Here(wish, deadline) => reply(self.change_parameters(wish, deadline).await?),
         }
     }
 
-    async fn set_removed(
-        &self,
-        request: Request<v1::SetRemovedRequest>,
-    ) -> Result<Response<v1::Group>, Status> {
+    async fn set_removed(&self, request: Request<v1::SetRemovedRequest>) -> Reply<v1::Group> {
         match self.turn(request, Removal::try_from).await? {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.set_removed(request).await),
-            Turn::Here(wish, deadline) => Ok(Response::new(self.set_instance(wish, deadline).await?.into())),
+            Turn::Here(wish, deadline) => reply(self.set_instance(wish, deadline).await?),
         }
     }
 
-    async fn set_paused(
-        &self,
-        request: Request<v1::SetPausedRequest>,
-    ) -> Result<Response<v1::Group>, Status> {
+    async fn set_paused(&self, request: Request<v1::SetPausedRequest>) -> Reply<v1::Group> {
         match self.turn(request, NewPause::try_from).await? {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.set_paused(request).await),
-            Turn::Here(wish, deadline) => Ok(Response::new(self.set_pause(wish, deadline).await?.into())),
+            Turn::Here(wish, deadline) => reply(self.set_pause(wish, deadline).await?),
         }
     }
 
-    async fn set_stopped(
-        &self,
-        request: Request<v1::SetStoppedRequest>,
-    ) -> Result<Response<v1::Group>, Status> {
+    async fn set_stopped(&self, request: Request<v1::SetStoppedRequest>) -> Reply<v1::Group> {
         match self.turn(request, Halt::try_from).await? {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.set_stopped(request).await),
-            Turn::Here(wish, deadline) => Ok(Response::new(self.halt(wish, deadline).await?.into())),
+            Turn::Here(wish, deadline) => reply(self.halt(wish, deadline).await?),
         }
     }
 
     async fn transfer_leader(
         &self,
         request: Request<v1::TransferLeaderRequest>,
-    ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
+    ) -> Reply<v1::TransferLeaderResponse> {
         let member = |request: v1::TransferLeaderRequest| -> Result<NodeId, Status> {
             let (to, members) = (node_id("to", request.to)?, self.members());
             if members.contains(&to) {
@@ -287,33 +233,27 @@ impl Admin for Service {
                 })?;
                 moved.map_err(|error| Status::unavailable(error.to_string()))?;
                 let term = self.raft.leadership().borrow().term;
-                Ok(Response::new(v1::TransferLeaderResponse { term }))
+                reply(v1::TransferLeaderResponse { term })
             }
         }
     }
 
-    async fn add_node(
-        &self,
-        request: Request<v1::AddNodeRequest>,
-    ) -> Result<Response<v1::NodeStatus>, Status> {
+    async fn add_node(&self, request: Request<v1::AddNodeRequest>) -> Reply<v1::NodeStatus> {
         // The leader checks it, by a call to the node there.
         let address = |request: v1::AddNodeRequest| Ok::<String, Status>(request.address);
         match self.turn(request, address).await? {
             Turn::Pass(mut leader, request) => heard(leader.add_node(request).await),
-            Turn::Here(address, deadline) => Ok(Response::new(self.add(&address, deadline).await?.into())),
+            Turn::Here(address, deadline) => reply(self.add(&address, deadline).await?),
         }
     }
 
-    async fn remove_node(
-        &self,
-        request: Request<v1::RemoveNodeRequest>,
-    ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
+    async fn remove_node(&self, request: Request<v1::RemoveNodeRequest>) -> Reply<v1::RemoveNodeResponse> {
         let node = |request: v1::RemoveNodeRequest| node_id("node", request.node);
         match self.turn(request, node).await? {
             Turn::Pass(mut leader, request) => heard(leader.remove_node(request).await),
             Turn::Here(node, deadline) => {
                 self.remove(node, deadline).await?;
-                Ok(Response::new(v1::RemoveNodeResponse {}))
+                reply(v1::RemoveNodeResponse {})
             }
         }
     }
@@ -405,13 +345,16 @@ impl Service {
         Ok(Turn::Pass(self.peers.passing(client)?, self.passed_on(request, deadline)?))
     }
 
+    pub(super) fn state(&self) -> Arc<State> {
+        self.raft.state().borrow().state.clone()
+    }
+
     pub(super) fn group(&self, group: &GroupName) -> Result<Group, Status> {
-        let state = self.raft.state().borrow().state.clone();
-        state.group(group).cloned().map_err(|unknown| rejection(&unknown))
+        self.state().group(group).cloned().map_err(|unknown| rejection(&unknown))
     }
 
     fn members(&self) -> Electorate {
-        membership::members(&self.config, &self.raft.state().borrow().state).into_keys().collect()
+        membership::members(&self.config, &self.state()).into_keys().collect()
     }
 
     pub(super) async fn write(&self, command: Command, deadline: Instant) -> Result<(), Status> {

@@ -1,7 +1,7 @@
 //! The read API: the primary of a group, once or as a stream of changes.
 
 use super::guard::Permit;
-use super::{patience, stopping};
+use super::{Reply, patience, stopping};
 use crate::node::{Handle, Knowledge};
 use crate::reads::{ReadError, Reads};
 use crate::watch::{Hub, Watch, WatchError};
@@ -31,10 +31,7 @@ pub struct Service {
 
 #[tonic::async_trait]
 impl Leadership for Service {
-    async fn get_primary(
-        &self,
-        request: Request<v1::GetPrimaryRequest>,
-    ) -> Result<Response<v1::Assignment>, Status> {
+    async fn get_primary(&self, request: Request<v1::GetPrimaryRequest>) -> Reply<v1::Assignment> {
         let (patience, permit) = (patience(&request), Permit::of(&request)?);
         let query: PrimaryQuery = request.into_inner().try_into()?;
         permit.allow([&query.group])?;
@@ -43,7 +40,7 @@ impl Leadership for Service {
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<v1::WatchEvent, Status>> + Send>>;
 
-    async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(&self, request: Request<v1::WatchRequest>) -> Reply<Self::WatchStream> {
         let permit = Permit::of(&request)?;
         let query: WatchQuery = request.into_inner().try_into()?;
         permit.allow(&query.groups)?;

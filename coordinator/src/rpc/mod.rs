@@ -53,7 +53,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 use tonic::transport::server::Router;
-use tonic::{Request, Status};
+use tonic::{Request, Response, Status};
 use tonic_health::server::HealthReporter;
 use tower::layer::util::{Identity, Stack};
 
@@ -66,6 +66,13 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The longest time limit, whatever the caller asks for. A restart can take as long: PostgreSQL makes a
 /// checkpoint before it, and may have much to replay when it starts.
 const MOST_PATIENCE: Duration = Duration::from_secs(200);
+
+type Reply<T> = Result<Response<T>, Status>;
+
+/// Converts an answer to its wire type.
+fn reply<T>(answer: impl Into<T>) -> Reply<T> {
+    Ok(Response::new(answer.into()))
+}
 
 pub struct Parts {
     pub config: Arc<Config>,

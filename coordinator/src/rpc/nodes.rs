@@ -23,7 +23,7 @@ impl Service {
     /// connect to it. If the call does not finish, it has to be repeated.
     pub(super) async fn add(&self, address: &str, deadline: Instant) -> Result<api::NodeStatus, Status> {
         let (new, led, level) = self.meet(address, deadline).await?;
-        self.raft.state().borrow().state.may_add(new.id).map_err(|rejected| rejection(&rejected))?;
+        self.state().may_add(new.id).map_err(|rejected| rejection(&rejected))?;
         if !led && self.raft.members().voters.contains_key(&new.id.0) {
             return Err(Status::failed_precondition(format!(
                 "node {0} is already a member, but the node at {address} has an empty log. If it is just \
@@ -33,7 +33,7 @@ impl Service {
             )));
         }
         self.raft.note_level(new.id, level).await;
-        if level < self.raft.state().borrow().state.level {
+        if level < self.state().level {
             return Err(Status::failed_precondition(format!(
                 "the node at {address} runs an older release and cannot read the log of this cluster: upgrade \
                  it first"
@@ -55,7 +55,7 @@ impl Service {
                 "node {id} leads Raft now: move the leadership first, with `regent leader transfer NODE`"
             )));
         }
-        self.raft.state().borrow().state.may_remove(id).map_err(|rejected| rejection(&rejected))?;
+        self.state().may_remove(id).map_err(|rejected| rejection(&rejected))?;
         let left = deadline.saturating_duration_since(Instant::now());
         self.raft.remove_member(id.0, left).await.map_err(not_changed)?;
         self.write(Command::RemoveNode { id }, deadline).await

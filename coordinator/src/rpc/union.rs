@@ -2,13 +2,13 @@
 
 use super::admin::{Service, Turn};
 use super::peers::Peers;
-use super::{patience, stopping};
+use super::{Reply, patience, reply, stopping};
 use crate::node::Knowledge;
 use futures::future::join_all;
 use regent_core::ids::{GroupName, UnionName};
 use regent_core::log::command::Command;
 use regent_core::log::level::{Level, check_agents};
-use regent_core::log::state::{Rejected, State};
+use regent_core::log::state::Rejected;
 use regent_core::time::Time;
 use regent_core::union::admission::{difference, source};
 use regent_core::union::comparison::{Comparison, Verdict};
@@ -20,10 +20,9 @@ use regent_proto::convert::{name, outdated, rejection};
 use regent_proto::v1;
 use regent_proto::v1::unions_server::Unions;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 /// How often a primary is asked before its region counts as unreachable.
 const ATTEMPTS: u32 = 8;
@@ -31,20 +30,14 @@ const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(500);
 
 #[tonic::async_trait]
 impl Unions for Service {
-    async fn create_union(
-        &self,
-        request: Request<v1::CreateUnionRequest>,
-    ) -> Result<Response<v1::Union>, Status> {
+    async fn create_union(&self, request: Request<v1::CreateUnionRequest>) -> Reply<v1::Union> {
         match self.turn_to(request, NewUnion::try_from, Peers::unions).await? {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.create_union(request).await),
-            Turn::Here(new, deadline) => Ok(Response::new(self.unite(new, deadline).await?.into())),
+            Turn::Here(new, deadline) => reply(self.unite(new, deadline).await?),
         }
     }
 
-    async fn delete_union(
-        &self,
-        request: Request<v1::DeleteUnionRequest>,
-    ) -> Result<Response<v1::DeleteUnionResponse>, Status> {
+    async fn delete_union(&self, request: Request<v1::DeleteUnionRequest>) -> Reply<v1::DeleteUnionResponse> {
         match self
             .turn_to(request, |request| name::<UnionName>("union", request.union), Peers::unions)
             .await?
@@ -52,25 +45,19 @@ impl Unions for Service {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.delete_union(request).await),
             Turn::Here(union, deadline) => {
                 self.change_union(&union, UnionChange::Delete, deadline).await?;
-                Ok(Response::new(v1::DeleteUnionResponse {}))
+                reply(v1::DeleteUnionResponse {})
             }
         }
     }
 
-    async fn share_table(
-        &self,
-        request: Request<v1::ShareTableRequest>,
-    ) -> Result<Response<v1::SharedTable>, Status> {
+    async fn share_table(&self, request: Request<v1::ShareTableRequest>) -> Reply<v1::SharedTable> {
         match self.turn_to(request, Sharing::try_from, Peers::unions).await? {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.share_table(request).await),
-            Turn::Here(sharing, deadline) => Ok(Response::new(self.share(sharing, deadline).await?.into())),
+            Turn::Here(sharing, deadline) => reply(self.share(sharing, deadline).await?),
         }
     }
 
-    async fn unshare_table(
-        &self,
-        request: Request<v1::UnshareTableRequest>,
-    ) -> Result<Response<v1::Union>, Status> {
+    async fn unshare_table(&self, request: Request<v1::UnshareTableRequest>) -> Reply<v1::Union> {
         match self
             .turn_to(request, |request| TableOfUnion::read(request.union, request.table), Peers::unions)
             .await?
@@ -78,23 +65,17 @@ impl Unions for Service {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.unshare_table(request).await),
             Turn::Here(TableOfUnion { union, table }, deadline) => {
                 self.change_union(&union, UnionChange::Unshare { table }, deadline).await?;
-                Ok(Response::new(self.union(&union)?.into()))
+                reply(self.union(&union)?)
             }
         }
     }
 
-    async fn get_unions(
-        &self,
-        _: Request<v1::GetUnionsRequest>,
-    ) -> Result<Response<v1::GetUnionsResponse>, Status> {
+    async fn get_unions(&self, _: Request<v1::GetUnionsRequest>) -> Reply<v1::GetUnionsResponse> {
         let unions = self.node.ask(all_unions).await.map_err(stopping)?;
-        Ok(Response::new(v1::GetUnionsResponse { unions: unions.into_iter().map(Into::into).collect() }))
+        reply(v1::GetUnionsResponse { unions: unions.into_iter().map(Into::into).collect() })
     }
 
-    async fn compare_table(
-        &self,
-        request: Request<v1::CompareTableRequest>,
-    ) -> Result<Response<v1::Comparison>, Status> {
+    async fn compare_table(&self, request: Request<v1::CompareTableRequest>) -> Reply<v1::Comparison> {
         let deadline = Instant::now() + patience(&request);
         let request = request.into_inner();
         let TableOfUnion { union, table } = TableOfUnion::read(request.union, request.table)?;
@@ -102,17 +83,11 @@ impl Unions for Service {
         let Some(table) = union.full_name(&table) else {
             return Err(rejection(&Rejected::NotShared { union: union.name.clone(), table }));
         };
-        Ok(Response::new(
-            self.compare(&union, table, &union.tables[table].terms.rules, deadline).await?.into(),
-        ))
+        reply(self.compare(&union, table, &union.tables[table].terms.rules, deadline).await?)
     }
 }
 
 impl Service {
-    fn state(&self) -> Arc<State> {
-        self.raft.state().borrow().state.clone()
-    }
-
     fn union(&self, name: &UnionName) -> Result<Union, Status> {
         self.state().union(name).cloned().map_err(|unknown| rejection(&unknown))
     }
