@@ -126,7 +126,7 @@ impl Client {
     }
 
     async fn ask_for(&self, query: PrimaryQuery) -> Result<Assignment, Error> {
-        self.connection.read(|attempt| wire::primary(attempt, query.clone())).await
+        self.connection.read(|attempt| wire::get_primary(attempt, query.clone())).await
     }
 
     /// Watches these groups, or all groups if none is named. The epochs of a group strictly increase. When a

@@ -75,9 +75,32 @@ impl Attempt {
     }
 }
 
-pub(crate) async fn primary(attempt: Attempt, query: PrimaryQuery) -> Result<Assignment, Fault> {
-    let answer = attempt.leadership().get_primary(attempt.request(query.into())).await?;
-    Ok(answer.into_inner().try_into()?)
+/// Makes a function for each call that only converts its request and its answer. It has the name of the call.
+macro_rules! calls {
+    ($($service:ident.$call:ident($wish:ty) -> $answer:ty;)*) => {$(
+        pub(crate) async fn $call(attempt: Attempt, wish: $wish) -> Result<$answer, Fault> {
+            let answer = attempt.$service().$call(attempt.request(wish.into())).await?;
+            Ok(answer.into_inner().try_into()?)
+        }
+    )*};
+}
+
+calls! {
+    leadership.get_primary(PrimaryQuery) -> Assignment;
+    admin.create_group(NewGroup) -> Group;
+    admin.switchover(SwitchoverOrder) -> Assignment;
+    admin.plan_switchover(SwitchoverOrder) -> SwitchoverPlan;
+    admin.restart(Restart) -> RestartPlan;
+    admin.plan_restart(Restart) -> RestartPlan;
+    admin.set_terms(NewTerms) -> Group;
+    admin.set_parameters(NewParameters) -> GroupStatus;
+    admin.set_removed(Removal) -> Group;
+    admin.set_paused(NewPause) -> Group;
+    admin.set_stopped(Halt) -> Group;
+    admin.set_electorate(NewElectorate) -> Group;
+    admin.set_mode(NewMode) -> Group;
+    unions.create_union(NewUnion) -> Union;
+    unions.share_table(Sharing) -> (String, SharedTable);
 }
 
 /// Only the opening has a time limit, which the caller sets. The stream itself lasts.
@@ -87,11 +110,6 @@ pub(crate) async fn watch(
 ) -> Result<impl Stream<Item = Result<Told, Fault>> + Send + Unpin + use<>, Fault> {
     let stream = attempt.leadership().watch(Request::new(query.into())).await?.into_inner();
     Ok(stream.map(|event| Ok(Told::try_from(event?)?)))
-}
-
-pub(crate) async fn create_group(attempt: Attempt, new: NewGroup) -> Result<Group, Fault> {
-    let answer = attempt.admin().create_group(attempt.request(new.into())).await?;
-    Ok(answer.into_inner().try_into()?)
 }
 
 pub(crate) async fn groups(attempt: Attempt) -> Result<Vec<Group>, Fault> {
@@ -112,29 +130,6 @@ pub(crate) async fn history(attempt: Attempt, group: GroupName) -> Result<Histor
     Ok(answer.into_inner().try_into()?)
 }
 
-pub(crate) async fn switchover(attempt: Attempt, wish: SwitchoverOrder) -> Result<Assignment, Fault> {
-    let answer = attempt.admin().switchover(attempt.request(wish.into())).await?;
-    Ok(answer.into_inner().try_into()?)
-}
-
-pub(crate) async fn plan_switchover(
-    attempt: Attempt,
-    wish: SwitchoverOrder,
-) -> Result<SwitchoverPlan, Fault> {
-    let answer = attempt.admin().plan_switchover(attempt.request(wish.into())).await?;
-    Ok(answer.into_inner().try_into()?)
-}
-
-pub(crate) async fn restart(attempt: Attempt, wish: Restart) -> Result<RestartPlan, Fault> {
-    let answer = attempt.admin().restart(attempt.request(wish.into())).await?;
-    Ok(answer.into_inner().try_into()?)
-}
-
-pub(crate) async fn plan_restart(attempt: Attempt, wish: Restart) -> Result<RestartPlan, Fault> {
-    let answer = attempt.admin().plan_restart(attempt.request(wish.into())).await?;
-    Ok(answer.into_inner().try_into()?)
-}
-
 pub(crate) async fn set_drained(attempt: Attempt, wish: Drain) -> Result<Vec<RegionName>, Fault> {
     let answer = attempt.admin().set_drained(attempt.request(wish.into())).await?;
     Ok(regions("drained", answer.into_inner().drained)?)
@@ -143,41 +138,6 @@ pub(crate) async fn set_drained(attempt: Attempt, wish: Drain) -> Result<Vec<Reg
 pub(crate) async fn delete_group(attempt: Attempt, group: GroupName) -> Result<(), Fault> {
     attempt.admin().delete_group(attempt.request(DeleteGroupRequest { group: group.into() })).await?;
     Ok(())
-}
-
-pub(crate) async fn set_terms(attempt: Attempt, wish: NewTerms) -> Result<Group, Fault> {
-    let answer = attempt.admin().set_terms(attempt.request(wish.into())).await?;
-    Ok(answer.into_inner().try_into()?)
-}
-
-pub(crate) async fn set_parameters(attempt: Attempt, wish: NewParameters) -> Result<GroupStatus, Fault> {
-    let answer = attempt.admin().set_parameters(attempt.request(wish.into())).await?;
-    Ok(answer.into_inner().try_into()?)
-}
-
-pub(crate) async fn set_removed(attempt: Attempt, wish: Removal) -> Result<Group, Fault> {
-    let answer = attempt.admin().set_removed(attempt.request(wish.into())).await?;
-    Ok(answer.into_inner().try_into()?)
-}
-
-pub(crate) async fn set_paused(attempt: Attempt, wish: NewPause) -> Result<Group, Fault> {
-    let answer = attempt.admin().set_paused(attempt.request(wish.into())).await?;
-    Ok(answer.into_inner().try_into()?)
-}
-
-pub(crate) async fn set_stopped(attempt: Attempt, wish: Halt) -> Result<Group, Fault> {
-    let answer = attempt.admin().set_stopped(attempt.request(wish.into())).await?;
-    Ok(answer.into_inner().try_into()?)
-}
-
-pub(crate) async fn set_electorate(attempt: Attempt, wish: NewElectorate) -> Result<Group, Fault> {
-    let answer = attempt.admin().set_electorate(attempt.request(wish.into())).await?;
-    Ok(answer.into_inner().try_into()?)
-}
-
-pub(crate) async fn set_mode(attempt: Attempt, wish: NewMode) -> Result<Group, Fault> {
-    let answer = attempt.admin().set_mode(attempt.request(wish.into())).await?;
-    Ok(answer.into_inner().try_into()?)
 }
 
 pub(crate) async fn transfer_leader(attempt: Attempt, to: NodeId) -> Result<u64, Fault> {
@@ -196,17 +156,9 @@ pub(crate) async fn remove_node(attempt: Attempt, node: NodeId) -> Result<(), Fa
     Ok(())
 }
 
-pub(crate) async fn create_union(attempt: Attempt, new: NewUnion) -> Result<Union, Fault> {
-    Ok(attempt.unions().create_union(attempt.request(new.into())).await?.into_inner().try_into()?)
-}
-
 pub(crate) async fn delete_union(attempt: Attempt, union: UnionName) -> Result<(), Fault> {
     attempt.unions().delete_union(attempt.request(DeleteUnionRequest { union: union.into() })).await?;
     Ok(())
-}
-
-pub(crate) async fn share_table(attempt: Attempt, sharing: Sharing) -> Result<(String, SharedTable), Fault> {
-    Ok(attempt.unions().share_table(attempt.request(sharing.into())).await?.into_inner().try_into()?)
 }
 
 pub(crate) async fn unshare_table(attempt: Attempt, table: TableOfUnion) -> Result<Union, Fault> {
