@@ -8,7 +8,7 @@ use regent_proto::v1::admin_server::{Admin, AdminServer};
 use regent_proto::v1::leadership_server::{Leadership, LeadershipServer};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
@@ -81,6 +81,8 @@ impl Drop for Node {
         }
     }
 }
+
+type Reply<T> = Result<Response<T>, Status>;
 
 #[derive(Clone)]
 struct Service(Arc<Mutex<Inner>>);
@@ -160,10 +162,14 @@ pub fn event(epoch: u64, primary: &str, present: bool) -> v1::WatchEvent {
 }
 
 impl Service {
+    fn inner(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap()
+    }
+
     /// Notes the call, and follows the script.
     async fn called(&self, call: &str) -> Result<(), Status> {
         let script = {
-            let mut inner = self.0.lock().unwrap();
+            let mut inner = self.inner();
             inner.calls.push(call.to_owned());
             inner.script.pop_front()
         };
@@ -180,29 +186,26 @@ impl Service {
 
     async fn until_shown(&self) {
         let shown = |inner: &Inner| inner.steps.is_empty() || inner.shown;
-        until("the steps are shown", || shown(&self.0.lock().unwrap())).await;
+        until("the steps are shown", || shown(&self.inner())).await;
     }
 }
 
 #[tonic::async_trait]
 impl Leadership for Service {
-    async fn get_primary(
-        &self,
-        request: Request<v1::GetPrimaryRequest>,
-    ) -> Result<Response<v1::Assignment>, Status> {
+    async fn get_primary(&self, request: Request<v1::GetPrimaryRequest>) -> Reply<v1::Assignment> {
         let local = request.get_ref().consistency == v1::Consistency::Local as i32;
         self.called(if local { "primary, local" } else { "primary" }).await?;
-        Ok(Response::new(self.0.lock().unwrap().primary.clone()))
+        Ok(Response::new(self.inner().primary.clone()))
     }
 
     type WatchStream = BoxStream<'static, Result<v1::WatchEvent, Status>>;
 
-    async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(&self, request: Request<v1::WatchRequest>) -> Reply<Self::WatchStream> {
         let from = request.into_inner().from.into_iter().collect();
-        self.0.lock().unwrap().watched.push(from);
+        self.inner().watched.push(from);
         self.called("watch").await?;
         let (sender, receiver) = mpsc::unbounded_channel();
-        let mut inner = self.0.lock().unwrap();
+        let mut inner = self.inner();
         for event in &inner.greeting {
             sender.send(Ok(event.clone())).unwrap();
         }
@@ -213,10 +216,7 @@ impl Leadership for Service {
 
 #[tonic::async_trait]
 impl Admin for Service {
-    async fn create_group(
-        &self,
-        request: Request<v1::CreateGroupRequest>,
-    ) -> Result<Response<v1::Group>, Status> {
+    async fn create_group(&self, request: Request<v1::CreateGroupRequest>) -> Reply<v1::Group> {
         let new = request.into_inner();
         self.called(&format!("create {} ttl {:?} nodes {:?}", new.group, new.ttl_ms, new.electorate)).await?;
         let terms = v1::Terms {
@@ -235,25 +235,19 @@ impl Admin for Service {
         }))
     }
 
-    async fn delete_group(
-        &self,
-        request: Request<v1::DeleteGroupRequest>,
-    ) -> Result<Response<v1::DeleteGroupResponse>, Status> {
+    async fn delete_group(&self, request: Request<v1::DeleteGroupRequest>) -> Reply<v1::DeleteGroupResponse> {
         self.called(&format!("delete {}", request.into_inner().group)).await?;
         Ok(Response::new(v1::DeleteGroupResponse {}))
     }
 
-    async fn list_groups(
-        &self,
-        _: Request<v1::ListGroupsRequest>,
-    ) -> Result<Response<v1::ListGroupsResponse>, Status> {
+    async fn list_groups(&self, _: Request<v1::ListGroupsRequest>) -> Reply<v1::ListGroupsResponse> {
         self.called("groups").await?;
-        Ok(Response::new(v1::ListGroupsResponse { groups: self.0.lock().unwrap().groups.clone() }))
+        Ok(Response::new(v1::ListGroupsResponse { groups: self.inner().groups.clone() }))
     }
 
-    async fn get_status(&self, _: Request<v1::GetStatusRequest>) -> Result<Response<v1::Status>, Status> {
+    async fn get_status(&self, _: Request<v1::GetStatusRequest>) -> Reply<v1::Status> {
         self.called("status").await?;
-        let mut inner = self.0.lock().unwrap();
+        let mut inner = self.inner();
         let mut status = inner.status.clone();
         if inner.switching
             && let Some(step) = inner.steps.front().cloned()
@@ -270,12 +264,9 @@ impl Admin for Service {
         Ok(Response::new(status))
     }
 
-    async fn get_history(
-        &self,
-        _: Request<v1::GetHistoryRequest>,
-    ) -> Result<Response<v1::GetHistoryResponse>, Status> {
+    async fn get_history(&self, _: Request<v1::GetHistoryRequest>) -> Reply<v1::GetHistoryResponse> {
         self.called("history").await?;
-        let inner = self.0.lock().unwrap();
+        let inner = self.inner();
         let (changes, explanations) = (inner.changes.clone(), inner.explanations.clone());
         Ok(Response::new(v1::GetHistoryResponse {
             changes,
@@ -284,29 +275,23 @@ impl Admin for Service {
         }))
     }
 
-    async fn switchover(
-        &self,
-        request: Request<v1::SwitchoverRequest>,
-    ) -> Result<Response<v1::Assignment>, Status> {
+    async fn switchover(&self, request: Request<v1::SwitchoverRequest>) -> Reply<v1::Assignment> {
         let wish = request.into_inner();
         let to = wish.to.unwrap_or_default();
         let force = if wish.force { ", by force" } else { "" };
         self.called(&format!("switchover to {to}, wait {:?}{force}", wish.wait_ms)).await?;
-        self.0.lock().unwrap().switching = true;
+        self.inner().switching = true;
         self.until_shown().await;
-        let decided = self.0.lock().unwrap().decided.clone();
+        let decided = self.inner().decided.clone();
         Ok(Response::new(assignment(8, &decided.unwrap_or(to))))
     }
 
-    async fn restart(
-        &self,
-        request: Request<v1::RestartRequest>,
-    ) -> Result<Response<v1::RestartPlan>, Status> {
+    async fn restart(&self, request: Request<v1::RestartRequest>) -> Reply<v1::RestartPlan> {
         let wish = request.into_inner();
         self.called(&format!("restart {}, wait {:?}", wish.instance, wish.wait_ms)).await?;
-        self.0.lock().unwrap().switching = true;
+        self.inner().switching = true;
         self.until_shown().await;
-        let mut inner = self.0.lock().unwrap();
+        let mut inner = self.inner();
         let plan = inner.plan_restart(wish);
         if let Some(heir) = &plan.to {
             inner.status.groups[0].primary.clone_from(heir);
@@ -314,22 +299,16 @@ impl Admin for Service {
         Ok(Response::new(plan))
     }
 
-    async fn plan_restart(
-        &self,
-        request: Request<v1::RestartRequest>,
-    ) -> Result<Response<v1::RestartPlan>, Status> {
+    async fn plan_restart(&self, request: Request<v1::RestartRequest>) -> Reply<v1::RestartPlan> {
         let wish = request.into_inner();
         self.called(&format!("plan restart {}", wish.instance)).await?;
-        Ok(Response::new(self.0.lock().unwrap().plan_restart(wish)))
+        Ok(Response::new(self.inner().plan_restart(wish)))
     }
 
-    async fn plan_switchover(
-        &self,
-        request: Request<v1::SwitchoverRequest>,
-    ) -> Result<Response<v1::SwitchoverPlan>, Status> {
+    async fn plan_switchover(&self, request: Request<v1::SwitchoverRequest>) -> Reply<v1::SwitchoverPlan> {
         let wish = request.into_inner();
         self.called(&format!("plan switchover to {:?}", wish.to)).await?;
-        let inner = self.0.lock().unwrap();
+        let inner = self.inner();
         let status = &inner.status.groups[0];
         // A region stands for its instance. Without a name, the heir is meant.
         let there = |to: &String| status.instances.iter().find(|one| one.region == *to || one.name == *to);
@@ -346,13 +325,10 @@ impl Admin for Service {
         }))
     }
 
-    async fn set_drained(
-        &self,
-        request: Request<v1::SetDrainedRequest>,
-    ) -> Result<Response<v1::SetDrainedResponse>, Status> {
+    async fn set_drained(&self, request: Request<v1::SetDrainedRequest>) -> Reply<v1::SetDrainedResponse> {
         let wish = request.into_inner();
         self.called(&format!("drained {}: {}", wish.region, wish.drained)).await?;
-        let mut inner = self.0.lock().unwrap();
+        let mut inner = self.inner();
         inner.status.drained.retain(|region| *region != wish.region);
         if wish.drained {
             inner.status.drained.push(wish.region);
@@ -360,20 +336,17 @@ impl Admin for Service {
         Ok(Response::new(v1::SetDrainedResponse { drained: inner.status.drained.clone() }))
     }
 
-    async fn set_electorate(
-        &self,
-        request: Request<v1::SetElectorateRequest>,
-    ) -> Result<Response<v1::Group>, Status> {
+    async fn set_electorate(&self, request: Request<v1::SetElectorateRequest>) -> Reply<v1::Group> {
         let wish = request.into_inner();
         self.called(&format!("electorate {:?}", wish.electorate)).await?;
-        let group = self.0.lock().unwrap().groups[0].clone();
+        let group = self.inner().groups[0].clone();
         Ok(Response::new(v1::Group { electorate: wish.electorate, ..group }))
     }
 
-    async fn set_mode(&self, request: Request<v1::SetModeRequest>) -> Result<Response<v1::Group>, Status> {
+    async fn set_mode(&self, request: Request<v1::SetModeRequest>) -> Reply<v1::Group> {
         let wish = request.into_inner();
         self.called(&format!("mode {} policy {:?}", wish.mode, wish.policy)).await?;
-        let mut group = self.0.lock().unwrap().groups[0].clone();
+        let mut group = self.inner().groups[0].clone();
         if let Some(terms) = &mut group.terms {
             terms.mode = wish.mode;
             terms.policy = wish.policy.unwrap_or_default();
@@ -381,24 +354,21 @@ impl Admin for Service {
         Ok(Response::new(group))
     }
 
-    async fn set_terms(&self, request: Request<v1::SetTermsRequest>) -> Result<Response<v1::Group>, Status> {
+    async fn set_terms(&self, request: Request<v1::SetTermsRequest>) -> Reply<v1::Group> {
         let wish = request.into_inner();
         self.called(&format!("ttl {:?} suspicion {:?}", wish.ttl_ms, wish.suspicion_ms)).await?;
-        let mut group = self.0.lock().unwrap().groups[0].clone();
+        let mut group = self.inner().groups[0].clone();
         if let (Some(terms), Some(ttl_ms)) = (&mut group.terms, wish.ttl_ms) {
             terms.ttl_us = ttl_ms * 1_000;
         }
         Ok(Response::new(group))
     }
 
-    async fn set_parameters(
-        &self,
-        request: Request<v1::SetParametersRequest>,
-    ) -> Result<Response<v1::GroupStatus>, Status> {
+    async fn set_parameters(&self, request: Request<v1::SetParametersRequest>) -> Reply<v1::GroupStatus> {
         let wish = request.into_inner();
         let set: BTreeMap<String, String> = wish.set.into_iter().collect();
         self.called(&format!("set {set:?} unset {:?}", wish.unset)).await?;
-        let mut inner = self.0.lock().unwrap();
+        let mut inner = self.inner();
         let status = &mut inner.status.groups[0];
         let parameters = &mut status.group.as_mut().unwrap().parameters;
         parameters.retain(|name, _| !wish.unset.contains(name));
@@ -406,13 +376,10 @@ impl Admin for Service {
         Ok(Response::new(status.clone()))
     }
 
-    async fn set_removed(
-        &self,
-        request: Request<v1::SetRemovedRequest>,
-    ) -> Result<Response<v1::Group>, Status> {
+    async fn set_removed(&self, request: Request<v1::SetRemovedRequest>) -> Reply<v1::Group> {
         let wish = request.into_inner();
         self.called(&format!("removed {}: {}", wish.instance, wish.removed)).await?;
-        let mut group = self.0.lock().unwrap().groups[0].clone();
+        let mut group = self.inner().groups[0].clone();
         if wish.removed {
             group.instances.retain(|one| one.name != wish.instance);
             group.removed.push(wish.instance);
@@ -420,26 +387,20 @@ impl Admin for Service {
         Ok(Response::new(group))
     }
 
-    async fn set_paused(
-        &self,
-        request: Request<v1::SetPausedRequest>,
-    ) -> Result<Response<v1::Group>, Status> {
+    async fn set_paused(&self, request: Request<v1::SetPausedRequest>) -> Reply<v1::Group> {
         let wish = request.into_inner();
         self.called(&format!("paused {}, for {:?}", wish.paused, wish.lasts_ms)).await?;
-        let mut inner = self.0.lock().unwrap();
+        let mut inner = self.inner();
         let group = &mut inner.groups[0];
         let (begun, lasts_ms, at_unix_ms) = (group.revision, wish.lasts_ms, 1_795_600_000_000);
         group.paused = wish.paused.then_some(v1::Pause { begun, lasts_ms, at_unix_ms });
         Ok(Response::new(group.clone()))
     }
 
-    async fn set_stopped(
-        &self,
-        request: Request<v1::SetStoppedRequest>,
-    ) -> Result<Response<v1::Group>, Status> {
+    async fn set_stopped(&self, request: Request<v1::SetStoppedRequest>) -> Reply<v1::Group> {
         let wish = request.into_inner();
         self.called(&format!("stopped {}: {}", wish.instance, wish.stopped)).await?;
-        let mut inner = self.0.lock().unwrap();
+        let mut inner = self.inner();
         let role = if wish.stopped { v1::Role::Stopped } else { v1::Role::Standby };
         for one in inner.status.groups[0].instances.iter_mut().filter(|one| one.name == wish.instance) {
             (one.role, one.streaming) = (role.into(), !wish.stopped);
@@ -455,24 +416,18 @@ impl Admin for Service {
     async fn transfer_leader(
         &self,
         request: Request<v1::TransferLeaderRequest>,
-    ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
+    ) -> Reply<v1::TransferLeaderResponse> {
         self.called(&format!("transfer to {}", request.into_inner().to)).await?;
         Ok(Response::new(v1::TransferLeaderResponse { term: 5 }))
     }
 
-    async fn add_node(
-        &self,
-        request: Request<v1::AddNodeRequest>,
-    ) -> Result<Response<v1::NodeStatus>, Status> {
+    async fn add_node(&self, request: Request<v1::AddNodeRequest>) -> Reply<v1::NodeStatus> {
         let address = request.into_inner().address;
         self.called(&format!("add {address}")).await?;
         Ok(Response::new(v1::NodeStatus { id: 4, region: "us-east".into(), address, ..Default::default() }))
     }
 
-    async fn remove_node(
-        &self,
-        request: Request<v1::RemoveNodeRequest>,
-    ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
+    async fn remove_node(&self, request: Request<v1::RemoveNodeRequest>) -> Reply<v1::RemoveNodeResponse> {
         self.called(&format!("remove {}", request.into_inner().node)).await?;
         Ok(Response::new(v1::RemoveNodeResponse {}))
     }
