@@ -32,6 +32,13 @@ use regent_core::status::ProblemKind;
 use regent_proto::api::Protection;
 use std::time::Duration;
 
+/// The strategy for a struct or a variant, from a strategy for each of its fields.
+macro_rules! sample {
+    ($($type:ident)::+ { $($field:ident: $strategy:expr),+ $(,)? }) => {
+        ($($strategy,)+).prop_map(|($($field,)+)| $($type)::+ { $($field),+ })
+    };
+}
+
 pub fn group_name() -> impl Strategy<Value = GroupName> {
     "[a-z0-9][a-z0-9_-]{0,62}".prop_map(|text| GroupName::new(text).unwrap())
 }
@@ -49,16 +56,15 @@ pub fn address() -> impl Strategy<Value = String> {
 }
 
 pub fn instance() -> impl Strategy<Value = Instance> {
-    (region(), address(), tags()).prop_map(|(region, address, tags)| Instance { region, address, tags })
+    sample!(Instance { region: region(), address: address(), tags: tags() })
 }
 
 fn tags() -> impl Strategy<Value = Tags> {
-    let said = (any::<bool>(), any::<u32>(), any::<bool>(), option::of(instance_name()));
-    said.prop_map(|(no_promote, priority, no_load_balance, replicate_from)| Tags {
-        no_promote,
-        priority,
-        no_load_balance,
-        replicate_from,
+    sample!(Tags {
+        no_promote: any::<bool>(),
+        priority: any::<u32>(),
+        no_load_balance: any::<bool>(),
+        replicate_from: option::of(instance_name())
     })
 }
 
@@ -90,13 +96,12 @@ fn span() -> impl Strategy<Value = Duration> {
     (1u64..=3_600_000_000).prop_map(Duration::from_micros)
 }
 
+fn lsn() -> impl Strategy<Value = Lsn> {
+    any::<u64>().prop_map(Lsn)
+}
+
 pub fn position() -> impl Strategy<Value = Position> {
-    any::<(u32, u64, u64, u64)>().prop_map(|(timeline, received, flushed, replayed)| Position {
-        timeline,
-        received: Lsn(received),
-        flushed: Lsn(flushed),
-        replayed: Lsn(replayed),
-    })
+    sample!(Position { timeline: any::<u32>(), received: lsn(), flushed: lsn(), replayed: lsn() })
 }
 
 pub fn reason() -> impl Strategy<Value = Reason> {
@@ -223,133 +228,97 @@ fn trouble() -> impl Strategy<Value = Trouble> {
 }
 
 pub fn protection() -> impl Strategy<Value = Protection> {
-    let callers = proptest::collection::btree_map("[a-z.]{1,20}", any::<u64>(), 0..3);
-    let parts = ("[a-z]{1,8}", option::of(any::<u64>()), any::<bool>(), vec(".{0,200}", 0..3), callers);
-    parts.prop_map(
-        |(tls, certificate_expires_unix_ms, certificate_needs_renewal, plain, expiring_callers)| Protection {
-            tls,
-            certificate_expires_unix_ms,
-            certificate_needs_renewal,
-            plain,
-            expiring_callers,
-        },
-    )
+    sample!(Protection {
+        tls: "[a-z]{1,8}",
+        certificate_expires_unix_ms: option::of(any::<u64>()),
+        certificate_needs_renewal: any::<bool>(),
+        plain: vec(".{0,200}", 0..3),
+        expiring_callers: btree_map("[a-z.]{1,20}", any::<u64>(), 0..3)
+    })
 }
 
 fn archive() -> impl Strategy<Value = Archive> {
-    let seen = (any::<u32>(), any::<bool>(), option::of(span()));
-    seen.prop_map(|(waiting, fails, takes)| Archive { waiting, fails, takes })
+    sample!(Archive { waiting: any::<u32>(), fails: any::<bool>(), takes: option::of(span()) })
+}
+
+fn capacity() -> impl Strategy<Value = Capacity> {
+    any::<[u32; 5]>().prop_map(Capacity)
 }
 
 fn setup() -> impl Strategy<Value = Setup> {
-    let capacity = || any::<[u32; 5]>().prop_map(Capacity);
-    let values = (capacity(), capacity(), any::<[u64; 4]>(), vec(".{0,200}", 0..3));
-    let subscriber = (".{0,20}", any::<u64>(), any::<u64>().prop_map(Lsn), any::<bool>());
-    let subscriber = subscriber.prop_map(|(slot, unsent, confirmed, has_failover_slot)| Subscriber {
-        slot,
-        unsent,
-        confirmed,
-        has_failover_slot,
+    let subscriber = sample!(Subscriber {
+        slot: ".{0,20}",
+        unsent: any::<u64>(),
+        confirmed: lsn(),
+        has_failover_slot: any::<bool>()
     });
-    let served =
-        (option::of(service()), vec(".{0,200}", 0..3), vec(subscriber, 0..3), vec("[a-z_]{1,63}", 0..3));
-    let parts = (values, replay(), option::of(access()), option::of(shared_parameters()), served);
-    parts
-        .prop_map(
-            |(values, replay, access, shared, (service, start_obstacles, subscribers, failover_slots))| {
-                let (capacity, next_capacity, archive_parameters, missing_rights) = values;
-                Setup {
-                    capacity,
-                    next_capacity,
-                    replay,
-                    access,
-                    archive_parameters,
-                    missing_rights,
-                    shared,
-                    service,
-                    start_obstacles,
-                    subscribers,
-                    failover_slots,
-                }
-            },
-        )
-        .boxed()
+    sample!(Setup {
+        capacity: capacity(),
+        next_capacity: capacity(),
+        archive_parameters: any::<[u64; 4]>(),
+        missing_rights: vec(".{0,200}", 0..3),
+        replay: replay(),
+        access: option::of(access()),
+        shared: option::of(shared_parameters()),
+        service: option::of(service()),
+        start_obstacles: vec(".{0,200}", 0..3),
+        subscribers: vec(subscriber, 0..3),
+        failover_slots: vec("[a-z_]{1,63}", 0..3)
+    })
+    .boxed()
 }
 
 fn service() -> impl Strategy<Value = Service> {
     let value = prop_oneof![".{0,20}".prop_map(Value::Shown), any::<u64>().prop_map(Value::Hidden)];
     let concern = prop::sample::select(vec![Concern::Clients, Concern::Speed, Concern::Instance]);
     let parameter = (value, concern).prop_map(|(value, concern)| Parameter { value, concern });
-    let tls = prop::sample::select(vec![Tls::Unknown, Tls::Off, Tls::On, Tls::Invalid]);
     let names = || btree_set(".{0,20}", 0..3);
-    let parts = (
-        btree_map(".{0,20}", parameter, 0..4),
-        names(),
-        names(),
-        tls,
-        btree_map(".{0,20}", ".{0,9}", 0..2),
-        names(),
-        names(),
-        names(),
-    );
-    parts.prop_map(
-        |(
-            parameters,
-            libraries,
-            extensions,
-            tls,
-            missorted,
-            missing_locales,
-            missing_libraries,
-            at_limit,
-        )| Service {
-            parameters,
-            libraries,
-            extensions,
-            tls,
-            missorted,
-            missing_locales,
-            missing_libraries,
-            at_limit,
-        },
-    )
+    sample!(Service {
+        parameters: btree_map(".{0,20}", parameter, 0..4),
+        libraries: names(),
+        extensions: names(),
+        tls: prop::sample::select(vec![Tls::Unknown, Tls::Off, Tls::On, Tls::Invalid]),
+        missorted: btree_map(".{0,20}", ".{0,9}", 0..2),
+        missing_locales: names(),
+        missing_libraries: names(),
+        at_limit: names()
+    })
 }
 
 fn shared_parameters() -> impl Strategy<Value = SharedParameters> {
-    let refused = btree_map("[a-z_]{1,20}", ".{0,200}", 0..5);
-    let parts = (revision(), refused, vec("[a-z_]{1,20}", 0..5));
-    parts.prop_map(|(since, refused, own)| SharedParameters { since, refused, own })
+    sample!(SharedParameters {
+        since: revision(),
+        refused: btree_map("[a-z_]{1,20}", ".{0,200}", 0..5),
+        own: vec("[a-z_]{1,20}", 0..5)
+    })
 }
 
 fn replay() -> impl Strategy<Value = Replay> {
     prop_oneof![
         Just(Replay::Runs),
         Just(Replay::Paused),
-        any::<[u32; 5]>().prop_map(|needs| Replay::Stuck { needs: Capacity(needs) }),
-        (option::of(any::<u32>()), span()).prop_map(|(by, lasts)| Replay::HeldUp { by, lasts })
+        sample!(Replay::Stuck { needs: capacity() }),
+        sample!(Replay::HeldUp { by: option::of(any::<u32>()), lasts: span() })
     ]
 }
 
 fn access() -> impl Strategy<Value = Access> {
     let address = prop_oneof!["[a-z.]{0,20}", "[0-9]{1,2}\\.0\\.0\\.0/[0-9]{1,2}", "fd00::/[0-9]{1,3}"];
-    let rule =
-        ("host[a-z]{0,6}", ".{0,20}", ".{0,20}", address.prop_map(Address::from), "reject|[a-z0-9-]{0,20}");
-    let rule = rule.prop_map(|(kind, database, user, address, method)| Rule {
-        kind,
-        database,
-        user,
-        address,
-        method,
+    let rule = sample!(Rule {
+        kind: "host[a-z]{0,6}",
+        database: ".{0,20}",
+        user: ".{0,20}",
+        address: address.prop_map(Address::from),
+        method: "reject|[a-z0-9-]{0,20}"
     });
     let rules = vec(rule, 0..5).boxed();
-    let parts = (rules.clone(), any::<[bool; 3]>(), rules.clone(), rules);
-    parts.prop_map(|(clients, [standbys, has_all_rules, is_adopted], made, seen)| Access {
-        has_all_rules,
-        clients,
-        standbys,
-        is_adopted,
-        made,
-        seen,
+    sample!(Access {
+        clients: rules.clone(),
+        standbys: any::<bool>(),
+        has_all_rules: any::<bool>(),
+        is_adopted: any::<bool>(),
+        made: rules.clone(),
+        seen: rules
     })
 }
 
@@ -384,12 +353,7 @@ fn progress() -> impl Strategy<Value = Progress> {
         Step::Released,
         Step::CalledOff,
     ]);
-    (any::<u64>(), instance_name(), steps, ".{0,200}").prop_map(|(ticket, to, step, why)| Progress {
-        ticket,
-        to,
-        step,
-        why,
-    })
+    sample!(Progress { ticket: any::<u64>(), to: instance_name(), step: steps, why: ".{0,200}" })
 }
 
 fn offer() -> impl Strategy<Value = Option<Offer>> {
@@ -424,15 +388,14 @@ fn mode() -> impl Strategy<Value = (Mode, Policy)> {
 }
 
 fn release() -> impl Strategy<Value = Release> {
-    (group_name(), instance_name(), epoch(), option::of(instance_name()), reason(), option::of(symptom()))
-        .prop_map(|(group, instance, epoch, to, reason, symptom)| Release {
-            group,
-            instance,
-            epoch,
-            to,
-            reason,
-            symptom,
-        })
+    sample!(Release {
+        group: group_name(),
+        instance: instance_name(),
+        epoch: epoch(),
+        to: option::of(instance_name()),
+        reason: reason(),
+        symptom: option::of(symptom())
+    })
 }
 
 fn measured() -> impl Strategy<Value = Duration> {
@@ -442,47 +405,38 @@ fn measured() -> impl Strategy<Value = Duration> {
 fn symptom() -> impl Strategy<Value = Symptom> {
     use SymptomKind::*;
     let kinds = vec![Unanswered, CommitsHang, TestsFail, DiskFull, Ended, TaskFailed, NotPrimary];
-    (prop::sample::select(kinds), measured(), measured()).prop_map(|(kind, lasted, limit)| Symptom {
-        kind,
-        lasted,
-        limit,
-    })
+    sample!(Symptom { kind: prop::sample::select(kinds), lasted: measured(), limit: measured() })
 }
 
 fn silence() -> impl Strategy<Value = Silence> {
-    (measured(), measured()).prop_map(|(lasted, limit)| Silence { lasted, limit })
+    sample!(Silence { lasted: measured(), limit: measured() })
 }
 
 pub fn testimony() -> impl Strategy<Value = Testimony> {
-    (group_name(), epoch(), option::of((epoch(), silence())))
-        .prop_map(|(group, writable, silence)| Testimony { group, writable, silence })
+    sample!(Testimony { group: group_name(), writable: epoch(), silence: option::of((epoch(), silence())) })
 }
 
 pub fn explanation() -> impl Strategy<Value = Explanation> {
-    let ballot = (1..9_u64, epoch(), instance_name(), reason(), measured(), option::of(silence())).prop_map(
-        |(id, epoch, named, reason, heard_after, silence)| Ballot {
-            witness: NodeId(id),
-            epoch,
-            named,
-            reason,
-            heard_after,
-            silence,
-        },
-    );
+    let ballot = sample!(Ballot {
+        witness: (1..9_u64).prop_map(NodeId),
+        epoch: epoch(),
+        named: instance_name(),
+        reason: reason(),
+        heard_after: measured(),
+        silence: option::of(silence())
+    });
     let conditions = vec![
         Condition::Fit,
         Condition::Silent,
         Condition::Troubled(ProblemKind::DiskFull),
         Condition::NotReady,
     ];
-    let candidate =
-        (instance_name(), any::<Option<u32>>(), any::<Option<u64>>(), prop::sample::select(conditions))
-            .prop_map(|(instance, place, lag_bytes, condition)| Candidate {
-                instance,
-                place,
-                lag_bytes,
-                condition,
-            });
+    let candidate = sample!(Candidate {
+        instance: instance_name(),
+        place: any::<Option<u32>>(),
+        lag_bytes: any::<Option<u64>>(),
+        condition: prop::sample::select(conditions)
+    });
     let moments = prop::array::uniform5(option::of(measured())).prop_map(
         |[voted, decided, promoted, writable, recorded]| Moments {
             voted,
@@ -492,20 +446,17 @@ pub fn explanation() -> impl Strategy<Value = Explanation> {
             recorded,
         },
     );
-    let names = (epoch(), instance_name(), option::of(instance_name()), reason(), any::<u64>());
-    (names, option::of(symptom()), vec(ballot, 0..4), vec(candidate, 0..4), moments).prop_map(
-        |((epoch, from, to, reason, at_unix_ms), symptom, ballots, candidates, moments)| Explanation {
-            epoch,
-            from,
-            to,
-            reason,
-            at_unix_ms,
-            symptom,
-            ballots,
-            candidates,
-            moments,
-        },
-    )
+    sample!(Explanation {
+        epoch: epoch(),
+        from: instance_name(),
+        to: option::of(instance_name()),
+        reason: reason(),
+        at_unix_ms: any::<u64>(),
+        symptom: option::of(symptom()),
+        ballots: vec(ballot, 0..4),
+        candidates: vec(candidate, 0..4),
+        moments: moments
+    })
 }
 
 pub fn to_witness() -> impl Strategy<Value = ToWitness> {
@@ -570,8 +521,13 @@ pub fn to_agent() -> impl Strategy<Value = ToAgent> {
 }
 
 fn solicit() -> impl Strategy<Value = Solicit> {
-    (group_name(), epoch(), instance_name(), revision(), reason())
-        .prop_map(|(group, epoch, named, revision, reason)| Solicit { group, epoch, named, revision, reason })
+    sample!(Solicit {
+        group: group_name(),
+        epoch: epoch(),
+        named: instance_name(),
+        revision: revision(),
+        reason: reason()
+    })
 }
 
 pub fn standing() -> impl Strategy<Value = Standing> {
