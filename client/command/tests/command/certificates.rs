@@ -55,7 +55,7 @@ async fn a_certificate_that_every_node_refuses_ends_the_command_at_once() {
     ] {
         let begun = Instant::now();
         let ran = status(&authority, name, "1m", &[&one, &two]).await;
-        assert_eq!((ran.exit, ran.out.as_str()), (Exit::Unreachable, ""), "{}", ran.err);
+        ran.expect(Exit::Unreachable, "");
         assert!(ran.err.starts_with(expected) && ran.err.contains("--tls-cert"), "{}", ran.err);
         assert!(begun.elapsed() < Duration::from_secs(30), "{:?}", begun.elapsed());
     }
@@ -89,8 +89,7 @@ async fn a_node_with_a_revoked_certificate_gets_no_request() {
     let refused = "its certificate is revoked";
     for files in [&["--tls-ca", &beside_list][..], &["--tls-ca", &without_list, "--tls-revoked", &list]] {
         let ran = ask(files).await;
-        assert_eq!(ran.exit, Exit::Unreachable, "{}", ran.err);
-        assert!(ran.err.contains(refused), "{}", ran.err);
+        ran.expect_message(Exit::Unreachable, refused);
     }
     // Without a list, only the node ends the connection.
     let ran = ask(&["--tls-ca", &without_list]).await;

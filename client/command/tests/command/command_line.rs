@@ -65,11 +65,9 @@ async fn a_wrong_command_line_exits_with_2_and_help_lists_the_codes() {
         assert!(!ran.err.is_empty());
     }
     let ran = regent_at("no-port", &["status"], PLAIN, "").await;
-    assert_eq!(ran.exit, Exit::Usage);
-    assert!(ran.err.contains("\"no-port\" is not an address: expected host:port"), "{}", ran.err);
+    ran.expect_message(Exit::Usage, "\"no-port\" is not an address: expected host:port");
     let ran = regent_at(" , ", &["status"], PLAIN, "").await;
-    assert_eq!(ran.exit, Exit::Usage);
-    assert!(ran.err.contains("no endpoint given"), "{}", ran.err);
+    ran.expect_message(Exit::Usage, "no endpoint given");
     let help = regent_at("127.0.0.1:1", &["--help"], PLAIN, "").await;
     assert_eq!(help.exit, Exit::Ok);
     for code in 0..=6 {

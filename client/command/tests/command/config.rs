@@ -22,7 +22,7 @@ async fn parameters_of_a_group_are_shown_and_changed_after_a_question() {
     let node = node_with(with_parameters()).await;
     let set = ["config", "orders", "set", "Work_Mem=64MB", "max_connections=300"];
     let ran = regent(&node, &set).await;
-    assert_eq!((ran.exit, ran.out.as_str()), (Exit::Usage, ""));
+    ran.expect(Exit::Usage, "");
     let plan = "requested for orders:\n  max_connections = 300 (now not set)\n  work_mem = 64MB (now 4MB)\n";
     assert!(ran.err.starts_with(plan) && ran.err.contains("add --yes"), "{}", ran.err);
     let ran = regent(&node, &[&set[..], &["--yes"]].concat()).await;
@@ -38,9 +38,8 @@ Restarts that are needed, in this order:
   regent restart orders-us-west --group orders    # for max_connections
   regent restart orders-us-east --group orders    # for max_connections
 ";
-    assert_eq!((ran.exit, ran.out.as_str()), (Exit::Ok, expected), "{}", ran.err);
-    let shown = regent(&node, &["config", "orders", "-o", "json"]).await;
-    let value: serde_json::Value = serde_json::from_str(&shown.out).unwrap();
+    ran.expect(Exit::Ok, expected);
+    let value = regent(&node, &["config", "orders", "-o", "json"]).await.json();
     assert_eq!(value["parameters"], serde_json::json!({"max_connections": "300", "work_mem": "64MB"}));
     assert_eq!(value["restarts_needed"][0]["instance"], "orders-us-west");
     let shown = regent(&node, &["status"]).await.out;
@@ -85,8 +84,7 @@ async fn restarts_are_named_in_an_order_that_works() {
         for (one, waiting) in status.groups[0].instances.iter_mut().zip(waiting) {
             one.pending_restart = waiting.iter().map(ToString::to_string).collect();
         }
-        let ran = regent(&node_with(status).await, &["config", "orders", "-o", "json"]).await;
-        let value: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
+        let value = regent(&node_with(status).await, &["config", "orders", "-o", "json"]).await.json();
         let restarts = value["restarts_needed"].as_array().unwrap().iter();
         let names = restarts.map(|one| one["instance"].as_str().unwrap().trim_start_matches("orders-"));
         assert_eq!(names.collect::<Vec<_>>().join(" "), expected, "{waiting:?}");
@@ -140,9 +138,8 @@ PostgreSQL parameters of group orders:
   work_mem: the instance has another value of its own
 !! it refuses jit
 ";
-    assert_eq!((ran.exit, ran.out.as_str()), (Exit::Ok, expected), "{}", ran.err);
-    let ran = regent(&node, &[&show[..], &["-o", "json"]].concat()).await;
-    let value: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
+    ran.expect(Exit::Ok, expected);
+    let value = regent(&node, &[&show[..], &["-o", "json"]].concat()).await.json();
     assert_eq!(
         (&value["parameters"]["work_mem"], &value["own_parameters"][0]),
         (&"4MB".into(), &"work_mem".into())
@@ -150,5 +147,5 @@ PostgreSQL parameters of group orders:
     let other = regent(&node, &["instance", "config", "orders", "orders-us-west"]).await.out;
     assert!(other.contains("  work_mem = 4MB\na restart is needed for: max_connections\n"), "{other}");
     let unknown = regent(&node, &["instance", "config", "orders", "orders-north"]).await;
-    assert_eq!((unknown.exit, unknown.err.contains("known are orders-us-east")), (Exit::NotFound, true));
+    unknown.expect_message(Exit::NotFound, "known are orders-us-east");
 }

@@ -16,6 +16,24 @@ pub struct Ran {
     pub err: String,
 }
 
+impl Ran {
+    pub fn json(&self) -> serde_json::Value {
+        serde_json::from_str(&self.out).unwrap()
+    }
+
+    /// Expects this exit code, and exactly this output.
+    #[track_caller]
+    pub fn expect(&self, exit: Exit, out: &str) {
+        assert_eq!((self.exit, self.out.as_str()), (exit, out), "{}", self.err);
+    }
+
+    /// Expects this exit code, and `part` in the error output.
+    #[track_caller]
+    pub fn expect_message(&self, exit: Exit, part: &str) {
+        assert_eq!((self.exit, self.err.contains(part)), (exit, true), "{part:?} in {}", self.err);
+    }
+}
+
 pub async fn regent(node: &Node, args: &[&str]) -> Ran {
     regent_within(AMPLE, &node.endpoint(), args, PLAIN, "").await
 }

@@ -19,10 +19,7 @@ async fn groups_are_created_and_leaders_and_electorates_moved() {
     assert_eq!(ran.out, "node 4 in us-east is a member of the cluster\n");
     assert!(ran.err.contains("`regent electorate GROUP NODE,...`"), "{}", ran.err);
     let ran = regent(&node, &["node", "remove", "1", "-o", "json"]).await;
-    assert_eq!(
-        serde_json::from_str::<serde_json::Value>(&ran.out).unwrap(),
-        serde_json::json!({"removed": 1})
-    );
+    assert_eq!(ran.json(), serde_json::json!({"removed": 1}));
     let calls = [
         "create billing ttl Some(300) nodes [1, 2]",
         "transfer to 3",
@@ -40,9 +37,9 @@ async fn a_term_is_changed_alone() {
     let ran = regent(&node, &["group", "set", "orders", "--ttl-ms", "300"]).await;
     assert!(ran.out.starts_with("group orders: ttl 300 ms, suspicion 400 ms"), "{}{}", ran.out, ran.err);
     let both = regent(&node, &["group", "set", "orders", "--ttl-ms", "300", "--mode", "async"]).await;
-    assert_eq!((both.exit, both.err.contains("in two commands")), (Exit::Usage, true), "{}", both.err);
+    both.expect_message(Exit::Usage, "in two commands");
     let both = regent(&node, &["group", "set", "orders", "--ttl-ms", "300", "--policy", "block"]).await;
-    assert_eq!((both.exit, both.err.contains("in two commands")), (Exit::Usage, true), "{}", both.err);
+    both.expect_message(Exit::Usage, "in two commands");
     assert_eq!(node.calls(), ["ttl Some(300) suspicion None"]);
 }
 
@@ -136,14 +133,14 @@ async fn a_group_is_deleted_when_its_name_is_typed_again() {
     let node = node_with(healthy()).await;
     let delete = ["group", "delete", "orders"];
     let ran = regent(&node, &delete).await;
-    assert_eq!((ran.exit, ran.err.contains("add --yes")), (Exit::Usage, true), "{}", ran.err);
+    ran.expect_message(Exit::Usage, "add --yes");
     let interactive = Terminal { interactive: true, ..PLAIN };
     for (typed, exit) in [("y\n", Exit::Refused), ("\n", Exit::Refused), ("orders\n", Exit::Ok)] {
         let ran = regent_at(&node.endpoint(), &delete, interactive, typed).await;
         assert_eq!(ran.exit, exit, "{typed:?}: {}", ran.err);
     }
     let ran = regent(&node, &[&delete[..], &["--yes", "-o", "json"]].concat()).await;
-    let value: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
+    let value = ran.json();
     assert_eq!(value, serde_json::json!({"deleted": "orders", "last_primary": "orders-us-east"}));
     assert!(ran.err.contains("  regent group create orders --first orders-us-east\n"), "{}", ran.err);
     assert!(ran.err.contains("If orders-us-east is lost for good, name another instance"), "{}", ran.err);

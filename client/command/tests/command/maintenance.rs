@@ -13,25 +13,19 @@ async fn instances_are_removed_and_allowed_again() {
     let node = node_with(healthy()).await;
     let remove = ["instance", "remove", "orders", "orders-eu-west"];
     let ran = regent(&node, &remove).await;
-    assert_eq!(
-        (ran.exit, ran.out.as_str()),
-        (Exit::Ok, "orders-eu-west is removed from orders\n"),
-        "{}",
-        ran.err
-    );
-    let ran = regent(&node, &[&remove[..], &["-o", "json"]].concat()).await;
-    let value: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
+    ran.expect(Exit::Ok, "orders-eu-west is removed from orders\n");
+    let value = regent(&node, &[&remove[..], &["-o", "json"]].concat()).await.json();
     assert_eq!(value["removed_instances"], serde_json::json!(["orders-eu-west"]));
     assert_eq!(value["instance_names"], serde_json::json!(["orders-us-east", "orders-us-west"]));
     let ran = regent(&node, &["instance", "allow", "orders", "orders-eu-west"]).await;
-    assert_eq!((ran.exit, ran.out.as_str()), (Exit::Ok, "orders-eu-west may join orders\n"), "{}", ran.err);
+    ran.expect(Exit::Ok, "orders-eu-west may join orders\n");
     let mark = |removed| format!("removed orders-eu-west: {removed}");
     assert_eq!(node.calls(), [mark(true), mark(true), mark(false)]);
 
     let behind = Outdated { nodes: vec![NodeId(3)], instances: Vec::new() };
     node.inner.lock().unwrap().script.push_back(Script::Say(outdated(&behind)));
     let ran = regent(&node, &remove).await;
-    assert_eq!((ran.exit, ran.out.as_str()), (Exit::Refused, ""));
+    ran.expect(Exit::Refused, "");
     assert!(ran.err.contains("first upgrade regentd of node 3"), "{}", ran.err);
 }
 
@@ -47,8 +41,7 @@ async fn a_pause_is_shown_by_every_command_until_it_ends() {
     let interactive = Terminal { interactive: true, ..PLAIN };
     let list = regent_at(&node.endpoint(), &["group", "list"], interactive, "").await;
     assert_eq!(list.err, format!("regent: group orders is {said}\n"));
-    let json = regent(&node, &["group", "list", "-o", "json"]).await;
-    let value: serde_json::Value = serde_json::from_str(&json.out).unwrap();
+    let value = regent(&node, &["group", "list", "-o", "json"]).await.json();
     let times =
         serde_json::json!({"since_unix_ms": 1_795_600_000_000_u64, "until_unix_ms": 1_795_607_200_000_u64});
     assert_eq!(value[0]["paused"], times);
@@ -61,7 +54,7 @@ async fn a_pause_is_shown_by_every_command_until_it_ends() {
     assert!(ran.out.starts_with(&format!("!! orders: {said}\n")), "{}", ran.out);
 
     let ran = regent(&node, &["resume", "orders"]).await;
-    assert_eq!((ran.exit, ran.out.as_str()), (Exit::Ok, "group orders is not paused\n"), "{}", ran.err);
+    ran.expect(Exit::Ok, "group orders is not paused\n");
     let list = regent_at(&node.endpoint(), &["group", "list"], interactive, "").await;
     assert_eq!(list.err, "");
     let paused: Vec<_> = node.calls().into_iter().filter(|call| call.starts_with("paused")).collect();
@@ -78,16 +71,15 @@ async fn an_instance_is_stopped_until_it_is_started_again() {
     let ran = regent(&node, &["instance", "stop", "orders", "orders-eu-west"]).await;
     let said =
         "orders-eu-west is stopped, and stays so until `regent instance start orders orders-eu-west`\n";
-    assert_eq!((ran.exit, ran.out.as_str()), (Exit::Ok, said), "{}", ran.err);
-    let json = regent(&node, &["group", "list", "-o", "json"]).await;
-    let value: serde_json::Value = serde_json::from_str(&json.out).unwrap();
+    ran.expect(Exit::Ok, said);
+    let value = regent(&node, &["group", "list", "-o", "json"]).await.json();
     assert_eq!(value[0]["stopped_instances"], serde_json::json!(["orders-eu-west"]));
     let ran = regent(&node, &["instance", "start", "orders", "orders-eu-west"]).await;
     let said = "orders-eu-west runs and receives from the primary\n";
-    assert_eq!((ran.exit, ran.out.as_str()), (Exit::Ok, said), "{}", ran.err);
+    ran.expect(Exit::Ok, said);
 
     // The agent of an instance that the nodes do not hear cannot stop it now.
     let ran = regent(&node, &["instance", "stop", "orders", "orders-north", "--wait", "1ms"]).await;
-    assert_eq!((ran.exit, ran.out.as_str()), (Exit::Open, ""));
+    ran.expect(Exit::Open, "");
     assert!(ran.err.contains("orders-north has not stopped after 1 ms"), "{}", ran.err);
 }

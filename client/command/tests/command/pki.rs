@@ -17,8 +17,7 @@ async fn certificates_are_issued_listed_renewed_and_revoked() {
     let dir = tempfile::tempdir().unwrap();
     let place = dir.path().join("pki");
     let none = pki(&place, &["show"]).await;
-    assert_eq!(none.exit, Exit::Usage);
-    assert!(none.err.contains("regent pki init"), "{}", none.err);
+    none.expect_message(Exit::Usage, "regent pki init");
 
     for (args, expected) in [
         (&["init", "shop"][..], "Copy"),
@@ -48,8 +47,7 @@ async fn certificates_are_issued_listed_renewed_and_revoked() {
     assert!(states[..2].contains(&(agent, "valid")) && states[..2].contains(&(node, "valid")));
 
     let again = pki(&place, &["issue", "node", "us-east", "1"]).await;
-    assert_eq!(again.exit, Exit::Refused);
-    assert!(again.err.contains("regent pki renew node.1"), "{}", again.err);
+    again.expect_message(Exit::Refused, "regent pki renew node.1");
 }
 
 #[tokio::test]

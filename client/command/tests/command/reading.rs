@@ -30,7 +30,7 @@ async fn status_says_first_what_is_wrong_and_exits_with_1() {
     let ran = regent_at(&node.endpoint(), &["status"], colour, "").await;
     assert!(ran.out.starts_with("\u{1b}[1;31m!! orders: orders-us-east holds no lease"), "{}", ran.out);
     let ran = regent(&node, &["status", "-o", "json"]).await;
-    let value: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
+    let value = ran.json();
     assert_eq!((ran.exit, &value["healthy"]), (Exit::Unwell, &serde_json::json!(false)));
 }
 
@@ -75,7 +75,7 @@ async fn problems_have_values_and_a_note_leaves_the_cluster_healthy() {
         assert!(ran.out.starts_with(&format!("{lines}note: {said}\n\nCluster prod")), "{}", ran.out);
         assert_eq!(ran.exit, exit);
         let ran = regent(&node, &["status", "-o", "json"]).await;
-        let value: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
+        let value = ran.json();
         assert_eq!((ran.exit, &value["healthy"]), (exit, &(exit == Exit::Ok).into()));
         assert_eq!((&value["problems"], &value["notes"]), (&texts.into(), &vec![said].into()));
         let details = value["problem_details"].as_array().unwrap();
@@ -98,8 +98,7 @@ async fn a_raft_leader_that_is_lost_is_not_named() {
     assert_eq!(ran.exit, Exit::Unwell);
     assert!(ran.out.starts_with("!! no Raft leader: "), "{}", ran.out);
     assert!(ran.out.contains("as node 1 sees it; no Raft leader, term 4"), "{}", ran.out);
-    let ran = regent(&node, &["status", "-o", "json"]).await;
-    let value: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
+    let value = regent(&node, &["status", "-o", "json"]).await.json();
     assert_eq!(value["raft_leader"], serde_json::Value::Null);
 }
 
@@ -148,15 +147,14 @@ async fn replicas_are_those_that_stream_and_are_not_tagged() {
     let both = "orders-us-west:5432\norders-eu-west:5432\n";
     let ran = regent(&node, &["replicas", "orders"]).await;
     assert_eq!((ran.exit, ran.out.as_str()), (Exit::Ok, both), "the one least behind first");
-    let ran = regent(&node, &["replicas", "orders", "-o", "json"]).await;
-    let value: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
+    let value = regent(&node, &["replicas", "orders", "-o", "json"]).await.json();
     assert_eq!(value[0]["instance"], "orders-us-west");
 
     // The replay of the first one is paused.
     let mut paused = status.clone();
     paused.groups[0].instances[1].position.as_mut().unwrap().replayed -= 1 << 30;
     let ran = regent(&node_with(paused).await, &["replicas", "orders", "-o", "json"]).await;
-    let last = &serde_json::from_str::<serde_json::Value>(&ran.out).unwrap()[1];
+    let last = &ran.json()[1];
     assert_eq!(last["instance"], "orders-us-west");
     assert_eq!(last["lag_bytes"].as_u64(), value[0]["lag_bytes"].as_u64().map(|lag| lag + (1 << 30)));
 
@@ -177,7 +175,7 @@ async fn replicas_are_those_that_stream_and_are_not_tagged() {
         let mut status = status.clone();
         spoil(&mut status.groups[0].instances[2]);
         let ran = regent(&node_with(status).await, &["replicas", "orders"]).await;
-        assert_eq!((ran.exit, ran.out.as_str()), (Exit::Unwell, ""));
+        ran.expect(Exit::Unwell, "");
     }
 }
 
@@ -185,13 +183,13 @@ async fn replicas_are_those_that_stream_and_are_not_tagged() {
 async fn the_primary_is_one_line_that_scripts_can_use() {
     let node = node_with(healthy()).await;
     let ran = regent(&node, &["primary", "orders"]).await;
-    assert_eq!((ran.exit, ran.out.as_str()), (Exit::Ok, "orders-us-east.example:5432\n"));
+    ran.expect(Exit::Ok, "orders-us-east.example:5432\n");
     regent(&node, &["primary", "orders", "--local"]).await;
     assert_eq!(node.calls(), ["primary", "primary, local"]);
     golden("primary.json", &regent(&node, &["primary", "orders", "-o", "json"]).await.out);
     node.inner.lock().unwrap().primary = v1::Assignment { group: "orders".into(), ..Default::default() };
     let ran = regent(&node, &["primary", "orders"]).await;
-    assert_eq!((ran.exit, ran.out.as_str()), (Exit::Unwell, ""));
+    ran.expect(Exit::Unwell, "");
     assert!(ran.err.contains("orders has no primary yet"), "{}", ran.err);
 }
 

@@ -11,7 +11,7 @@ async fn a_restart_says_what_it_will_do_and_asks() {
     let node = node_with(healthy()).await;
     let (primary, standby) = ("orders-us-east", "orders-us-west");
     let refused = regent(&node, &["restart", primary]).await;
-    assert_eq!((refused.exit, refused.err.contains("--yes")), (Exit::Usage, true), "{}", refused.err);
+    refused.expect_message(Exit::Usage, "--yes");
     let interactive = Terminal { interactive: true, ..PLAIN };
     let no = regent_at(&node.endpoint(), &["restart", primary], interactive, "n\n").await;
     assert_eq!(no.exit, Exit::Refused);
@@ -19,23 +19,22 @@ async fn a_restart_says_what_it_will_do_and_asks() {
                  ms meanwhile. It is needed for shared_buffers.\n";
     assert!(no.err.starts_with(words), "{}", no.err);
     let dry = regent(&node, &["restart", standby, "--dry-run"]).await;
-    assert_eq!((dry.exit, dry.out.as_str()), (Exit::Ok, "nothing was changed\n"));
+    dry.expect(Exit::Ok, "nothing was changed\n");
     assert!(dry.err.ends_with("restarts as a standby; no commit waits.\n"), "{}", dry.err);
     let none = regent(&node, &["restart", standby, "--pending", "--yes"]).await;
     let words = "no parameter of orders-us-west waits for a restart: nothing to do\n";
-    assert_eq!((none.exit, none.out.as_str()), (Exit::Ok, words), "{}", none.err);
+    none.expect(Exit::Ok, words);
     let unknown = regent(&node, &["restart", "orders-us-north", "--yes"]).await;
-    assert_eq!(unknown.exit, Exit::NotFound);
-    assert!(unknown.err.contains("known are orders-eu-west, orders-us-east"), "{}", unknown.err);
+    unknown.expect_message(Exit::NotFound, "known are orders-eu-west, orders-us-east");
     let asked = |node: &Node| -> Vec<String> {
         node.calls().into_iter().filter(|call| call.starts_with("restart")).collect()
     };
     assert_eq!(asked(&node), [""; 0]);
 
     let yes = regent(&node, &["restart", standby, "--group", "orders", "--yes"]).await;
-    assert_eq!((yes.exit, yes.out.as_str()), (Exit::Ok, "orders-us-west is restarted\n"), "{}", yes.err);
+    yes.expect(Exit::Ok, "orders-us-west is restarted\n");
     let pending = regent(&node, &["restart", primary, "--pending", "--wait", "1s", "--yes"]).await;
-    assert_eq!((pending.exit, pending.out.as_str()), (Exit::Ok, "orders-us-east is restarted\n"));
+    pending.expect(Exit::Ok, "orders-us-east is restarted\n");
     let calls = ["restart orders-us-west, wait Some(5000)", "restart orders-us-east, wait Some(1000)"];
     assert_eq!(asked(&node), calls);
 }
@@ -70,7 +69,7 @@ async fn a_restart_shows_its_steps_and_the_pause() {
         ]
     );
     assert_eq!(ran.out, "orders-us-east is restarted; commits waited for about 312 ms\n");
-    let value: serde_json::Value = serde_json::from_str(&said("json").await.out).unwrap();
+    let value = said("json").await.json();
     assert_eq!((&value["how"], &value["commits_waited_ms"]), (&"in_place".into(), &312.into()));
     assert_eq!(value["pending"], serde_json::json!(["shared_buffers"]));
 }

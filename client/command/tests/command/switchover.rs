@@ -9,15 +9,12 @@ use regent_proto::v1;
 async fn a_switchover_says_what_it_will_do_and_asks() {
     let node = node_with(healthy()).await;
     let refused = regent(&node, &["switchover", "orders"]).await;
-    assert_eq!(refused.exit, Exit::Usage);
-    assert!(refused.err.contains("--yes"), "{}", refused.err);
+    refused.expect_message(Exit::Usage, "--yes");
     let interactive = Terminal { interactive: true, ..PLAIN };
     let no = regent_at(&node.endpoint(), &["switchover", "orders"], interactive, "n\n").await;
-    assert_eq!(no.exit, Exit::Refused);
-    assert!(
-        no.err.contains("moves from orders-us-east to orders-us-west (0 B behind). Commits wait"),
-        "{}",
-        no.err
+    no.expect_message(
+        Exit::Refused,
+        "moves from orders-us-east to orders-us-west (0 B behind). Commits wait",
     );
     assert!(!node.calls().iter().any(|call| call.starts_with("switchover")), "nothing was confirmed");
     let yes = regent_at(&node.endpoint(), &["switchover", "orders"], interactive, "y\n").await;
@@ -71,7 +68,7 @@ async fn a_switchover_shows_its_steps_and_the_pause() {
         ]
     );
     assert!(ran.out.ends_with("; commits waited for about 312 ms\n"), "{}", ran.out);
-    let value: serde_json::Value = serde_json::from_str(&said("json").await.out).unwrap();
+    let value = said("json").await.json();
     assert_eq!((&value["epoch"], &value["commits_waited_ms"]), (&8.into(), &312.into()));
 }
 
@@ -98,10 +95,9 @@ async fn a_dry_run_says_what_would_be_done_and_asks_for_nothing() {
     let node = node_with(healthy()).await;
     let args = ["switchover", "orders", "--to", "eu-west", "--dry-run"];
     let ran = regent(&node, &args).await;
-    assert_eq!((ran.exit, ran.out.as_str()), (Exit::Ok, "nothing was changed\n"), "{}", ran.err);
+    ran.expect(Exit::Ok, "nothing was changed\n");
     assert!(ran.err.contains("to orders-eu-west (20 MiB behind)"), "{}", ran.err);
-    let ran = regent(&node, &[&args[..], &["-o", "json"]].concat()).await;
-    let value: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
+    let value = regent(&node, &[&args[..], &["-o", "json"]].concat()).await.json();
     assert_eq!((&value["to"], &value["commits_wait_ms"]), (&"orders-eu-west".into(), &265.into()));
     let archive = "archive_command fails, and PostgreSQL waits for it";
     node.inner.lock().unwrap().archive = archive.to_owned();
@@ -116,13 +112,11 @@ async fn a_switchover_at_a_time_says_that_it_waits_here() {
     let soon = std::time::SystemTime::now() + std::time::Duration::from_secs(1);
     let at = humantime::format_rfc3339_millis(soon).to_string();
     let ran = regent(&node, &["switchover", "orders", "--yes", "--at", &at]).await;
-    assert_eq!(ran.exit, Exit::Ok, "{}", ran.err);
-    assert!(ran.err.contains("nothing is scheduled anywhere else"), "{}", ran.err);
+    ran.expect_message(Exit::Ok, "nothing is scheduled anywhere else");
     assert!(std::time::SystemTime::now() >= soon);
     for (bad, words) in [("3 am", "HH:MM"), ("2001-01-01T00:00:00Z", "is in the past")] {
         let ran = regent(&node, &["switchover", "orders", "--yes", "--at", bad]).await;
-        assert_eq!(ran.exit, Exit::Usage);
-        assert!(ran.err.contains(words), "{}", ran.err);
+        ran.expect_message(Exit::Usage, words);
     }
 }
 
@@ -130,14 +124,9 @@ async fn a_switchover_at_a_time_says_that_it_waits_here() {
 async fn a_drain_waits_until_the_region_is_free_and_says_what_is_left() {
     let node = node_with(healthy()).await;
     let ran = regent(&node, &["drain", "us-west"]).await;
-    assert_eq!(
-        (ran.exit, ran.out.as_str()),
-        (Exit::Ok, "us-west is drained: no primary is there\n"),
-        "{}",
-        ran.err
-    );
+    ran.expect(Exit::Ok, "us-west is drained: no primary is there\n");
     let ran = regent(&node, &["drain", "us-east", "--wait", "10ms"]).await;
-    assert_eq!((ran.exit, ran.out.as_str()), (Exit::Open, ""));
+    ran.expect(Exit::Open, "");
     assert!(
         ran.err.contains("orders-us-east of orders is still there: orders-eu-west: lags 20 MiB"),
         "{}",
@@ -145,8 +134,7 @@ async fn a_drain_waits_until_the_region_is_free_and_says_what_is_left() {
     );
     let shown = regent(&node, &["status"]).await.out;
     assert!(shown.contains("Drained regions, which shall have no primary: us-west, us-east"), "{shown}");
-    let ran = regent(&node, &["undrain", "us-east", "-o", "json"]).await;
-    let value: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
+    let value = regent(&node, &["undrain", "us-east", "-o", "json"]).await.json();
     assert_eq!(value, serde_json::json!({"drained": ["us-west"], "left": []}));
 }
 
