@@ -122,14 +122,14 @@ async fn an_agent_keeps_wal_for_the_instances_in_the_newest_answer() {
     let bench = Bench::new();
     let a = bench.primary("a").await;
     sql(&a, "select pg_create_physical_replication_slot('mine')").await;
-    let memory = tempfile::Builder::new().prefix("rg").tempdir_in("/dev/shm").unwrap();
+    let memory = in_memory();
     let node = Node::start(Inner { status: status(5, &["a", "b", "c"]), ..Inner::default() }).await;
     let _agent = Agent::of(&a, &bench, &node, memory.path());
 
     let slots = || async {
         let names =
             "select coalesce(string_agg(slot_name, ' ' order by slot_name), '') from pg_replication_slots";
-        connect(&a).await.query_one(names, &[]).await.unwrap().get::<_, String>(0)
+        value::<String>(&a, names).await
     };
     until("there is a slot for each other", || async { slots().await == "mine regent_b regent_c" }).await;
     knows(&node, status(6, &["a", "b"])).await;
@@ -147,7 +147,7 @@ async fn an_agent_keeps_wal_for_the_instances_in_the_newest_answer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_agent_makes_a_removed_run_directory_anew() {
     let bench = Bench::new();
-    let memory = tempfile::Builder::new().prefix("rg").tempdir_in("/dev/shm").unwrap();
+    let memory = in_memory();
     let run_dir = memory.path().join("run");
     std::fs::create_dir(&run_dir).unwrap();
     let node = Node::start(Inner::default()).await;
@@ -160,9 +160,7 @@ async fn an_agent_makes_a_removed_run_directory_anew() {
     std::fs::rename(&run_dir, &removed).unwrap();
     std::fs::remove_dir_all(removed).unwrap();
     until("the files are there again", are_there).await;
-    let words = "was removed, and the agent has made it anew";
-    let said = || async { std::fs::read_to_string(bench.path("agent.log")).unwrap().contains(words) };
-    until("the agent says so", said).await;
+    appears_in(&bench.path("agent.log"), "was removed, and the agent has made it anew").await;
 }
 
 /// Without a lease, the adopted server would acknowledge no commits.

@@ -10,11 +10,8 @@ use super::fixture::*;
 
 /// A common way to archive: an existing file is never overwritten.
 pub fn archives(bench: &Bench, name: &str, archive: &Path) -> Settings {
-    let mut settings = bench.settings(name);
-    let (to, set) = (archive.display(), &mut settings.parameters);
-    set.insert("archive_mode".into(), "on".into());
-    set.insert("archive_command".into(), format!("test ! -f {to}/%f && cp %p {to}/%f"));
-    settings
+    let command = format!("test ! -f {0}/%f && cp %p {0}/%f", archive.display());
+    bench.settings_with(name, &[("archive_mode", "on"), ("archive_command", &command)])
 }
 
 /// The history that another instance archived before it was lost.
@@ -24,24 +21,33 @@ const LOST: &str = "1\t0/3000000\tlost\n";
 pub fn archive_in(bench: &Bench) -> PathBuf {
     let archive = bench.path("archive");
     std::fs::create_dir(&archive).unwrap();
-    if let Some(RunAs { uid, gid }) = ordinary_user() {
-        std::os::unix::fs::chown(&archive, Some(uid), Some(gid)).unwrap();
-        std::os::unix::fs::chown(bench.path(""), Some(uid), Some(gid)).unwrap();
-    }
+    give_to_postgres(&archive);
+    give_to_postgres(&bench.path(""));
     archive
 }
 
 async fn promoted(server: &Server, timeline: u32) {
     server.promote_onto(timeline).await.unwrap();
-    until("it is primary", || async { matches!(server.in_recovery().await, Ok(false)) }).await;
+    becomes_primary(server).await;
     server.checkpoint().await.unwrap();
-    let seen = tokio::sync::Mutex::new(ArchiveSeen::default());
-    until("the archive has all histories", || async {
-        let histories = server.archive_histories(&mut *seen.lock().await).await.unwrap();
+    let mut seen = ArchiveSeen::default();
+    until_some("the archive has all histories", async || {
+        let histories = server.archive_histories(&mut seen).await.unwrap();
         // A refusal shows that the archive has a history only if the archive takes other files.
         sql(server, "select pg_logical_emit_message(true, 'test', '')").await;
         sql(server, "select pg_switch_wal()").await;
-        histories == Histories::Archived
+        (histories == Histories::Archived).then_some(())
+    })
+    .await;
+}
+
+/// Promotes the server onto timeline 5, and waits until its agent has found this in the archive.
+async fn promoted_with(server: &Server, expected: Histories) {
+    server.promote_onto(5).await.unwrap();
+    becomes_primary(server).await;
+    let mut seen = ArchiveSeen::default();
+    until_some("the agent has seen what the archive has", async || {
+        (server.archive_histories(&mut seen).await.unwrap() == expected).then_some(())
     })
     .await;
 }
@@ -75,19 +81,10 @@ fn as_ordinary_user(server: &Server, program: &str) -> Command {
 async fn a_restore_with_the_defaults_has_every_archived_row() {
     let bench = Bench::new();
     let archive = archive_in(&bench);
-    let server = |name| Server::new(archives(&bench, name, &archive)).unwrap();
-    let a = server("a");
-    a.initialise().await.unwrap();
-    a.start(&Role::Primary).await.unwrap();
-    until("it accepts", || async { a.observe().await.accepting }).await;
-    sql(&a, "create table t (x int)").await;
+    let settings = |name| archives(&bench, name, &archive);
+    let a = new_primary(settings("a")).await;
     let backup = backed_up(&bench, &a);
-    let (b, c) = (server("b"), server("c"));
-    for standby in [&b, &c] {
-        standby.clone_from(&at(&a), &mut |_| ()).await.unwrap();
-        standby.start(&Role::Standby { upstream: Some(at(&a)) }).await.unwrap();
-        streams_from(standby, &a).await;
-    }
+    let (b, c) = (new_standby(settings("b"), &a).await, new_standby(settings("c"), &a).await);
     archived(&a, 1).await;
 
     // Another instance was promoted onto timeline 3, archived its history, and was lost with this timeline.
@@ -139,15 +136,7 @@ async fn restored_rows(of: &Server, backup: &Path, restore_command: &str) -> i64
         .unwrap();
     // The restored server has the address and the socket of the instance that was copied.
     until("it is restored", || async {
-        let settings = of.settings();
-        let mut config = tokio_postgres::Config::new();
-        config
-            .host_path(&settings.socket_dir)
-            .port(settings.port)
-            .user(&settings.superuser)
-            .dbname("postgres");
-        let Ok((client, connection)) = config.connect(tokio_postgres::NoTls).await else { return false };
-        tokio::spawn(connection);
+        let Ok(client) = connect_to(of, "postgres").await else { return false };
         let question = "select case when pg_is_in_recovery() then -1 else count(*) end from t";
         client.query_one(question, &[]).await.is_ok_and(|row| row.get::<_, i64>(0) >= 0)
     })
@@ -160,39 +149,23 @@ async fn restored_rows(of: &Server, backup: &Path, restore_command: &str) -> i64
 
 /// The last WAL of the lost primary is not in the archive, and the failover skips timelines.
 async fn nothing_is_missing_after_a_failover(bench: &Bench, commands: impl Fn(&Settings) -> [String; 2]) {
-    let server = |name| {
-        let mut settings = bench.settings(name);
+    let [a, b] = ["a", "b"].map(|name| {
+        let settings = bench.settings_with(name, &[("archive_mode", "on")]);
         let [store, fetch] = commands(&settings);
-        settings.parameters.insert("archive_mode".into(), "on".into());
-        settings.parameters.insert("archive_command".into(), store);
-        settings.parameters.insert("restore_command".into(), fetch);
-        Server::new(settings).unwrap()
-    };
-    let (a, b) = (server("a"), server("b"));
-    a.initialise().await.unwrap();
-    a.start(&Role::Primary).await.unwrap();
-    until("it accepts", || async { a.observe().await.accepting }).await;
-    sql(&a, "create table t (x int)").await;
+        with_parameters(settings, &[("archive_command", &store), ("restore_command", &fetch)])
+    });
+    let a = new_primary(a).await;
     let backup = backed_up(bench, &a);
-    b.clone_from(&at(&a), &mut |_| ()).await.unwrap();
-    b.start(&Role::Standby { upstream: Some(at(&a)) }).await.unwrap();
-    streams_from(&b, &a).await;
+    let b = new_standby(b, &a).await;
     archived(&a, 1).await;
-    sql(&a, "alter system set archive_command = 'false'").await;
-    sql(&a, "select pg_reload_conf()").await;
+    reconfigure(&a, "archive_command = 'false'").await;
     for row in 2..5 {
         sql(&a, &format!("insert into t values ({row})")).await;
         sql(&a, "select pg_switch_wal()").await;
     }
     shows_rows(&b, 4).await;
     a.stop(Mode::Immediate, PATIENCE).await.unwrap();
-    b.promote_onto(5).await.unwrap();
-    until("it is primary", || async { matches!(b.in_recovery().await, Ok(false)) }).await;
-    let seen = tokio::sync::Mutex::new(ArchiveSeen::default());
-    until("the archive has everything", || async {
-        b.archive_histories(&mut *seen.lock().await).await.unwrap() == Histories::Archived
-    })
-    .await;
+    promoted_with(&b, Histories::Archived).await;
     archived(&b, 5).await;
     b.stop(Mode::Fast, PATIENCE).await.unwrap();
     let [_, fetch] = commands(&Settings::new("backup", &backup));
@@ -240,10 +213,8 @@ async fn an_archive_that_hides_a_file_does_not_keep_the_archiver_from_others() {
     let mut settings = archives(&bench, "a", &to);
     let fetch = format!("test %f != 00000003.history && cp {}/%f %p", to.display());
     settings.parameters.insert("restore_command".into(), fetch);
-    let (primary, a) = (bench.primary("primary").await, Server::new(settings).unwrap());
-    a.clone_from(&at(&primary), &mut |_| ()).await.unwrap();
-    a.start(&Role::Standby { upstream: Some(at(&primary)) }).await.unwrap();
-    streams_from(&a, &primary).await;
+    let primary = bench.primary("primary").await;
+    let a = new_standby(settings, &primary).await;
     std::fs::write(to.join("00000003.history"), LOST).unwrap();
     promoted(&a, 5).await;
     archived(&a, 1).await;
@@ -261,19 +232,11 @@ async fn a_placeholder_is_never_stored_over_a_real_history() {
         if fetches {
             settings.parameters.insert("restore_command".into(), format!("cp {to}/%f %p"));
         }
-        let (primary, a) = (bench.primary("primary").await, Server::new(settings).unwrap());
-        a.clone_from(&at(&primary), &mut |_| ()).await.unwrap();
-        a.start(&Role::Standby { upstream: Some(at(&primary)) }).await.unwrap();
-        streams_from(&a, &primary).await;
+        let primary = bench.primary("primary").await;
+        let a = new_standby(settings, &primary).await;
         let real = archive.join("00000003.history");
         std::fs::write(&real, LOST).unwrap();
-        a.promote_onto(5).await.unwrap();
-        until("it is primary", || async { matches!(a.in_recovery().await, Ok(false)) }).await;
-        let seen = tokio::sync::Mutex::new(ArchiveSeen::default());
-        until("the agent has seen what the archive has", || async {
-            a.archive_histories(&mut *seen.lock().await).await.unwrap() == expected
-        })
-        .await;
+        promoted_with(&a, expected).await;
         assert_eq!(std::fs::read_to_string(&real).unwrap(), LOST);
         assert_eq!(archive.join("00000004.history").exists(), fetches);
     }
@@ -282,12 +245,8 @@ async fn a_placeholder_is_never_stored_over_a_real_history() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_waits_for_the_archive_is_seen() {
     let bench = Bench::new();
-    let a = Server::new(archives(&bench, "a", &bench.path("archive"))).unwrap();
-    a.initialise().await.unwrap();
-    a.start(&Role::Primary).await.unwrap();
-    until("it accepts", || async { a.observe().await.accepting }).await;
+    let a = new_primary(archives(&bench, "a", &bench.path("archive"))).await;
     let seen = async || a.archiver(None).await.unwrap();
-    sql(&a, "create table t (x int)").await;
     sql(&a, "select pg_switch_wal()").await;
     until("it fails without a directory", || async {
         seen().await.is_some_and(|archive| archive.fails && archive.waiting > 0)
@@ -300,7 +259,6 @@ async fn what_waits_for_the_archive_is_seen() {
         seen().await.is_some_and(|archive| archive.waiting == 0 && !archive.fails && archive.takes.is_some())
     })
     .await;
-    sql(&a, "alter system set archive_command = ''").await;
-    sql(&a, "select pg_reload_conf()").await;
+    reconfigure(&a, "archive_command = ''").await;
     until("nothing is archived", || async { seen().await.is_none() }).await;
 }

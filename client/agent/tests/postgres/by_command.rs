@@ -37,8 +37,7 @@ async fn what_a_command_restores_becomes_a_standby_that_can_follow() {
         b.clone_by(&by(&restores()), &at(&a), id, &mut |line| said.push(line.to_owned())).await.unwrap();
     assert!(said.contains(&"10% done".to_owned()) && said.contains(&"100% done".to_owned()), "{said:?}");
     assert_eq!(b.replaced().unwrap(), vec![cloned.replaced.unwrap()]);
-    b.start(&Role::Standby { upstream: Some(at(&a)) }).await.unwrap();
-    streams_from(&b, &a).await;
+    start_standby(&b, &a).await;
     // The program's settings for an upstream and for an end of recovery do not override the agent's.
     b.detach().await.unwrap();
     b.follow(&at(&a)).await.unwrap();

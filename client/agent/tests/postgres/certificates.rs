@@ -1,6 +1,6 @@
 //! Instances that log in at each other with certificates, and servers that show theirs.
 
-use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,9 +21,7 @@ pub fn issue(authority: &Authority, holder: &str, host: Option<&str>) -> (PathBu
     let names = Names { hosts: host.map(str::to_owned).into_iter().collect(), common_name: None };
     let made = authority.issue(identity.holder, &names, time::Duration::days(30)).unwrap();
     let (cert, key) = authority.files(&made.name);
-    if let Some(user) = ordinary_user() {
-        chown(&key, Some(user.uid), Some(user.gid)).unwrap();
-    }
+    give_to_postgres(&key);
     (cert, key)
 }
 
@@ -32,17 +30,14 @@ fn text(path: &Path) -> String {
 }
 
 /// Settings with which an instance asks for certificates, shows its own, and has no password.
-fn secured(authority: &Authority, mut settings: Settings) -> Settings {
+fn secured(authority: &Authority, settings: Settings) -> Settings {
     let (cert, key) = issue(authority, &format!("agent/east/orders/{}", settings.instance), Some(ADDRESS));
     let ca = text(&authority.ca());
-    for (name, value) in [
-        ("ssl", "on"),
-        ("ssl_ca_file", &ca),
-        ("ssl_crl_file", &text(&authority.revoked())),
-        ("ssl_cert_file", &text(&cert)),
-        ("ssl_key_file", &text(&key)),
-    ] {
-        settings.parameters.insert(name.into(), value.to_owned());
+    let mut settings = with_parameters(settings, &[("ssl", "on"), ("ssl_ca_file", &ca)]);
+    for (name, file) in
+        [("ssl_crl_file", &authority.revoked()), ("ssl_cert_file", &cert), ("ssl_key_file", &key)]
+    {
+        settings.parameters.insert(name.into(), text(file));
     }
     for (name, value) in
         [("sslmode", "verify-full"), ("sslrootcert", &ca), ("sslcert", &text(&cert)), ("sslkey", &text(&key))]
@@ -81,10 +76,9 @@ async fn instances_with_certificates_need_no_password() {
     // Copying, streaming, asking and rewinding: everything that one instance does at another one.
     let (a, b) = diverged(&bench).await;
     assert!(matches!(a.rewind_from(&at(&b)).await.unwrap(), Rewind::Rewound { .. }));
-    a.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
-    streams_from(&a, &b).await;
+    start_standby(&a, &b).await;
     let encrypted = "select bool_and(ssl) from pg_stat_replication join pg_stat_ssl using (pid)";
-    assert!(connect(&b).await.query_one(encrypted, &[]).await.unwrap().get::<_, bool>(0));
+    assert!(value::<bool>(&b, encrypted).await);
 
     // The password of the role is right, but no longer enough.
     sql(&b, "alter role regent_replication password 'it''s \\ secret'").await;

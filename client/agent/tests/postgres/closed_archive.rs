@@ -10,10 +10,8 @@ use super::fixture::*;
 /// A command that never answers, and the file that shows that it was called. It has a child of its own.
 fn hangs(bench: &Bench, name: &str, archive: &Path) -> (Settings, PathBuf) {
     let asked = archive.join(name);
-    let mut settings = bench.settings(name);
     let command = format!("echo %f >> {}; sh -c 'sleep 1000; true'", asked.display());
-    settings.parameters.insert("restore_command".into(), command);
-    (settings, asked)
+    (bench.settings_with(name, &[("restore_command", &command)]), asked)
 }
 
 /// A standby of the primary that streams.
@@ -21,10 +19,7 @@ async fn standby_with(settings: Settings, primary: &Server) -> Server {
     let standby = Server::new(settings).unwrap();
     standby.clone_from(&at(primary), &mut |_| ()).await.unwrap();
     standby.close_archive().await.unwrap();
-    standby.start(&Role::Standby { upstream: Some(at(primary)) }).await.unwrap();
-    until("it is consistent", || async { standby.observe().await.accepting }).await;
-    standby.follow(&at(primary)).await.unwrap();
-    streams_from(&standby, primary).await;
+    start_copy(&standby, primary).await;
     standby
 }
 
@@ -48,7 +43,7 @@ async fn a_failover_does_not_wait_for_an_archive_that_does_not_answer() {
     until("both ask the archive", || async { has_line(&heir_asked) && has_line(&other_asked) }).await;
 
     b.promote_onto(3).await.unwrap();
-    until("it is primary", || async { matches!(b.in_recovery().await, Ok(false)) }).await;
+    becomes_primary(&b).await;
     let questions = std::fs::read_to_string(heir_asked).unwrap();
     assert_eq!(questions.lines().count(), 1, "{questions}");
     let program = |pid: &i32| std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
@@ -69,16 +64,9 @@ async fn a_failover_does_not_wait_for_an_archive_that_does_not_answer() {
 /// The standby was away, and its upstream no longer has the WAL that it needs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_gets_from_the_archive_what_its_upstream_no_longer_has() {
-    let bench = Bench::with(|mut settings| {
-        settings.parameters.insert("wal_keep_size".into(), "0".into());
-        settings
-    });
+    let bench = Bench::with(|settings| with_parameters(settings, &[("wal_keep_size", "0")]));
     let to = archive_in(&bench);
-    let a = Server::new(archives(&bench, "a", &to)).unwrap();
-    a.initialise().await.unwrap();
-    a.start(&Role::Primary).await.unwrap();
-    until("it accepts", || async { a.observe().await.accepting }).await;
-    sql(&a, "create table t (x int)").await;
+    let a = new_primary(archives(&bench, "a", &to)).await;
     let mut settings = bench.settings("b");
     settings.parameters.insert("restore_command".into(), format!("cp {}/%f %p", to.display()));
     let b = standby_with(settings, &a).await;
@@ -99,7 +87,7 @@ async fn a_standby_gets_from_the_archive_what_its_upstream_no_longer_has() {
     tokio::select! {
         failed = b.prefer_stream(&upstream) => panic!("{failed:?}"),
         () = async {
-            until("it answers", || async { b.observe().await.accepting }).await;
+            accepts(&b).await;
             shows_rows(&b, 3).await;
             streams_from(&b, &a).await;
         } => {}

@@ -19,24 +19,14 @@ fn files_with_life(data_dir: &Path) -> Vec<String> {
         .collect()
 }
 
-async fn streams_with_life(primary: &Server) {
-    until("it streams as the instance", || async {
-        let standbys = primary.observe().await.standbys;
-        standbys.iter().any(|one| one.application_name == NAME && one.state == "streaming")
-    })
-    .await;
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_streams_with_its_life_and_leaves_it_to_no_copy() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+    let (bench, a, b) = primary_and_standby().await;
     let data_dir = b.settings().data_dir.clone();
     b.set_life(Life(0xab));
     b.set_names(StreamNames::new([(InstanceName::new("b").unwrap(), Life(0xab))].into()));
     b.follow(&at(&a)).await.unwrap();
-    streams_with_life(&a).await;
+    streams_as(&a, NAME).await;
     let c = bench.server("c");
     c.clone_from(&at(&b), &mut |_| ()).await.unwrap();
     let found = Command::new("grep").args(["-rl", NAME]).arg(&c.settings().data_dir).output().unwrap();
@@ -45,7 +35,7 @@ async fn a_standby_streams_with_its_life_and_leaves_it_to_no_copy() {
 
     b.stop(Mode::Fast, PATIENCE).await.unwrap();
     b.start(&Role::Standby { upstream: Some(at(&a)) }).await.unwrap();
-    streams_with_life(&a).await;
+    streams_as(&a, NAME).await;
     assert_eq!(files_with_life(&data_dir), [""; 0], "it was started with the life");
     assert!(!data_dir.join("pg_wal/regent.stream.conf").exists());
 }

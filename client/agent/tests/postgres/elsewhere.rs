@@ -1,7 +1,7 @@
 //! A data directory that is a link, with tablespaces and WAL in other places.
 
 use std::fs;
-use std::os::unix::fs::{chown, symlink};
+use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
 use regent_agent::postgres::*;
@@ -12,21 +12,15 @@ use super::fixture::*;
 fn directory(bench: &Bench, name: &str) -> PathBuf {
     let path = bench.path(name);
     fs::create_dir(&path).unwrap();
-    if let Some(RunAs { uid, gid }) = ordinary_user() {
-        chown(&path, Some(uid), Some(gid)).unwrap();
-    }
+    give_to_postgres(&path);
     path
 }
 
 /// Copies the primary, and waits until the copy streams. Returns the directory that was replaced.
 async fn copied(server: &Server, primary: &Server) -> Option<PathBuf> {
     let replaced = server.clone_from(&at(primary), &mut |_| ()).await.unwrap().replaced;
-    server.start(&Role::Standby { upstream: Some(at(primary)) }).await.unwrap();
-    until("it is consistent", || async { server.observe().await.accepting }).await;
-    server.follow(&at(primary)).await.unwrap();
-    streams_from(server, primary).await;
-    let far = "select count(*) from far";
-    assert_eq!(connect(server).await.query_one(far, &[]).await.unwrap().get::<_, i64>(0), 1);
+    start_copy(server, primary).await;
+    assert_eq!(value::<i64>(server, "select count(*) from far").await, 1);
     replaced
 }
 

@@ -181,9 +181,7 @@ fn a_stopped_agents_port_is_closed_by_the_kernel_when_the_lease_ends_and_open_ag
         // that, at the latest.
         until("it stays cut", || !answers(&mut before) && stopped.elapsed() > LEASE);
         assert!(!answers(&mut before), "it was heard after the end of the lease");
-        assert!(
-            TcpStream::connect_timeout(&([127, 0, 0, 1], port).into(), Duration::from_millis(200)).is_err()
-        );
+        assert!(connected_in_time(port).is_none());
 
         agent.signal(Signal::SIGCONT);
         until("the same connection goes on", || answers(&mut before));

@@ -12,9 +12,15 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, Uid, User};
 use regent_agent::postgres::*;
+use tokio_postgres::Client;
+use tokio_postgres::types::FromSqlOwned;
 
 /// Longer than any condition in these tests should take.
 pub const PATIENCE: Duration = Duration::from_secs(60);
+
+/// With these parameters, a server soon removes WAL that no slot keeps.
+pub const LITTLE_WAL: [(&str, &str); 3] =
+    [("wal_keep_size", "0"), ("min_wal_size", "32MB"), ("max_wal_size", "32MB")];
 
 /// One directory, with the servers in it.
 pub struct Bench {
@@ -56,28 +62,23 @@ impl Bench {
         (self.change)(settings)
     }
 
+    pub fn settings_with(&self, name: &str, parameters: &[(&str, &str)]) -> Settings {
+        with_parameters(self.settings(name), parameters)
+    }
+
     pub fn server(&self, name: &str) -> Server {
         Server::new(self.settings(name)).unwrap()
     }
 
-    /// A running primary with one table.
     pub async fn primary(&self, name: &str) -> Server {
-        let server = self.server(name);
-        server.initialise().await.unwrap();
-        server.start(&Role::Primary).await.unwrap();
-        until("it accepts", || async { server.observe().await.accepting }).await;
-        sql(&server, "create table t (x int)").await;
-        server
+        new_primary(self.settings(name)).await
     }
 
     /// A running standby that streams.
     pub async fn standby(&self, name: &str, upstream: &Server) -> Server {
         let server = self.server(name);
         server.clone_from(&at(upstream), &mut |_| ()).await.unwrap();
-        server.start(&Role::Standby { upstream: Some(at(upstream)) }).await.unwrap();
-        until("it is consistent", || async { server.observe().await.accepting }).await;
-        server.follow(&at(upstream)).await.unwrap();
-        streams_from(&server, upstream).await;
+        start_copy(&server, upstream).await;
         server
     }
 }
@@ -92,6 +93,90 @@ impl Drop for Bench {
         while !processes_below(self.dir.path()).is_empty() && Instant::now() < deadline {
             std::thread::yield_now();
         }
+    }
+}
+
+pub fn with_parameters(mut settings: Settings, parameters: &[(&str, &str)]) -> Settings {
+    for (name, value) in parameters {
+        settings.parameters.insert((*name).into(), (*value).into());
+    }
+    settings
+}
+
+/// Makes a new database cluster, and starts it as a primary.
+pub async fn start_new(settings: Settings) -> Server {
+    let server = Server::new(settings).unwrap();
+    server.initialise().await.unwrap();
+    start_primary(&server).await;
+    server
+}
+
+/// A running primary with one table.
+pub async fn new_primary(settings: Settings) -> Server {
+    let server = start_new(settings).await;
+    sql(&server, "create table t (x int)").await;
+    server
+}
+
+/// A running primary that shows which library is preloaded, and with which lease file. Any library will do as its gate,
+/// and every server has this one.
+pub async fn with_gate(bench: &Bench) -> Server {
+    let gate = Gate { library: "plpgsql".into(), lease_file: bench.path("lease") };
+    start_new(Settings { gate: Some(gate), ..bench.settings("a") }).await
+}
+
+/// A standby that streams, but still under the name of a copy.
+pub async fn new_standby(settings: Settings, upstream: &Server) -> Server {
+    let server = Server::new(settings).unwrap();
+    server.clone_from(&at(upstream), &mut |_| ()).await.unwrap();
+    start_standby(&server, upstream).await;
+    server
+}
+
+/// The primary `a` and its standby `b`. They end with the bench.
+pub async fn primary_and_standby() -> (Bench, Server, Server) {
+    let bench = Bench::new();
+    let a = bench.primary("a").await;
+    let b = bench.standby("b", &a).await;
+    (bench, a, b)
+}
+
+pub async fn start_primary(server: &Server) {
+    server.start(&Role::Primary).await.unwrap();
+    accepts(server).await;
+}
+
+pub async fn start_standby(server: &Server, upstream: &Server) {
+    server.start(&Role::Standby { upstream: Some(at(upstream)) }).await.unwrap();
+    streams_from(server, upstream).await;
+}
+
+/// Starts a new copy as its agent would: it streams under its own name once it is consistent.
+pub async fn start_copy(server: &Server, upstream: &Server) {
+    server.start(&Role::Standby { upstream: Some(at(upstream)) }).await.unwrap();
+    accepts(server).await;
+    server.follow(&at(upstream)).await.unwrap();
+    streams_from(server, upstream).await;
+}
+
+pub async fn promote(server: &Server) {
+    server.promote().await.unwrap();
+    becomes_primary(server).await;
+}
+
+pub async fn kill_server(server: &Server) {
+    kill_now(server.observe().await.pid.unwrap());
+    server.wait_exit().await;
+}
+
+/// A directory on tmpfs, as a lease file needs it.
+pub fn in_memory() -> tempfile::TempDir {
+    tempfile::Builder::new().prefix("rg").tempdir_in("/dev/shm").unwrap()
+}
+
+pub fn give_to_postgres(path: &Path) {
+    if let Some(RunAs { uid, gid }) = ordinary_user() {
+        std::os::unix::fs::chown(path, Some(uid), Some(gid)).unwrap();
     }
 }
 
@@ -146,13 +231,42 @@ pub fn at(server: &Server) -> Upstream {
     Upstream { host: "127.0.0.1".into(), port: server.settings().port }
 }
 
-/// Polls for a condition, so that no sleep can be too short.
-pub async fn until<F: Future<Output = bool>>(what: &str, mut holds: impl FnMut() -> F) {
+/// Polls for a value, so that no sleep can be too short.
+pub async fn until_some<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
-    while !holds().await {
+    loop {
+        if let Some(found) = look().await {
+            return found;
+        }
         assert!(Instant::now() < deadline, "waited in vain until {what}");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
+}
+
+pub async fn until<F: Future<Output = bool>>(what: &str, mut holds: impl FnMut() -> F) {
+    until_some(what, async || holds().await.then_some(())).await;
+}
+
+pub async fn accepts(server: &Server) {
+    until("it accepts", || async { server.observe().await.accepting }).await;
+}
+
+/// A busy machine may not answer in time. This means not yet, and is no failure.
+pub async fn becomes_primary(server: &Server) {
+    until("it is primary", || async { matches!(server.in_recovery().await, Ok(false)) }).await;
+}
+
+pub async fn appears_in(file: &Path, words: &str) {
+    until(words, || async { std::fs::read_to_string(file).unwrap().contains(words) }).await;
+}
+
+/// Waits until a standby streams from the server under this name.
+pub async fn streams_as(upstream: &Server, name: &str) {
+    until(&format!("{name} streams"), || async {
+        let standbys = upstream.observe().await.standbys;
+        standbys.iter().any(|one| one.application_name == name && one.state == "streaming")
+    })
+    .await;
 }
 
 pub async fn streams_from(server: &Server, upstream: &Server) {
@@ -164,21 +278,39 @@ pub async fn streams_from(server: &Server, upstream: &Server) {
 }
 
 /// A connection for the test, as the superuser over the socket.
-pub async fn connect(server: &Server) -> tokio_postgres::Client {
+pub async fn connect_to(server: &Server, database: &str) -> Result<Client, tokio_postgres::Error> {
     let settings = server.settings();
     let mut config = tokio_postgres::Config::new();
-    config.host_path(&settings.socket_dir).port(settings.port).user(&settings.superuser).dbname("postgres");
-    let (client, connection) = config.connect(tokio_postgres::NoTls).await.unwrap();
+    config.host_path(&settings.socket_dir).port(settings.port).user(&settings.superuser).dbname(database);
+    let (client, connection) = config.connect(tokio_postgres::NoTls).await?;
     tokio::spawn(connection);
-    client
+    Ok(client)
+}
+
+pub async fn connect(server: &Server) -> Client {
+    connect_to(server, "postgres").await.unwrap()
 }
 
 pub async fn sql(server: &Server, statement: &str) {
     connect(server).await.batch_execute(statement).await.unwrap();
 }
 
+/// Sets a parameter with `ALTER SYSTEM`, and reloads.
+pub async fn reconfigure(server: &Server, assignment: &str) {
+    sql(server, &format!("alter system set {assignment}")).await;
+    sql(server, "select pg_reload_conf()").await;
+}
+
+pub async fn value<T: FromSqlOwned>(server: &Server, query: &str) -> T {
+    connect(server).await.query_one(query, &[]).await.unwrap().get(0)
+}
+
+pub async fn shown(server: &Server, parameter: &str) -> String {
+    value(server, &format!("show {parameter}")).await
+}
+
 pub async fn count(server: &Server) -> i64 {
-    connect(server).await.query_one("select count(*) from t", &[]).await.unwrap().get(0)
+    value(server, "select count(*) from t").await
 }
 
 /// Waits until the server shows this number of rows.

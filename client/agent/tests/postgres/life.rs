@@ -23,7 +23,7 @@ async fn a_new_cluster_starts_as_a_primary_and_says_what_it_is() {
     assert_eq!((found.timeline, found.version), (1, server.version()));
 
     let pid = server.start(&Role::Primary).await.unwrap();
-    until("it accepts", || async { server.observe().await.accepting }).await;
+    accepts(&server).await;
     let seen = server.observe().await;
     assert_eq!(seen.trouble, None);
     assert_eq!((seen.pid, seen.in_recovery, seen.timeline), (Some(pid), Some(false), Some(1)));
@@ -95,7 +95,7 @@ async fn a_killed_postmaster_is_noticed_at_once_and_leaves_nothing_behind() {
         // A start on what was left behind works at once, and with permissions that PostgreSQL refuses.
         std::fs::set_permissions(&server.settings().data_dir, Permissions::from_mode(0o755)).unwrap();
         pid = server.start(&Role::Primary).await.unwrap();
-        until("it accepts", || async { server.observe().await.accepting }).await;
+        accepts(&server).await;
         if noticed < Duration::from_millis(500) {
             break;
         }
@@ -107,9 +107,7 @@ async fn a_killed_postmaster_is_noticed_at_once_and_leaves_nothing_behind() {
 /// The control file has only the last checkpoint.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_wal_of_a_killed_server_ends_where_its_replay_will_end() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+    let (_bench, a, b) = primary_and_standby().await;
     sql(&a, "insert into t select generate_series(1, 1000)").await;
     let committed = a.observe().await.flushed;
     until("the standby has the commit", || async { b.observe().await.flushed >= committed }).await;
@@ -156,7 +154,7 @@ async fn a_new_agent_adopts_without_touching() {
     let before = Server::new(settings.clone()).unwrap();
     before.initialise().await.unwrap();
     let pid = before.start(&Role::Primary).await.unwrap();
-    until("it accepts", || async { before.observe().await.accepting }).await;
+    accepts(&before).await;
     let started = started_at(&before).await;
     drop(before);
 
@@ -184,7 +182,7 @@ async fn a_server_that_an_operator_has_started_is_supervised() {
     let pid = operator.start(&Role::Primary).await.unwrap();
     assert_eq!(agent.notice_start().await, Some(pid));
     assert_eq!(agent.notice_start().await, None, "it is known");
-    until("it accepts", || async { agent.observe().await.accepting }).await;
+    accepts(&agent).await;
     kill_now(pid);
     assert_eq!(tokio::time::timeout(PATIENCE, agent.wait_exit()).await.unwrap().pid, pid);
 }
@@ -193,13 +191,7 @@ async fn a_server_that_an_operator_has_started_is_supervised() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_agent_that_is_locked_out_learns_from_files_what_it_needs() {
     let bench = Bench::new();
-    let mut settings = bench.settings("a");
-    // As for `the_gate_is_armed_whatever_alter_system_says`, any library will do.
-    settings.gate = Some(Gate { library: "plpgsql".into(), lease_file: bench.path("lease") });
-    let primary = Server::new(settings).unwrap();
-    primary.initialise().await.unwrap();
-    primary.start(&Role::Primary).await.unwrap();
-    until("it accepts", || async { primary.observe().await.accepting }).await;
+    let primary = with_gate(&bench).await;
     let standby = bench.standby("b", &primary).await;
     let names = Synchronous::First { count: 1, names: vec!["b".into()] };
     primary.set_synchronous_names(&names).await.unwrap();
@@ -211,15 +203,13 @@ async fn a_new_agent_that_is_locked_out_learns_from_files_what_it_needs() {
         let pid = server.observe().await.pid.unwrap();
         std::fs::write(server.settings().data_dir.join("pg_hba.conf"), "local all all reject\n").unwrap();
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGHUP).unwrap();
-        let seen = std::cell::RefCell::new(Observation::default());
-        until("a new agent is locked out", || async {
+        let seen = until_some("a new agent is locked out", async || {
             let new = Server::new(server.settings().clone()).unwrap();
             new.adopt().await.unwrap();
-            seen.replace(new.observe().await);
-            seen.borrow().locked_out.is_some()
+            Some(new.observe().await).filter(|seen| seen.locked_out.is_some())
         })
         .await;
-        let (seen, by_sql) = (seen.into_inner(), server.observe().await);
+        let by_sql = server.observe().await;
         assert!(seen.locked_out.as_ref().is_some_and(|why| why.contains("reject")), "{seen:?}");
         assert_eq!(known(&seen), known(&by_sql));
         assert!(seen.flushed > Some(Lsn(0)) && seen.flushed <= by_sql.flushed, "{seen:?}, {by_sql:?}");
@@ -227,8 +217,7 @@ async fn a_new_agent_that_is_locked_out_learns_from_files_what_it_needs() {
 }
 
 async fn started_at(server: &Server) -> String {
-    let row = connect(server).await.query_one("select pg_postmaster_start_time()::text", &[]).await.unwrap();
-    row.get(0)
+    value(server, "select pg_postmaster_start_time()::text").await
 }
 
 /// PostgreSQL checks only whether any process has the number in its lock files, and by itself would refuse to
@@ -268,7 +257,7 @@ async fn lock_files_whose_number_belongs_to_no_server_stop_no_start() {
         other.wait().unwrap();
         started.unwrap();
         assert!(spared, "the process that only has the number was ended");
-        until("it accepts", || async { server.observe().await.accepting }).await;
+        accepts(&server).await;
     }
 }
 
@@ -323,14 +312,7 @@ async fn synchronous_names_are_soon_in_force_and_what_beats_them_is_said() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_gate_is_armed_whatever_alter_system_says() {
     let bench = Bench::new();
-    let mut settings = bench.settings("a");
-    // The test only shows that a library is preloaded, and with which lease file. Any library will do, and
-    // every server has this one.
-    settings.gate = Some(Gate { library: "plpgsql".into(), lease_file: bench.path("lease") });
-    let server = Server::new(settings).unwrap();
-    server.initialise().await.unwrap();
-    server.start(&Role::Primary).await.unwrap();
-    until("it accepts", || async { server.observe().await.accepting }).await;
+    let server = with_gate(&bench).await;
     assert!(server.observe().await.gate_armed);
 
     sql(&server, "alter system set shared_preload_libraries = ''").await;
@@ -340,8 +322,7 @@ async fn the_gate_is_armed_whatever_alter_system_says() {
     until("the change waits", || async { server.observe().await.pending_restart == ["max_wal_senders"] })
         .await;
     server.stop(Mode::Fast, PATIENCE).await.unwrap();
-    server.start(&Role::Primary).await.unwrap();
-    until("it accepts", || async { server.observe().await.accepting }).await;
+    start_primary(&server).await;
     let seen = server.observe().await;
     assert!(seen.gate_armed && seen.pending_restart.is_empty(), "{seen:?}");
 }

@@ -8,18 +8,13 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use regent_agent::postgres::*;
 use regent_core::agent::Answer;
-use tokio_postgres::{Client, NoTls};
+use tokio_postgres::Client;
 
 use super::fixture::*;
 
 /// A session that stays when the agent's database is closed.
 async fn operator(server: &Server) -> Client {
-    let settings = server.settings();
-    let mut config = tokio_postgres::Config::new();
-    config.host_path(&settings.socket_dir).port(settings.port).user(&settings.superuser).dbname("template1");
-    let (client, connection) = config.connect(NoTls).await.unwrap();
-    tokio::spawn(connection);
-    client
+    connect_to(server, "template1").await.unwrap()
 }
 
 async fn new_agent(server: &Server, sql_timeout: Duration) -> Server {
@@ -132,5 +127,5 @@ async fn a_locked_catalogue_keeps_only_the_agent_out_and_takes_no_connections() 
     let waiting = watcher.query_one("select count(*) from pg_locks where not granted", &[]).await.unwrap();
     assert!(waiting.get::<_, i64>(0) <= 2, "one for the probe and one for the observation: {waiting:?}");
     holder.batch_execute("rollback").await.unwrap();
-    until("it is let in", || async { agent.observe().await.accepting }).await;
+    accepts(&agent).await;
 }

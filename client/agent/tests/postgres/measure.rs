@@ -3,8 +3,6 @@
 
 use std::time::{Duration, Instant};
 
-use regent_agent::postgres::*;
-
 use super::fixture::*;
 
 const TRIALS: usize = 7;
@@ -19,25 +17,14 @@ enum How {
 /// writable, and until it had committed.
 async fn trial(how: How, retry: &str, wait: Duration) -> [Duration; 2] {
     let bench = Bench::new();
-    let with = |name: &str| {
-        let mut settings = bench.settings(name);
-        settings.parameters.insert("wal_retrieve_retry_interval".into(), retry.into());
-        Server::new(settings).unwrap()
-    };
-    let (a, b) = (with("a"), with("b"));
-    a.initialise().await.unwrap();
-    a.start(&Role::Primary).await.unwrap();
-    until("it accepts", || async { a.observe().await.accepting }).await;
-    sql(&a, "create table t (x int)").await;
-    b.clone_from(&at(&a), &mut |_| ()).await.unwrap();
-    b.start(&Role::Standby { upstream: Some(at(&a)) }).await.unwrap();
-    streams_from(&b, &a).await;
+    let settings = |name| bench.settings_with(name, &[("wal_retrieve_retry_interval", retry)]);
+    let a = new_primary(settings("a")).await;
+    let b = new_standby(settings("b"), &a).await;
     sql(&a, "insert into t select generate_series(1, 10000)").await;
     shows_rows(&b, 10000).await;
 
     let client = connect(&b).await;
-    kill_now(a.observe().await.pid.unwrap());
-    a.wait_exit().await;
+    kill_server(&a).await;
     tokio::time::sleep(wait).await;
     let asked = Instant::now();
     match how {
@@ -77,9 +64,7 @@ async fn measure_promotions() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a measurement, not a check"]
 async fn measure_observations() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+    let (_bench, a, b) = primary_and_standby().await;
     for server in [&a, &b] {
         let began = Instant::now();
         for _ in 0..1000 {

@@ -7,22 +7,12 @@ use regent_agent::postgres::*;
 
 use super::fixture::*;
 
-async fn shown(server: &Server, parameter: &str) -> String {
-    connect(server).await.query_one("select current_setting($1)", &[&parameter]).await.unwrap().get(0)
-}
-
-async fn is_true(server: &Server, question: &str) -> bool {
-    connect(server).await.query_one(question, &[]).await.unwrap().get(0)
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn the_short_times_for_standbys_reach_no_subscriber_and_no_subscription() {
     const TIMES: [&str; 3] = ["wal_sender_timeout", "wal_receiver_timeout", "wal_retrieve_retry_interval"];
     let times =
         async |server: &Server| futures::future::join_all(TIMES.map(|name| shown(server, name))).await;
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+    let (_bench, a, b) = primary_and_standby().await;
     assert_eq!(times(&a).await, ["1min", "1min", "5s"]);
     assert_eq!(times(&b).await, ["1min", "5s", "50ms"]);
     assert!(shown(&b, "primary_conninfo").await.contains("options='-c wal_sender_timeout=5s'"));
@@ -38,9 +28,7 @@ async fn the_short_times_for_standbys_reach_no_subscriber_and_no_subscription() 
 async fn the_slot_of_a_backup_server_is_on_a_standby_and_never_ahead() {
     const POSITION: &str =
         "select (restart_lsn - '0/0')::int8 from pg_replication_slots where slot_name = 'barman'";
-    let position = async |server: &Server| {
-        connect(server).await.query_one(POSITION, &[]).await.unwrap().get::<_, i64>(0)
-    };
+    let position = async |server: &Server| value::<i64>(server, POSITION).await;
     let bench = Bench::with(|settings| Settings { slots: vec!["barman".into()], ..settings });
     let a = bench.primary("a").await;
     let b = bench.standby("b", &a).await;
@@ -60,9 +48,8 @@ async fn the_slot_of_a_backup_server_is_on_a_standby_and_never_ahead() {
     a.keep_outside_slots(None).await.unwrap();
     b.keep_outside_slots(Some(&at(&a))).await.unwrap();
     assert_eq!((position(&a).await, position(&b).await), (received, received));
-    assert!(
-        is_true(&b, "select restart_lsn is null from pg_replication_slots where slot_name = 'mine'").await
-    );
+    let is_unused = "select restart_lsn is null from pg_replication_slots where slot_name = 'mine'";
+    assert!(value::<bool>(&b, is_unused).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -103,8 +90,7 @@ async fn a_restore_has_to_end_before_a_promotion_and_its_target_stops_no_standby
         let refusal = standby.start(&Role::Standby { upstream: None }).await.unwrap_err();
         assert!(refusal.to_string().contains("whose recovery has not ended") && signal.exists(), "{refusal}");
 
-        standby.start(&Role::Standby { upstream: Some(at(&a)) }).await.unwrap();
-        streams_from(&standby, &a).await;
+        start_standby(&standby, &a).await;
         sql(&a, "insert into t values (0)").await;
         shows_rows(&standby, count(&a).await).await;
     }
@@ -115,12 +101,7 @@ async fn a_restore_has_to_end_before_a_promotion_and_its_target_stops_no_standby
 async fn a_released_standby_keeps_the_limits_of_its_primary() {
     let bench = Bench::new();
     let a = bench.primary("a").await;
-    let mut settings = bench.settings("b");
-    settings.parameters.insert("max_wal_senders".into(), "4".into());
-    let b = Server::new(settings).unwrap();
-    b.clone_from(&at(&a), &mut |_| ()).await.unwrap();
-    b.start(&Role::Standby { upstream: Some(at(&a)) }).await.unwrap();
-    streams_from(&b, &a).await;
+    let b = new_standby(bench.settings_with("b", &[("max_wal_senders", "4")]), &a).await;
     b.stop(Mode::Fast, PATIENCE).await.unwrap();
     let auto = vec![("primary_conninfo".to_owned(), b.filed_upstream().unwrap().unwrap())];
     b.give_files_back(Back { primary: false, auto }).await.unwrap();
@@ -134,12 +115,7 @@ async fn a_released_standby_keeps_the_limits_of_its_primary() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_whose_wal_was_removed_cannot_be_rewound_unless_the_archive_has_it() {
-    let bench = Bench::with(|mut settings| {
-        for (name, value) in [("wal_keep_size", "0"), ("min_wal_size", "32MB"), ("max_wal_size", "32MB")] {
-            settings.parameters.insert(name.into(), value.into());
-        }
-        settings
-    });
+    let bench = Bench::with(|settings| with_parameters(settings, &LITTLE_WAL));
     let a = bench.primary("a").await;
     let b = bench.standby("b", &a).await;
     let seen = b.observe().await;

@@ -56,9 +56,7 @@ async fn a_port_in_use_is_named() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_ends_while_starting_says_why() {
     let bench = Bench::new();
-    let mut settings = bench.settings("a");
-    settings.parameters.insert("no_such_parameter".into(), "1".into());
-    let server = Server::new(settings).unwrap();
+    let server = Server::new(bench.settings_with("a", &[("no_such_parameter", "1")])).unwrap();
     server.initialise().await.unwrap();
     let error = server.start(&Role::Primary).await.unwrap_err().to_string();
     assert!(error.contains("no_such_parameter") && error.contains("exit status: 1"), "{error}");

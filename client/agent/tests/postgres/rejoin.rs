@@ -15,10 +15,8 @@ pub async fn diverged(bench: &Bench) -> (Server, Server) {
     b.detach().await.unwrap();
     until("it is alone", || async { a.observe().await.standbys.is_empty() }).await;
     sql(&a, "insert into t values (1)").await;
-    kill_now(a.observe().await.pid.unwrap());
-    a.wait_exit().await;
-    b.promote().await.unwrap();
-    until("it is primary", || async { matches!(b.in_recovery().await, Ok(false)) }).await;
+    kill_server(&a).await;
+    promote(&b).await;
     sql(&b, "insert into t values (2), (3)").await;
     (a, b)
 }
@@ -35,8 +33,7 @@ async fn an_old_primary_with_more_log_is_rewound() {
         Rewind::Rewound { diverged_at, timeline: 1 } => assert!(diverged_at > Lsn(0)),
         other => panic!("expected to be rewound on timeline 1, got {other:?}"),
     }
-    a.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
-    streams_from(&a, &b).await;
+    start_standby(&a, &b).await;
     shows_rows(&a, 2).await;
     assert_eq!(a.observe().await.timeline, Some(2));
     assert!(matches!(a.rewind_from(&at(&b)).await, Err(PostgresError::Running { .. })));
@@ -74,8 +71,7 @@ async fn an_instance_keeps_its_configuration_in_a_rewind_and_in_a_new_copy() {
     is_own("a rewind");
     a.clone_from(&at(&b), &mut |_| ()).await.unwrap();
     is_own("a copy");
-    a.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
-    streams_from(&a, &b).await;
+    start_standby(&a, &b).await;
 }
 
 /// As if `b` had been copied after the fork. Only the archive has the first file of its timeline.
@@ -97,8 +93,7 @@ async fn a_rewound_server_has_no_wal_of_its_own_to_fall_back_on() {
     let rewind = a.rewind_from(&at(&b)).await.unwrap();
     assert!(matches!(rewind, Rewind::Rewound { .. }), "{rewind:?}");
     assert!(!bench.path("a/pg_wal").join(former).exists(), "it has the row that only a had");
-    a.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
-    streams_from(&a, &b).await;
+    start_standby(&a, &b).await;
     shows_rows(&a, 2).await;
 }
 
@@ -120,8 +115,7 @@ async fn an_old_primary_with_its_configuration_elsewhere_is_rewound() {
     let a = Server::new(Settings { own: Some(own), ..a.settings().clone() }).unwrap();
     let rewound = a.rewind_from(&at(&b)).await.unwrap();
     assert!(matches!(rewound, Rewind::Rewound { timeline: 1, .. }), "{rewound:?}");
-    a.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
-    streams_from(&a, &b).await;
+    start_standby(&a, &b).await;
 }
 
 /// Two instances. The standby `c` has one row more than `b`, which was promoted since. The primary that wrote
@@ -134,10 +128,8 @@ async fn overtaken(bench: &Bench) -> (Server, Server) {
     until("only c streams", || async { a.observe().await.standbys.len() == 1 }).await;
     sql(&a, "insert into t values (1)").await;
     shows_rows(&c, 1).await;
-    kill_now(a.observe().await.pid.unwrap());
-    a.wait_exit().await;
-    b.promote().await.unwrap();
-    until("it is primary", || async { matches!(b.in_recovery().await, Ok(false)) }).await;
+    kill_server(&a).await;
+    promote(&b).await;
     b.checkpoint().await.unwrap();
     (b, c)
 }
@@ -146,11 +138,9 @@ async fn overtaken(bench: &Bench) -> (Server, Server) {
 async fn a_killed_standby_that_went_too_far_is_rewound() {
     let bench = Bench::new();
     let (b, c) = overtaken(&bench).await;
-    kill_now(c.observe().await.pid.unwrap());
-    c.wait_exit().await;
+    kill_server(&c).await;
     assert!(matches!(c.rewind_from(&at(&b)).await.unwrap(), Rewind::Rewound { timeline: 1, .. }));
-    c.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
-    streams_from(&c, &b).await;
+    start_standby(&c, &b).await;
     assert_eq!(count(&c).await, 0);
 }
 
@@ -163,8 +153,7 @@ async fn a_killed_standby_that_went_too_far_is_not_spliced() {
     c.follow(&at(&b)).await.unwrap();
     let history = c.settings().data_dir.join("pg_wal/00000002.history");
     until("it has read of the new timeline", || async { history.exists() }).await;
-    kill_now(c.observe().await.pid.unwrap());
-    c.wait_exit().await;
+    kill_server(&c).await;
     stays_on_its_timeline(&c, &b).await;
 }
 
@@ -174,8 +163,7 @@ async fn a_killed_standby_that_went_too_far_is_not_spliced() {
 async fn an_archive_splices_no_standby_either() {
     let bench = Bench::new();
     let (b, c) = overtaken(&bench).await;
-    kill_now(c.observe().await.pid.unwrap());
-    c.wait_exit().await;
+    kill_server(&c).await;
     let archive = bench.path("archive");
     std::fs::create_dir(&archive).unwrap();
     std::fs::copy(b.settings().data_dir.join("pg_wal/00000002.history"), archive.join("00000002.history"))
@@ -194,10 +182,7 @@ async fn an_archive_splices_no_standby_either() {
     let c = Server::new(settings).unwrap();
     stays_on_its_timeline(&c, &b).await;
     // The standby gets the rest of the archive: the files that it asks for are put where they belong.
-    until("the archive is asked", || async {
-        std::fs::read_to_string(&asked).is_ok_and(|log| log.contains("00000001"))
-    })
-    .await;
+    appears_in(&asked, "00000001").await;
     let asked = std::fs::read_to_string(asked).unwrap();
     assert!(!asked.contains("history") && asked.contains("-> pg_wal/RECOVERYXLOG 100%"), "{asked}");
 }
@@ -207,9 +192,7 @@ async fn an_archive_splices_no_standby_either() {
 /// PostgreSQL would go over to the new timeline at the end of a segment.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_that_replays_late_is_not_spliced() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+    let (bench, a, b) = primary_and_standby().await;
     let c = bench.standby("c", &a).await;
     sql(&c, "select pg_wal_replay_pause()").await;
     for row in 0..3 {
@@ -225,8 +208,7 @@ async fn a_standby_that_replays_late_is_not_spliced() {
     for pid in processes_below(&a.settings().data_dir) {
         kill(Pid::from_raw(pid), Signal::SIGSTOP).unwrap();
     }
-    b.promote().await.unwrap();
-    until("it is primary", || async { matches!(b.in_recovery().await, Ok(false)) }).await;
+    promote(&b).await;
     sql(&b, "create table more as select generate_series(1, 10000)").await;
     c.follow(&at(&b)).await.unwrap();
     let seen = c.observe().await;
@@ -271,10 +253,10 @@ async fn a_standby_that_went_too_far_starts_again() {
     until("it has read of the new timeline", || async { history.exists() }).await;
     c.stop(Mode::Fast, PATIENCE).await.unwrap();
     c.start(&Role::Standby { upstream: None }).await.unwrap();
-    until("it accepts", || async { c.observe().await.accepting }).await;
+    accepts(&c).await;
     assert!(!history.exists());
     c.promote_onto(3).await.unwrap();
-    until("it is primary", || async { matches!(c.in_recovery().await, Ok(false)) }).await;
+    becomes_primary(&c).await;
     assert_eq!((c.observe().await.timeline, count(&c).await), (Some(3), 1));
 }
 
@@ -283,11 +265,9 @@ async fn a_standby_that_went_too_far_starts_again() {
 pub async fn twins(bench: &Bench) -> (Server, Server) {
     let a = bench.primary("a").await;
     let (b, c) = (bench.standby("b", &a).await, bench.standby("c", &a).await);
-    kill_now(a.observe().await.pid.unwrap());
-    a.wait_exit().await;
+    kill_server(&a).await;
     for twin in [&b, &c] {
-        twin.promote().await.unwrap();
-        until("it is primary", || async { matches!(twin.in_recovery().await, Ok(false)) }).await;
+        promote(twin).await;
     }
     (b, c)
 }
@@ -332,18 +312,15 @@ async fn a_rewound_server_that_needs_wal_of_a_lost_one_is_to_be_copied_again() {
     b.checkpoint().await.unwrap();
     assert!(matches!(a.rewind_from(&at(&b)).await.unwrap(), Rewind::Rewound { .. }));
     a.expect_reachable(&at(&b)).await.unwrap();
-    kill_now(b.observe().await.pid.unwrap());
-    b.wait_exit().await;
+    kill_server(&b).await;
     a.expect_reachable(&at(&c)).await.unwrap(); // a standby proves nothing
-    c.promote().await.unwrap();
-    until("it is primary", || async { matches!(c.in_recovery().await, Ok(false)) }).await;
+    promote(&c).await;
 
     let error = a.expect_reachable(&at(&c)).await.unwrap_err().to_string();
     assert!(error.contains("copied again"), "{error}");
     assert!(a.half_rewound());
     a.clone_from(&at(&c), &mut |_| ()).await.unwrap();
-    a.start(&Role::Standby { upstream: Some(at(&c)) }).await.unwrap();
-    streams_from(&a, &c).await;
+    start_standby(&a, &c).await;
 }
 
 /// The rewind began at the checkpoint of an earlier copy. PostgreSQL replays the end of that one, and then
@@ -359,8 +336,7 @@ async fn a_rewound_server_is_a_copy_until_it_answers() {
     for file in there.filter(|file| file.file_name().to_string_lossy().starts_with("000000020000")) {
         std::fs::remove_file(file.path()).unwrap();
     }
-    kill_now(b.observe().await.pid.unwrap());
-    b.wait_exit().await;
+    kill_server(&b).await;
 
     a.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
     let error = tokio::time::timeout(PATIENCE, a.wait_until_stuck(&at(&b))).await.expect("it is stuck");
@@ -372,16 +348,12 @@ async fn a_rewound_server_is_a_copy_until_it_answers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clean_old_primary_needs_no_rewind() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+    let (_bench, a, b) = primary_and_standby().await;
     a.stop(Mode::Fast, PATIENCE).await.unwrap();
-    b.promote().await.unwrap();
-    until("it is primary", || async { matches!(b.in_recovery().await, Ok(false)) }).await;
+    promote(&b).await;
     sql(&b, "insert into t values (2)").await;
     assert_eq!(a.rewind_from(&at(&b)).await.unwrap(), Rewind::NotNeeded);
-    a.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
-    streams_from(&a, &b).await;
+    start_standby(&a, &b).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -405,8 +377,7 @@ async fn what_cannot_be_rewound_is_cloned_and_the_old_directory_kept() {
     let mut there = stranger.settings().clone();
     there.data_dir = kept;
     assert_eq!(cluster(&Server::new(there).unwrap()).await.system_id, old);
-    stranger.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
-    streams_from(&stranger, &b).await;
+    start_standby(&stranger, &b).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -437,13 +408,9 @@ async fn a_clone_that_fails_midway_leaves_the_old_directory_untouched() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_outlasts_a_stall() {
     let bench = Bench::new();
-    let mut settings = bench.settings("b");
     let limit = std::time::Duration::from_millis(200);
-    settings.parameters.insert("wal_sender_timeout".into(), format!("{}ms", limit.as_millis()));
-    let b = Server::new(settings).unwrap();
-    b.initialise().await.unwrap();
-    b.start(&Role::Primary).await.unwrap();
-    until("it accepts", || async { b.observe().await.accepting }).await;
+    let timeout = format!("{}ms", limit.as_millis());
+    let b = start_new(bench.settings_with("b", &[("wal_sender_timeout", &timeout)])).await;
     sql(&b, "create table t as select generate_series(1, 2000000) as x").await;
     let a = bench.server("a");
     let unfinished = bench.path("a.unfinished");
@@ -470,7 +437,7 @@ async fn a_copy_outlasts_a_stall() {
 }
 
 fn kill_now_if_there(pid: i32) {
-    let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL);
+    let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -490,6 +457,5 @@ async fn a_rewind_that_fails_leaves_a_directory_that_nothing_starts() {
     let error = a.start(&Role::Primary).await.unwrap_err().to_string();
     assert!(error.contains("has to be cloned"), "{error}");
     a.clone_from(&at(&b), &mut |_| ()).await.unwrap();
-    a.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
-    streams_from(&a, &b).await;
+    start_standby(&a, &b).await;
 }

@@ -21,9 +21,7 @@ struct Group {
 impl Group {
     /// The relay of `c` has a connection to `b`.
     async fn new() -> Group {
-        let bench = Bench::new();
-        let a = bench.primary("a").await;
-        let b = bench.standby("b", &a).await;
+        let (bench, a, b) = primary_and_standby().await;
         let c = bench.standby("c", &a).await;
         sql(&a, "insert into t values (1)").await;
         shows_rows(&b, 1).await;
@@ -47,8 +45,7 @@ impl Group {
 
     /// Loses the primary, promotes `b`, and has `c` follow through the relay.
     async fn lose_primary(&self) -> Upstream {
-        kill_now(self.a.observe().await.pid.unwrap());
-        self.a.wait_exit().await;
+        kill_server(&self.a).await;
         let b = name(&self.b);
         let (to, relay) = (at(&self.b), self.relay.to(&b, 2));
         let (promoted, followed) = tokio::join!(self.b.promote_onto(2), self.c.follow_by(&to, Some(relay)));
@@ -103,14 +100,7 @@ async fn a_standby_streams_under_its_present_name() {
     c.set_names(StreamNames::new([(name(c), Life(7))].into()));
     c.detach().await.unwrap();
     c.follow_by(&at(b), Some(group.relay.to(&name(b), 1))).await.unwrap();
-    until("it streams under its present name", || async {
-        b.observe()
-            .await
-            .standbys
-            .iter()
-            .any(|s| s.application_name == "c:00000007" && s.state == "streaming")
-    })
-    .await;
+    streams_as(b, "c:00000007").await;
 }
 
 /// In `quorum`, an heir may lack a commit that another standby has. Both are on the old timeline.
@@ -121,13 +111,12 @@ async fn an_heir_fetches_from_another_standby_through_the_relay() {
     c.detach().await.unwrap();
     sql(a, "insert into t values (2)").await;
     shows_rows(b, 2).await;
-    kill_now(a.observe().await.pid.unwrap());
-    a.wait_exit().await;
+    kill_server(a).await;
     let followed = c.follow_by(&at(b), Some(group.relay.to(&name(b), 1))).await.unwrap();
     streams_by(c, &followed.expect("the relay has a connection")).await;
     shows_rows(c, 2).await;
     c.promote_onto(2).await.unwrap();
-    until("it is primary", || async { matches!(c.in_recovery().await, Ok(false)) }).await;
+    becomes_primary(c).await;
     sql(c, "insert into t values (3)").await;
 }
 
@@ -198,16 +187,11 @@ async fn a_standby_that_has_diverged_gets_no_stream() {
     sql(a, "insert into t values (2)").await;
     shows_rows(c, 2).await;
     group.lose_primary().await;
-    until("it is primary", || async { matches!(b.in_recovery().await, Ok(false)) }).await;
+    becomes_primary(b).await;
     sql(b, "insert into t values (3), (4)").await;
     // It connects directly, and its agent notices what is wrong as with any standby.
-    until("it has asked directly", || async {
-        let log = std::fs::read_to_string(&c.settings().log_file).unwrap();
-        log.contains(
-            "new timeline 2 forked off current database system timeline 1 before current recovery point",
-        )
-    })
-    .await;
+    let words = "new timeline 2 forked off current database system timeline 1 before current recovery point";
+    appears_in(&c.settings().log_file, words).await;
     assert_eq!(count(c).await, 2);
 }
 
@@ -222,7 +206,7 @@ async fn a_standby_that_replays_too_far_later_confirms_nothing() {
     let written = a.observe().await.flushed;
     until("it has received that", || async { c.observe().await.flushed >= written }).await;
     group.lose_primary().await;
-    until("it is primary", || async { matches!(b.in_recovery().await, Ok(false)) }).await;
+    becomes_primary(b).await;
     sql(b, "create table large as select repeat(md5(i::text), 30) from generate_series(1, 3000) i").await;
     let written = b.observe().await.flushed;
     sql(c, "select pg_wal_replay_resume()").await;

@@ -9,56 +9,43 @@ use super::agent_slots::{Agent, status};
 use super::fake::{Inner, Node};
 use super::fixture::*;
 
-async fn show(server: &Server, parameter: &str) -> String {
-    connect(server).await.query_one(&format!("show {parameter}"), &[]).await.unwrap().get(0)
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reload_of_the_agent_reaches_a_running_server_and_a_mistake_changes_nothing() {
     let bench = Bench::new();
     let a = bench.primary("a").await;
     let pid = a.postmaster_pid();
-    let memory = tempfile::Builder::new().prefix("rg").tempdir_in("/dev/shm").unwrap();
+    let memory = in_memory();
     let node = Node::start(Inner::default()).await;
     let agent = Agent::of(&a, &bench, &node, memory.path());
-    let says = async |words: &str| {
-        let said = || async { fs::read_to_string(bench.path("agent.log")).unwrap().contains(words) };
-        until(words, said).await;
-    };
-    says("others reach this PostgreSQL").await;
+    let log = bench.path("agent.log");
+    appears_in(&log, "others reach this PostgreSQL").await;
     let file = bench.path("agent.toml");
     let text = fs::read_to_string(&file).unwrap();
     // The gate may not be installed here. Every server has this library.
     let gate = "gate_library = \"plpgsql\"\n";
     let change = |parameters: &str| {
-        fs::write(
-            &file,
-            format!("{text}networks = \"10.1.0.0/16\"\n{gate}parameters = {{ {parameters} }}\n"),
-        )
-        .unwrap();
+        let added = format!("networks = \"10.1.0.0/16\"\n{gate}parameters = {{ {parameters} }}\n");
+        fs::write(&file, format!("{text}{added}")).unwrap();
         agent.reload();
     };
 
     change("work_mem = \"7MB\", max_connections = 33");
-    until("the server has the new value", || async { show(&a, "work_mem").await == "7MB" }).await;
+    until("the server has the new value", || async { shown(&a, "work_mem").await == "7MB" }).await;
     until("the other waits", || async {
         a.observe().await.pending_restart.contains(&"max_connections".into())
     })
     .await;
     let rules = "select count(*) from pg_hba_file_rules where address = '10.1.0.0'";
-    let rules = connect(&a).await.query_one(rules, &[]).await.unwrap().get::<_, i64>(0);
+    let rules = value::<i64>(&a, rules).await;
     assert_eq!(rules, 2, "clients and standbys of the new network are let in");
 
     change("work_mem = \"7QB\"");
-    says("goes on with the former one").await;
-    assert_eq!(show(&a, "work_mem").await, "7MB");
+    appears_in(&log, "goes on with the former one").await;
+    assert_eq!(shown(&a, "work_mem").await, "7MB");
     change("work_mem = \"9MB\"");
-    until("it is right again", || async { show(&a, "work_mem").await == "9MB" }).await;
+    until("it is right again", || async { shown(&a, "work_mem").await == "9MB" }).await;
     // The operator may have renewed a certificate.
-    let read = async || {
-        let read = "select pg_conf_load_time()::text";
-        connect(&a).await.query_one(read, &[]).await.unwrap().get::<_, String>(0)
-    };
+    let read = async || value::<String>(&a, "select pg_conf_load_time()::text").await;
     let before = read().await;
     agent.reload();
     until("the files are read again though none has changed", || async { read().await != before }).await;
@@ -69,7 +56,7 @@ async fn a_reload_of_the_agent_reaches_a_running_server_and_a_mistake_changes_no
 async fn parameters_of_the_group_reach_a_running_server_and_its_own_ones_win() {
     let bench = Bench::new();
     let a = bench.primary("a").await;
-    let memory = tempfile::Builder::new().prefix("rg").tempdir_in("/dev/shm").unwrap();
+    let memory = in_memory();
     let known = |revision: u64, parameters: &[(&str, &str)]| {
         let mut status = status(revision, &["a", "b"]);
         let group = status.groups[0].group.as_mut().unwrap();
@@ -83,7 +70,7 @@ async fn parameters_of_the_group_reach_a_running_server_and_its_own_ones_win() {
     let node = Node::start(Inner { status: known(5, &shared), ..Inner::default() }).await;
     let agent = Agent::of(&a, &bench, &node, memory.path());
     // PostgreSQL would take over nothing if the one that it does not know were in its files.
-    until("the server has them", || async { show(&a, "work_mem").await == "6MB" }).await;
+    until("the server has them", || async { shown(&a, "work_mem").await == "6MB" }).await;
     until("one waits", || async { a.observe().await.pending_restart.contains(&"max_connections".into()) })
         .await;
 
@@ -92,20 +79,20 @@ async fn parameters_of_the_group_reach_a_running_server_and_its_own_ones_win() {
     let own = "gate_library = \"plpgsql\"\nparameters = { work_mem = \"8MB\" }\n";
     fs::write(&file, text + own).unwrap();
     agent.reload();
-    until("its own value wins", || async { show(&a, "work_mem").await == "8MB" }).await;
-    assert_eq!(show(&a, "deadlock_timeout").await, "3s");
+    until("its own value wins", || async { shown(&a, "work_mem").await == "8MB" }).await;
+    assert_eq!(shown(&a, "deadlock_timeout").await, "3s");
     node.inner.lock().unwrap().status = known(6, &[("work_mem", "6MB")]);
-    until("the default is back", || async { show(&a, "deadlock_timeout").await == "1s" }).await;
-    assert_eq!(show(&a, "work_mem").await, "8MB");
+    until("the default is back", || async { shown(&a, "deadlock_timeout").await == "1s" }).await;
+    assert_eq!(shown(&a, "work_mem").await, "8MB");
 
     let mut paused = known(7, &[("deadlock_timeout", "4s")]);
     paused.groups[0].group.as_mut().unwrap().paused = Some(Default::default());
     node.inner.lock().unwrap().status = paused;
     let asked = node.calls().len();
     until("the agent knows of the pause", || async { node.calls().len() > asked + 2 }).await;
-    assert_eq!(show(&a, "deadlock_timeout").await, "1s", "PostgreSQL keeps what it has");
+    assert_eq!(shown(&a, "deadlock_timeout").await, "1s", "PostgreSQL keeps what it has");
     node.inner.lock().unwrap().status = known(8, &[("deadlock_timeout", "4s")]);
-    until("it has the new value", || async { show(&a, "deadlock_timeout").await == "4s" }).await;
+    until("it has the new value", || async { shown(&a, "deadlock_timeout").await == "4s" }).await;
 }
 
 /// As configuration management does it each night.
@@ -123,8 +110,7 @@ async fn lines_that_another_program_removes_are_put_back_while_the_server_runs()
             main = elsewhere;
             let own = Own { config_file: Some(main.clone()), ..Own::default() };
             b = Server::new(Settings { own: Some(own), ..b.settings().clone() }).unwrap();
-            b.start(&Role::Standby { upstream: Some(at(&a)) }).await.unwrap();
-            streams_from(&b, &a).await;
+            start_standby(&b, &a).await;
         }
         fs::write(&main, "# from a template\n").unwrap();
         sql(&b, "select pg_reload_conf()").await;
@@ -142,28 +128,17 @@ async fn lines_that_another_program_removes_are_put_back_while_the_server_runs()
 #[tokio::test(flavor = "multi_thread")]
 async fn libraries_of_alter_system_are_loaded_beside_the_gate() {
     let bench = Bench::new();
-    let mut settings = bench.settings("a");
-    // Every server has this library, and the one below.
-    settings.gate = Some(Gate { library: "plpgsql".into(), lease_file: bench.path("lease") });
-    let a = Server::new(settings).unwrap();
-    a.initialise().await.unwrap();
-    a.start(&Role::Primary).await.unwrap();
-    until("it accepts", || async { a.observe().await.accepting }).await;
+    let a = with_gate(&bench).await;
+    // Every server has `dict_snowball`.
     sql(&a, "alter system set shared_preload_libraries = dict_snowball, nowhere").await;
     sql(&a, "alter system set port = 1").await;
-    let found = std::cell::RefCell::new(None);
-    until("the files are settled", || async {
-        found.replace(a.refresh(false).await.unwrap());
-        found.borrow().is_some()
-    })
-    .await;
-    let Refreshed { pending_restart, overruled, .. } = found.into_inner().unwrap();
+    let Refreshed { pending_restart, overruled, .. } =
+        until_some("the files are settled", async || a.refresh(false).await.unwrap()).await;
     assert_eq!(pending_restart, ["shared_preload_libraries"]);
     assert!(overruled[0].contains("port") && overruled[1].contains("nowhere"), "{overruled:?}");
 
     a.stop(Mode::Fast, PATIENCE).await.unwrap();
-    a.start(&Role::Primary).await.unwrap();
-    until("it accepts", || async { a.observe().await.accepting }).await;
-    assert_eq!(show(&a, "shared_preload_libraries").await, "dict_snowball,plpgsql");
+    start_primary(&a).await;
+    assert_eq!(shown(&a, "shared_preload_libraries").await, "dict_snowball,plpgsql");
     assert!(a.observe().await.gate_armed);
 }

@@ -1,7 +1,7 @@
 //! A primary and its standbys: streaming, promotion, following.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -10,9 +10,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use regent_agent::postgres::*;
 use regent_core::ids::InstanceName;
-use regent_pki::{Authority, Names};
-use regent_proto::transport::{Host, Identity};
+use regent_pki::Authority;
+use regent_proto::transport::Host;
 
+use super::certificates::issue;
 use super::fixture::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -31,8 +32,7 @@ async fn a_clone_streams_and_both_sides_show_it() {
     assert!(found.standby_signal && found.was_standby());
     assert!(matches!(standby.start(&Role::Primary).await, Err(PostgresError::WasStandby { .. })));
 
-    standby.start(&Role::Standby { upstream: Some(at(&primary)) }).await.unwrap();
-    streams_from(&standby, &primary).await;
+    start_standby(&standby, &primary).await;
     sql(&primary, "insert into t values (1)").await;
     shows_rows(&standby, 1).await;
     let written = primary.observe().await.flushed;
@@ -55,15 +55,12 @@ async fn a_clone_streams_and_both_sides_show_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_heir_is_promoted_and_the_others_follow_it() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+    let (bench, a, b) = primary_and_standby().await;
     let c = bench.standby("c", &a).await;
     sql(&a, "insert into t values (1)").await;
     shows_rows(&b, 1).await;
     shows_rows(&c, 1).await;
-    kill_now(a.observe().await.pid.unwrap());
-    a.wait_exit().await;
+    kill_server(&a).await;
 
     let took = promote_and_insert(&b).await;
     eprintln!("promotion to first commit took {took:?}");
@@ -79,9 +76,7 @@ async fn the_heir_is_promoted_and_the_others_follow_it() {
 async fn promote_and_insert(server: &Server) -> Duration {
     let client = connect(server).await;
     let asked = Instant::now();
-    server.promote().await.unwrap();
-    // A busy machine may not answer in time. This means not yet, and is no failure.
-    until("it is primary", || async { matches!(server.in_recovery().await, Ok(false)) }).await;
+    promote(server).await;
     client.batch_execute("insert into t values (2)").await.unwrap();
     asked.elapsed()
 }
@@ -93,21 +88,16 @@ async fn an_agent_does_not_use_the_defaults_for_applications() {
     let bench = Bench::new();
     let a = bench.primary("a").await;
     sql(&a, "alter role postgres set statement_timeout = '1ms'").await;
-    let mut settings = bench.settings("b");
-    settings.parameters.insert("default_transaction_isolation".into(), "serializable".into());
-    let b = Server::new(settings).unwrap();
-    b.clone_from(&at(&a), &mut |_| ()).await.unwrap();
-    b.start(&Role::Standby { upstream: Some(at(&a)) }).await.unwrap();
-    streams_from(&b, &a).await;
+    let settings = bench.settings_with("b", &[("default_transaction_isolation", "serializable")]);
+    let b = new_standby(settings, &a).await;
     assert!(a.ask(&at(&b)).await.unwrap().in_recovery);
     assert!(heard(&a, &b, "b").await.unwrap() > Lsn(0));
-    b.promote().await.unwrap();
-    until("it is primary", || async { matches!(b.in_recovery().await, Ok(false)) }).await;
+    promote(&b).await;
     b.checkpoint().await.unwrap();
 }
 
 /// The first report of how far a standby has flushed, if it is the server of that name.
-async fn heard(by: &Server, of: &Server, name: &str) -> Result<Lsn, String> {
+pub async fn heard(by: &Server, of: &Server, name: &str) -> Result<Lsn, String> {
     let (of, name) = (at(of), InstanceName::new(name).unwrap());
     let (say, mut said) = tokio::sync::mpsc::unbounded_channel();
     let mut each = |lsn| {
@@ -122,9 +112,7 @@ async fn heard(by: &Server, of: &Server, name: &str) -> Result<Lsn, String> {
 /// In a switchover, the primary steps down because of these reports. An address may lead to another server.
 #[tokio::test(flavor = "multi_thread")]
 async fn how_far_it_is_says_only_the_one_that_is_meant() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+    let (bench, a, b) = primary_and_standby().await;
     let stranger = bench.primary("c").await;
     assert!(heard(&a, &b, "b").await.unwrap() > Lsn(0));
     let id = |of: Cluster| of.system_id;
@@ -139,9 +127,7 @@ async fn how_far_it_is_says_only_the_one_that_is_meant() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_detached_standby_acknowledges_nothing_more() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+    let (_bench, a, b) = primary_and_standby().await;
     b.detach().await.unwrap();
     until("it streams no more", || async { b.observe().await.streaming_from.is_none() }).await;
     let seen = b.observe().await;
@@ -197,17 +183,13 @@ async fn a_clean_stop_waits_for_no_stream_that_was_ended() {
 /// The archive takes nothing before the standby has everything.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_has_everything_long_before_a_primary_has_stopped() {
-    let bench = Bench::with(|mut settings| {
-        settings.parameters.insert("archive_mode".into(), "on".into());
-        settings
-    });
+    let bench = Bench::with(|settings| with_parameters(settings, &[("archive_mode", "on")]));
     let a = bench.primary("a").await;
     let b = bench.standby("b", &a).await;
     let closed = bench.path("closed");
     std::fs::write(&closed, "").unwrap();
     let waits = format!("while test -e {}; do sleep 0.01; done", closed.display());
-    sql(&a, &format!("alter system set archive_command = '{waits}'")).await;
-    sql(&a, "select pg_reload_conf()").await;
+    reconfigure(&a, &format!("archive_command = '{waits}'")).await;
     let mut frozen = receiver(&bench, &a, "frozen");
     let streams =
         async || a.observe().await.standbys.into_iter().filter(|one| one.state == "streaming").count();
@@ -238,9 +220,7 @@ async fn a_standby_has_everything_long_before_a_primary_has_stopped() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_agent_does_not_change_the_upstream_of_its_standby() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+    let (_bench, a, b) = primary_and_standby().await;
     let again = Server::new(b.settings().clone()).unwrap();
     drop(b);
     assert!(matches!(again.adopt().await.unwrap(), Adopted::Running { .. }));
@@ -254,17 +234,14 @@ async fn a_restarted_agent_does_not_change_the_upstream_of_its_standby() {
 /// twice.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_of_a_standby_follows_the_primary() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+    let (bench, a, b) = primary_and_standby().await;
     sql(&a, "insert into t values (1)").await;
     shows_rows(&b, 1).await;
     let c = bench.server("c");
     let mut said = Vec::new();
     c.clone_from(&at(&b), &mut |line| said.push(line.to_owned())).await.unwrap();
     assert!(said.iter().any(|line| line.contains(" kB (100%)")), "{said:?}");
-    c.start(&Role::Standby { upstream: Some(at(&a)) }).await.unwrap();
-    streams_from(&c, &a).await;
+    start_standby(&c, &a).await;
     sql(&a, "insert into t values (2)").await;
     shows_rows(&c, 2).await;
 }
@@ -276,27 +253,18 @@ async fn waiting_commits_go_on_when_another_standby_confirms_them() {
     let bench = Bench::new();
     let a = bench.primary("a").await;
     // Neither side asks for a report by itself.
-    sql(&a, "alter system set wal_sender_timeout = 0").await;
-    sql(&a, "select pg_reload_conf()").await;
-    let mut settings = bench.settings("b");
-    settings.parameters.insert("wal_receiver_status_interval".into(), "1h".into());
-    settings.parameters.insert("wal_sender_timeout".into(), "0".into());
-    let b = Server::new(settings).unwrap();
+    reconfigure(&a, "wal_sender_timeout = 0").await;
+    let silent = [("wal_receiver_status_interval", "1h"), ("wal_sender_timeout", "0")];
+    let b = Server::new(bench.settings_with("b", &silent)).unwrap();
     b.clone_from(&at(&a), &mut |_| ()).await.unwrap();
-    b.start(&Role::Standby { upstream: Some(at(&a)) }).await.unwrap();
-    until("it is consistent", || async { b.observe().await.accepting }).await;
-    b.follow(&at(&a)).await.unwrap();
-    streams_from(&b, &a).await;
+    start_copy(&b, &a).await;
 
     let first = |name: &str| Synchronous::First { count: 1, names: vec![name.into()] };
     a.set_synchronous_names(&first("gone")).await.unwrap();
     let client = connect(&a).await;
     let commit = tokio::spawn(async move { client.batch_execute("insert into t values (1)").await });
     let waits = "select count(*) from pg_stat_activity where wait_event = 'SyncRep'";
-    until("the commit waits", || async {
-        connect(&a).await.query_one(waits, &[]).await.unwrap().get::<_, i64>(0) == 1
-    })
-    .await;
+    until("the commit waits", || async { value::<i64>(&a, waits).await == 1 }).await;
     shows_rows(&b, 1).await;
     a.set_synchronous_names(&first("b")).await.unwrap();
     tokio::time::timeout(PATIENCE, commit).await.expect("it goes on").unwrap().unwrap();
@@ -309,13 +277,7 @@ async fn a_standby_needs_no_name_server_and_follows_a_name_that_moves() {
     let pki = tempfile::tempdir().unwrap();
     let authority = Authority::init(pki.path(), "shop").unwrap();
     std::fs::set_permissions(pki.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
-    let identity: Identity = "spiffe://shop/agent/east/orders/a".parse().unwrap();
-    let names = Names { hosts: vec![NAME.to_owned()], common_name: None };
-    let issued = authority.issue(identity.holder, &names, time::Duration::days(30)).unwrap();
-    let ((cert, key), ca) = (authority.files(&issued.name), authority.ca());
-    if let Some(user) = ordinary_user() {
-        chown(&key, Some(user.uid), Some(user.gid)).unwrap();
-    }
+    let ((cert, key), ca) = (issue(&authority, "agent/east/orders/a", Some(NAME)), authority.ca());
     let bench = Bench::with(move |mut settings| {
         settings.parameters.insert("ssl".into(), "on".into());
         settings.parameters.insert("ssl_cert_file".into(), cert.display().to_string());

@@ -1,13 +1,13 @@
 //! The role that instances connect to each other as: its rights, and a change of its password.
 
 use regent_agent::postgres::*;
-use regent_core::ids::InstanceName;
 use regent_proto::v1;
 
 use super::agent_slots::{Agent, knows, status};
 use super::fake::{Inner, Node};
 use super::fixture::*;
 use super::rejoin::diverged;
+use super::replication::heard;
 
 const REVOKE: &str = "revoke all on database postgres from public; \
     revoke usage on language plpgsql from public; \
@@ -24,18 +24,9 @@ async fn instances_need_no_rights_of_public() {
     assert_eq!(lacks().await, Vec::<String>::new());
     b.checkpoint().await.unwrap();
     assert!(matches!(a.rewind_from(&at(&b)).await.unwrap(), Rewind::Rewound { .. }));
-    a.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
-    streams_from(&a, &b).await;
+    start_standby(&a, &b).await;
 
-    let (say, mut said) = tokio::sync::mpsc::unbounded_channel();
-    let mut each = |flushed| {
-        let _ = say.send(flushed);
-    };
-    let (of, name) = (at(&a), InstanceName::new("a").unwrap());
-    tokio::select! {
-        Some(flushed) = said.recv() => assert!(flushed > Lsn(0)),
-        ended = b.watch_flushed(&of, &name, &mut each) => panic!("{ended:?}"),
-    }
+    assert!(heard(&b, &a, "a").await.unwrap() > Lsn(0));
 
     sql(&b, "revoke connect on database postgres from regent_replication").await;
     let grants = lacks().await;
@@ -47,11 +38,8 @@ async fn instances_need_no_rights_of_public() {
 /// The agents of both instances have started with a new password in their configuration.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_password_reaches_the_role_when_no_standby_needs_the_old_one() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
-    sql(&a, "alter system set log_statement = 'all'").await;
-    sql(&a, "select pg_reload_conf()").await;
+    let (bench, a, b) = primary_and_standby().await;
+    reconfigure(&a, "log_statement = 'all'").await;
     let renewed = |server: &Server| {
         let mut settings = server.settings().clone();
         settings.replication_password = Some(Secret("a \"new\" one".into()));
@@ -68,7 +56,7 @@ async fn a_new_password_reaches_the_role_when_no_standby_needs_the_old_one() {
         b.knows_password = Some(is_current);
         status
     };
-    let memory = tempfile::Builder::new().prefix("rg").tempdir_in("/dev/shm").unwrap();
+    let memory = in_memory();
     let node = Node::start(Inner { status: told(true), ..Inner::default() }).await;
     let _agent = Agent::of(&new_a, &bench, &node, memory.path());
     knows(&node, told(true)).await;

@@ -10,23 +10,17 @@ use super::fixture::*;
 
 /// Waits until the server is set up like this. Returns the whole setup.
 pub async fn seen(server: &Server, what: &str, expected: impl Fn(&Setup) -> bool) -> Setup {
-    let found = tokio::sync::Mutex::new((SetupMemory::default(), None));
-    until(what, || async {
+    let mut memory = SetupMemory::default();
+    until_some(what, async || {
         server.observe().await; // opens the connection
-        let mut found = found.lock().await;
-        let (memory, last) = &mut *found;
-        *last = server.setup(memory).await.map(|(_, setup)| setup);
-        last.as_ref().is_some_and(&expected)
+        server.setup(&mut memory).await.map(|(_, setup)| setup).filter(&expected)
     })
-    .await;
-    found.into_inner().1.unwrap()
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_replays_again_after_a_restart_when_its_primary_has_higher_parameters() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+    let (_bench, a, b) = primary_and_standby().await;
     let max_connections = |setup: &Setup| (setup.capacity.0[0], setup.next_capacity.0[0]);
     sql(&a, "alter system set max_connections = 30").await;
     seen(&a, "the next start has more", |setup| max_connections(setup) == (20, 30)).await;
@@ -40,8 +34,7 @@ async fn a_standby_replays_again_after_a_restart_when_its_primary_has_higher_par
         assert_eq!((max_connections(&stuck), stuck.replay), ((20, 20), Replay::Stuck { needs }));
         b.stop(Mode::Fast, PATIENCE).await.unwrap();
     }
-    b.start(&Role::Standby { upstream: Some(at(&a)) }).await.unwrap();
-    streams_from(&b, &a).await;
+    start_standby(&b, &a).await;
     sql(&a, "insert into t values (1)").await;
     shows_rows(&b, 1).await;
     let raised = seen(&b, "it replays", |setup| setup.replay == Replay::Runs).await;
@@ -50,9 +43,7 @@ async fn a_standby_replays_again_after_a_restart_when_its_primary_has_higher_par
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_holds_up_the_replay_is_named() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+    let (_bench, a, b) = primary_and_standby().await;
     sql(&b, "select pg_wal_replay_pause()").await;
     seen(&b, "it is paused", |setup| setup.replay == Replay::Paused).await;
     sql(&b, "select pg_wal_replay_resume()").await;
@@ -83,9 +74,7 @@ async fn what_holds_up_the_replay_is_named() {
 /// With PostgreSQL's own settings, each of these sessions holds up the replay for 30 s.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promotion_waits_for_no_session() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+    let (_bench, a, b) = primary_and_standby().await;
     sql(&a, "create table u (x int); insert into t values (1)").await;
     shows_rows(&b, 1).await;
     let reports = [connect(&b).await, connect(&b).await, connect(&b).await];
@@ -102,7 +91,7 @@ async fn a_promotion_waits_for_no_session() {
     a.stop(Mode::Immediate, PATIENCE).await.unwrap();
     let begun = Instant::now();
     b.promote().await.unwrap();
-    let promoted = until("it is promoted", || async { matches!(b.in_recovery().await, Ok(false)) });
+    let promoted = becomes_primary(&b);
     tokio::select! {
         () = promoted => {}
         never = b.free_replay() => match never {},

@@ -15,15 +15,9 @@ async fn owner(of: &Server) -> Owner {
 
 async fn slot(on: &Server, of: &str) -> Option<Slot> {
     let name = slot_name(of);
-    let kept = connect(on).await;
-    let row = kept
-        .query_opt(
-            "select active, wal_status = 'lost', (restart_lsn - '0/0')::int8 from pg_replication_slots \
-             where slot_name = $1::text::name",
-            &[&name],
-        )
-        .await
-        .unwrap()?;
+    let question = "select active, wal_status = 'lost', (restart_lsn - '0/0')::int8 from pg_replication_slots \
+                    where slot_name = $1::text::name";
+    let row = connect(on).await.query_opt(question, &[&name]).await.unwrap()?;
     let from = row.get::<_, Option<i64>>(2).map(|at| Lsn(at as u64));
     Some(Slot { name, active: row.get(0), lost: row.get::<_, Option<bool>>(1).unwrap_or(false), from })
 }
@@ -36,40 +30,17 @@ async fn fill(server: &Server, segments: u32) {
     sql(server, "checkpoint").await;
 }
 
-/// A server that keeps WAL only for slots.
-fn bench_server(bench: &Bench, name: &str, limit: &str) -> Server {
-    let mut settings = bench.settings(name);
-    for (parameter, value) in [
-        ("wal_keep_size", "0"),
-        ("max_wal_size", "32MB"),
-        ("min_wal_size", "32MB"),
-        ("max_slot_wal_keep_size", limit),
-    ] {
-        settings.parameters.insert(parameter.into(), value.into());
-    }
-    Server::new(settings).unwrap()
-}
-
-async fn primary(server: &Server) {
-    server.initialise().await.unwrap();
-    server.start(&Role::Primary).await.unwrap();
-    until("it accepts", || async { server.observe().await.accepting }).await;
-    sql(server, "create table t (x int)").await;
-}
-
-async fn standby(server: &Server, upstream: &Server) {
-    server.clone_from(&at(upstream), &mut |_| ()).await.unwrap();
-    server.start(&Role::Standby { upstream: Some(at(upstream)) }).await.unwrap();
-    streams_from(server, upstream).await;
+/// The settings of a server that keeps WAL only for slots.
+fn only_slots(bench: &Bench, name: &str, limit: &str) -> Settings {
+    with_parameters(bench.settings_with(name, &LITTLE_WAL), &[("max_slot_wal_keep_size", limit)])
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_that_was_away_comes_back_to_the_primary_and_to_a_new_one() {
     let bench = Bench::new();
-    let [a, b, c] = ["a", "b", "c"].map(|name| bench_server(&bench, name, "4GB"));
-    primary(&a).await;
-    standby(&b, &a).await;
-    standby(&c, &a).await;
+    let [a, b, c] = ["a", "b", "c"].map(|name| only_slots(&bench, name, "4GB"));
+    let a = new_primary(a).await;
+    let (b, c) = (new_standby(b, &a).await, new_standby(c, &a).await);
     sql(&a, "select pg_create_physical_replication_slot('mine')").await;
     for (on, others) in [(&a, [&b, &c]), (&b, [&a, &c])] {
         let owners = [owner(others[0]).await, owner(others[1]).await];
@@ -96,8 +67,7 @@ async fn a_standby_that_was_away_comes_back_to_the_primary_and_to_a_new_one() {
     // c is away for twelve segments. Without a slot, two are kept.
     c.stop(Mode::Fast, PATIENCE).await.unwrap();
     fill(&a, 12).await;
-    c.start(&Role::Standby { upstream: Some(at(&a)) }).await.unwrap();
-    streams_from(&c, &a).await;
+    start_standby(&c, &a).await;
 
     // The same again, but then the primary is gone. The standby that takes over has kept the WAL as well.
     c.stop(Mode::Fast, PATIENCE).await.unwrap();
@@ -106,11 +76,9 @@ async fn a_standby_that_was_away_comes_back_to_the_primary_and_to_a_new_one() {
     until("b has everything", || async { b.observe().await.replayed >= everything }).await;
     sql(&b, "checkpoint").await;
     a.stop(Mode::Immediate, PATIENCE).await.unwrap();
-    b.promote().await.unwrap();
-    until("it is primary", || async { matches!(b.in_recovery().await, Ok(false)) }).await;
+    promote(&b).await;
     fill(&b, 12).await;
-    c.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
-    streams_from(&c, &b).await;
+    start_standby(&c, &b).await;
     shows_rows(&c, count(&b).await).await;
     assert_eq!(b.drop_slots().await.unwrap(), 1);
 }
@@ -118,9 +86,8 @@ async fn a_standby_that_was_away_comes_back_to_the_primary_and_to_a_new_one() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_that_stays_away_fills_no_disk_and_is_said() {
     let bench = Bench::new();
-    let [a, b] = ["a", "b"].map(|name| bench_server(&bench, name, "64MB"));
-    primary(&a).await;
-    standby(&b, &a).await;
+    let a = new_primary(only_slots(&bench, "a", "64MB")).await;
+    let b = new_standby(only_slots(&bench, "b", "64MB"), &a).await;
     sql(&a, "select pg_create_physical_replication_slot('mine')").await;
     let there = owner(&b).await;
     a.keep_slots(std::slice::from_ref(&there)).await.unwrap();
@@ -132,26 +99,23 @@ async fn a_standby_that_stays_away_fills_no_disk_and_is_said() {
     fill(&a, 12).await;
     let kept = a.keep_slots(&away).await.unwrap();
     assert!(kept.slots[0].lost && kept.warning(&away).contains("no longer kept"), "{kept:?}");
-    let held = connect(&a).await.query_one("select sum(size)::int8 from pg_ls_waldir()", &[]).await.unwrap();
-    assert!(held.get::<_, i64>(0) < 160 << 20, "of {} MiB written", 15 * 16);
+    let held: i64 = value(&a, "select sum(size)::int8 from pg_ls_waldir()").await;
+    assert!(held < 160 << 20, "of {} MiB written", 15 * 16);
     // The standby is heard again, so WAL is kept for it from now on. A user's own slot is as it was.
     let back = [Owner { heard: true, ..away[0].clone() }];
     let kept = a.keep_slots(&back).await.unwrap();
     assert!(!kept.slots[0].lost && kept.warning(&back).is_empty(), "{kept:?}");
     let mine = "select count(*) from pg_replication_slots where slot_name = 'mine'";
-    assert_eq!(connect(&a).await.query_one(mine, &[]).await.unwrap().get::<_, i64>(0), 1);
+    assert_eq!(value::<i64>(&a, mine).await, 1);
 }
 
 /// On PostgreSQL 17 standbys stream by their slots if the group has failover slots.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removed_standby_loses_its_slot_even_while_it_streams_by_it() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+    let (_bench, a, b) = primary_and_standby().await;
     let there = [owner(&b).await];
     a.keep_slots(&there).await.unwrap();
-    sql(&b, "alter system set primary_slot_name = 'regent_b'").await;
-    sql(&b, "select pg_reload_conf()").await;
+    reconfigure(&b, "primary_slot_name = 'regent_b'").await;
     until("it streams by its slot", || async { a.keep_slots(&there).await.unwrap().slots[0].active }).await;
     // The standby soon connects again, and may be faster on a busy machine. So the agent does this every two
     // seconds.

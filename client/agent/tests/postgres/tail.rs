@@ -30,8 +30,7 @@ async fn what_only_the_old_primary_had_is_kept_and_can_be_read() {
         Rewind::Rewound { diverged_at, .. } => assert_eq!(diverged_at, kept.from),
         other => panic!("expected to be rewound, got {other:?}"),
     }
-    a.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
-    streams_from(&a, &b).await;
+    start_standby(&a, &b).await;
     assert_eq!(commits_listed(&kept), 1);
     // The server now has no WAL of its own.
     a.stop(Mode::Fast, PATIENCE).await.unwrap();
@@ -44,9 +43,7 @@ fn make_ready(server: &Server) {
         let segment = server.settings().data_dir.join(format!("pg_wal/0000000100000000000000{number:02X}"));
         let file = std::fs::File::create(&segment).unwrap();
         file.set_len(16 << 20).unwrap();
-        if let Some(owner) = ordinary_user() {
-            std::os::unix::fs::chown(&segment, Some(owner.uid), Some(owner.gid)).unwrap();
-        }
+        give_to_postgres(&segment);
     }
 }
 

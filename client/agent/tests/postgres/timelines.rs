@@ -4,16 +4,11 @@ use regent_agent::postgres::*;
 
 use super::fixture::*;
 
-async fn promote(server: &Server, timeline: u32) {
+async fn promote_onto(server: &Server, timeline: u32) {
     server.promote_onto(timeline).await.unwrap();
-    until("it is primary", || async { matches!(server.in_recovery().await, Ok(false)) }).await;
+    becomes_primary(server).await;
     assert_eq!(server.observe().await.timeline, Some(timeline));
     server.checkpoint().await.unwrap();
-}
-
-async fn kill_server(server: &Server) {
-    kill_now(server.observe().await.pid.unwrap());
-    server.wait_exit().await;
 }
 
 async fn is_on(server: &Server, upstream: &Server, timeline: u32) {
@@ -37,9 +32,7 @@ fn place(server: &Server, timelines: std::ops::RangeInclusive<u32>) {
         // The standby may look for these files meanwhile, and ends if it cannot read one.
         let unfinished = server.settings().data_dir.join("unfinished");
         std::fs::write(&unfinished, text).unwrap();
-        if let Some(RunAs { uid, gid }) = server.settings().run_as {
-            std::os::unix::fs::chown(&unfinished, Some(uid), Some(gid)).unwrap();
-        }
+        give_to_postgres(&unfinished);
         std::fs::rename(unfinished, history(server, timeline)).unwrap();
     }
 }
@@ -54,7 +47,7 @@ async fn all_follow_over_leaps() {
         (bench.standby("b", &a).await, bench.standby("c", &a).await, bench.standby("d", &a).await);
     d.stop(Mode::Fast, PATIENCE).await.unwrap();
     kill_server(&a).await;
-    promote(&b, 5).await;
+    promote_onto(&b, 5).await;
     sql(&b, "insert into t values (1)").await;
     c.follow(&at(&b)).await.unwrap();
     is_on(&c, &b, 5).await;
@@ -67,7 +60,7 @@ async fn all_follow_over_leaps() {
     shows_rows(&c, 1).await;
     shows_rows(&e, 1).await;
     kill_server(&b).await;
-    promote(&c, 9).await;
+    promote_onto(&c, 9).await;
     let late_copy = bench.standby("f", &c).await;
     let [copied, original] =
         [&late_copy, &c].map(|server| std::fs::read_to_string(history(server, 5)).unwrap());
@@ -89,7 +82,7 @@ async fn all_follow_over_leaps() {
 
     // Now the copy is promoted, and a standby follows a standby.
     kill_server(&c).await;
-    promote(&e, 10).await;
+    promote_onto(&e, 10).await;
     sql(&e, "insert into t values (3)").await;
     a.follow(&at(&e)).await.unwrap();
     is_on(&a, &e, 10).await;
@@ -123,7 +116,7 @@ async fn a_standby_that_runs_is_not_led_astray_by_placeholders() {
     shows_rows(&c, 1).await;
     shows_rows(&b, 1).await;
     kill_server(&a).await;
-    promote(&b, 7).await;
+    promote_onto(&b, 7).await;
     c.follow(&at(&b)).await.unwrap();
     is_on(&c, &b, 7).await;
     sql(&b, "insert into t values (2)").await;
@@ -133,9 +126,7 @@ async fn a_standby_that_runs_is_not_led_astray_by_placeholders() {
 /// A promotion that is begun but not requested leaves nothing behind. A stopped server cannot be promoted.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promotion_that_is_not_asked_for_leaves_no_placeholders() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+    let (_bench, _a, b) = primary_and_standby().await;
     // A directory is in the place of the file that requests the promotion.
     std::fs::create_dir(b.settings().data_dir.join("promote")).unwrap();
     b.promote_onto(4).await.unwrap_err();
@@ -157,7 +148,7 @@ async fn a_standby_comes_back_that_was_stopped_while_it_turned() {
     }
     c.stop(Mode::Fast, PATIENCE).await.unwrap();
     kill_server(&a).await;
-    promote(&b, 2).await;
+    promote_onto(&b, 2).await;
 
     let wal = |server: &Server| server.settings().data_dir.join("pg_wal");
     let names = std::fs::read_dir(wal(&b)).unwrap().map(|entry| entry.unwrap().file_name());
@@ -171,9 +162,7 @@ async fn a_standby_comes_back_that_was_stopped_while_it_turned() {
     for (name, text) in [(new.as_str(), part), ("00000002.history", history)] {
         let path = wal(&c).join(name);
         std::fs::write(&path, text).unwrap();
-        if let Some(RunAs { uid, gid }) = c.settings().run_as {
-            std::os::unix::fs::chown(&path, Some(uid), Some(gid)).unwrap();
-        }
+        give_to_postgres(&path);
     }
     c.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
     is_on(&c, &b, 2).await;

@@ -21,13 +21,19 @@ fn killed_agent_of(port: u16) {
     std::thread::sleep(LEASE); // there is no event to wait for: a port that does not answer may be a slow one
 }
 
+/// A port that a killed agent has left closed, and a client that connected before.
+fn closed_by_killed_agent() -> (u16, TcpStream) {
+    let port = echo();
+    let mut client = connected(port);
+    killed_agent_of(port);
+    until("the lease has ended", || !answers(&mut client));
+    (port, client)
+}
+
 #[test]
 fn what_a_killed_agent_leaves_stays_closed_until_the_next_one_has_a_lease_or_a_standby() {
     alone(|| {
-        let port = echo();
-        let mut client = connected(port);
-        killed_agent_of(port);
-        until("the lease has ended", || !answers(&mut client));
+        let (port, mut client) = closed_by_killed_agent();
 
         let mut next = Fence::new(place(port));
         until("it is taken over", || next.standing() == KernelFence::Ready);
@@ -56,10 +62,7 @@ fn what_a_killed_agent_leaves_stays_closed_until_the_next_one_has_a_lease_or_a_s
 #[test]
 fn an_agent_that_has_no_fence_removes_what_one_before_it_left() {
     alone(|| {
-        let port = echo();
-        let mut client = connected(port);
-        killed_agent_of(port);
-        until("the lease has ended", || !answers(&mut client));
+        let (port, mut client) = closed_by_killed_agent();
         assert!(remove_left(&place(port)).unwrap());
         assert!(!table_is_there());
         until("it is open to all clients", || answers(&mut client));
@@ -93,14 +96,10 @@ fn a_port_that_was_another_instances_before_is_not_kept_closed() {
     alone(|| {
         let (before, port) = (echo(), echo());
         killed_agent_of(before);
-        let mut client = connected_in_time(before);
-        assert!(client.is_none(), "what the killed agent left is closed");
+        assert!(connected_in_time(before).is_none(), "what the killed agent left is closed");
         let mut fence = Fence::new(place(port));
         fence.follow(Some(Role::Primary), lease());
-        until("the port of before is open", || {
-            client = connected_in_time(before);
-            client.is_some()
-        });
+        until("the port of before is open", || connected_in_time(before).is_some());
     });
 }
 
@@ -113,10 +112,7 @@ fn what_a_killed_agent_left_is_taken_over_though_nft_cannot_run() {
         fs::set_permissions(&broken, Permissions::from_mode(0o755)).unwrap();
         let path = format!("{}:{}", broken.parent().unwrap().display(), std::env::var("PATH").unwrap());
 
-        let port = echo();
-        let mut client = connected(port);
-        killed_agent_of(port);
-        until("the lease has ended", || !answers(&mut client));
+        let (port, mut client) = closed_by_killed_agent();
         let _next = StandIn::with_programs_of(port, path.as_ref());
         until("the next lease opens it", || answers(&mut client));
     });
