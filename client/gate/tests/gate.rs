@@ -162,16 +162,8 @@ fn template() -> &'static Path {
             .unwrap();
         std::mem::forget(reaper);
         let data = dir.join("data");
-        run(as_server_user(pg_bin("initdb")).arg("-D").arg(&data).args([
-            "-U",
-            "postgres",
-            "-A",
-            "trust",
-            "--no-sync",
-            "--locale=C",
-            "-E",
-            "UTF8",
-        ]));
+        let options = ["-U", "postgres", "-A", "trust", "--no-sync", "--locale=C", "-E", "UTF8"];
+        run(as_server_user(pg_bin("initdb")).arg("-D").arg(&data).args(options));
         data
     })
 }
@@ -184,6 +176,11 @@ async fn shown(server: &Server, name: &str) -> String {
 fn make_instance(data: &Path) {
     let machine = fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
     fs::write(data.join("regent.origin"), format!("{machine}{}\n", data.display())).unwrap();
+}
+
+fn configure(data: &Path, lines: &str) {
+    let mut file = fs::OpenOptions::new().append(true).open(data.join("postgresql.conf")).unwrap();
+    writeln!(file, "{lines}").unwrap();
 }
 
 /// A PostgreSQL with the gate. Dropping it stops it.
@@ -243,9 +240,7 @@ impl Server {
         fs::copy(self::library(build), &library).unwrap();
         fs::set_permissions(&library, PermissionsExt::from_mode(0o755)).unwrap();
 
-        let mut conf = fs::OpenOptions::new().append(true).open(data.join("postgresql.conf")).unwrap();
-        writeln!(
-            conf,
+        let lines = format!(
             "shared_preload_libraries = '{dir}/regent_gate'\n\
              regent.lease_file = '{shm}/lease'\n\
              regent.commit_wait = {wait}\n\
@@ -254,27 +249,27 @@ impl Server {
             dir = dir.path().display(),
             shm = shm.path().display(),
             wait = COMMIT_WAIT.as_millis(),
-        )
-        .unwrap();
+        );
+        configure(&data, &lines);
         make_instance(&data);
         Server::run(dir, shm)
     }
 
-    /// The directories of another server, with a copy of this one and these settings.
-    fn copied(&self, settings: &str) -> (TempDir, TempDir) {
+    /// The directories of another server, with a backup of this one.
+    fn backup(&self) -> (TempDir, TempDir) {
         let (dir, shm) = (server_dir(&std::env::temp_dir()), server_dir(Path::new("/dev/shm")));
-        let data = dir.path().join("data");
-        let mut copy = as_server_user(pg_bin("pg_basebackup"));
-        copy.arg("-h").arg(self.dir.path()).arg("-D").arg(&data);
-        run(copy.args(["-U", "postgres", "-c", "fast", "--no-sync"]));
-        let mut conf = fs::OpenOptions::new().append(true).open(data.join("postgresql.conf")).unwrap();
-        let (socket, lease) = (dir.path().display(), shm.path().join("lease"));
-        writeln!(
-            conf,
-            "unix_socket_directories = '{socket}'\nregent.lease_file = '{}'\n{settings}",
-            lease.display()
-        )
-        .unwrap();
+        let mut backup = as_server_user(pg_bin("pg_basebackup"));
+        backup.arg("-h").arg(self.dir.path()).arg("-D").arg(dir.path().join("data"));
+        run(backup.args(["-U", "postgres", "-c", "fast", "--no-sync"]));
+        (dir, shm)
+    }
+
+    /// The same, made an instance of its own with these settings.
+    fn copied(&self, settings: &str) -> (TempDir, TempDir) {
+        let (dir, shm) = self.backup();
+        let (data, socket, run_dir) = (dir.path().join("data"), dir.path().display(), shm.path().display());
+        let places = format!("unix_socket_directories = '{socket}'\nregent.lease_file = '{run_dir}/lease'");
+        configure(&data, &format!("{places}\n{settings}"));
         make_instance(&data);
         (dir, shm)
     }
@@ -285,9 +280,13 @@ impl Server {
         Server { dir, shm, child }
     }
 
-    fn restart(&mut self) {
+    fn stop(&mut self) {
         self.signal(Signal::SIGINT);
         self.child.wait().unwrap();
+    }
+
+    fn restart(&mut self) {
+        self.stop();
         self.child = Server::spawn(&self.dir);
     }
 
@@ -324,8 +323,7 @@ impl Server {
 
     /// Changes a setting without SQL.
     fn set(&self, line: &str) {
-        let path = self.dir.path().join("data/postgresql.conf");
-        writeln!(fs::OpenOptions::new().append(true).open(path).unwrap(), "{line}").unwrap();
+        configure(&self.dir.path().join("data"), line);
         self.signal(Signal::SIGHUP);
     }
 
@@ -367,14 +365,32 @@ async fn sql(client: &Client, sql: &str) -> Result<(), Error> {
     client.batch_execute(sql).await
 }
 
+type Commit = JoinHandle<Result<(), Error>>;
+
+/// Runs the statements in the background. Returns their backend as well.
+async fn spawn_with_pid(client: Client, statements: &str) -> (i32, Commit) {
+    (pid(&client).await, spawn(client, statements))
+}
+
 /// Runs the statements in the background.
-fn spawn(client: Client, statements: &str) -> JoinHandle<Result<(), Error>> {
+fn spawn(client: Client, statements: &str) -> Commit {
     let statements = statements.to_owned();
     tokio::spawn(async move { client.batch_execute(&statements).await })
 }
 
 async fn number(client: &Client, sql: &str) -> i64 {
     client.query_one(sql, &[]).await.unwrap().get(0)
+}
+
+async fn until_number(what: &str, client: &Client, sql: &str, expected: i64) {
+    eventually(what, async || number(client, sql).await == expected).await;
+}
+
+/// Writes a row as soon as the server has ended its recovery.
+async fn writes(server: &Server) -> Result<(), Error> {
+    let client = server.connect().await;
+    until_number("recovery is over", &client, "SELECT pg_is_in_recovery()::int::bigint", 0).await;
+    sql(&client, INSERT).await
 }
 
 async fn rows(client: &Client) -> i64 {

@@ -39,11 +39,8 @@ impl Pair {
         lease.set_confirm(Words([1, 0]));
         lease.open_until(2, until(LONG));
         let pair = Pair { primary, standby, lease, watcher };
-        eventually("the standby has its place", async || {
-            number(&pair.watcher, "SELECT count(*) FROM pg_stat_replication WHERE sync_priority = 1").await
-                == 1
-        })
-        .await;
+        let placed = "SELECT count(*) FROM pg_stat_replication WHERE sync_priority = 1";
+        until_number("the standby has its place", &pair.watcher, placed, 1).await;
         pair.insert("synchronous_commit=on").await;
         pair
     }
@@ -53,20 +50,15 @@ impl Pair {
     }
 
     /// Starts an insert. Returns its backend as well.
-    async fn spawn(&self, setting: &str) -> (i32, JoinHandle<Result<(), Error>>) {
-        let client = self.primary.connect_with(&format!("-c {setting}")).await;
-        (pid(&client).await, spawn(client, INSERT))
+    async fn spawn(&self, setting: &str) -> (i32, Commit) {
+        spawn_with_pid(self.primary.connect_with(&format!("-c {setting}")).await, INSERT).await
     }
 
     /// Waits until the standby has everything, then stops the process that receives more. Returns that
     /// process.
     async fn freeze(&self) -> Pid {
-        eventually("the standby has all", async || {
-            let sql =
-                "SELECT count(*) FROM pg_stat_replication WHERE flush_lsn >= pg_current_wal_insert_lsn()";
-            number(&self.watcher, sql).await == 1
-        })
-        .await;
+        let sql = "SELECT count(*) FROM pg_stat_replication WHERE flush_lsn >= pg_current_wal_insert_lsn()";
+        until_number("the standby has all", &self.watcher, sql, 1).await;
         let reader = self.standby.connect().await;
         let receiver = number(&reader, "SELECT pid::bigint FROM pg_stat_wal_receiver").await;
         let receiver = Pid::from_raw(receiver as i32);
@@ -78,11 +70,11 @@ impl Pair {
         let sql = format!(
             "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Extension' AND pid = {backend}"
         );
-        eventually("it waits at the gate", async || number(&self.watcher, &sql).await == 1).await;
+        until_number("it waits at the gate", &self.watcher, &sql, 1).await;
     }
 }
 
-pub(super) async fn passes(commit: JoinHandle<Result<(), Error>>) {
+pub(super) async fn passes(commit: Commit) {
     tokio::time::timeout(PATIENCE, commit).await.expect("it goes on").unwrap().unwrap();
 }
 
@@ -142,16 +134,14 @@ async fn a_cancelled_wait_for_the_bound_is_not_acknowledged() {
     let pair = Pair::start(WIDE).await;
     pair.lease.set_confirm(Words([NOBODY, 0]));
     for (what, statements) in BETWEEN {
-        let client = pair.primary.connect().await;
-        let backend = pid(&client).await;
-        let commit = spawn(client, statements);
+        let (backend, commit) = spawn_with_pid(pair.primary.connect().await, statements).await;
         pair.waits_at_the_gate(backend).await;
         number(&pair.watcher, &format!("SELECT pg_cancel_backend({backend})::int::bigint")).await;
         let result = tokio::time::timeout(PATIENCE, commit).await.expect("the session ends").unwrap();
         assert_silent(result, what);
         // Until the session has ended, no other can finish the transaction that it has prepared.
         let there = format!("SELECT count(*) FROM pg_stat_activity WHERE pid = {backend}");
-        eventually("the session has ended", async || number(&pair.watcher, &there).await == 0).await;
+        until_number("the session has ended", &pair.watcher, &there, 0).await;
     }
     assert_eq!(counters(&pair.watcher).await.severed, 4);
     // Without standbys to wait for, as under the policy `degrade`, the commit is acknowledged.

@@ -37,19 +37,13 @@ async fn the_agent_is_told_without_a_connection_what_becomes_of_commits() {
     assert_eq!(told(), first);
 
     server.set("synchronous_standby_names = 'nobody'");
-    eventually("the server waits for a standby", async || {
-        let names = "SELECT (current_setting('synchronous_standby_names') = 'nobody')::int::bigint";
-        number(&client, names).await == 1
-    })
-    .await;
+    let names = "SELECT (current_setting('synchronous_standby_names') = 'nobody')::int::bigint";
+    until_number("the server waits for a standby", &client, names, 1).await;
     // Commits learn from another process that they have to wait, which may take a moment.
     let cancel = client.cancel_token();
     let waits = tokio::spawn(async move { while sql(&client, INSERT).await.is_ok() {} });
-    eventually("a commit waits", async || {
-        let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
-        number(&agent, waiting).await == 1
-    })
-    .await;
+    let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    until_number("a commit waits", &agent, waiting, 1).await;
     let before = told();
     assert!(before.waiting);
     eventually("the wait ends", async || {

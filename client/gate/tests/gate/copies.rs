@@ -13,7 +13,7 @@ async fn instance() -> (Server, CommitsFile) {
     ));
     let owner = server_user().map(|user| (user.uid.as_raw(), user.gid.as_raw()));
     let file = CommitsFile::open(&server.lease_path(), owner).unwrap();
-    stop(&mut server);
+    server.stop();
     fs::remove_file(server.dir.path().join("data/regent.origin")).unwrap();
     server.child =
         Server::spawn_with(&server.dir, &[format!("regent.lease_file={}", server.lease_path().display())]);
@@ -22,19 +22,10 @@ async fn instance() -> (Server, CommitsFile) {
     (server, file)
 }
 
-fn stop(server: &mut Server) {
-    server.signal(Signal::SIGINT);
-    server.child.wait().unwrap();
-}
-
 /// Starts a backup of the instance after a shell command has changed it. Only its socket is elsewhere.
 fn start_copy(instance: &Server, change: &str, given: &[&str]) -> Server {
-    let (dir, shm) = (server_dir(&std::env::temp_dir()), server_dir(Path::new("/dev/shm")));
-    let data = dir.path().join("data");
-    let mut backup = as_server_user(pg_bin("pg_basebackup"));
-    backup.arg("-h").arg(instance.dir.path()).arg("-D").arg(&data);
-    run(backup.args(["-U", "postgres", "-c", "fast", "--no-sync"]));
-    run(as_server_user("sh".into()).current_dir(&data).args(["-c", change]));
+    let (dir, shm) = instance.backup();
+    run(as_server_user("sh".into()).current_dir(dir.path().join("data")).args(["-c", change]));
     let mut given: Vec<String> = given.iter().map(ToString::to_string).collect();
     given.push(format!("unix_socket_directories={}", dir.path().display()));
     let child = Server::spawn_with(&dir, &given);
@@ -43,10 +34,7 @@ fn start_copy(instance: &Server, change: &str, given: &[&str]) -> Server {
 
 /// The hint with which a write is refused, if it is.
 async fn refusal(server: &Server) -> Option<String> {
-    let client = server.connect().await;
-    let recovers = "SELECT pg_is_in_recovery()::int::bigint";
-    eventually("recovery is over", async || number(&client, recovers).await == 0).await;
-    let error = sql(&client, INSERT).await.err()?;
+    let error = writes(server).await.err()?;
     Some(error.as_db_error().unwrap().hint().unwrap().to_owned())
 }
 
@@ -77,13 +65,10 @@ async fn a_copy_beside_its_instance_touches_nothing_of_it() {
         ] {
             assert_eq!(shown(&copy, name).await, value, "{change}");
         }
-        stop(&mut copy);
+        copy.stop();
         let mut single_user = as_server_user(pg_bin("postgres"));
-        run(single_user.arg("--single").arg("-D").arg(copy.dir.path().join("data")).args([
-            "-c",
-            "archive_mode=off",
-            "postgres",
-        ]));
+        single_user.arg("--single").arg("-D").arg(copy.dir.path().join("data"));
+        run(single_user.args(["-c", "archive_mode=off", "postgres"]));
         assert_eq!(file.read(postmaster), Some(before), "{change}");
         let pid = fs::read_to_string(instance.dir.path().join("pid")).unwrap();
         assert_eq!(pid.trim(), postmaster.to_string(), "{change}");

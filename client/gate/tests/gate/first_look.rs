@@ -62,7 +62,7 @@ async fn a_session_that_ends_behind_a_closed_gate_leaves_its_temporary_tables() 
             lease.close();
         }
         drop(client);
-        eventually("the session has ended", async || number(&watcher, &sessions).await == 0).await;
+        until_number("the session has ended", &watcher, &sessions, 0).await;
         assert_eq!(number(&watcher, "SELECT count(*) FROM pg_class WHERE relname = 'tmp'").await, left);
         assert_eq!(server.log().contains("removal of temporary tables refused"), is_closed);
     }
@@ -212,9 +212,7 @@ async fn a_waiting_commit_can_be_cancelled_and_terminated() {
     let ways =
         [("pg_cancel_backend", SqlState::QUERY_CANCELED), ("pg_terminate_backend", SqlState::ADMIN_SHUTDOWN)];
     for (n, (how, code)) in (1..).zip(ways) {
-        let client = server.connect().await;
-        let backend = pid(&client).await;
-        let commit = spawn(client, INSERT);
+        let (backend, commit) = spawn_with_pid(server.connect().await, INSERT).await;
         until_waits(&watcher, n).await;
         number(&watcher, &format!("SELECT {how}({backend})::int::bigint")).await;
         let error = tokio::time::timeout(PATIENCE, commit).await.expect(how).unwrap().unwrap_err();

@@ -95,8 +95,7 @@ async fn a_file_that_is_removed_under_a_running_server_is_made_anew() {
 #[tokio::test]
 async fn single_user_mode_needs_no_lease() {
     let mut server = Server::start().await;
-    server.signal(Signal::SIGINT);
-    server.child.wait().unwrap();
+    server.stop();
     let mut child = as_server_user(pg_bin("postgres"))
         .args(["--single", "-D"])
         .arg(server.dir.path().join("data"))

@@ -92,7 +92,7 @@ struct Promoted {
     watcher: Client,
     standby: Standby,
     backend: i32,
-    commit: JoinHandle<Result<(), Error>>,
+    commit: Commit,
     /// It has the library that the function `regent_gate` of both servers names.
     _primary: Server,
 }
@@ -124,9 +124,7 @@ impl Promoted {
         lease.name_places(["b"]);
         lease.set_confirm(Words([1, 0]));
         lease.open_until(2, until(LONG));
-        let client = server.connect().await;
-        let backend = pid(&client).await;
-        let commit = spawn(client, INSERT);
+        let (backend, commit) = spawn_with_pid(server.connect().await, INSERT).await;
         until_waits(&watcher, 1).await;
         assert!(position(&watcher, "pg_current_wal_flush_lsn").await < flushed);
 

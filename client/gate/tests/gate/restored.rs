@@ -9,15 +9,6 @@ fn copy_of(server: &Server) -> Server {
     Server::run(dir, shm)
 }
 
-async fn writes(server: &Server) -> Result<(), Error> {
-    let client = server.connect().await;
-    eventually("recovery is over", async || {
-        number(&client, "SELECT pg_is_in_recovery()::int::bigint").await == 0
-    })
-    .await;
-    sql(&client, INSERT).await
-}
-
 #[tokio::test]
 async fn a_restored_copy_can_be_written_to_until_an_agent_takes_it_over() {
     let server = Server::start().await;

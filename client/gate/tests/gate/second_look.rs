@@ -7,9 +7,8 @@ async fn require_a_standby(server: &Server, watcher: &Client) {
     server.set("synchronous_standby_names = 'nobody'");
     // The setting is in force when the checkpointer has seen it. Only a commit that waits can tell this.
     eventually("a commit waits for a standby", async || {
-        let probe = server.connect().await;
-        let backend = pid(&probe).await;
-        let commit = spawn(probe, "SELECT pg_logical_emit_message(true, 'probe', '')");
+        let (backend, commit) =
+            spawn_with_pid(server.connect().await, "SELECT pg_logical_emit_message(true, 'probe', '')").await;
         eventually("the probe has ended or waits", async || {
             commit.is_finished() || waits_for_a_standby(watcher, backend).await
         })
@@ -27,12 +26,10 @@ pub(super) async fn durable_but_not_acknowledged(
     server: &Server,
     watcher: &Client,
     statements: &str,
-) -> (i32, JoinHandle<Result<(), Error>>) {
+) -> (i32, Commit) {
     server.lease().open_until(2, until(LONG));
     require_a_standby(server, watcher).await;
-    let client = server.connect().await;
-    let backend = pid(&client).await;
-    let commit = spawn(client, statements);
+    let (backend, commit) = spawn_with_pid(server.connect().await, statements).await;
     eventually("the record is flushed", async || waits_for_a_standby(watcher, backend).await).await;
     (backend, commit)
 }
@@ -126,10 +123,7 @@ async fn a_procedure_is_severed_at_its_commit_and_goes_no_further() {
 }
 
 /// As `durable_but_not_acknowledged`, with a closed gate: the backend waits in the second look.
-async fn waiting_in_the_second_look(
-    server: &Server,
-    watcher: &Client,
-) -> (i32, JoinHandle<Result<(), Error>>) {
+async fn waiting_in_the_second_look(server: &Server, watcher: &Client) -> (i32, Commit) {
     let (backend, commit) = durable_but_not_acknowledged(server, watcher, INSERT).await;
     server.lease().close();
     server.set("synchronous_standby_names = ''");

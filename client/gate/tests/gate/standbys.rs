@@ -95,11 +95,8 @@ async fn the_gate_knows_standbys_by_name_and_counts_them() {
     ] {
         receivers.extend(name.map(|name| Receiver::start(&server, name)));
         let there = receivers.len() as i64;
-        eventually("they stream", async || {
-            let streams = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'";
-            number(&watcher, streams).await == there
-        })
-        .await;
+        let streams = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'";
+        until_number("they stream", &watcher, streams, there).await;
         for (words, enough) in cases {
             lease.set_confirm(Words(*words));
             assert_eq!(lease.read().confirm, Words(*words));

@@ -21,10 +21,8 @@ async fn subscribed(build: Build) -> (Server, Server, Client, Client) {
     let from = format!("host={} user=postgres dbname=postgres", publisher.dir.path().display());
     let subscribe = format!("CREATE SUBSCRIPTION west CONNECTION '{from}' PUBLICATION p");
     sql(&at_subscriber, &subscribe).await.unwrap();
-    eventually("the table is ready", async || {
-        number(&at_subscriber, "SELECT count(*) FROM pg_subscription_rel WHERE srsubstate = 'r'").await == 1
-    })
-    .await;
+    let ready = "SELECT count(*) FROM pg_subscription_rel WHERE srsubstate = 'r'";
+    until_number("the table is ready", &at_subscriber, ready, 1).await;
     (publisher, subscriber, at_publisher, at_subscriber)
 }
 
@@ -35,11 +33,8 @@ async fn a_subscription_with_the_name_of_a_standby_confirms_nothing() {
     assert_silent(sql(&publisher.connect().await, INSERT).await, "a commit that a subscriber has");
     eventually("the subscriber has it", async || rows(&at_subscriber).await == 1).await;
     let _standby = Receiver::start(&publisher, "west");
-    eventually("the standby streams", async || {
-        let streams = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'";
-        number(&at_publisher, streams).await == 2
-    })
-    .await;
+    let streams = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'";
+    until_number("the standby streams", &at_publisher, streams, 2).await;
     // With a busy disk, the standby may take longer to flush a commit than the gate waits for it.
     eventually("a commit passes", async || sql(&publisher.connect().await, INSERT).await.is_ok()).await;
 }
@@ -56,9 +51,8 @@ async fn is_told(publisher: &Client) -> bool {
         let before = reported().await;
         eventually("the worker reports", async || reported().await > before).await;
     }
-    number(publisher, &format!("SELECT (confirmed_flush_lsn >= pg_current_wal_lsn())::int::bigint {SLOT}"))
-        .await
-        == 1
+    let is_confirmed = format!("SELECT (confirmed_flush_lsn >= pg_current_wal_lsn())::int::bigint {SLOT}");
+    number(publisher, &is_confirmed).await == 1
 }
 
 #[tokio::test]
