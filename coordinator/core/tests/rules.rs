@@ -10,16 +10,20 @@ use regent_core::leader::succession::desired;
 use regent_core::leader::view::{GroupView, View};
 use regent_core::log::command::{Command, Instance, Node, Terms};
 use regent_core::log::level::Level;
-use regent_core::log::replication::Mode;
+use regent_core::log::replication::{Mode, Offer};
 use regent_core::log::state::{Applied, Group, MAX_INSTANCES, Rejected, State};
 use regent_core::log::tags::Tags;
 use regent_core::majority::quorum::Electorate;
 use regent_core::majority::read::{Outcome, decide};
 use regent_core::majority::vote::{Certificate, NoCertificate, Reason, Vote};
-use regent_core::message::{KernelFence, Report, Role, Solicit, Standing, ToAgent, ToNode, ToWitness};
+use regent_core::message::{
+    HandOver, KernelFence, PlannedChange, Report, Role, Solicit, Standing, ToAgent, ToNode, ToWitness,
+};
+use regent_core::planned::restart::{Plan as RestartPlan, check as check_restart};
+use regent_core::planned::switchover::{Refused, WAIT, Wish};
 use regent_core::time::{Time, outlived};
-use regent_core::witness::{Effect, Event, Witness};
-use std::collections::BTreeMap;
+use regent_core::witness::{Durable, Effect, Event, Witness};
+use std::collections::{BTreeMap, BTreeSet};
 
 #[path = "rules/absence.rs"]
 mod absence;
@@ -98,6 +102,23 @@ fn group() -> GroupName {
     GroupName::new("g").expect("as it should be")
 }
 
+fn region(name: &str) -> RegionName {
+    RegionName::new(name).expect("as it should be")
+}
+
+fn names(all: &[&str]) -> Vec<InstanceName> {
+    all.iter().map(|name| instance(name)).collect()
+}
+
+/// Each instance is in a region with its own name.
+fn place(name: &str) -> Instance {
+    Instance { region: region(name), address: format!("{name}:5432"), tags: Tags::default() }
+}
+
+fn upstream(name: &str) -> agent::Upstream {
+    agent::Upstream { instance: instance(name), address: place(name).address }
+}
+
 fn ids(ids: &[u64]) -> Electorate {
     ids.iter().copied().map(NodeId).collect()
 }
@@ -108,31 +129,19 @@ fn begun() -> State {
     #[cfg(feature = "mutants")]
     switch_off();
     let mut state = State::new("rules");
-    let at = |n: u64| Node {
-        region: RegionName::new(format!("r{n}")).expect("as it should be"),
-        address: format!("n{n}:7000"),
-    };
+    let at = |n: u64| Node { region: region(&format!("r{n}")), address: format!("n{n}:7000") };
     let mut commands: Vec<Command> =
         (1..=5).map(|n| Command::SetNode { id: NodeId(n), node: at(n) }).collect();
     let electorate = ids(&[1, 2, 3]);
     commands.push(Command::CreateGroup { group: group(), terms: Terms::default(), electorate, first: None });
     for name in ["a", "b", "c"] {
-        let at = Instance {
-            region: RegionName::new(name).expect("as it should be"),
-            address: format!("{name}:5432"),
-            tags: Tags::default(),
-        };
-        commands.push(Command::Register { group: group(), instance: instance(name), at });
+        commands.push(Command::Register { group: group(), instance: instance(name), at: place(name) });
     }
     commands.push(Command::Begin { group: group(), primary: instance("a"), at_unix_ms: 0 });
     for command in &commands {
         state.apply(command).expect("as it should be");
     }
-    let revision = state.groups[&group()].revision;
-    let succession = vec![instance("b"), instance("c")];
-    state
-        .apply(&Command::SetSuccession { group: group(), epoch: Epoch(1), revision, succession, offer: None })
-        .expect("as it should be");
+    set_succession(&mut state, &["b", "c"], None).expect("as it should be");
     state
 }
 
@@ -142,6 +151,11 @@ fn switch_off() {
     use regent_core::mutant::{Mutant, select};
     let name = std::env::var_os("MUTANT").map(|name| name.to_string_lossy().into_owned());
     select(name.map(|name| Mutant::named(&name).expect("the name of a mutant")));
+}
+
+fn set_succession(state: &mut State, heirs: &[&str], offer: Option<Offer>) -> Result<Applied, Rejected> {
+    let Group { epoch, revision, .. } = state.groups[&group()];
+    state.apply(&Command::SetSuccession { group: group(), epoch, revision, succession: names(heirs), offer })
 }
 
 fn vote(of: &Group, witness: u64, floor: u64, named: &str, since: u64) -> Vote {
@@ -160,6 +174,11 @@ fn vote(of: &Group, witness: u64, floor: u64, named: &str, since: u64) -> Vote {
         configuration: of.configuration.clone(),
         reason: Reason::Silent,
     }
+}
+
+/// The votes of witnesses 1 and 2.
+fn majority(of: &Group, floor: u64, named: &str, since: u64) -> Vec<Vote> {
+    vec![vote(of, 1, floor, named, since), vote(of, 2, floor, named, since)]
 }
 
 fn record(votes: Vec<Vote>, electorate: Option<&[u64]>) -> Command {
@@ -213,6 +232,33 @@ fn report(name: &str, number: u64) -> Report {
         writable: false,
         symptom: None,
     }
+}
+
+/// The report of a healthy instance on timeline 1. The primary is a.
+fn report_of(name: &str) -> Report {
+    let is_primary = name == "a";
+    Report {
+        role: if is_primary { Role::Primary } else { Role::Standby },
+        claims: is_primary.then_some(Epoch(1)),
+        leased: is_primary,
+        position: Position { timeline: 1, ..Position::default() },
+        ..report(name, 1)
+    }
+}
+
+/// An operator's request without force, while no region is drained.
+fn wish_for(to: Option<&InstanceName>) -> Wish<'_> {
+    static DRAINED: BTreeSet<RegionName> = BTreeSet::new();
+    Wish { to, wait: WAIT, drained: &DRAINED, is_forced: false }
+}
+
+fn plan_restart(state: &State, view: &View, name: &str, now: Time) -> Result<RestartPlan, Refused> {
+    let (known, seen) = (&state.groups[&group()], view.group(&group()));
+    check_restart(known, seen, &instance(name), wish_for(None), |_| None, now)
+}
+
+fn hand_over(change: PlannedChange, ticket: u64) -> HandOver {
+    HandOver { epoch: Epoch(1), change, ticket, wait: WAIT, is_forced: false }
 }
 
 /// The obstacle as users see it.
@@ -273,28 +319,60 @@ fn primary() -> Observation {
     Observation { role: Role::Primary, was_primary: true, gate_armed: true, ..Observation::default() }
 }
 
+fn standby() -> Observation {
+    Observation { role: Role::Standby, ..Observation::default() }
+}
+
+fn identity(name: &str, known: &Group) -> Identity {
+    Identity { group: group(), instance: instance(name), at: known.instances[&instance(name)].clone() }
+}
+
+/// An agent without a record, which has heard nothing yet.
+fn new_agent(name: &str, known: &Group) -> Agent {
+    Agent::new(identity(name, known), None, Time::ZERO).0
+}
+
+/// The same, after it has heard of its group.
+fn agent_in(name: &str, known: &Group) -> Agent {
+    let mut agent = new_agent(name, known);
+    agent.step(knows(known), Time::ZERO);
+    agent
+}
+
+fn knows(known: &Group) -> agent::Event {
+    agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known.clone())))
+}
+
+fn decided(of: &Group, floor: u64, named: &str, since: u64) -> agent::Event {
+    let certificate = Certificate::new(majority(of, floor, named, since)).expect("a majority");
+    agent::Event::Heard(NodeId(1), ToAgent::Decided(certificate))
+}
+
+fn asks_for(wish: HandOver) -> agent::Event {
+    agent::Event::Heard(NodeId(1), ToAgent::HandOver { group: group(), wish })
+}
+
+fn done(task: Task, result: Result<(), &str>) -> agent::Event {
+    agent::Event::Done(task, result.map_err(str::to_owned))
+}
+
+fn promised(node: NodeId, epoch: u64, seq: Seq) -> agent::Event {
+    let (epoch, ttl, revision) = (Epoch(epoch), Terms::default().ttl, Revision(1));
+    agent::Event::Heard(node, ToAgent::Promised { group: group(), epoch, seq, ttl, revision })
+}
+
+/// Witnesses 1 and 2 answer a report with a promise.
+fn promise(agent: &mut Agent, epoch: u64, seq: Seq, now: Time) -> Vec<agent::Effect> {
+    [1, 2].into_iter().flat_map(|node| agent.step(promised(NodeId(node), epoch, seq), now)).collect()
+}
+
 /// The agent of instance a, which is primary of epoch 1 and runs as `seen`.
 fn in_office(seen: Observation) -> (Agent, Vec<agent::Effect>) {
-    let known = begun().groups[&group()].clone();
-    let me =
-        Identity { group: group(), instance: instance("a"), at: known.instances[&instance("a")].clone() };
-    let (mut agent, _) = Agent::new(me, None, Time::ZERO);
-    agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known))), Time::ZERO);
-    let standby = Observation { role: Role::Standby, ..Observation::default() };
-    agent.step(agent::Event::Observed(standby), Time::ZERO);
+    let mut agent = agent_in("a", &begun().groups[&group()]);
+    agent.step(agent::Event::Observed(standby()), Time::ZERO);
     let mut effects = agent.step(agent::Event::Observed(seen), Time::ZERO);
-    for node in [1, 2] {
-        let Report { seq, .. } = report("a", 1);
-        let seq = Seq { incarnation: agent.durable().incarnation, ..seq };
-        let promise = ToAgent::Promised {
-            group: group(),
-            epoch: Epoch(1),
-            seq,
-            ttl: Terms::default().ttl,
-            revision: Revision(1),
-        };
-        effects.extend(agent.step(agent::Event::Heard(NodeId(node), promise), Time::ZERO));
-    }
+    let seq = Seq { incarnation: agent.durable().incarnation, number: 1 };
+    effects.extend(promise(&mut agent, 1, seq, Time::ZERO));
     (agent, effects)
 }
 
@@ -305,6 +383,27 @@ fn opens(effects: &[agent::Effect]) -> bool {
 fn released(effects: &[agent::Effect]) -> Option<Reason> {
     effects.iter().find_map(|effect| match effect {
         agent::Effect::Note(agent::Note::Released(_, reason)) => Some(*reason),
+        _ => None,
+    })
+}
+
+fn starts(effects: &[agent::Effect]) -> Option<Task> {
+    effects.iter().find_map(|effect| match effect {
+        agent::Effect::Start(task) => Some(task.clone()),
+        _ => None,
+    })
+}
+
+fn reports(effects: &[agent::Effect]) -> impl Iterator<Item = &Report> {
+    effects.iter().filter_map(|effect| match effect {
+        agent::Effect::Send(_, ToWitness::Report(report)) => Some(&**report),
+        _ => None,
+    })
+}
+
+fn stored(effects: &[Effect]) -> impl Iterator<Item = &Durable> {
+    effects.iter().filter_map(|effect| match effect {
+        Effect::Persist(record) => Some(&**record),
         _ => None,
     })
 }

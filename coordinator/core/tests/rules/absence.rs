@@ -24,11 +24,7 @@ fn waiting(state: &State) -> (Witness, Time, Durable) {
         _ => false,
     });
     assert!(kept.is_some() && kept < told, "it is stored before the agent hears of it: {effects:?}");
-    let kept = effects.into_iter().find_map(|effect| match effect {
-        Effect::Persist(kept) => Some(*kept),
-        _ => None,
-    });
-    (witness, now, kept.expect("found above"))
+    (witness, now, stored(&effects).next().cloned().expect("found above"))
 }
 
 #[test]
@@ -54,10 +50,7 @@ fn only_a_node_that_knows_the_wait_starts_with_its_record() {
     let (mut witness, now, kept) = waiting(&begun());
     assert_eq!(kept.level(), Level::SECOND);
     let effects = witness.step(Event::Wake, now + ABSENCE);
-    let after = effects.iter().find_map(|effect| match effect {
-        Effect::Persist(kept) => Some(kept.level()),
-        _ => None,
-    });
+    let after = stored(&effects).next().map(Durable::level);
     assert_eq!(after, Some(Level::FIRST), "the wait is over");
 }
 
@@ -89,10 +82,7 @@ fn leaves(answers: [Duration; 2]) -> (u64, Vec<agent::Effect>) {
     for ms in (0..=5_000).step_by(50) {
         let now = Time(ms * 1_000_000);
         let mut effects = agent.step(std::mem::replace(&mut event, agent::Event::Wake), now);
-        let reported = effects.iter().find_map(|effect| match effect {
-            agent::Effect::Send(_, ToWitness::Report(report)) => Some(report.clone()),
-            _ => None,
-        });
+        let reported = reports(&effects).next().cloned();
         if let Some(report) = reported {
             assert_eq!((report.away, report.gate_renewed), (Some(ABSENCE), false));
             for (node, ttl) in [1, 2].into_iter().zip(answers) {
@@ -130,11 +120,7 @@ fn a_primary_hands_over_before_its_machine_ends_and_a_standby_leaves_at_once() {
     let hands_over = agent::Effect::Note(agent::Note::HandingOver(Epoch(1), instance("b")));
     assert!(effects.contains(&hands_over) && !effects.contains(&agent::Effect::Leave), "{effects:?}");
 
-    let known = begun().groups[&group()].clone();
-    let at = known.instances[&instance("b")].clone();
-    let (mut agent, _) =
-        Agent::new(Identity { group: group(), instance: instance("b"), at }, None, Time::ZERO);
-    agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known))), Time::ZERO);
+    let agent = agent_in("b", &begun().groups[&group()]);
     for why in [Leaving::Shutdown, Leaving::Restart] {
         let effects = agent.clone().step(agent::Event::Leaving(why), Time::ZERO);
         assert_eq!(effects.last(), Some(&agent::Effect::Leave), "{why:?}");

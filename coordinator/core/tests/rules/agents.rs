@@ -10,21 +10,13 @@ use std::time::Duration;
 /// stops, and comes back as a standby, to be promoted onto a new one.
 #[test]
 fn a_primary_that_was_interrupted_does_not_go_on() {
-    let state = begun();
-    let known = state.groups[&group()].clone();
-    let me =
-        Identity { group: group(), instance: instance("a"), at: known.instances[&instance("a")].clone() };
-    let running = primary();
+    let known = begun().groups[&group()].clone();
     let named = |since: u64| {
-        let (mut agent, _) = Agent::new(me.clone(), None, Time::ZERO);
-        agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known.clone()))), Time::ZERO);
-        let standby = Observation { role: Role::Standby, ..Observation::default() };
-        agent.step(agent::Event::Observed(standby), Time::ZERO);
-        agent.step(agent::Event::Observed(running.clone()), Time::ZERO);
+        let mut agent = agent_in("a", &known);
+        agent.step(agent::Event::Observed(standby()), Time::ZERO);
+        agent.step(agent::Event::Observed(primary()), Time::ZERO);
         assert_eq!(agent.durable().acted, Epoch(1));
-        let votes = vec![vote(&known, 1, 5, "a", since), vote(&known, 2, 5, "a", since)];
-        let decided = ToAgent::Decided(Certificate::new(votes).expect("a majority"));
-        let effects = agent.step(agent::Event::Heard(NodeId(1), decided), Time::ZERO);
+        let effects = agent.step(decided(&known, 5, "a", since), Time::ZERO);
         (agent.durable().acted, effects)
     };
     assert_eq!(named(1).0, Epoch(5), "no other primary was in between");
@@ -38,23 +30,18 @@ fn a_primary_that_was_interrupted_does_not_go_on() {
 #[test]
 fn a_declined_epoch_is_never_acted_on() {
     let known = begun().groups[&group()].clone();
-    let me =
-        Identity { group: group(), instance: instance("b"), at: known.instances[&instance("b")].clone() };
-    let (mut agent, _) = Agent::new(me, None, Time::ZERO);
+    let mut agent = new_agent("b", &known);
     let decline = ToAgent::Decline { group: group(), up_to: Epoch(3) };
     for message in [ToAgent::Known(Box::new(known.clone())), decline] {
         agent.step(agent::Event::Heard(NodeId(1), message), Time::ZERO);
     }
-    let standby = Observation { role: Role::Standby, ..Observation::default() };
-    agent.step(agent::Event::Observed(standby), Time::ZERO);
-    let mut decided = |epoch: u64| {
-        let votes = vec![vote(&known, 1, epoch, "b", epoch), vote(&known, 2, epoch, "b", epoch)];
-        let decided = ToAgent::Decided(Certificate::new(votes).expect("a majority"));
-        agent.step(agent::Event::Heard(NodeId(1), decided), Time::ZERO);
+    agent.step(agent::Event::Observed(standby()), Time::ZERO);
+    let mut acted = |epoch: u64| {
+        agent.step(decided(&known, epoch, "b", epoch), Time::ZERO);
         agent.durable().acted
     };
-    assert_eq!(decided(3), Epoch(0));
-    assert_eq!(decided(4), Epoch(4));
+    assert_eq!(acted(3), Epoch(0));
+    assert_eq!(acted(4), Epoch(4));
 }
 
 #[test]
@@ -70,15 +57,13 @@ fn a_primary_whose_gate_is_not_armed_is_stopped_and_never_opened() {
 #[test]
 fn a_half_rewound_directory_is_cloned() {
     let known = begun().groups[&group()].clone();
-    let me =
-        Identity { group: group(), instance: instance("b"), at: known.instances[&instance("b")].clone() };
-    let (mut agent, _) = Agent::new(me, None, Time::ZERO);
+    let mut agent = new_agent("b", &known);
     let broken =
         Observation { role: Role::Stopped, was_primary: true, broken: true, ..Observation::default() };
     let mut known = known;
     known.system_id = Some(7);
     agent.step(agent::Event::Observed(broken), Time::ZERO);
-    let effects = agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known))), Time::ZERO);
+    let effects = agent.step(knows(&known), Time::ZERO);
     let clones = |effect: &agent::Effect| matches!(effect, agent::Effect::Start(Task::Clone(_)));
     assert!(effects.iter().any(clones), "{effects:?}");
 }
@@ -88,20 +73,13 @@ fn a_half_rewound_directory_is_cloned() {
 fn an_heir_needs_room_for_wal_files_of_its_own_size() {
     let mut known = begun().groups[&group()].clone();
     known.terms.mode = Mode::Async;
-    let me =
-        Identity { group: group(), instance: instance("b"), at: known.instances[&instance("b")].clone() };
     let trouble = |segment_mib: Option<u64>, left_mib: u64| {
-        let (mut agent, _) = Agent::new(me.clone(), None, Time::ZERO);
-        agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known.clone()))), Time::ZERO);
+        let mut agent = agent_in("b", &known);
         agent.step(agent::Event::Linked(NodeId(1)), Time::ZERO);
         let (room, wal_segment) = (Some(left_mib << 20), segment_mib.map(|mib| mib << 20));
         let standby = Observation { role: Role::Standby, room, wal_segment, ..Observation::default() };
         let effects = agent.step(agent::Event::Observed(standby), Time::ZERO + agent::REPORT_INTERVAL);
-        let reports = effects.into_iter().find_map(|effect| match effect {
-            agent::Effect::Send(_, ToWitness::Report(report)) => Some(in_words(&report.troubles)),
-            _ => None,
-        });
-        reports.expect("it reports")
+        in_words(&reports(&effects).next().expect("it reports").troubles)
     };
     for (segment_mib, needed) in [(None, 64), (Some(16), 64), (Some(128), 288), (Some(1_024), 2_080)] {
         assert_eq!(trouble(segment_mib, needed), "");
@@ -130,11 +108,8 @@ fn standbys_keep_as_many_connections_as_there_is_room_for() {
     ];
     for (mode, succession, senders, me, to, pairs) in table {
         known.terms.mode = mode;
-        known.succession = succession.iter().map(|name| instance(name)).collect();
-        let at = known.instances[&instance(me)].clone();
-        let (mut agent, _) =
-            Agent::new(Identity { group: group(), instance: instance(me), at }, None, Time::ZERO);
-        agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known.clone()))), Time::ZERO);
+        known.succession = names(succession);
+        let mut agent = agent_in(me, &known);
         let setup = Setup { capacity: Capacity([100, 8, senders, 0, 64]), ..Setup::default() };
         let role = if me == "a" { Role::Primary } else { Role::Standby };
         let seen = Observation { role, setup: Some(Box::new(setup)), ..Observation::default() };
@@ -158,10 +133,7 @@ fn commits_of_a_new_primary_may_wait_for_this_standby() {
     ] {
         known.terms.mode = mode;
         known.instances.get_mut(&instance("c")).unwrap().tags.no_promote = no_promote;
-        let at = known.instances[&instance("c")].clone();
-        let me = Identity { group: group(), instance: instance("c"), at };
-        let (mut agent, _) = Agent::new(me, None, Time::ZERO);
-        agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known.clone()))), Time::ZERO);
+        let agent = agent_in("c", &known);
         assert_eq!(agent.may_confirm(), expected, "{mode}, no_promote {no_promote}");
     }
 }
@@ -171,10 +143,7 @@ fn commits_of_a_new_primary_may_wait_for_this_standby() {
 fn an_heir_keeps_its_connections_until_it_is_promoted() {
     let mut known = begun().groups[&group()].clone();
     known.terms.mode = Mode::Quorum { count: 1 };
-    let at = known.instances[&instance("b")].clone();
-    let (mut agent, _) =
-        Agent::new(Identity { group: group(), instance: instance("b"), at }, None, Time::ZERO);
-    agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known.clone()))), Time::ZERO);
+    let mut agent = agent_in("b", &known);
     let setup = Setup { capacity: Capacity([100, 8, 16, 0, 64]), ..Setup::default() };
     let position = Position { timeline: 3, ..Position::default() };
     let standby =
@@ -182,13 +151,11 @@ fn an_heir_keeps_its_connections_until_it_is_promoted() {
     agent.step(agent::Event::Observed(standby.clone()), Time::ZERO);
     let before = agent.spares();
     assert_eq!(before.to.len(), 1);
-    let votes = vec![vote(&known, 1, 2, "b", 2), vote(&known, 2, 2, "b", 2)];
-    let decided = ToAgent::Decided(Certificate::new(votes).expect("a majority"));
-    agent.step(agent::Event::Heard(NodeId(1), decided), Time::ZERO);
+    agent.step(decided(&known, 2, "b", 2), Time::ZERO);
     assert_eq!((agent.spares(), agent.timeline()), (before.clone(), Some(3)));
     // The log may have the change before the promotion.
     (known.epoch, known.primary, known.revision) = (Epoch(2), Some(instance("b")), known.revision.next());
-    agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known))), Time::ZERO);
+    agent.step(knows(&known), Time::ZERO);
     assert_eq!(agent.spares(), before);
     agent.step(agent::Event::Observed(Observation { role: Role::Primary, ..standby }), Time::ZERO);
     assert_eq!(agent.spares().to, []);
@@ -202,7 +169,7 @@ fn an_agent_whose_answers_come_too_late_for_a_lease_reports_less_often() {
         let (mut agent, _) = in_office(primary());
         let mut known = begun().groups[&group()].clone();
         (known.terms.suspicion, known.revision) = (suspicion, known.revision.next());
-        agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known))), Time::ZERO);
+        agent.step(knows(&known), Time::ZERO);
         let (mut now, mut answers, mut sent) = (Time::ZERO, VecDeque::new(), 0);
         let link = |node| agent.step(agent::Event::Linked(NodeId(node)), Time::ZERO);
         let mut effects: Vec<_> = (1..=3).flat_map(link).collect();
@@ -216,9 +183,7 @@ fn an_agent_whose_answers_come_too_late_for_a_lease_reports_less_often() {
             now = now + Duration::from_millis(10);
             while answers.front().is_some_and(|(at, ..)| *at <= now) {
                 let Some((_, node, seq)) = answers.pop_front() else { break };
-                let (ttl, revision) = (Terms::default().ttl, Revision(1));
-                let promise = ToAgent::Promised { group: group(), epoch: Epoch(1), seq, ttl, revision };
-                effects.extend(agent.step(agent::Event::Heard(node, promise), now));
+                effects.extend(agent.step(promised(node, 1, seq), now));
             }
             effects.extend(agent.step(agent::Event::Wake, now));
         }
@@ -250,9 +215,7 @@ fn a_primary_without_a_lease_pauses_its_reports_to_a_witness_that_it_does_not_he
                 let agent::Effect::Send(node, ToWitness::Report(report)) = effect else { continue };
                 reported.extend((node == NodeId(3)).then_some(millis));
                 if answering.contains(&node.0) {
-                    let (seq, ttl, revision) = (report.seq, Terms::default().ttl, Revision(1));
-                    let promise = ToAgent::Promised { group: group(), epoch: Epoch(1), seq, ttl, revision };
-                    effects.extend(agent.step(agent::Event::Heard(node, promise), now));
+                    effects.extend(agent.step(promised(node, 1, report.seq), now));
                 }
             }
             effects.extend(agent.step(agent::Event::Wake, now));
@@ -268,14 +231,9 @@ fn a_late_answer_ends_the_pause_of_a_primary_at_once() {
     agent.step(agent::Event::Linked(NodeId(1)), Time::ZERO);
     let mut report_after = |event, millis| {
         let effects = agent.step(event, Time::ZERO + Duration::from_millis(millis));
-        effects.into_iter().find_map(|effect| match effect {
-            agent::Effect::Send(_, ToWitness::Report(report)) => Some(report.seq),
-            _ => None,
-        })
+        reports(&effects).next().map(|report| report.seq)
     };
     let seq = report_after(agent::Event::Wake, 100).expect("a report");
     assert_eq!(report_after(agent::Event::Wake, 700), None);
-    let (ttl, revision) = (Terms::default().ttl, Revision(1));
-    let promise = ToAgent::Promised { group: group(), epoch: Epoch(1), seq, ttl, revision };
-    assert!(report_after(agent::Event::Heard(NodeId(1), promise), 701).is_some());
+    assert!(report_after(promised(NodeId(1), 1, seq), 701).is_some());
 }

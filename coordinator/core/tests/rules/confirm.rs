@@ -7,29 +7,18 @@ use regent_core::ids::Lsn;
 use regent_core::log::replication::{Mode, Offer, Policy};
 use std::time::Duration;
 
-pub fn names(all: &[&str]) -> Vec<InstanceName> {
-    all.iter().map(|name| instance(name)).collect()
-}
-
 pub fn set_mode(state: &mut State, mode: Mode) -> Result<Applied, Rejected> {
     state.apply(&Command::SetMode { group: group(), mode, policy: Policy::Block })
 }
 
-fn set(state: &mut State, succession: &[&str], offer: Option<(u64, &[&str])>) -> Result<Applied, Rejected> {
-    let Group { epoch, revision, .. } = state.groups[&group()];
-    let offer = offer.map(|(version, members)| Offer {
-        version,
-        members: names(members).into_iter().collect(),
-        tightened: state.groups[&group()].tightened,
-        count: None,
-    });
-    state.apply(&Command::SetSuccession {
-        group: group(),
-        epoch,
-        revision,
-        succession: names(succession),
-        offer,
-    })
+pub fn offer(version: u64, member: &str) -> Offer {
+    Offer { version, members: [instance(member)].into(), tightened: Revision(0), count: None }
+}
+
+fn set(state: &mut State, succession: &[&str], offered: Option<(u64, &str)>) -> Result<Applied, Rejected> {
+    let tightened = state.groups[&group()].tightened;
+    let offered = offered.map(|(version, member)| Offer { tightened, ..offer(version, member) });
+    set_succession(state, succession, offered)
 }
 
 /// A succession from an old offer may arrive when the primary no longer waits for its members.
@@ -39,17 +28,17 @@ fn in_sync_only_the_last_offer_adds_to_the_succession() {
     set_mode(&mut state, Mode::Sync { count: 1 }).expect("two standbys are enough");
     let none = set(&mut state, &["c"], None).expect_err("not offered").to_string();
     assert_eq!(none, "the succession of group g must be taken from an offer of its primary, got no offer");
-    set(&mut state, &["c"], Some((2, &["c"]))).expect("as offered");
-    let old = set(&mut state, &["b"], Some((1, &["b"]))).expect_err("an old offer").to_string();
+    set(&mut state, &["c"], Some((2, "c"))).expect("as offered");
+    let old = set(&mut state, &["b"], Some((1, "b"))).expect_err("an old offer").to_string();
     let why =
         "the succession of group g must be taken from offer 2 or a later one of its primary, got offer 1";
     assert_eq!(old, why);
-    let outside = set(&mut state, &["b"], Some((2, &["c"]))).expect_err("not a member").to_string();
+    let outside = set(&mut state, &["b"], Some((2, "c"))).expect_err("not a member").to_string();
     let why = "the succession of group g may have only members of offer 2 of its primary, and b is not one";
     assert_eq!(outside, why);
-    set(&mut state, &["c"], Some((3, &["c"]))).expect("a later offer of the same");
+    set(&mut state, &["c"], Some((3, "c"))).expect("a later offer of the same");
     assert_eq!(state.groups[&group()].offered, 3, "is remembered, or the one before would still be taken");
-    assert!(set(&mut state, &["c"], Some((2, &["c"]))).is_err());
+    assert!(set(&mut state, &["c"], Some((2, "c"))).is_err());
 }
 
 #[test]
@@ -104,26 +93,18 @@ fn a_tighter_mode_is_in_force_by_an_offer_that_was_made_under_it() {
     let in_force = |state: &State| state.groups[&group()].in_force();
     set_mode(&mut state, bounded(100)).expect("a standby is there");
     assert!(!in_force(&state));
-    set(&mut state, &["c"], Some((1, &["c"]))).expect("as offered");
+    set(&mut state, &["c"], Some((1, "c"))).expect("as offered");
     assert!(in_force(&state));
     let offered_before = state.groups[&group()].tightened;
     for (mode, still) in [(bounded(200), true), (bounded(50), false), (Mode::Sync { count: 1 }, false)] {
         set_mode(&mut state, mode).expect("in range");
         assert_eq!(in_force(&state), still, "{mode}");
     }
-    let Group { epoch, revision, offered, .. } = state.groups[&group()];
-    let members = names(&["c"]).into_iter().collect();
-    let late = Offer { version: offered + 1, members, tightened: offered_before, count: None };
-    let late = Command::SetSuccession {
-        group: group(),
-        epoch,
-        revision,
-        succession: names(&["c"]),
-        offer: Some(late),
-    };
-    state.apply(&late).expect("an offered standby may take over");
+    let offered = state.groups[&group()].offered;
+    let late = Offer { tightened: offered_before, ..offer(offered + 1, "c") };
+    set_succession(&mut state, &["c"], Some(late)).expect("an offered standby may take over");
     assert!(!in_force(&state), "but it was confirmed under less");
-    set(&mut state, &["c"], Some((offered + 2, &["c"]))).expect("a later offer of the same");
+    set(&mut state, &["c"], Some((offered + 2, "c"))).expect("a later offer of the same");
     assert!(in_force(&state));
     set_mode(&mut state, bounded(100)).expect("in range");
     assert!(in_force(&state), "more than is asked for");
@@ -157,24 +138,20 @@ impl Office {
     }
 
     fn started(known: Group, record: Option<agent::Durable>) -> Office {
-        let at = known.instances[&instance("a")].clone();
-        let me = Identity { group: group(), instance: instance("a"), at };
-        let (agent, _) = Agent::new(me, record, Time::ZERO);
+        let (agent, _) = Agent::new(identity("a", &known), record, Time::ZERO);
         let mut office =
             Office { agent, seen: primary(), known, now: Time(1), confirm: [u64::MAX; 2], rpo: None };
         for node in [1, 2] {
             office.agent.step(agent::Event::Linked(NodeId(node)), office.now);
         }
         office.learn(|_| ());
-        let standby = Observation { role: Role::Standby, ..Observation::default() };
-        office.agent.step(agent::Event::Observed(standby), office.now);
+        office.agent.step(agent::Event::Observed(standby()), office.now);
         office
     }
 
     /// The agent restarts, and PostgreSQL refuses its login.
     fn lock_out(&mut self) {
-        let at = self.known.instances[&instance("a")].clone();
-        let me = Identity { group: group(), instance: instance("a"), at };
+        let me = identity("a", &self.known);
         (self.agent, _) = Agent::new(me, Some(self.agent.durable().clone()), self.now);
         for node in [1, 2] {
             self.agent.step(agent::Event::Linked(NodeId(node)), self.now);
@@ -188,9 +165,7 @@ impl Office {
     pub fn learn(&mut self, change: impl FnOnce(&mut Group)) {
         change(&mut self.known);
         self.known.revision = self.known.revision.next();
-        let known = ToAgent::Known(Box::new(self.known.clone()));
-        let effects = self.agent.step(agent::Event::Heard(NodeId(1), known), self.now);
-        self.obey(effects, [Revision(0); 2]);
+        self.hear(1, ToAgent::Known(Box::new(self.known.clone())));
     }
 
     pub fn hear(&mut self, node: u64, message: ToAgent) {
@@ -211,10 +186,15 @@ impl Office {
 
     /// Some time passes. PostgreSQL does what it is told, these standbys have flushed so far, and each
     /// witness has applied that revision.
-    pub fn look(&mut self, flushed: &[(&str, u64)], applied: [Revision; 2]) {
+    pub fn look_with(&mut self, flushed: &[(&str, u64)], applied: [Revision; 2]) {
         for _ in 0..4 {
             self.look_once(flushed, applied);
         }
+    }
+
+    /// The same, with witnesses that have applied the whole log.
+    pub fn look(&mut self, flushed: &[(&str, u64)]) {
+        self.look_with(flushed, [self.known.revision; 2]);
     }
 
     pub fn look_once(&mut self, flushed: &[(&str, u64)], applied: [Revision; 2]) {
@@ -280,12 +260,10 @@ impl Office {
     /// b has everything, and is the only member of the succession.
     pub fn with_b() -> Office {
         let mut office = Office::new();
-        let now = office.known.revision;
-        office.look(&[("b", 100)], [now; 2]);
+        office.look(&[("b", 100)]);
         assert_eq!(office.offer().members, names(&["b"]).into_iter().collect());
         office.take_offer();
-        let now = office.known.revision;
-        office.look(&[("b", 100)], [now; 2]);
+        office.look(&[("b", 100)]);
         office
     }
 }
@@ -298,7 +276,7 @@ fn the_nearest_confirms_unless_another_has_a_higher_priority() {
     let settled_on = |office: &mut Office, behind: &[(&str, u8)]| {
         office.seen.behind = behind.iter().map(|(name, percent)| (instance(name), *percent)).collect();
         for _ in 0..4 {
-            office.look(&[("b", 100), ("c", 100)], [office.known.revision; 2]);
+            office.look(&[("b", 100), ("c", 100)]);
             office.take_offer();
         }
         office.offer().members.into_iter().map(|name| name.to_string()).collect::<Vec<_>>()
@@ -327,10 +305,9 @@ fn waits(places: &[Option<&str>]) -> Waits {
 #[test]
 fn no_commit_passes_until_a_standby_confirms() {
     let mut office = Office::new();
-    let now = office.known.revision;
-    office.look(&[], [now; 2]);
+    office.look(&[]);
     assert_eq!((office.waits(), office.confirm), (waits(&[None]), [NOBODY, 0]));
-    office.look(&[("b", 1)], [now; 2]);
+    office.look(&[("b", 1)]);
     assert_eq!((office.waits(), office.confirm), (waits(&[Some("b")]), [1, 0]));
 }
 
@@ -339,19 +316,18 @@ fn no_commit_passes_until_a_standby_confirms() {
 fn a_new_primary_is_alone_until_a_standby_has_caught_up() {
     let mut office = Office::new();
     office.learn(|known| known.terms.policy = Policy::Proceed);
-    let now = office.known.revision;
-    office.look(&[], [now; 2]);
+    office.look(&[]);
     assert_eq!((office.waits(), office.confirm), (waits(&[]), [0, 0]));
-    office.look(&[("b", 1)], [now; 2]);
+    office.look(&[("b", 1)]);
     assert_eq!(
         (office.confirm, office.offer()),
         ([0, 0], Offer::default()),
         "commits would wait long for it"
     );
-    office.look(&[("b", 100)], [now; 2]);
+    office.look(&[("b", 100)]);
     assert_eq!((office.confirm, office.offer().version), ([1, 0], 1));
     for _ in 0..10 {
-        office.look(&[], [now; 2]);
+        office.look(&[]);
     }
     assert_eq!(office.confirm, [1, 0], "it may take over");
 }
@@ -361,38 +337,30 @@ fn a_new_primary_is_not_alone_while_another_may_be_named() {
     let mut known = Office::new().known;
     (known.succession, known.terms.policy) = (names(&["b"]), Policy::Proceed);
     let mut office = Office::without_record(known);
-    let now = office.known.revision;
-    office.look(&[], [now; 2]);
+    office.look(&[]);
     assert_eq!(office.confirm, [3, 0], "an earlier run may have offered c as well");
 }
 
 #[test]
 fn a_standby_is_offered_only_when_it_has_what_was_acknowledged_before() {
     let mut office = Office::new();
-    let now = office.known.revision;
-    office.look(&[("b", 99)], [now; 2]);
+    office.look(&[("b", 99)]);
     assert_eq!(office.offer(), Offer::default());
-    office.look(&[("b", 100)], [now; 2]);
-    let members = names(&["b"]).into_iter().collect();
-    assert_eq!(office.offer(), Offer { version: 1, members, tightened: Revision(0), count: None });
+    office.look(&[("b", 100)]);
+    assert_eq!(office.offer(), offer(1, "b"));
 }
 
 /// It is the primary of the first epoch, and the log has an earlier offer.
 #[test]
 fn an_agent_that_has_lost_its_record_waits_for_all_that_the_log_names() {
-    let offer = |version, member: &str| {
-        let members = names(&[member]).into_iter().collect();
-        Offer { version, members, tightened: Revision(0), count: None }
-    };
     let mut known = Office::new().known;
     (known.succession, known.offered) = (names(&["b"]), 7);
     known.configuration = Some(offer(7, "b").configuration());
     let mut office = Office::without_record(known);
-    let now = office.known.revision;
-    office.look(&[("c", 100)], [now; 2]);
+    office.look(&[("c", 100)]);
     assert_eq!((office.offer(), office.confirm), (offer(8, "c"), [3, 0]), "b is away, and may take over");
     office.take_offer();
-    office.look(&[("c", 100)], [office.known.revision; 2]);
+    office.look(&[("c", 100)]);
     assert_eq!(office.confirm, [2, 0], "no majority can name b any more");
 }
 
@@ -406,18 +374,17 @@ fn an_agent_that_has_lost_its_record_waits_for_all_that_it_may_have_offered() {
         let record = agent::Durable { incarnation, ..agent::Durable::default() };
         let mut office = Office::started(known, Some(record));
         office.agent.raise_incarnation(raised_by);
-        let now = office.known.revision;
-        office.look(&[("b", 100)], [now; 2]);
+        office.look(&[("b", 100)]);
         assert_eq!(office.offer().members, names(&["b"]).into_iter().collect());
         assert_eq!(office.confirm, [3, 0], "c may take over");
         for node in [1, 2] {
             let instances = names(&["c"]).into_iter().collect();
             office.hear(node, ToAgent::Silent { group: group(), epoch: Epoch(1), instances, offered: 8 });
         }
-        office.look(&[("b", 100)], [now; 2]);
+        office.look(&[("b", 100)]);
         assert_eq!(office.confirm, [3, 0], "they do not go by the new offer, {}", office.offer().version);
         office.take_offer();
-        office.look(&[("b", 100)], [office.known.revision; 2]);
+        office.look(&[("b", 100)]);
         assert_eq!(office.confirm, [1, 0], "no majority can name c any more");
     }
 }
@@ -427,14 +394,14 @@ fn an_agent_that_has_lost_its_record_waits_for_all_that_it_may_have_offered() {
 fn a_standby_that_has_the_last_checkpoint_may_lack_what_was_acknowledged_since() {
     let mut office = Office::new();
     let now = office.known.revision;
-    office.look(&[("b", 99)], [now; 2]);
+    office.look(&[("b", 99)]);
     office.lock_out();
-    office.look(&[], [now; 2]);
+    office.look_with(&[], [now; 2]);
     assert_eq!(office.confirm, [1, 0], "the gate is open, and still waits for b");
     office.seen.locked_out = None;
-    office.look(&[("b", 99)], [now; 2]);
+    office.look_with(&[("b", 99)], [now; 2]);
     assert_eq!(office.offer(), Offer::default());
-    office.look(&[("b", 100)], [now; 2]);
+    office.look_with(&[("b", 100)], [now; 2]);
     assert_eq!(office.offer().members, names(&["b"]).into_iter().collect());
 }
 
@@ -443,11 +410,11 @@ fn a_primary_lets_go_of_no_standby_while_its_agent_is_locked_out() {
     let mut office = Office::with_b();
     office.learn(|known| known.terms.policy = Policy::Degrade);
     office.lock_out();
-    let (before, now) = (office.offer(), office.known.revision);
+    let before = office.offer();
     for locked_out in [true, false] {
         office.seen.locked_out.take_if(|_| !locked_out);
         for _ in 0..10 {
-            office.look(&[], [now; 2]);
+            office.look(&[]);
         }
         assert_eq!(office.offer() == before, locked_out, "{:?}", office.offer());
         assert_eq!(office.confirm, [1, 0], "no majority carries another offer");
@@ -462,8 +429,7 @@ fn a_tighter_mode_is_offered_when_the_gate_goes_by_it_and_all_have_confirmed() {
     let mut office = Office::with_b();
     let before = office.offer();
     office.learn(|known| known.terms.mode = bounded(100));
-    let now = office.known.revision;
-    office.look(&[("b", 100)], [now; 2]);
+    office.look(&[("b", 100)]);
     assert_eq!((office.confirm, office.rpo), ([1, 0], Some(Duration::from_millis(100))));
     assert_eq!(office.offer(), before, "it has all that it had to have, and more");
 
@@ -472,10 +438,10 @@ fn a_tighter_mode_is_offered_when_the_gate_goes_by_it_and_all_have_confirmed() {
         known.tightened = known.revision.next();
     });
     let now = office.known.revision;
-    office.look(&[("b", 99)], [now; 2]);
+    office.look(&[("b", 99)]);
     assert_eq!((office.confirm, office.rpo), ([1, 0], None));
     assert_eq!(office.offer(), before, "it lacks something that may have been acknowledged");
-    office.look(&[("b", 100)], [now; 2]);
+    office.look(&[("b", 100)]);
     let offer = office.offer();
     assert_eq!((offer.version, &offer.members, offer.tightened), (before.version + 1, &before.members, now));
 }
@@ -486,16 +452,16 @@ fn a_bound_is_let_go_of_with_the_last_confirmer() {
     let rpo = Duration::from_millis(100);
     office.learn(|known| known.terms.mode = Mode::Bounded { rpo, count: 1 });
     let before = office.known.revision;
-    office.look(&[("b", 100)], [before; 2]);
+    office.look(&[("b", 100)]);
     office.learn(|known| known.terms.mode = Mode::Async);
     let now = office.known.revision;
-    office.look(&[("b", 100)], [now, before]);
+    office.look_with(&[("b", 100)], [now, before]);
     assert_eq!(
         (office.confirm, office.rpo),
         ([1, 0], Some(rpo)),
         "one witness of three may still name b with another"
     );
-    office.look(&[("b", 100)], [now; 2]);
+    office.look(&[("b", 100)]);
     assert_eq!((office.confirm, office.rpo), ([0, 0], None));
 }
 
@@ -504,20 +470,20 @@ fn a_standby_is_let_go_of_only_when_a_majority_carries_a_log_without_it() {
     let mut office = Office::with_b();
     let before = office.known.revision;
     for _ in 0..10 {
-        office.look(&[("c", 100)], [before; 2]);
+        office.look(&[("c", 100)]);
     }
     let both = waits(&[Some("b"), Some("c")]);
     assert_eq!(office.offer().members, names(&["c"]).into_iter().collect());
     assert_eq!((office.waits(), office.confirm), (both.clone(), [3, 0]));
     office.take_offer();
     let now = office.known.revision;
-    office.look(&[("c", 100)], [now, before]);
+    office.look_with(&[("c", 100)], [now, before]);
     assert_eq!(
         (office.waits(), office.confirm),
         (both, [3, 0]),
         "one witness of three may still name b with another"
     );
-    office.look(&[("c", 100)], [now; 2]);
+    office.look(&[("c", 100)]);
     assert_eq!((office.waits(), office.confirm), (waits(&[None, Some("c")]), [2, 0]));
 }
 
@@ -525,14 +491,9 @@ fn a_standby_is_let_go_of_only_when_a_majority_carries_a_log_without_it() {
 fn an_heir_waits_for_all_instances_that_may_be_named_after_it() {
     let mut known = begun().groups[&group()].clone();
     known.terms.mode = Mode::Sync { count: 1 };
-    let at = known.instances[&instance("b")].clone();
     let heir = |known: &Group| {
-        let me = Identity { group: group(), instance: instance("b"), at: at.clone() };
-        let (mut agent, _) = Agent::new(me, None, Time::ZERO);
-        let word = ToAgent::Known(Box::new(known.clone()));
-        agent.step(agent::Event::Heard(NodeId(1), word), Time::ZERO);
-        let standby = Observation { role: Role::Standby, ..Observation::default() };
-        agent.step(agent::Event::Observed(standby), Time::ZERO);
+        let mut agent = agent_in("b", known);
+        agent.step(agent::Event::Observed(standby()), Time::ZERO);
         agent
     };
     let decided = |rests: [&[&str]; 2], of: &Group| {
@@ -555,6 +516,6 @@ fn an_heir_waits_for_all_instances_that_may_be_named_after_it() {
     let later = Group { revision: known.revision.next(), ..known.clone() };
     agent.step(decided([&["c"], &["c"]], &later), Time::ZERO);
     assert_eq!(waits(&agent), Some(names(&["c"])));
-    agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(later))), Time::ZERO);
+    agent.step(knows(&later), Time::ZERO);
     assert_eq!(waits(&agent), None);
 }

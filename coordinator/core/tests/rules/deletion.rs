@@ -52,7 +52,7 @@ fn a_group_with_the_name_of_a_deleted_one_begins_above_its_epochs() {
     assert!(state.groups[&group()].revision > last.revision, "a witness ignores older revisions");
     let at = before.instances[&instance("b")].clone();
     state.apply(&Command::Register { group: group(), instance: instance("b"), at }).expect("as it should be");
-    let old = record(vec![vote(&before, 1, 9, "b", 2), vote(&before, 2, 9, "b", 2)], None);
+    let old = record(majority(&before, 9, "b", 2), None);
     assert!(matches!(state.apply(&old), Err(Rejected::Stale { .. })), "decided in the deleted group");
     state.apply(&begin("b")).expect("as it should be");
     assert_eq!(state.groups[&group()].epoch, Epoch(10));
@@ -114,10 +114,7 @@ fn made_anew() -> (Group, State) {
     begin_again(&mut state, "a", &at("a"));
     let register = Command::Register { group: group(), instance: instance("b"), at: at("b") };
     state.apply(&register).expect("as it should be");
-    let Group { epoch, revision, .. } = state.groups[&group()];
-    let succession = vec![instance("b")];
-    let heir = Command::SetSuccession { group: group(), epoch, revision, succession, offer: None };
-    state.apply(&heir).expect("as it should be");
+    set_succession(&mut state, &["b"], None).expect("as it should be");
     (before, state)
 }
 
@@ -147,12 +144,9 @@ fn a_vote_from_a_deleted_group_does_not_count_in_the_next() {
 fn an_agent_counts_no_vote_from_a_deleted_group() {
     let (before, state) = made_anew();
     let after = &state.groups[&group()];
-    let at = after.instances[&instance("b")].clone();
     for (cast_in, acted, seen) in [(&before, Epoch(0), after.epoch), (after, Epoch(12), Epoch(12))] {
-        let me = Identity { group: group(), instance: instance("b"), at: at.clone() };
-        let (mut agent, _) = Agent::new(me, None, Time::ZERO);
-        let standby = Observation { role: Role::Standby, ..Observation::default() };
-        agent.step(agent::Event::Observed(standby), Time::ZERO);
+        let mut agent = new_agent("b", after);
+        agent.step(agent::Event::Observed(standby()), Time::ZERO);
         let (late, fresh) = (vote(cast_in, 3, 12, "b", 12), vote(after, 1, 12, "b", 12));
         let both = Certificate::new(vec![fresh.clone(), late.clone()]).expect("a majority");
         // The vote comes before the agent knows of the new group, and once more after that.

@@ -7,10 +7,6 @@ use std::collections::BTreeSet;
 
 const MS: u64 = 1_000_000;
 
-fn region(name: &str) -> RegionName {
-    RegionName::new(name).expect("as it should be")
-}
-
 fn mark(name: &str, drained: bool) -> Command {
     Command::SetDrained { region: region(name), drained }
 }

@@ -1,12 +1,12 @@
 //! An heir has proved that it can take over: what speaks against a standby, and which one is the heir then.
 
-use super::restart::starts;
+use super::locked_out::restarted;
 use super::*;
 use regent_core::agent::{Durable, Effect};
 use regent_core::fitness::{Doubt, Fitness, Obstacle, Trouble, doubts, fitness_for_vote};
 use regent_core::ids::Lsn;
 use regent_core::log::state::Pause;
-use regent_core::planned::switchover::{self, WAIT, Wish};
+use regent_core::planned::switchover;
 use regent_core::postgres::access::{Access, Rule};
 use regent_core::postgres::archive::Archive;
 use regent_core::postgres::setup::{Capacity, Replay, Setup};
@@ -44,16 +44,7 @@ pub fn view(state: &State, setups: [Setup; 3]) -> View {
 }
 
 pub fn said(name: &str, setup: Option<Setup>) -> Report {
-    let primary = name == "a";
-    let position = Position { timeline: 1, ..Position::default() };
-    Report {
-        role: if primary { Role::Primary } else { Role::Standby },
-        claims: primary.then_some(Epoch(1)),
-        leased: primary,
-        position,
-        setup: setup.map(Box::new),
-        ..report(name, 1)
-    }
+    Report { setup: setup.map(Box::new), ..report_of(name) }
 }
 
 pub fn order(state: &State, view: &View) -> Vec<String> {
@@ -108,7 +99,7 @@ fn what_speaks_against_a_standby_is_named_and_the_best_one_stays_the_heir() {
         assert_eq!(order(&state, &seen), if last { ["c", "b"] } else { ["b", "c"] }, "{texts:?}");
         assert_eq!(why_not(known, seen.group(&group()), &instance("b"), NOW), None, "it may take over");
         let to = instance("b");
-        let wish = Wish { to: Some(&to), wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
+        let wish = wish_for(Some(&to));
         let planned = switchover::check(known, seen.group(&group()), wish, |_| None, NOW);
         assert_eq!(planned.err().map(|why| why.to_string().contains(&texts.concat())), last.then_some(true));
     }
@@ -118,7 +109,7 @@ fn what_speaks_against_a_standby_is_named_and_the_best_one_stays_the_heir() {
 /// behind the others. The columns: the succession, a confirmation, a failover, a planned change, and the status.
 #[test]
 fn a_reason_counts_for_its_purposes_alone() {
-    let (state, away) = (begun(), BTreeSet::from([RegionName::new("b").expect("as it should be")]));
+    let (state, away) = (begun(), BTreeSet::from([region("b")]));
     let none = BTreeSet::new();
     let well = || said("b", Some(usual()));
     let flushed = |lsn: u64| Position { flushed: Lsn(lsn), ..well().position };
@@ -267,19 +258,10 @@ fn what_is_not_reported_is_no_doubt() {
 #[test]
 fn a_parameter_is_raised_on_the_standbys_first() {
     let state = begun();
-    let known = &state.groups[&group()];
     let raised = || Setup { next_capacity: HIGH, ..usual() };
     let has = |capacity| Setup { capacity, ..usual() };
     let plan = |view: &View, of: &str| {
-        let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
-        let plan = regent_core::planned::restart::check(
-            known,
-            view.group(&group()),
-            &instance(of),
-            wish,
-            |_| None,
-            NOW,
-        );
+        let plan = plan_restart(&state, view, of, NOW);
         plan.map(|plan| plan.wish.change.target().clone()).map_err(|why| why.to_string())
     };
     for (b, c, raise) in [
@@ -301,20 +283,14 @@ fn a_parameter_is_raised_on_the_standbys_first() {
 
 /// The agent of b, a standby that follows a, and what it does when it sees this. It may be busy with another
 /// task.
-fn standby(replay: Replay, busy: bool) -> (Agent, Vec<Effect>) {
-    let known = begun().groups[&group()].clone();
-    let at = known.instances[&instance("b")].clone();
-    let me = Identity { group: group(), instance: instance("b"), at };
-    let before = Durable { followed: Epoch(1), ..Durable::default() };
-    let (mut agent, _) = Agent::new(me, Some(before), Time::ZERO);
-    agent.step(agent::Event::Linked(NodeId(1)), Time::ZERO);
-    agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known))), Time::ZERO);
+fn following(replay: Replay, busy: bool) -> (Agent, Vec<Effect>) {
+    let mut agent = restarted("b", Durable { followed: Epoch(1), ..Durable::default() });
     let seen = Observation { role: Role::Standby, streaming: true, ..Observation::default() };
     if busy {
         let effects = agent.step(agent::Event::Observed(seen.clone()), Time::ZERO);
         assert!(matches!(starts(&effects), Some(Task::Follow(_))), "{effects:?}");
     }
-    let following = Some(agent::Upstream { instance: instance("a"), address: "a:5432".to_owned() });
+    let following = Some(upstream("a"));
     let setup = Some(Box::new(Setup { replay, ..usual() }));
     let effects = agent.step(agent::Event::Observed(Observation { following, setup, ..seen }), NOW);
     (agent, effects)
@@ -329,14 +305,10 @@ fn a_standby_that_is_stuck_is_restarted_and_no_heir_until_then() {
         [(Replay::Runs, false), (Replay::Paused, false), (stuck.clone(), false), (stuck.clone(), true)]
     {
         let stuck = replay == stuck;
-        let (mut agent, effects) = standby(replay, busy);
+        let (mut agent, effects) = following(replay, busy);
         let stop = (stuck && !busy).then(Task::stop_of_standby);
         assert_eq!(starts(&effects), stop, "{effects:?}");
-        let mut reports = effects.iter().filter_map(|effect| match effect {
-            Effect::Send(_, ToWitness::Report(report)) => Some((**report).clone()),
-            _ => None,
-        });
-        let reported = reports.next().expect("a report is due");
+        let reported = reports(&effects).next().expect("a report is due").clone();
         assert_eq!(reported.ready, !stuck);
 
         let state = begun();
@@ -350,9 +322,7 @@ fn a_standby_that_is_stuck_is_restarted_and_no_heir_until_then() {
         assert_eq!(why_not(known, seen.group(&group()), &instance("b"), NOW), expected);
         assert_eq!(order(&state, &seen).contains(&"b".to_owned()), !stuck);
 
-        let votes = vec![vote(known, 1, 2, "b", 2), vote(known, 2, 2, "b", 2)];
-        let decided = ToAgent::Decided(Certificate::new(votes).expect("a majority"));
-        agent.step(agent::Event::Heard(NodeId(1), decided), NOW);
+        agent.step(decided(known, 2, "b", 2), NOW);
         assert_eq!(agent.durable().acted, Epoch(if stuck { 0 } else { 2 }));
     }
 }
@@ -360,14 +330,8 @@ fn a_standby_that_is_stuck_is_restarted_and_no_heir_until_then() {
 /// Most reports leave the setup out, but none that comes after a change.
 #[test]
 fn a_setup_is_reported_when_it_changes_and_once_a_second() {
-    let (mut agent, effects) = standby(Replay::Runs, false);
-    let told = |effects: &[Effect]| {
-        let reports = effects.iter().filter_map(|effect| match effect {
-            Effect::Send(_, ToWitness::Report(report)) => Some(report.setup.is_some()),
-            _ => None,
-        });
-        reports.collect::<Vec<_>>()
-    };
+    let (mut agent, effects) = following(Replay::Runs, false);
+    let told = |effects: &[Effect]| Vec::from_iter(reports(effects).map(|report| report.setup.is_some()));
     assert_eq!(told(&effects), [true]);
     let later = (1..=40).map(|number| {
         let now = NOW + agent::REPORT_INTERVAL * number;

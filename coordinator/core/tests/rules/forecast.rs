@@ -12,10 +12,6 @@ use std::time::Duration;
 
 const NOW: Time = Time(60_000_000_000);
 
-fn region(name: &str) -> RegionName {
-    RegionName::new(name).expect("as it should be")
-}
-
 /// A node in each region, a to c. The round trips are 60 ms from a to b, 80 ms from a to c, and 140 ms from b
 /// to c.
 fn hears(witness: u64) -> Standing {

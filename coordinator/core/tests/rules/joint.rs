@@ -1,7 +1,7 @@
 //! `quorum`: what a primary holds to while one configuration follows another, and what an heir has to know
 //! and to have.
 
-use super::confirm::{Office, names, set_mode};
+use super::confirm::{Office, set_mode};
 use super::*;
 use regent_core::agent::{Upstream, Waits};
 use regent_core::ids::Lsn;
@@ -26,10 +26,9 @@ fn of(members: &[&str], count: u8) -> Configuration {
 #[test]
 fn a_configuration_is_offered_when_it_holds_for_what_came_before() {
     let mut office = in_quorum();
-    let now = office.known.revision;
-    office.look(&[("b", 99), ("c", 1)], [now; 2]);
+    office.look(&[("b", 99), ("c", 1)]);
     assert_eq!(office.offer(), Offer::default(), "neither has what was flushed here");
-    office.look(&[("b", 100), ("c", 1)], [now; 2]);
+    office.look(&[("b", 100), ("c", 1)]);
     let offer = office.offer();
     assert_eq!((offer.version, offer.configuration()), (1, of(&["b", "c"], 1)), "one of two has it");
     let places = [instance("b"), instance("c")].map(Some).into();
@@ -40,20 +39,19 @@ fn a_configuration_is_offered_when_it_holds_for_what_came_before() {
 #[test]
 fn the_old_configuration_is_held_to_until_a_majority_carries_the_new_one() {
     let mut office = in_quorum();
-    let before = office.known.revision;
-    office.look(&[("b", 100), ("c", 100)], [before; 2]);
+    office.look(&[("b", 100), ("c", 100)]);
     office.take_offer();
     let carried = office.known.revision;
     for _ in 0..10 {
-        office.look(&[("c", 100)], [carried; 2]);
+        office.look(&[("c", 100)]);
     }
     assert_eq!(office.offer().configuration(), of(&["c"], 1), "b is gone");
     assert_eq!(office.confirm, [any(1, 3), any(1, 2)]);
     office.take_offer();
     let now = office.known.revision;
-    office.look(&[("c", 100)], [now, carried]);
+    office.look_with(&[("c", 100)], [now, carried]);
     assert_eq!(office.confirm, [any(1, 3), any(1, 2)], "one witness of three may still go by both");
-    office.look(&[("c", 100)], [now; 2]);
+    office.look(&[("c", 100)]);
     assert_eq!(office.confirm, [any(1, 2), 0]);
 }
 
@@ -67,18 +65,16 @@ fn a_silent_standby_counts_only_while_no_other_could_take_over() {
             known.terms.mode = Mode::Quorum { count: 2 };
             known.instances.get_mut(&instance("c")).expect("it is there").tags.no_promote = no_promote;
         });
-        let before = office.known.revision;
-        office.look(&[("b", 100), ("c", 100)], [before; 2]);
+        office.look(&[("b", 100), ("c", 100)]);
         office.take_offer();
-        let carried = office.known.revision;
-        office.look(&[("b", 100), ("c", 100)], [carried; 2]);
+        office.look(&[("b", 100), ("c", 100)]);
         assert_eq!((office.offer().configuration(), office.confirm), (of(&["b", "c"], 2), [any(2, 3), 0]));
         for _ in 0..3 {
             for node in [1, 2] {
                 let instances = names(&["b"]).into_iter().collect();
                 office.hear(node, ToAgent::Silent { group: group(), epoch: Epoch(1), instances, offered: 1 });
             }
-            office.look(&[("b", 99), ("c", 100)], [carried; 2]);
+            office.look(&[("b", 99), ("c", 100)]);
         }
         assert_eq!(office.offer().configuration(), left, "no_promote: {no_promote}");
         if no_promote {
@@ -86,8 +82,7 @@ fn a_silent_standby_counts_only_while_no_other_could_take_over() {
         }
         assert_eq!(office.confirm, [any(2, 3), any(1, 2)], "an heir may still go by the old one");
         office.take_offer();
-        let now = office.known.revision;
-        office.look(&[("b", 99), ("c", 100)], [now; 2]);
+        office.look(&[("b", 99), ("c", 100)]);
         assert_eq!(office.confirm, [any(1, 2), 0]);
     }
 }
@@ -95,18 +90,14 @@ fn a_silent_standby_counts_only_while_no_other_could_take_over() {
 #[test]
 fn a_change_between_the_modes_lets_go_of_nothing_on_its_way() {
     let mut office = in_quorum();
-    let before = office.known.revision;
-    office.look(&[("b", 100), ("c", 100)], [before; 2]);
+    office.look(&[("b", 100), ("c", 100)]);
     office.take_offer();
-    let carried = office.known.revision;
-    office.look(&[("b", 100), ("c", 100)], [carried; 2]);
+    office.look(&[("b", 100), ("c", 100)]);
     office.learn(|known| known.terms.mode = Mode::Sync { count: 1 });
-    let changed = office.known.revision;
-    office.look(&[("b", 100), ("c", 100)], [changed; 2]);
+    office.look(&[("b", 100), ("c", 100)]);
     assert_eq!(office.confirm, [any(1, 3), 1], "b confirms all, and is beside any of the two");
     office.take_offer();
-    let now = office.known.revision;
-    office.look(&[("b", 100), ("c", 100)], [now; 2]);
+    office.look(&[("b", 100), ("c", 100)]);
     assert_eq!(office.confirm, [1, 0]);
     assert_eq!(office.known.configuration, Some(of(&["b"], 1)));
 }
@@ -117,8 +108,7 @@ fn a_version_never_starts_again() {
     for mode in [Mode::Sync { count: 1 }, Mode::Quorum { count: 1 }] {
         let mut office = in_quorum();
         office.learn(|known| known.terms.mode = mode);
-        let begun = office.known.revision;
-        office.look(&[("b", 100), ("c", 100)], [begun; 2]);
+        office.look(&[("b", 100), ("c", 100)]);
         office.take_offer();
         let first = office.offer().version;
         let turn = |known: &mut Group, to: Mode| {
@@ -126,12 +116,10 @@ fn a_version_never_starts_again() {
             known.mode_since = known.revision.next();
         };
         office.learn(|known| turn(known, Mode::Async));
-        let loose = office.known.revision;
-        office.look(&[("b", 100), ("c", 100)], [loose; 2]);
+        office.look(&[("b", 100), ("c", 100)]);
         assert_eq!(office.agent.durable().confirmers, None);
         office.learn(|known| turn(known, mode));
-        let again = office.known.revision;
-        office.look(&[("b", 100), ("c", 100)], [again; 2]);
+        office.look(&[("b", 100), ("c", 100)]);
         assert!(office.offer().version > first, "{mode}: {} after {first}", office.offer().version);
     }
 }
@@ -141,12 +129,10 @@ fn the_log_keeps_the_last_version_over_a_change_of_the_mode() {
     let mut state = begun();
     set_mode(&mut state, Mode::Quorum { count: 1 }).expect("two standbys are enough");
     let set = |state: &mut State, version: u64, count: u8| {
-        let Group { epoch, revision, .. } = state.groups[&group()];
         let members = names(&["b", "c"]).into_iter().collect();
         let tightened = state.groups[&group()].tightened;
         let offer = Some(Offer { version, members, tightened, count: Some(count) });
-        let succession = names(&["b", "c"]);
-        state.apply(&Command::SetSuccession { group: group(), epoch, revision, succession, offer })
+        set_succession(state, &["b", "c"], offer)
     };
     set(&mut state, 7, 1).expect("offered");
     assert_eq!(state.groups[&group()].configuration, Some(of(&["b", "c"], 1)));
@@ -179,25 +165,20 @@ impl Standby {
         known.terms.policy = Policy::Block;
         known.configuration = Some(configuration);
         known.system_id = Some(7);
-        let at = known.instances[&instance(who)].clone();
-        let me = Identity { group: group(), instance: instance(who), at };
-        let (mut agent, _) = Agent::new(me, None, Time::ZERO);
+        let mut agent = new_agent(who, &known);
         let now = Time(1);
         agent.step(agent::Event::Linked(NodeId(1)), now);
         let position = Position { timeline: 1, flushed: Lsn(100), ..Position::default() };
-        let address = known.instances[&instance("a")].address.clone();
         let seen = Observation {
             role: Role::Standby,
             gate_armed: true,
-            following: Some(Upstream { instance: instance("a"), address }),
+            following: Some(upstream("a")),
             position,
             ..Observation::default()
         };
-        agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known.clone()))), now);
+        agent.step(knows(&known), now);
         agent.step(agent::Event::Observed(seen.clone()), now);
-        let votes = vec![vote(&known, 1, 2, "b", 2), vote(&known, 2, 2, "b", 2)];
-        let decided = ToAgent::Decided(Certificate::new(votes).expect("a majority"));
-        agent.step(agent::Event::Heard(NodeId(1), decided), now);
+        agent.step(decided(&known, 2, "b", 2), now);
         Standby { agent, seen, now }
     }
 
@@ -206,8 +187,8 @@ impl Standby {
         self.now = self.now + Duration::from_millis(60);
         let mut effects = self.agent.step(agent::Event::Observed(self.seen.clone()), self.now);
         // A witness promises at once.
-        let reports: Vec<Report> = reports(&effects);
-        for report in reports.iter().filter(|report| report.claims.is_some()) {
+        let sent: Vec<Report> = reports(&effects).cloned().collect();
+        for report in sent.iter().filter(|report| report.claims.is_some()) {
             for node in [1, 2] {
                 let (seq, epoch, ttl) = (report.seq, Epoch(2), Terms::default().ttl);
                 let promised = ToAgent::Promised { group: group(), epoch, seq, ttl, revision: Revision(9) };
@@ -225,19 +206,8 @@ impl Standby {
             let word = ToAgent::Detached { group: group(), instance, epoch, position };
             self.agent.step(agent::Event::Heard(NodeId(1), word), self.now);
         }
-        self.see(|_| ()).into_iter().find_map(|effect| match effect {
-            agent::Effect::Start(task) => Some(task),
-            _ => None,
-        })
+        starts(&self.see(|_| ()))
     }
-}
-
-fn reports(effects: &[agent::Effect]) -> Vec<Report> {
-    let said = effects.iter().filter_map(|effect| match effect {
-        agent::Effect::Send(_, regent_core::message::ToWitness::Report(report)) => Some((**report).clone()),
-        _ => None,
-    });
-    said.collect()
 }
 
 #[test]
@@ -256,7 +226,7 @@ fn an_heir_is_promoted_when_it_has_what_enough_others_have() {
         let mut heir = Standby::new("b", all());
         let task = heir.hears(heard);
         assert_eq!(task.is_some(), promoted, "{heard:?}: {task:?}");
-        let report = reports(&heir.see(|_| ())).pop().expect("every 50 ms");
+        let report = reports(&heir.see(|_| ())).last().cloned().expect("every 50 ms");
         assert_eq!(report.troubles.is_empty(), promoted, "{:?}", report.troubles);
     }
     let mut alone = Standby::new("b", of(&["b", "c"], 2));
@@ -266,15 +236,10 @@ fn an_heir_is_promoted_when_it_has_what_enough_others_have() {
 #[test]
 fn an_heir_that_is_behind_fetches_from_the_furthest() {
     let mut heir = Standby::new("b", of(&["b", "c"], 1));
-    let from = Upstream {
-        instance: instance("c"),
-        address: begun().groups[&group()].instances[&instance("c")].address.clone(),
-    };
+    let from = upstream("c");
     assert_eq!(heir.hears(&[("c", 2, 1, 101)]), Some(Task::Follow(from.clone())));
     heir.see(|seen| seen.following = Some(from.clone()));
-    let began = |effects: Vec<agent::Effect>| {
-        effects.into_iter().any(|effect| matches!(effect, agent::Effect::Start(_)))
-    };
+    let began = |effects: Vec<agent::Effect>| starts(&effects).is_some();
     let done = agent::Event::Done(Task::Follow(from), Ok(()));
     assert!(!began(heir.agent.step(done, heir.now)), "it does not have it yet");
     assert!(!began(heir.see(|_| ())), "nor a moment later");
@@ -287,12 +252,9 @@ fn an_heir_that_is_behind_fetches_from_the_furthest() {
 #[test]
 fn a_standby_answers_when_it_receives_from_the_heir_alone() {
     let mut other = Standby::new("c", of(&["b", "c"], 1));
-    let heir = Upstream {
-        instance: instance("b"),
-        address: begun().groups[&group()].instances[&instance("b")].address.clone(),
-    };
+    let heir = upstream("b");
     let old = Upstream { instance: instance("a"), ..heir.clone() };
-    let detached = |effects: Vec<agent::Effect>| reports(&effects).pop().map(|report| report.detached);
+    let detached = |effects: Vec<agent::Effect>| reports(&effects).last().map(|report| report.detached);
     for (following, turned, answers) in
         [(None, true, 0), (Some(old), true, 0), (Some(heir.clone()), false, 0), (Some(heir.clone()), true, 2)]
     {

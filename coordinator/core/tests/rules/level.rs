@@ -1,6 +1,5 @@
 //! What has to wait until every process can read it.
 
-use super::confirm::names;
 use super::*;
 use regent_core::log::level::{Outdated, check_agents, check_nodes};
 use regent_core::log::tail::Tail;
@@ -25,7 +24,7 @@ const FIRST: [&str; 12] = [
 #[test]
 fn an_entry_that_the_first_release_does_not_know_has_a_level() {
     let state = begun();
-    let (known, region) = (&state.groups[&group()], RegionName::new("a").expect("as it should be"));
+    let (known, region) = (&state.groups[&group()], region("a"));
     let (at, node) = (known.instances[&instance("a")].clone(), state.nodes[&NodeId(1)].clone());
     let (electorate, revision) = (ids(&[1]), known.revision);
     let tail = Tail {
@@ -60,7 +59,7 @@ fn an_entry_that_the_first_release_does_not_know_has_a_level() {
         Command::SetMode { group: group(), mode: Mode::Async, policy: Policy::Block },
         Command::SetDesiredElectorate { group: group(), electorate },
         Command::SetDrained { region, drained: true },
-        record(vec![vote(known, 1, 2, "b", 2), vote(known, 2, 2, "b", 2)], None),
+        record(majority(known, 2, "b", 2), None),
         Command::RecordTail { group: group(), tail },
         Command::SetRemoved { group: group(), instance: instance("b"), removed: true },
         Command::DropInstance { group: group(), instance: instance("b"), revision },

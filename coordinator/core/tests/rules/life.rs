@@ -152,10 +152,7 @@ fn a_promise_outlasts_the_life_that_it_was_given_to() {
     set_life(&mut state, "a", OTHER);
     let known = state.groups[&group()].clone();
     let kept = witness.step(Event::Applied(Box::new(known.clone())), now);
-    let kept = kept.into_iter().rev().find_map(|effect| match effect {
-        Effect::Persist(durable) => Some(*durable),
-        _ => None,
-    });
+    let kept = stored(&kept).last().cloned();
     // The reports of the new process begin at one again.
     assert!(!promised(&witness.step(Event::Report(Box::new(claim(1))), now)));
     assert_eq!(voted(&witness.step(solicit(2, "a", known.revision), now)), None, "a vote is a first lease");

@@ -1,33 +1,21 @@
 //! An agent that starts while PostgreSQL refuses its login keeps a primary, and changes nothing. `confirm` has
 //! what this means for the standbys that commits wait for.
 
-use super::restart::starts;
 use super::*;
-use regent_core::agent::{Durable, Effect};
+use regent_core::agent::Durable;
 use regent_core::fitness::in_words;
-use regent_core::message::ToWitness;
 
 const WHY: &str = "too many clients";
 /// The first report is due by then.
 const LATER: Time = Time(100_000_000);
 
 /// The agent of that instance, with what an earlier run has made durable. It has heard of its group.
-fn restarted(name: &str, durable: Durable) -> Agent {
+pub fn restarted(name: &str, durable: Durable) -> Agent {
     let known = begun().groups[&group()].clone();
-    let at = known.instances[&instance(name)].clone();
-    let me = Identity { group: group(), instance: instance(name), at };
-    let (mut agent, _) = Agent::new(me, Some(durable), Time::ZERO);
+    let (mut agent, _) = Agent::new(identity(name, &known), Some(durable), Time::ZERO);
     agent.step(agent::Event::Linked(NodeId(1)), Time::ZERO);
-    agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known))), Time::ZERO);
+    agent.step(knows(&known), Time::ZERO);
     agent
-}
-
-fn reported(effects: &[Effect]) -> &Report {
-    let mut reports = effects.iter().filter_map(|effect| match effect {
-        Effect::Send(_, ToWitness::Report(report)) => Some(&**report),
-        _ => None,
-    });
-    reports.next().expect("a report is due")
 }
 
 /// A gate that is not known to be armed counts as one that is not.
@@ -38,14 +26,10 @@ fn a_new_agent_keeps_the_lease_of_a_primary_that_refuses_its_login() {
         let mut agent = restarted("a", before.durable().clone());
         let seen = Observation { gate_armed, locked_out: Some(WHY.to_owned()), ..primary() };
         let mut effects = agent.step(agent::Event::Observed(seen), LATER);
-        let Report { claims, seq, troubles, .. } = reported(&effects).clone();
+        let Report { claims, seq, troubles, .. } = reports(&effects).next().expect("a report is due").clone();
         let trouble = in_words(&troubles);
         assert!(claims == Some(Epoch(1)) && trouble.contains(WHY), "{claims:?}, {trouble}");
-        for node in [1, 2] {
-            let (epoch, ttl, revision) = (Epoch(1), Terms::default().ttl, Revision(1));
-            let promised = ToAgent::Promised { group: group(), epoch, seq, ttl, revision };
-            effects.extend(agent.step(agent::Event::Heard(NodeId(node), promised), LATER));
-        }
+        effects.extend(promise(&mut agent, 1, seq, LATER));
         assert_eq!((starts(&effects), opens(&effects)), (task, gate_armed), "{effects:?}");
     }
 }
@@ -58,13 +42,11 @@ fn a_standby_that_refuses_its_agents_login_is_left_alone_and_is_no_heir() {
         let mut agent = restarted("b", Durable { followed: Epoch(1), ..Durable::default() });
         let seen = Observation { role: Role::Standby, locked_out, ..Observation::default() };
         let effects = agent.step(agent::Event::Observed(seen), LATER);
-        let report = reported(&effects);
+        let report = reports(&effects).next().expect("a report is due");
         assert_eq!((starts(&effects).is_some(), report.ready), (free, free), "{effects:?}");
         let trouble = in_words(&report.troubles);
         assert_eq!(trouble.contains(WHY), !free, "{trouble}");
-        let votes = vec![vote(&known, 1, 2, "b", 2), vote(&known, 2, 2, "b", 2)];
-        let decided = ToAgent::Decided(Certificate::new(votes).expect("a majority"));
-        agent.step(agent::Event::Heard(NodeId(1), decided), LATER);
+        agent.step(decided(&known, 2, "b", 2), LATER);
         assert_eq!(agent.durable().acted, Epoch(if free { 2 } else { 0 }));
     }
 }

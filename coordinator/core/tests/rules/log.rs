@@ -8,11 +8,7 @@ fn a_group_is_never_larger_than_a_message_can_carry() {
     let register = |n: usize| Command::Register {
         group: group(),
         instance: instance(&format!("more-{n}")),
-        at: Instance {
-            region: RegionName::new("a").expect("as it should be"),
-            address: "a:5432".to_owned(),
-            tags: Tags::default(),
-        },
+        at: place("a"),
     };
     let refused = (0..MAX_INSTANCES).find_map(|n| state.apply(&register(n)).err());
     assert_eq!(state.groups[&group()].instances.len(), MAX_INSTANCES);
@@ -26,10 +22,10 @@ fn a_group_is_never_larger_than_a_message_can_carry() {
 fn the_log_refuses_an_epoch_that_is_not_above_its_own() {
     let mut state = begun();
     let before = state.groups[&group()].clone();
-    let for_b = record(vec![vote(&before, 1, 3, "b", 2), vote(&before, 2, 3, "b", 2)], None);
+    let for_b = record(majority(&before, 3, "b", 2), None);
     assert!(matches!(state.apply(&for_b), Ok(Applied::Group(..))));
     for floor in [2, 3] {
-        let late = record(vec![vote(&before, 1, floor, "c", 2), vote(&before, 2, floor, "c", 2)], None);
+        let late = record(majority(&before, floor, "c", 2), None);
         assert!(matches!(state.apply(&late), Err(Rejected::Stale { .. })), "epoch {floor}");
     }
     assert_eq!(state.groups[&group()].primary, Some(instance("b")));
@@ -41,8 +37,7 @@ fn every_recorded_change_is_in_the_history() {
     let mut state = begun();
     for (epoch, named) in [(2, "b"), (3, "c"), (5, "a")] {
         let now = state.groups[&group()].clone();
-        let votes = vec![vote(&now, 1, epoch, named, epoch), vote(&now, 2, epoch, named, epoch)];
-        state.apply(&record(votes, None)).expect("as it should be");
+        state.apply(&record(majority(&now, epoch, named, epoch), None)).expect("as it should be");
     }
     let history = &state.groups[&group()].history;
     let told: Vec<_> = history.iter().map(|change| (change.epoch.0, change.primary.as_str())).collect();
@@ -69,7 +64,7 @@ fn a_read_is_answered_by_a_majority() {
 fn an_electorate_changes_by_one_witness_and_with_the_same_primary_only() {
     let state = begun();
     let now = state.groups[&group()].clone();
-    let votes = |named: &str| vec![vote(&now, 1, 2, named, 1), vote(&now, 2, 2, named, 1)];
+    let votes = |named: &str| majority(&now, 2, named, 1);
     for (named, to) in [("a", &[1, 2, 4][..]), ("a", &[1, 2, 3, 4, 5]), ("a", &[]), ("b", &[1, 2, 3, 4])] {
         let refused = state.clone().apply(&record(votes(named), Some(to)));
         assert!(matches!(refused, Err(Rejected::BadElectorate { .. })), "{named} {to:?}: {refused:?}");
@@ -86,9 +81,7 @@ fn an_electorate_changes_by_one_witness_and_with_the_same_primary_only() {
 fn the_log_takes_certificates_of_the_present_electorate_and_of_the_one_before() {
     let mut state = begun();
     let first = state.groups[&group()].clone();
-    state
-        .apply(&record(vec![vote(&first, 1, 2, "a", 1), vote(&first, 2, 2, "a", 1)], Some(&[1, 2, 3, 4])))
-        .expect("as it should be");
+    state.apply(&record(majority(&first, 2, "a", 1), Some(&[1, 2, 3, 4]))).expect("as it should be");
     let from_before = record(vec![vote(&first, 2, 9, "b", 2), vote(&first, 3, 9, "b", 2)], None);
     assert!(state.clone().apply(&from_before).is_ok());
     let second = state.groups[&group()].clone();

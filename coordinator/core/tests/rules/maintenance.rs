@@ -1,13 +1,10 @@
 //! Paused groups, and instances that stay stopped.
 
-use super::confirm::{names, set_mode};
-use super::restart::starts;
+use super::confirm::set_mode;
 use super::*;
-use regent_core::agent::Upstream;
 use regent_core::log::state::Pause;
 use regent_core::message::Release;
-use regent_core::planned::switchover::{Refused, WAIT, Wish, check};
-use std::collections::BTreeSet;
+use regent_core::planned::switchover::{Refused, check};
 use std::time::Duration;
 
 fn pause(lasts: Option<Duration>) -> Command {
@@ -35,9 +32,7 @@ struct Member {
 impl Member {
     fn new(name: &str) -> Member {
         let known = begun().groups[&group()].clone();
-        let me = known.instances[&instance(name)].clone();
-        let me = Identity { group: group(), instance: instance(name), at: me };
-        let mut member = Member { agent: Agent::new(me, None, Time::ZERO).0, known };
+        let mut member = Member { agent: new_agent(name, &known), known };
         member.step(agent::Event::Linked(NodeId(1)), 0);
         member.learn(|_| {}, 0);
         member
@@ -46,17 +41,13 @@ impl Member {
     fn learn(&mut self, change: impl FnOnce(&mut Group), ms: u64) -> Vec<agent::Effect> {
         change(&mut self.known);
         self.known.revision = self.known.revision.next();
-        let known = ToAgent::Known(Box::new(self.known.clone()));
-        self.step(agent::Event::Heard(NodeId(1), known), ms)
+        self.step(knows(&self.known), ms)
     }
 
     /// Takes one step. Two witnesses promise what the agent asks for then.
     fn step(&mut self, event: agent::Event, ms: u64) -> Vec<agent::Effect> {
         let mut effects = self.agent.step(event, at(ms));
-        let reported = effects.iter().find_map(|effect| match effect {
-            agent::Effect::Send(_, ToWitness::Report(report)) => Some(report.seq),
-            _ => None,
-        });
+        let reported = reports(&effects).next().map(|report| report.seq);
         if let Some(seq) = reported {
             for node in [1, 2] {
                 let (epoch, ttl) = (Epoch(1), self.known.terms.ttl);
@@ -152,8 +143,7 @@ fn the_leader_names_only_the_primary_again_in_a_pause() {
 #[test]
 fn a_primary_that_dies_in_a_pause_is_started_when_the_pause_ends() {
     let mut a = Member::new("a");
-    let standby = Observation { role: Role::Standby, ..Observation::default() };
-    let promotion = starts(&a.step(agent::Event::Observed(standby), 0)).expect("it is the first primary");
+    let promotion = starts(&a.step(agent::Event::Observed(standby()), 0)).expect("it is the first primary");
     assert!(opens(&a.step(agent::Event::Observed(primary()), 0)));
     a.step(agent::Event::Done(promotion, Ok(())), 0);
     a.learn(paused, 0);
@@ -179,7 +169,7 @@ fn a_paused_group_refuses_planned_changes() {
     let mut state = begun();
     state.apply(&stay_stopped("c", true)).expect("c is a standby");
     state.apply(&pause(None)).expect("a group that runs");
-    let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
+    let wish = wish_for(None);
     let known = &state.groups[&group()];
     let refused = check(known, &Default::default(), wish, |_| None, Time::ZERO);
     assert_eq!(refused, Err(Refused::Rejected(Rejected::Paused(group()))));
@@ -224,14 +214,13 @@ fn an_instance_stays_stopped_until_it_may_start_or_takes_over() {
     assert!(why(&mut state, "b").contains("sync 1, and b is one of the standbys that it needs"));
 
     let known = state.groups[&group()].clone();
-    let votes = vec![vote(&known, 1, 2, "c", 2), vote(&known, 2, 2, "c", 2)];
-    state.apply(&record(votes, None)).expect("it was still in the succession");
+    state.apply(&record(majority(&known, 2, "c", 2), None)).expect("it was still in the succession");
     assert!(state.groups[&group()].stopped.is_empty());
 }
 
 #[test]
 fn a_standby_stops_when_nothing_depends_on_it_and_its_agent_does_not_start_it() {
-    let following = Some(Upstream { instance: instance("a"), address: "a:5432".to_owned() });
+    let following = Some(upstream("a"));
     let streams = Observation { role: Role::Standby, following, streaming: true, ..Observation::default() };
     let stopped = |known: &mut Group| {
         known.stopped.insert(instance("b"));

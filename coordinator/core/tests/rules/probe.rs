@@ -1,12 +1,11 @@
 //! Which primary is replaced because it does not serve its clients, and which is not.
 
-use super::confirm::{Office, names};
+use super::confirm::Office;
 use super::*;
-use regent_core::agent::{Answer, Effect, Filed, Observation, PROBE_TIMEOUT, Probe, Waits};
+use regent_core::agent::{Answer, Filed, Observation, PROBE_TIMEOUT, Probe, Waits};
 use regent_core::fitness::in_words;
 use regent_core::ids::Lsn;
 use regent_core::log::replication::Mode;
-use regent_core::message::ToWitness;
 use std::time::Duration;
 
 #[test]
@@ -88,8 +87,7 @@ fn a_commit_that_may_wait_for_unseen_standbys_is_not_dead() {
     for (mode, dead) in [(Mode::Sync { count: 1 }, false), (bounded, true), (Mode::Async, true)] {
         let mut office = Office::new();
         office.learn(|known| (known.terms.mode, known.succession) = (mode, names(&["b"])));
-        let revision = office.known.revision;
-        office.look(&[("b", 100)], [revision; 2]);
+        office.look(&[("b", 100)]);
         office.pass(2 * PROBE_TIMEOUT, |now| {
             let locked_out = Answer::LockedOut("no pg_hba.conf entry".to_owned());
             let answered = agent::Event::Answered { began: now, answer: locked_out };
@@ -108,10 +106,10 @@ fn a_commit_waits_only_for_the_standbys_that_still_confirm() {
         let mut office = Office::new();
         for standby in ["b", "c"] {
             for _ in 0..10 {
-                office.look(&[(standby, 100)], [office.known.revision; 2]);
+                office.look(&[(standby, 100)]);
             }
             office.take_offer();
-            office.look(&[(standby, 100)], [office.known.revision; 2]);
+            office.look(&[(standby, 100)]);
         }
         let waits = office.waits();
         assert_eq!(waits.places, [None, Some(instance("c"))]);
@@ -136,8 +134,7 @@ fn a_commit_waits_only_for_the_standbys_that_still_confirm() {
 fn steps_down_at(events: impl Fn(u64, Time) -> Vec<agent::Event>) -> Option<u64> {
     let mut office = Office::new();
     office.learn(|known| (known.terms.mode, known.succession) = (Mode::Async, names(&["b"])));
-    let revision = office.known.revision;
-    office.look(&[("b", 100)], [revision; 2]);
+    office.look(&[("b", 100)]);
     (0..30_000).step_by(50).find(|ms| {
         office.pass(Duration::from_millis(50), |now| events(*ms, now));
         office.agent.durable().release.is_some()
@@ -227,17 +224,9 @@ fn play(looks: &Looks) -> (Option<Reason>, Vec<String>) {
         }
         events.into_iter().find_map(|event| {
             let effects = agent.step(event, now);
-            troubles.extend(reported_troubles(&effects));
+            troubles.extend(reports(&effects).map(|report| in_words(&report.troubles)));
             released(&effects)
         })
     });
     (gave_up, troubles)
-}
-
-fn reported_troubles(effects: &[Effect]) -> Vec<String> {
-    let reports = effects.iter().filter_map(|effect| match effect {
-        Effect::Send(_, ToWitness::Report(report)) => Some(in_words(&report.troubles)),
-        _ => None,
-    });
-    reports.collect()
 }

@@ -1,11 +1,9 @@
 //! How an instance leaves its group, and what keeps it there.
 
-use super::confirm::{Office, names, set_mode};
-use super::restart::starts;
+use super::confirm::{Office, set_mode};
 use super::*;
 use regent_core::log::replication::{Mode, Offer};
-use regent_core::planned::switchover::{WAIT, Wish, check};
-use std::collections::BTreeSet;
+use regent_core::planned::switchover::check;
 use std::time::Duration;
 
 const NOW: Time = Time(60_000_000_000);
@@ -16,13 +14,6 @@ fn mark(name: &str, removed: bool) -> Command {
 
 fn drop_at(name: &str, revision: Revision) -> Command {
     Command::DropInstance { group: group(), instance: instance(name), revision }
-}
-
-fn set_succession(state: &mut State, succession: &[&str]) {
-    let Group { epoch, revision, .. } = state.groups[&group()];
-    let succession = names(succession);
-    let set = Command::SetSuccession { group: group(), epoch, revision, succession, offer: None };
-    state.apply(&set).expect("as it should be");
 }
 
 /// All instances report. a is the primary.
@@ -52,7 +43,7 @@ fn a_removed_instance_stays_away_until_its_name_is_allowed_again() {
     assert_eq!(state.apply(&mark("c", true)), Ok(Applied::Unchanged), "asked again");
     let revision = state.groups[&group()].revision;
     assert!(matches!(state.apply(&drop_at("c", revision)), Err(Rejected::Stale { .. })), "it may take over");
-    set_succession(&mut state, &["b"]);
+    set_succession(&mut state, &["b"], None).expect("as it should be");
     assert!(matches!(state.apply(&drop_at("c", revision)), Err(Rejected::Stale { .. })), "an old plan");
     state.apply(&drop_at("c", revision.next())).expect("nothing depends on it");
 
@@ -67,8 +58,7 @@ fn an_instance_that_takes_over_while_it_is_being_removed_stays() {
     let mut state = begun();
     state.apply(&mark("b", true)).expect("b is a standby");
     let now = state.groups[&group()].clone();
-    let votes = vec![vote(&now, 1, 2, "b", 2), vote(&now, 2, 2, "b", 2)];
-    state.apply(&record(votes, None)).expect("it was still in the succession");
+    state.apply(&record(majority(&now, 2, "b", 2), None)).expect("it was still in the succession");
     assert!(state.groups[&group()].removed.is_empty());
 }
 
@@ -79,11 +69,11 @@ fn an_instance_that_leaves_stays_an_heir_for_a_while_but_no_switchover_goes_to_i
     state.apply(&mark("b", true)).expect("b is a standby");
     let leaves = "it is being removed";
     for (succession, why) in [(&["b", "c"][..], None), (&["c"], Some(leaves))] {
-        set_succession(&mut state, succession);
+        set_succession(&mut state, succession, None).expect("as it should be");
         let (known, seen, b) = (&state.groups[&group()], heard(&state), instance("b"));
         let view = seen.group(&group());
         assert_eq!(why_not(known, view, &b, NOW).as_deref(), why);
-        let wish = Wish { to: Some(&b), wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
+        let wish = wish_for(Some(&b));
         let refused = check(known, view, wish, |_| None, NOW).expect_err(leaves).to_string();
         assert_eq!(refused, format!("b cannot take over now: {leaves}"));
     }
@@ -97,7 +87,7 @@ fn an_instance_that_is_allowed_again_joins_when_its_agent_asks() {
     let mut view = heard(&state);
     view.hello(&group(), instance("c"), at.clone(), None, NOW);
     state.apply(&mark("c", true)).expect("c is a standby");
-    set_succession(&mut state, &["b"]);
+    set_succession(&mut state, &["b"], None).expect("as it should be");
     let revision = state.groups[&group()].revision;
     state.apply(&drop_at("c", revision)).expect("nothing depends on it");
     view.forget_refused(&state.groups[&group()]);
@@ -129,7 +119,7 @@ fn an_instance_is_dropped_when_no_majority_can_name_it() {
     };
     let clear = [(1, 1, 0, false), (2, 1, 0, false)];
     assert!(!dropped(&state, &clear), "it is in the succession");
-    set_succession(&mut state, &["c"]);
+    set_succession(&mut state, &["c"], None).expect("as it should be");
     assert!(dropped(&state, &clear));
     for (other, why) in [
         ((2, 1, 1, false), "an older log"),
@@ -148,19 +138,16 @@ fn commits_let_go_of_a_removed_or_stopped_standby_when_another_one_confirms() {
         [|known| known.removed.insert(instance("b")), |known| known.stopped.insert(instance("b"))];
     for mark in marks {
         let mut office = Office::new();
-        let before = office.known.revision;
-        office.look(&[("b", 100), ("c", 100)], [before; 2]);
+        office.look(&[("b", 100), ("c", 100)]);
         assert_eq!(members(office.offer()), names(&["b"]));
         office.take_offer();
         office.learn(|known| assert!(mark(known)));
-        let now = office.known.revision;
-        office.look(&[("b", 100)], [now; 2]);
+        office.look(&[("b", 100)]);
         assert_eq!(members(office.offer()), names(&["b"]), "no other standby has every commit");
-        office.look(&[("b", 100), ("c", 100)], [now; 2]);
+        office.look(&[("b", 100), ("c", 100)]);
         assert_eq!(members(office.offer()), names(&["c"]));
         office.take_offer();
-        let now = office.known.revision;
-        office.look(&[("b", 100), ("c", 100)], [now; 2]);
+        office.look(&[("b", 100), ("c", 100)]);
         assert_eq!(office.confirm, [0b10, 0], "only c, at the second place");
     }
 }
@@ -168,37 +155,27 @@ fn commits_let_go_of_a_removed_or_stopped_standby_when_another_one_confirms() {
 #[test]
 fn an_agent_leaves_postgres_alone_when_a_majority_says_that_it_was_removed() {
     let known = begun().groups[&group()].clone();
-    let me =
-        Identity { group: group(), instance: instance("b"), at: known.instances[&instance("b")].clone() };
-    let (mut agent, _) = Agent::new(me, None, Time::ZERO);
-    let knows = || agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known.clone())));
-    agent.step(knows(), Time::ZERO);
+    let mut agent = agent_in("b", &known);
     let noted = |effects: Vec<agent::Effect>| effects.contains(&agent::Effect::Note(agent::Note::Dismissed));
     assert!(!noted(agent.step(agent::Event::Dismissed(NodeId(2)), Time::ZERO)), "one of three");
     assert!(noted(agent.step(agent::Event::Dismissed(NodeId(3)), Time::ZERO)));
 
-    let starts =
-        |effects: Vec<agent::Effect>| effects.iter().any(|effect| matches!(effect, agent::Effect::Start(_)));
     let stopped = Observation { role: Role::Stopped, ..Observation::default() };
     let later = Time::ZERO + Duration::from_secs(60);
-    assert!(!starts(agent.step(agent::Event::Observed(stopped), later)), "it is left alone");
-    assert!(starts(agent.step(knows(), later)), "its name was allowed again");
+    assert_eq!(starts(&agent.step(agent::Event::Observed(stopped), later)), None, "it is left alone");
+    assert!(starts(&agent.step(knows(&known), later)).is_some(), "its name was allowed again");
 }
 
 /// Its name may be allowed again for another server, and commits would count on that one.
 #[test]
 fn a_removed_standby_receives_nothing_more_until_a_witness_accepts_it() {
     let known = begun().groups[&group()].clone();
-    let me =
-        Identity { group: group(), instance: instance("b"), at: known.instances[&instance("b")].clone() };
-    let knows = || agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known.clone())));
     let follows = |following: Option<&agent::Upstream>| {
         let following = following.cloned();
         agent::Event::Observed(Observation { role: Role::Standby, following, ..Observation::default() })
     };
-    let a = agent::Upstream { instance: instance("a"), address: "a:5432".to_owned() };
-    let (mut agent, _) = Agent::new(me.clone(), None, Time::ZERO);
-    agent.step(knows(), Time::ZERO);
+    let a = upstream("a");
+    let mut agent = agent_in("b", &known);
     assert_eq!(starts(&agent.step(follows(Some(&a)), Time::ZERO)), None);
     assert_eq!(starts(&agent.step(agent::Event::Dismissed(NodeId(2)), Time::ZERO)), None, "one of three");
     let detach = starts(&agent.step(agent::Event::Dismissed(NodeId(3)), Time::ZERO));
@@ -206,10 +183,10 @@ fn a_removed_standby_receives_nothing_more_until_a_witness_accepts_it() {
     agent.step(follows(None), Time::ZERO);
     assert_eq!(starts(&agent.step(agent::Event::Done(Task::Detach, Ok(())), Time::ZERO)), None);
     assert_eq!(starts(&agent.step(follows(None), Time::ZERO)), None, "it is told once");
-    assert_eq!(starts(&agent.step(knows(), Time::ZERO)), Some(Task::Follow(a)));
+    assert_eq!(starts(&agent.step(knows(&known), Time::ZERO)), Some(Task::Follow(a)));
 
     // The agent did not run when the instance was removed, and PostgreSQL did.
-    let (mut later, _) = Agent::new(me, None, Time::ZERO);
+    let mut later = new_agent("b", &known);
     assert_eq!(starts(&later.step(follows(None), Time::ZERO)), None, "it has heard nothing yet");
     assert_eq!(starts(&later.step(agent::Event::Dismissed(NodeId(2)), Time::ZERO)), Some(Task::Detach));
 }

@@ -1,43 +1,23 @@
 //! A restart of one instance: it keeps its role, and only clients with waiting commits notice it.
 
 use super::*;
-use regent_core::agent::Upstream;
 use regent_core::fitness::Trouble;
 use regent_core::ids::Lsn;
-use regent_core::message::{HandOver, PlannedChange, Progress, Step};
-use regent_core::planned::restart::{How, check};
-use regent_core::planned::switchover::{Refused, WAIT, Wish};
+use regent_core::message::{PlannedChange, Progress, Step};
+use regent_core::planned::restart::How;
+use regent_core::planned::switchover::Refused;
 use regent_core::postgres::subscriber::SlowSubscribers;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 const MS: u64 = 1_000_000;
 
-fn ask(of: &str, epoch: u64, ticket: u64) -> agent::Event {
-    let wish = HandOver {
-        epoch: Epoch(epoch),
-        change: PlannedChange::Restart { instance: instance(of) },
-        ticket,
-        wait: WAIT,
-        is_forced: false,
-    };
-    agent::Event::Heard(NodeId(1), ToAgent::HandOver { group: group(), wish })
-}
-
-pub fn starts(effects: &[agent::Effect]) -> Option<Task> {
-    effects.iter().find_map(|effect| match effect {
-        agent::Effect::Start(task) => Some(task.clone()),
-        _ => None,
-    })
+fn ask(of: &str, ticket: u64) -> agent::Event {
+    asks_for(hand_over(PlannedChange::Restart { instance: instance(of) }, ticket))
 }
 
 /// The stop of a. It waits only for b, the heir.
 fn stop() -> Task {
     Task::StopFor { without: [instance("c")].into(), subscribers: SlowSubscribers::Deferred }
-}
-
-fn done(task: Task, result: Result<(), &str>) -> agent::Event {
-    agent::Event::Done(task, result.map_err(str::to_owned))
 }
 
 fn stopped() -> agent::Event {
@@ -52,7 +32,7 @@ fn streamed() -> Observation {
 /// The agent of a primary that has stopped its PostgreSQL for a restart.
 fn stopping() -> Agent {
     let (mut agent, _) = in_office(streamed());
-    let effects = agent.step(ask("a", 1, 7), Time::ZERO);
+    let effects = agent.step(ask("a", 7), Time::ZERO);
     let task = starts(&effects).expect("a checkpoint");
     assert!(
         matches!(task, Task::Checkpoint { .. }) && !effects.contains(&agent::Effect::Close),
@@ -78,7 +58,7 @@ fn a_primary_is_restarted_under_its_lease() {
     assert!(effects.contains(&agent::Effect::Note(agent::Note::Restarted(Epoch(1)))), "{effects:?}");
     agent.step(done(Task::StartPrimary, Ok(())), Time(100 * MS));
     // The leader has not heard of it, and repeats its request.
-    assert_eq!(starts(&agent.step(ask("a", 1, 7), Time(100 * MS))), None);
+    assert_eq!(starts(&agent.step(ask("a", 7), Time(100 * MS))), None);
 }
 
 /// A look that began before the stop had ended says nothing about the PostgreSQL that is started.
@@ -103,7 +83,7 @@ fn a_primary_whose_heir_falls_back_is_not_restarted() {
         let (mut agent, _) = in_office(primary());
         let far = Position { received: Lsn(2 + (16 << 20)), ..Position::default() };
         agent.step(agent::Event::Observed(Observation { position: far, standbys, ..primary() }), Time::ZERO);
-        let task = starts(&agent.step(ask("a", 1, 7), Time::ZERO)).expect("a checkpoint");
+        let task = starts(&agent.step(ask("a", 7), Time::ZERO)).expect("a checkpoint");
         let mut effects = agent.step(done(task, Ok(())), Time::ZERO);
         for ms in [4_999, 5_000] {
             assert!(!effects.contains(&agent::Effect::Close), "{effects:?}");
@@ -132,8 +112,8 @@ fn a_primary_whose_restart_hangs_steps_down_sooner_if_an_heir_has_everything() {
         let mut agent = stopping();
         let mut known = begun().groups[&group()].clone();
         known.revision = Revision(known.revision.0 + 1);
-        known.succession = succession.iter().map(|name| instance(name)).collect();
-        agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known))), Time::ZERO);
+        known.succession = names(succession);
+        agent.step(knows(&known), Time::ZERO);
         if let Some((name, flushed)) = says {
             agent.step(agent::Event::Reached { instance: instance(name), flushed }, Time::ZERO);
         }
@@ -174,19 +154,15 @@ fn a_primary_that_does_not_start_gives_its_office_up() {
 /// caller hears why at once.
 #[test]
 fn a_standby_is_restarted_as_one() {
-    let known = begun().groups[&group()].clone();
-    let at = known.instances[&instance("b")].clone();
-    let me = Identity { group: group(), instance: instance("b"), at };
-    let (mut agent, _) = Agent::new(me, None, Time::ZERO);
-    agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known))), Time::ZERO);
-    let following = Some(Upstream { instance: instance("a"), address: "a:5432".to_owned() });
+    let mut agent = agent_in("b", &begun().groups[&group()]);
+    let following = Some(upstream("a"));
     let seen = |role, streaming| {
         let following = following.clone().filter(|_| role == Role::Standby);
         agent::Event::Observed(Observation { role, streaming, following, was_primary: false, ..primary() })
     };
     agent.step(seen(Role::Standby, true), Time::ZERO);
-    assert_eq!(starts(&agent.step(ask("a", 1, 6), Time::ZERO)), None, "another was meant");
-    let task = starts(&agent.step(ask("b", 1, 7), Time::ZERO));
+    assert_eq!(starts(&agent.step(ask("a", 6), Time::ZERO)), None, "another was meant");
+    let task = starts(&agent.step(ask("b", 7), Time::ZERO));
     assert_eq!(task, Some(Task::stop_of_standby()));
     agent.step(agent::Event::Exited, Time::ZERO);
     agent.step(seen(Role::Stopped, false), Time::ZERO);
@@ -211,23 +187,15 @@ fn a_primary_that_would_keep_commits_waiting_for_too_long_is_moved_first() {
     let started = |ms: u64, trouble: &str| {
         let mut view = View::default();
         for name in ["a", "b", "c"] {
-            let leader = name == "a";
-            let mut report = report(name, 1);
-            report.role = if leader { Role::Primary } else { Role::Standby };
-            report.claims = leader.then_some(Epoch(1));
-            report.leased = leader;
-            report.position.timeline = 1;
+            let mut report = report_of(name);
             report.started_in = Some(Duration::from_millis(ms));
-            report.troubles = Trouble::from_text(if leader { "" } else { trouble });
+            report.troubles = Trouble::from_text(if name == "a" { "" } else { trouble });
             report.pending_restart = vec!["shared_buffers".to_owned()];
             view.report(&report, now);
         }
         view
     };
-    let plan = |state: &State, view: &View, of: &str| {
-        let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
-        check(&state.groups[&group()], view.group(&group()), &instance(of), wish, |_| None, now)
-    };
+    let plan = |state: &State, view: &View, of: &str| plan_restart(state, view, of, now);
     let how = |view: &View, of: &str| plan(&state, view, of).expect("as it should be").how;
     assert_eq!(how(&started(100, ""), "b"), How::AsStandby);
     assert_eq!(how(&started(630, ""), "a"), How::InPlace);
@@ -265,13 +233,7 @@ fn a_primary_that_would_keep_commits_waiting_for_too_long_is_moved_first() {
 fn an_agent_that_restarts_is_not_asked_to_restart_its_postgres_again() {
     let state = begun();
     let now = Time(60_000 * MS);
-    let wish = HandOver {
-        epoch: Epoch(1),
-        change: PlannedChange::Restart { instance: instance("b") },
-        ticket: 7,
-        wait: WAIT,
-        is_forced: false,
-    };
+    let wish = hand_over(PlannedChange::Restart { instance: instance("b") }, 7);
     let mut view = View::default();
     view.ask_hand_over(&group(), wish.clone(), now);
     let asked = |view: &View| {
@@ -285,8 +247,7 @@ fn an_agent_that_restarts_is_not_asked_to_restart_its_postgres_again() {
         view.report(&Report { hand_over: step.map(progress), ..report("b", 1) }, now);
         assert!(!asked(&view), "{step:?}");
     }
-    let plan = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
-    let another = check(&state.groups[&group()], view.group(&group()), &instance("b"), plan, |_| None, now);
+    let another = plan_restart(&state, &view, "b", now);
     assert!(another.is_ok(), "{another:?}");
 }
 

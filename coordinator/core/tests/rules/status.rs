@@ -24,17 +24,6 @@ fn problems(state: &State, view: &View) -> Vec<Problem> {
     group_problems(sight, &state.groups[&group()])
 }
 
-fn report_of(name: &str) -> Report {
-    let is_primary = name == "a";
-    Report {
-        role: if is_primary { Role::Primary } else { Role::Standby },
-        claims: is_primary.then_some(Epoch(1)),
-        leased: is_primary,
-        position: Position { timeline: 1, ..Position::default() },
-        ..report(name, 1)
-    }
-}
-
 fn view(reports: &[Report]) -> View {
     let mut view = View::default();
     reports.iter().for_each(|report| view.report(report, NOW));

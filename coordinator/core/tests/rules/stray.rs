@@ -1,7 +1,7 @@
 //! A standby that went too far on the old timeline to follow a new primary.
 
 use super::*;
-use regent_core::agent::{Supply, Upstream};
+use regent_core::agent::Supply;
 use regent_core::ids::{Lsn, Position};
 use std::time::Duration;
 
@@ -15,11 +15,9 @@ struct Stray {
 impl Stray {
     fn new() -> Stray {
         let known = begun().groups[&group()].clone();
-        let me =
-            Identity { group: group(), instance: instance("b"), at: known.instances[&instance("b")].clone() };
-        let (mut agent, _) = Agent::new(me, None, Time::ZERO);
+        let mut agent = new_agent("b", &known);
         agent.step(agent::Event::Linked(NodeId(1)), Time::ZERO);
-        agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known))), Time::ZERO);
+        agent.step(knows(&known), Time::ZERO);
         Stray { agent, now: Time::ZERO, begun: None }
     }
 
@@ -28,7 +26,7 @@ impl Stray {
     }
 
     fn sees_it(&mut self, role: Role, streaming: bool) {
-        let following = Some(Upstream { instance: instance("a"), address: "a:5432".to_owned() });
+        let following = Some(upstream("a"));
         let asks = role == Role::Standby;
         self.observes(Observation { role, following, streaming, asks, ..Observation::default() });
     }
@@ -132,14 +130,8 @@ fn the_answer_of_the_primary_decides_how_long_a_standby_waits_for_wal() {
             stray.sees_it(Role::Standby, has_followed);
             stray.now = stray.now + Duration::from_secs(if has_followed { 2 } else { 0 });
         }
-        let following = Some(Upstream { instance: instance("a"), address: "a:5432".to_owned() });
-        stray.observes(Observation {
-            role: Role::Standby,
-            following,
-            asks: true,
-            supply,
-            ..Observation::default()
-        });
+        let following = Some(upstream("a"));
+        stray.observes(Observation { following, asks: true, supply, ..standby() });
         let since = stray.now;
         assert_eq!(stray.begins(), Task::StopCleanly);
         assert_eq!(stray.now.since(since).as_secs(), patience, "{has_followed}, {supply:?}");
@@ -179,16 +171,10 @@ fn one_that_cannot_be_rewound_is_copied_in_the_end() {
 fn one_that_replays_what_it_has_is_left_alone() {
     let mut stray = Stray::new();
     let mut looks = |asks, replayed| {
-        let following = Some(Upstream { instance: instance("a"), address: "a:5432".to_owned() });
+        let following = Some(upstream("a"));
         let position = Position { replayed: Lsn(replayed), ..Position::default() };
         stray.now = stray.now + Duration::from_secs(1);
-        stray.observes(Observation {
-            role: Role::Standby,
-            following,
-            asks,
-            position,
-            ..Observation::default()
-        });
+        stray.observes(Observation { following, asks, position, ..standby() });
         stray.begun.clone()
     };
     for second in 0..3_600 {

@@ -1,7 +1,7 @@
 //! What planned changes do about subscribers and about a failing archive, with and without force.
 
 use super::fitness::{NOW, said, usual, view};
-use super::switchover::{MIB, called_off, closes, done, reached, seen, starts};
+use super::switchover::{MIB, called_off, closes, reached, running};
 use super::*;
 use regent_core::ids::Lsn;
 use regent_core::message::{HandOver, PlannedChange};
@@ -10,7 +10,6 @@ use regent_core::planned::switchover::{WAIT, Wish, check};
 use regent_core::postgres::archive::Archive;
 use regent_core::postgres::setup::{Capacity, Setup};
 use regent_core::postgres::subscriber::{SlowSubscribers, Subscriber};
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 const END: u64 = 100 * MIB;
@@ -21,9 +20,8 @@ fn subscriber(unsent: u64, confirmed: u64) -> Subscriber {
 }
 
 fn look(subscriber: &Subscriber, archive: Option<Archive>) -> agent::Event {
-    let agent::Event::Observed(observed) = seen(END, Some(END)) else { unreachable!("it is an observation") };
     let setup = Setup { subscribers: vec![subscriber.clone()], ..Setup::default() };
-    agent::Event::Observed(Observation { setup: Some(Box::new(setup)), archive, ..observed })
+    agent::Event::Observed(Observation { setup: Some(Box::new(setup)), archive, ..running(END, Some(END)) })
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -42,8 +40,7 @@ fn prepared(change: Change, look: &agent::Event) -> (Agent, Vec<agent::Effect>) 
         Change::Restart => PlannedChange::Restart { instance: instance("a") },
         _ => PlannedChange::Switchover { to: instance("b") },
     };
-    let wish = HandOver { epoch: Epoch(1), change: planned, ticket: 7, wait: WAIT, is_forced };
-    let request = agent::Event::Heard(NodeId(1), ToAgent::HandOver { group: group(), wish });
+    let request = asks_for(HandOver { is_forced, ..hand_over(planned, 7) });
     let checkpoint = starts(&agent.step(request, Time::ZERO)).expect("a checkpoint begins");
     if change == Change::Shutdown {
         agent.step(agent::Event::Leaving(agent::Leaving::Shutdown), Time::ZERO);
@@ -133,7 +130,7 @@ fn the_plan_says_what_force_costs() {
             ],
         ),
     ] {
-        let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced };
+        let wish = Wish { is_forced, ..wish_for(None) };
         let plan =
             check(&state.groups[&group()], seen.group(&group()), wish, |_| None, NOW).expect("b is fit");
         assert_eq!((plan.wish.is_forced, plan.archive.is_some()), (is_forced, !is_forced));
@@ -157,16 +154,7 @@ fn a_slow_restart_stays_in_place_for_slots_and_for_a_capacity_that_falls() {
     ] {
         let mut seen = view(&state, [primary, usual(), usual()]);
         seen.report(&Report { started_in: Some(Duration::from_secs(1)), ..said("a", None) }, NOW);
-        let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
-        let known = &state.groups[&group()];
-        let plan = regent_core::planned::restart::check(
-            known,
-            seen.group(&group()),
-            &instance("a"),
-            wish,
-            |_| None,
-            NOW,
-        );
+        let plan = plan_restart(&state, &seen, "a", NOW);
         assert_eq!(plan.map(|plan| plan.how), Ok(expected));
     }
 }

@@ -5,36 +5,28 @@ use super::*;
 use regent_core::fitness::Trouble;
 use regent_core::ids::Lsn;
 use regent_core::leader::plan::HAND_OVER_PATIENCE;
-use regent_core::message::{HandOver, PlannedChange, Progress, Step};
-use regent_core::planned::switchover::{Refused, WAIT, Wish, check};
+use regent_core::message::{PlannedChange, Progress, Step};
+use regent_core::planned::switchover::{Refused, WAIT, check};
 use regent_core::postgres::archive::{self, Archive};
 use regent_core::postgres::subscriber::SlowSubscribers;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub const MIB: u64 = 1 << 20;
 const MS: u64 = 1_000_000;
 
-fn wish(ticket: u64) -> ToAgent {
-    let wish = HandOver {
-        epoch: Epoch(1),
-        change: PlannedChange::Switchover { to: instance("b") },
-        ticket,
-        wait: WAIT,
-        is_forced: false,
-    };
-    ToAgent::HandOver { group: group(), wish }
+fn request(ticket: u64) -> agent::Event {
+    asks_for(hand_over(PlannedChange::Switchover { to: instance("b") }, ticket))
 }
 
 /// The primary with the end of its WAL, and how far b has flushed, if it streams.
-pub fn seen(end: u64, b: Option<u64>) -> agent::Event {
+pub fn running(end: u64, b: Option<u64>) -> Observation {
     let position = Position { received: Lsn(end), flushed: Lsn(end), replayed: Lsn(end), timeline: 1 };
     let standbys = b.map(|at| (instance("b"), Lsn(at))).into_iter().collect();
-    agent::Event::Observed(Observation { position, standbys, ..primary() })
+    Observation { position, standbys, ..primary() }
 }
 
-pub fn done(task: Task, result: Result<(), &str>) -> agent::Event {
-    agent::Event::Done(task, result.map_err(str::to_owned))
+fn seen(end: u64, b: Option<u64>) -> agent::Event {
+    agent::Event::Observed(running(end, b))
 }
 
 /// The answer of b itself on how far it has flushed.
@@ -49,15 +41,7 @@ fn stop() -> Task {
 
 /// PostgreSQL after a clean stop, with the end of its WAL.
 fn at_rest(end: u64) -> agent::Event {
-    let position = Position { received: Lsn(end), flushed: Lsn(end), replayed: Lsn(end), timeline: 1 };
-    agent::Event::Observed(Observation { role: Role::Stopped, position, ..primary() })
-}
-
-pub fn starts(effects: &[agent::Effect]) -> Option<Task> {
-    effects.iter().find_map(|effect| match effect {
-        agent::Effect::Start(task) => Some(task.clone()),
-        _ => None,
-    })
+    agent::Event::Observed(Observation { role: Role::Stopped, ..running(end, None) })
 }
 
 pub fn closes(effects: &[agent::Effect]) -> bool {
@@ -74,7 +58,7 @@ pub fn called_off(effects: &[agent::Effect]) -> Option<&str> {
 /// The agent of a primary that was asked for a switchover, and makes its checkpoint.
 fn asked() -> (Agent, Task) {
     let (mut agent, _) = in_office(primary());
-    let effects = agent.step(agent::Event::Heard(NodeId(1), wish(7)), Time::ZERO);
+    let effects = agent.step(request(7), Time::ZERO);
     let task = starts(&effects).expect("a checkpoint begins");
     assert_eq!((&task, closes(&effects)), (&Task::Checkpoint { within: WAIT }, false));
     (agent, task)
@@ -163,8 +147,7 @@ fn a_switchover_that_is_called_off_in_a_pause_leaves_a_primary_that_runs() {
     promised_for_long(&mut agent, Time::ZERO);
     let mut state = begun();
     state.apply(&Command::Pause { group: group(), lasts: None, at_unix_ms: 0 }).expect("a group that runs");
-    let paused = ToAgent::Known(Box::new(state.groups[&group()].clone()));
-    agent.step(agent::Event::Heard(NodeId(1), paused), Time::ZERO);
+    agent.step(knows(&state.groups[&group()]), Time::ZERO);
     let effects = agent.step(agent::Event::Wake, Time(300 * MS));
     assert!(called_off(&effects).is_some(), "{effects:?}");
     assert_eq!(starts(&effects), Some(Task::StartPrimary));
@@ -204,12 +187,8 @@ fn no_commit_waits_for_an_archive_that_is_slow_or_fails() {
         (Archive { waiting: 3, fails: false, takes: second }, false),
         (Archive { waiting: 1, fails: true, takes: None }, false),
     ] {
-        let look = || match seen(MIB, Some(MIB)) {
-            agent::Event::Observed(seen) => {
-                agent::Event::Observed(Observation { archive: Some(archive), ..seen })
-            }
-            _ => unreachable!("`seen` is an observation"),
-        };
+        let look =
+            || agent::Event::Observed(Observation { archive: Some(archive), ..running(MIB, Some(MIB)) });
         let (mut agent, task) = asked();
         agent.step(look(), Time::ZERO);
         agent.step(done(task, Ok(())), Time::ZERO);
@@ -248,15 +227,11 @@ fn a_primary_hands_over_at_its_last_wal_and_starts_again_when_it_has_ended() {
 fn a_step_that_cannot_begin_is_called_off() {
     let (mut agent, _) = in_office(primary());
     let set = Some(agent::Waits { places: vec![Some(instance("c"))], any: None });
-    let other = |at| match seen(MIB, Some(MIB)) {
-        agent::Event::Observed(seen) => {
-            agent::Event::Observed(Observation { waits: set.clone(), at, ..seen })
-        }
-        _ => unreachable!("`seen` is an observation"),
-    };
+    let other =
+        |at| agent::Event::Observed(Observation { waits: set.clone(), at, ..running(MIB, Some(MIB)) });
     let synchronise = starts(&agent.step(other(Time::ZERO), Time::ZERO)).expect("it is set back");
     assert!(matches!(synchronise, Task::Synchronise(_)), "{synchronise:?}");
-    agent.step(agent::Event::Heard(NodeId(1), wish(7)), Time::ZERO);
+    agent.step(request(7), Time::ZERO);
     let effects = agent.step(done(synchronise, Err("permission denied")), Time::ZERO);
     assert_eq!((starts(&effects), called_off(&effects)), (None, None), "it may succeed yet: {effects:?}");
     let effects = agent.step(other(Time(5_000 * MS)), Time(5_000 * MS));
@@ -282,7 +257,7 @@ fn a_step_that_cannot_begin_is_called_off() {
 fn an_old_primary_that_stops_to_hand_over_is_not_overdue() {
     let (mut agent, _) = in_office(primary());
     let later = Time(1_000_000 * MS);
-    let task = starts(&agent.step(agent::Event::Heard(NodeId(1), wish(7)), later)).expect("a checkpoint");
+    let task = starts(&agent.step(request(7), later)).expect("a checkpoint");
     agent.step(seen(MIB, Some(MIB)), later);
     agent.step(reached(MIB), later);
     assert_eq!(starts(&agent.step(done(task, Ok(())), later)), Some(stop()));
@@ -303,9 +278,9 @@ fn commits_wait_for_the_successor_only_for_a_moment() {
     assert!(called_off(&effects).is_some_and(|why| why.contains("lacks 10485760 bytes")), "{effects:?}");
     assert!(opens(&promised_for_long(&mut agent, late)), "{effects:?}");
     // The leader has not heard of it, and repeats its request. A new request is another matter.
-    let again = agent.step(agent::Event::Heard(NodeId(1), wish(7)), late);
+    let again = agent.step(request(7), late);
     assert_eq!(starts(&again), None);
-    let anew = agent.step(agent::Event::Heard(NodeId(1), wish(8)), late);
+    let anew = agent.step(request(8), late);
     assert!(matches!(starts(&anew), Some(Task::Checkpoint { .. })), "{anew:?}");
 }
 
@@ -345,8 +320,7 @@ fn fencing_does_not_wait_for_the_checkpoint() {
     state
         .apply(&record(vec![vote(&of, 2, 2, "b", 2), vote(&of, 3, 2, "b", 2)], None))
         .expect("as it should be");
-    let overtaken = ToAgent::Known(Box::new(state.groups[&group()].clone()));
-    let effects = agent.step(agent::Event::Heard(NodeId(1), overtaken), Time::ZERO);
+    let effects = agent.step(knows(&state.groups[&group()]), Time::ZERO);
     assert_eq!((starts(&effects), closes(&effects)), (Some(Task::StopImmediately), true));
     let effects = agent.step(done(task, Err("the server was stopped")), Time::ZERO);
     assert_eq!(starts(&effects), None, "the stop is still under way: {effects:?}");
@@ -366,25 +340,13 @@ fn an_instance_that_cannot_take_over_is_refused_with_the_reason() {
     let of = &state.groups[&group()];
     let now = Time(60_000 * MS);
     let mut view = View::default();
-    let claims = |name: &str| {
-        let position = Position { timeline: 1, ..Position::default() };
-        let role = if name == "a" { Role::Primary } else { Role::Standby };
-        let claims = (name == "a").then_some(Epoch(1));
-        Report { role, claims, leased: claims.is_some(), position, ..report(name, 1) }
-    };
     let ask = |view: &View, to: Option<&str>| {
         let to = to.map(instance);
-        check(
-            of,
-            view.group(&group()),
-            Wish { to: to.as_ref(), wait: WAIT, drained: &BTreeSet::new(), is_forced: false },
-            |_| None,
-            now,
-        )
+        check(of, view.group(&group()), wish_for(to.as_ref()), |_| None, now)
     };
     assert!(matches!(ask(&view, None), Err(Refused::NoPrimary(_))));
     for name in ["a", "b", "c"] {
-        view.report(&claims(name), now);
+        view.report(&report_of(name), now);
     }
     for (to, expected) in [(None, "b"), (Some("b"), "b"), (Some("c"), "c")] {
         assert_eq!(ask(&view, to).expect("as it should be").wish.change.target().clone(), instance(expected));
@@ -394,7 +356,7 @@ fn an_instance_that_cannot_take_over_is_refused_with_the_reason() {
     assert_eq!(unknown, "no instance or region nowhere in group g: known are a in a, b in b, c in c");
 
     let position = Position { timeline: 1, flushed: Lsn(20 * MIB), ..Position::default() };
-    view.report(&Report { position, ..claims("b") }, now);
+    view.report(&Report { position, ..report_of("b") }, now);
     let lagging = ask(&view, Some("b")).expect_err("it would have to replay").to_string();
     assert_eq!(
         lagging,
@@ -408,10 +370,10 @@ fn an_instance_that_cannot_take_over_is_refused_with_the_reason() {
     // The reason is a clause of its own, whatever it is about.
     let ill = "pg_rewind failed: no space left".to_owned();
     for (bad, reason) in [
-        (Report { role: Role::Stopped, ..claims("b") }, "its PostgreSQL is stopped"),
-        (Report { gate_armed: false, ..claims("b") }, "its gate is not armed"),
-        (Report { streaming: false, ..claims("b") }, "it does not stream"),
-        (Report { troubles: Trouble::from_text(ill.clone()), ..claims("b") }, ill.as_str()),
+        (Report { role: Role::Stopped, ..report_of("b") }, "its PostgreSQL is stopped"),
+        (Report { gate_armed: false, ..report_of("b") }, "its gate is not armed"),
+        (Report { streaming: false, ..report_of("b") }, "it does not stream"),
+        (Report { troubles: Trouble::from_text(ill.clone()), ..report_of("b") }, ill.as_str()),
     ] {
         let mut view = view.clone();
         view.report(&bad, now);
@@ -426,9 +388,9 @@ fn an_instance_that_cannot_take_over_is_refused_with_the_reason() {
     assert_eq!(second, "a switchover of group g to c is already under way; see `regent status`");
     let progress =
         |step| Progress { ticket: first.ticket, to: first.change.target().clone(), step, why: String::new() };
-    view.report(&Report { hand_over: Some(progress(Step::Stopping)), ..claims("a") }, now);
+    view.report(&Report { hand_over: Some(progress(Step::Stopping)), ..report_of("a") }, now);
     assert!(matches!(ask(&view, Some("c")), Err(Refused::UnderWay { .. })));
-    view.report(&Report { hand_over: Some(progress(Step::CalledOff)), ..claims("a") }, now);
+    view.report(&Report { hand_over: Some(progress(Step::CalledOff)), ..report_of("a") }, now);
     assert!(ask(&view, Some("c")).is_ok(), "a change that was called off blocks no other");
 }
 
@@ -467,13 +429,7 @@ fn what_a_restarted_agent_does_not_know_is_called_off() {
 #[test]
 fn a_request_that_no_agent_takes_up_is_called_off() {
     let (mut view, asked) = (View::default(), Time(60_000 * MS));
-    let wish = HandOver {
-        epoch: Epoch(1),
-        change: PlannedChange::Switchover { to: instance("b") },
-        ticket: 7,
-        wait: WAIT,
-        is_forced: false,
-    };
+    let wish = hand_over(PlannedChange::Switchover { to: instance("b") }, 7);
     view.ask_hand_over(&group(), wish, asked);
     for (later, off) in [(HAND_OVER_PATIENCE - Duration::from_nanos(1), false), (HAND_OVER_PATIENCE, true)] {
         let why = view.group(&group()).called_off(&instance("a"), 7, asked + later);
@@ -505,7 +461,7 @@ fn the_archive_is_planned_with() {
 fn a_region_stands_for_its_first_standby() {
     let mut state = begun();
     let of = state.groups.get_mut(&group()).expect("as it should be");
-    let there = RegionName::new("west").expect("as it should be");
+    let there = region("west");
     for name in ["b", "c"] {
         of.instances.get_mut(&instance(name)).expect("as it should be").region = there.clone();
     }
@@ -517,15 +473,7 @@ fn a_region_stands_for_its_first_standby() {
         view.report(&report, now);
     }
     let (west, home) = (instance("west"), instance("a"));
-    let ask = |to| {
-        check(
-            of,
-            view.group(&group()),
-            Wish { to: Some(to), wait: WAIT, drained: &BTreeSet::new(), is_forced: false },
-            |_| None,
-            now,
-        )
-    };
+    let ask = |to| check(of, view.group(&group()), wish_for(Some(to)), |_| None, now);
     assert_eq!(ask(&west).expect("as it should be").wish.change.target().clone(), instance("c"));
     assert_eq!(ask(&home), Err(Refused::AlreadyPrimary(home.clone())));
 }

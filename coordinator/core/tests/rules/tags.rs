@@ -1,6 +1,7 @@
 //! Tags: which instances never take over, which ones come first, and how a standby counts that receives
 //! through another.
 
+use super::confirm::set_mode;
 use super::*;
 use regent_core::agent::Upstream;
 use regent_core::leader::succession::CALM;
@@ -65,11 +66,7 @@ fn a_standby_with_a_higher_priority_moves_ahead_when_it_has_been_fit_for_long_en
     }
     // Once it is ahead, a moment without a stream does not cost it its place.
     let (mut view, now) = reported(&state, CALM, |said| said);
-    let revision = state.groups[&group()].revision;
-    let succession = vec![instance("c"), instance("b")];
-    state
-        .apply(&Command::SetSuccession { group: group(), epoch: Epoch(1), revision, succession, offer: None })
-        .expect("as it should be");
+    set_succession(&mut state, &["c", "b"], None).expect("as it should be");
     view.report(&Report { streaming: false, ..report("c", 2) }, now);
     assert_eq!(order(&state, &view, now), ["c", "b"]);
 }
@@ -80,8 +77,7 @@ fn a_standby_with_a_higher_priority_moves_ahead_when_it_has_been_fit_for_long_en
 fn a_cascading_standby_has_turned_only_when_its_upstream_has() {
     let mut state = begun();
     let before = state.groups[&group()].clone();
-    let votes = vec![vote(&before, 1, 2, "b", 2), vote(&before, 2, 2, "b", 2)];
-    state.apply(&record(votes, None)).expect("a decision");
+    state.apply(&record(majority(&before, 2, "b", 2), None)).expect("a decision");
     let through_a = |followed: u64| {
         move |said: Report| match said.instance.as_str() {
             "a" => Report { followed: Epoch(followed), ..said },
@@ -119,13 +115,7 @@ fn in_sync_a_cascading_standby_confirms_nothing() {
     let (view, now) = reported(&state, Duration::ZERO, through);
     let why = |state: &State| why_not(&state.groups[&group()], view.group(&group()), &instance("c"), now);
     assert_eq!(why(&state), None, "in async it may take over");
-    state
-        .apply(&Command::SetMode {
-            group: group(),
-            mode: Mode::Sync { count: 1 },
-            policy: Default::default(),
-        })
-        .expect("as it should be");
+    set_mode(&mut state, Mode::Sync { count: 1 }).expect("as it should be");
     assert!(why(&state).is_some_and(|why| why.contains("does not see it confirm")));
 }
 
@@ -142,12 +132,10 @@ impl Cascading {
         tagged(&mut state, "c", replicates_from("b"));
         let mut known = state.groups[&group()].clone();
         known.terms.mode = mode;
-        known.succession = succession.iter().map(|name| instance(name)).collect();
-        let at = known.instances[&instance("c")].clone();
-        let (mut agent, _) =
-            Agent::new(Identity { group: group(), instance: instance("c"), at }, None, Time(1));
+        known.succession = names(succession);
+        let (mut agent, _) = Agent::new(identity("c", &known), None, Time(1));
         agent.step(agent::Event::Linked(NodeId(1)), Time(1));
-        agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known))), Time(1));
+        agent.step(knows(&known), Time(1));
         let seen =
             Observation { role: Role::Standby, asks: true, gate_armed: true, ..Observation::default() };
         Cascading { agent, seen, now: Time(1) }

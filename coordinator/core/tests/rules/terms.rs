@@ -55,8 +55,7 @@ fn a_new_witness_waits_for_the_longest_ttl() {
         state.apply(&set(Some(ms), Some(ms), None)).expect("as it should be");
     }
     let before = state.groups[&group()].clone();
-    let votes = vec![vote(&before, 1, 2, "a", 1), vote(&before, 2, 2, "a", 1)];
-    state.apply(&record(votes, Some(&[1, 2, 3, 4]))).expect("as it should be");
+    state.apply(&record(majority(&before, 2, "a", 1), Some(&[1, 2, 3, 4]))).expect("as it should be");
     let known = state.groups[&group()].clone();
     let (revision, over) = (known.revision, outlived(Duration::from_secs(1)));
     let mut witness = Witness::new(NodeId(4), [], Time::ZERO);

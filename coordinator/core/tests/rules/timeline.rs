@@ -9,23 +9,13 @@ fn promotes(epoch: u64, here: u32, database: Option<(u64, u32)>) -> Option<Task>
     (known.epoch, known.since) = (Epoch(epoch), Epoch(epoch));
     known.system_id = database.map(|(id, _)| id);
     known.timeline_base = database.map_or(0, |(_, base)| base);
-    let me =
-        Identity { group: group(), instance: instance("a"), at: known.instances[&instance("a")].clone() };
-    let (mut agent, _) = Agent::new(me, None, Time::ZERO);
-    agent.step(agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known))), Time::ZERO);
+    let mut agent = agent_in("a", &known);
     let position = Position { timeline: here, ..Position::default() };
     let standby = Observation { role: Role::Standby, position, system_id: Some(7), ..Observation::default() };
     let mut effects = agent.step(agent::Event::Observed(standby), Time::ZERO);
     let seq = Seq { incarnation: agent.durable().incarnation, number: 1 };
-    for node in [1, 2] {
-        let (ttl, revision) = (Terms::default().ttl, Revision(1));
-        let promise = ToAgent::Promised { group: group(), epoch: Epoch(epoch), seq, ttl, revision };
-        effects.extend(agent.step(agent::Event::Heard(NodeId(node), promise), Time::ZERO));
-    }
-    effects.into_iter().find_map(|effect| match effect {
-        agent::Effect::Start(task) => Some(task),
-        _ => None,
-    })
+    effects.extend(promise(&mut agent, epoch, seq, Time::ZERO));
+    starts(&effects)
 }
 
 #[test]

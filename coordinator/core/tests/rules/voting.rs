@@ -32,13 +32,8 @@ fn a_standby_on_an_older_timeline_than_the_primary_cannot_take_over() {
 fn an_heir_that_has_turned_to_the_primary_goes_before_one_that_has_not() {
     let mut state = begun();
     let before = state.groups[&group()].clone();
-    state
-        .apply(&record(vec![vote(&before, 1, 2, "b", 2), vote(&before, 2, 2, "b", 2)], None))
-        .expect("a decision");
-    let revision = state.groups[&group()].revision;
-    let succession = vec![instance("c"), instance("a")];
-    let set = Command::SetSuccession { group: group(), epoch: Epoch(2), revision, succession, offer: None };
-    state.apply(&set).expect("a succession");
+    state.apply(&record(majority(&before, 2, "b", 2), None)).expect("a decision");
+    set_succession(&mut state, &["c", "a"], None).expect("a succession");
     let suspicion = state.groups[&group()].terms.suspicion;
     // The epoch that c has followed, and its timeline; the same of a; the instance that is named.
     let cases = [((2, 2), (2, 2), "c"), ((1, 1), (2, 2), "a"), ((2, 1), (2, 2), "a"), ((1, 1), (1, 1), "c")];
@@ -112,8 +107,7 @@ fn a_solicited_vote_is_above_the_floor_and_within_the_basis() {
 fn a_witness_does_not_go_back_behind_the_log_it_answered_with() {
     let mut state = begun();
     let older = state.groups[&group()].clone();
-    let votes = vec![vote(&older, 1, 2, "b", 2), vote(&older, 2, 2, "b", 2)];
-    state.apply(&record(votes, None)).expect("recorded");
+    state.apply(&record(majority(&older, 2, "b", 2), None)).expect("recorded");
     let newer = state.groups[&group()].clone();
     let (mut witness, now) = of_age(&state);
     assert!(witness.step(Event::Applied(Box::new(older)), now).is_empty());

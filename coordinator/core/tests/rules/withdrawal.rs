@@ -1,39 +1,20 @@
 //! In `sync` and `bounded`: a standby falls silent, and commits stop waiting for it before the log has that.
 
-use super::confirm::{Office, names, set_mode};
+use super::confirm::{Office, offer, set_mode};
 use super::*;
 use regent_core::log::replication::{Offer, Policy};
-use regent_core::witness::Durable;
 use std::time::Duration;
-
-fn offer(version: u64, member: &str) -> Offer {
-    Offer { version, members: names(&[member]).into_iter().collect(), tightened: Revision(0), count: None }
-}
 
 /// The log takes an offer, or takes it again after something else has changed.
 fn take(state: &mut State, version: u64, member: &str) -> Event {
     let tightened = state.groups[&group()].tightened;
-    let Group { epoch, revision, .. } = state.groups[&group()];
-    let command = Command::SetSuccession {
-        group: group(),
-        epoch,
-        revision,
-        succession: names(&[member]),
-        offer: Some(Offer { tightened, ..offer(version, member) }),
-    };
-    state.apply(&command).expect("as offered");
+    set_succession(state, &[member], Some(Offer { tightened, ..offer(version, member) }))
+        .expect("as offered");
     Event::Applied(Box::new(state.groups[&group()].clone()))
 }
 
 fn may_name(witness: &Witness, now: Time) -> Vec<InstanceName> {
     witness.standing(&group(), now).expect("it knows the group").may_name
-}
-
-fn kept(effects: &[Effect]) -> Option<Durable> {
-    effects.iter().rev().find_map(|effect| match effect {
-        Effect::Persist(durable) => Some((**durable).clone()),
-        _ => None,
-    })
 }
 
 #[test]
@@ -67,7 +48,7 @@ fn a_witness_names_a_withdrawn_standby_again_only_after_a_later_offer() {
     assert_eq!(silent(&heard), Some((names(&["b"]).into_iter().collect(), 2)));
     assert_eq!(may_name(&witness, now), names(&["c", "a"]));
 
-    let durable = kept(&heard).expect("it is stored first");
+    let durable = stored(&heard).last().cloned().expect("it is stored first");
     assert_eq!(durable.level(), Level::THIRD, "an older node would forget it");
     let mut witness = Witness::new(NodeId(1), [durable], now);
     assert_eq!(may_name(&witness, now), names(&["c", "a"]), "after a restart");
@@ -81,13 +62,12 @@ fn a_witness_names_a_withdrawn_standby_again_only_after_a_later_offer() {
 #[test]
 fn commits_stop_waiting_for_a_silent_standby_when_a_majority_names_it_no_more() {
     let mut office = Office::with_b();
-    let now = office.known.revision;
     let silence = |office: &mut Office, offered: [u64; 2]| {
         for (node, offered) in [1, 2].into_iter().zip(offered) {
             let instances = names(&["b"]).into_iter().collect();
             office.hear(node, ToAgent::Silent { group: group(), epoch: Epoch(1), instances, offered });
         }
-        office.look(&[("b", 99), ("c", 100)], [now; 2]);
+        office.look(&[("b", 99), ("c", 100)]);
     };
     silence(&mut office, [1, 1]);
     assert_eq!(office.offer().members, names(&["b"]).into_iter().collect(), "it may only be slow");
@@ -101,7 +81,7 @@ fn commits_stop_waiting_for_a_silent_standby_when_a_majority_names_it_no_more() 
     silence(&mut office, [1, offer.version]);
     assert_eq!(office.confirm, [2, 0]);
     office.pass(Duration::from_secs(1), |_| vec![agent::Event::Wake]);
-    office.look(&[("b", 99), ("c", 100)], [now; 2]);
+    office.look(&[("b", 99), ("c", 100)]);
     assert_eq!(office.confirm, [2, 0], "b has not gone on since");
 }
 
@@ -115,7 +95,7 @@ fn a_new_primary_is_alone_again_when_its_first_standby_is_gone_before_the_offer(
     office.look_once(&[("b", 99)], [now; 2]);
     assert_eq!((office.confirm, office.offer().version), ([1, 0], 0));
     for _ in 0..6 {
-        office.look(&[], [now; 2]);
+        office.look(&[]);
     }
     assert_eq!((office.confirm, office.offer().version), ([0, 0], 0));
 }
