@@ -21,7 +21,6 @@ use std::sync::Arc;
 pub enum Action {
     /// A tick passes, and all processes wake.
     Tick,
-    /// A message is delivered.
     Deliver(Arc<Letter>),
     /// A leader, possibly a deposed one, asks a witness for a vote.
     Solicit(usize, Epoch, usize),

@@ -14,7 +14,6 @@ use stateright::{Model, Property};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Instant;
 
-/// The exploration of one configuration.
 pub struct Explored {
     pub config: Config,
     budget: Budget,

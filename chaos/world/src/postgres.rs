@@ -15,7 +15,6 @@ use regent_core::postgres::subscriber::Subscriber;
 use regent_core::time::Time;
 use std::collections::BTreeMap;
 
-/// One timeline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Branch {
     /// Its number. Two instances may create the same number.
@@ -94,7 +93,6 @@ pub struct Postgres {
     pub role_before: Option<Role>,
     /// Whether the next task fails.
     pub broken: bool,
-    /// Another program has told it to stop.
     pub told_to_stop: bool,
     /// It stops and has written its last WAL: when its processes end.
     pub ends: Option<u64>,
@@ -120,7 +118,6 @@ pub struct Postgres {
     pub deaf: bool,
     /// It dies soon after every start.
     pub crash_loop: bool,
-    /// How long a commit takes.
     pub commit_takes: u64,
     /// How many commits of clients have found a lease and are not over, in this life.
     pub committing: u32,

@@ -19,7 +19,6 @@ const SETTLES: u64 = 30_000 * MS;
 /// The world's time between two checks for violations.
 const SLICE: u64 = 250 * MS;
 
-/// The result of a run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Run {
     pub seed: u64,
@@ -32,7 +31,6 @@ pub struct Run {
     pub failovers: u64,
     /// How many events happened.
     pub events: u64,
-    /// Acknowledged writes.
     pub acknowledged: u64,
     /// Acknowledged writes that only an old primary had.
     pub lost: u64,

@@ -96,7 +96,6 @@ fn read_tags(words: &[&str]) -> Tags {
 }
 
 impl World {
-    /// Executes one command.
     fn command(&mut self, words: &[&str]) {
         match *words {
             ["nodes", ref names @ ..] => names.iter().for_each(|name| self.script_node(name)),

@@ -26,11 +26,8 @@ pub type NodeIndex = usize;
 /// A message to a process.
 #[derive(Clone, Debug)]
 pub enum Mail {
-    /// From an agent to a witness.
     ToWitness(ToWitness),
-    /// From a witness to an agent.
     ToAgent(NodeId, ToAgent),
-    /// From one node to another.
     ToNode(ToNode),
     /// The log can be applied up to that index.
     Applied(usize),
@@ -42,13 +39,11 @@ pub enum Mail {
     Unlinked(NodeId),
     /// Look at PostgreSQL. The agent sees its state at the moment when it handles this message.
     Observed,
-    /// PostgreSQL has exited.
     Exited,
     /// A PostgreSQL that stops has written its last WAL.
     WalEnded(Lsn),
     /// A task found lost WAL.
     Kept(Tail),
-    /// A task has ended.
     Done(Task, Result<(), String>),
     /// What an agent finds out about how its PostgreSQL serves clients.
     Served(Event),
@@ -62,7 +57,6 @@ pub enum Mail {
     Ask(u64, NodeIndex),
     /// An agent's stream is connected. The node first sends what it knows.
     Attach(HostId),
-    /// The answer to `Ask`.
     Answer(u64, Box<Standing>),
 }
 
@@ -102,19 +96,15 @@ pub enum Happening {
     Plan,
     /// Every PostgreSQL writes, streams and is looked at.
     Look,
-    /// A client begins its next write.
     ClientWrites(usize),
     /// A client stops waiting for that write.
     ClientGivesUp(usize, u64),
-    /// A write takes its next step.
     WriteSteps(Box<Write>),
     /// A client begins a read of a group's assignment.
     ReadBegins(usize),
     /// A round of a read is repeated, or the read is given up.
     ReadAgain(u64),
-    /// A fault of the schedule begins.
     FaultBegins(usize),
-    /// A fault of the schedule ends.
     FaultEnds(usize),
 }
 
@@ -191,7 +181,6 @@ pub struct World {
 
 #[derive(Clone, Default, Debug)]
 pub struct Tally {
-    /// All events.
     pub events: u64,
     /// Changes of primary, by group: gates opened by another instance than the last one.
     pub changes: Vec<u64>,

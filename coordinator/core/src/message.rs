@@ -34,7 +34,6 @@ pub enum Role {
 }
 
 impl Role {
-    /// Whether PostgreSQL runs.
     pub fn runs(self) -> bool {
         matches!(self, Role::Standby | Role::Primary)
     }

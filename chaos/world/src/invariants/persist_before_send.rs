@@ -8,7 +8,6 @@ use regent_core::message::{ToAgent, ToNode, ToWitness};
 use regent_core::witness;
 use std::collections::BTreeMap;
 
-/// A node sends a message to an agent.
 pub fn node_says(who: NodeId, kept: Option<&witness::Durable>, message: &ToAgent, found: &mut Found) {
     let durable = match message {
         ToAgent::Vote(vote) => cast(kept, vote),
@@ -71,7 +70,6 @@ fn own_vote_is_cast(who: NodeId, kept: Option<&witness::Durable>, certificate: &
     own.is_none_or(|vote| kept.is_some_and(|kept| floor(kept) >= vote.floor))
 }
 
-/// An agent sends a message to a witness.
 pub fn agent_says(who: usize, kept: Option<&agent::Durable>, message: &ToWitness, found: &mut Found) {
     let durable = match message {
         ToWitness::Report(report) => kept.is_some_and(|kept| {

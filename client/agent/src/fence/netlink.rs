@@ -45,7 +45,6 @@ pub(super) enum Change {
         /// In milliseconds.
         ms: u64,
     },
-    /// The table is removed.
     Remove,
 }
 

@@ -60,7 +60,6 @@ pub enum PostgresError {
     #[error("{program} failed ({status}): {output}")]
     Tool {
         program: String,
-        /// Its exit status.
         status: String,
         /// The end of its output.
         output: String,
@@ -90,10 +89,8 @@ pub enum PostgresError {
         /// The expected and the actual result.
         what: String,
     },
-    /// The directory is not empty.
     #[error("{} is not empty, and is left as it is: move it away, or set another data_dir", .0.display())]
     NotEmpty(PathBuf),
-    /// The directory has no usable cluster.
     #[error("{} holds no usable cluster: {what}", .path.display())]
     NoCluster {
         path: PathBuf,
@@ -164,11 +161,7 @@ pub enum PostgresError {
     },
     /// A server runs on the directory.
     #[error("PostgreSQL (process {pid}) is running on {}: stop it, or adopt it", .path.display())]
-    Running {
-        /// The postmaster.
-        pid: i32,
-        path: PathBuf,
-    },
+    Running { pid: i32, path: PathBuf },
     /// No server runs on the directory.
     #[error("PostgreSQL is not running on {}", .0.display())]
     NotRunning(PathBuf),
@@ -182,9 +175,7 @@ pub enum PostgresError {
     /// The postmaster ended before it listened.
     #[error("PostgreSQL ended while it started ({status}). The end of its log {}: {tail}", .log.display())]
     StartFailed {
-        /// Its exit status.
         status: String,
-        /// The log file.
         log: PathBuf,
         /// The lines of this start in the log.
         tail: String,
@@ -192,7 +183,6 @@ pub enum PostgresError {
     /// The server ended instead of becoming a primary.
     #[error("PostgreSQL ended while it was promoted. The end of its log {}: {tail}", .log.display())]
     PromotionFailed {
-        /// The log file.
         log: PathBuf,
         /// The lines since the request in the log.
         tail: String,
@@ -204,7 +194,6 @@ pub enum PostgresError {
         pid: i32,
         /// The time limit.
         seconds: u64,
-        /// The log file.
         log: PathBuf,
     },
     /// Processes survive SIGKILL: they hang in the kernel, usually on a disk.

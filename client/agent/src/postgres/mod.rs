@@ -196,12 +196,10 @@ impl Server {
         self.names.replace(|_| names.clone());
     }
 
-    /// The names under which instances stream.
     pub fn names(&self) -> &StreamNames {
         &self.names
     }
 
-    /// All names under which these instances stream.
     fn stream_names(&self, instances: &[InstanceName]) -> Vec<String> {
         let present = instances.iter().map(|name| self.names.of(name));
         instances.iter().flat_map(|name| conninfo::stream_names(name.as_str())).chain(present).collect()

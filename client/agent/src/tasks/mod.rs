@@ -84,7 +84,6 @@ pub(super) struct Known {
     pub timeline: Option<u32>,
     /// Whether commits of a new primary may wait for this instance.
     pub may_confirm: bool,
-    /// The instances of the group.
     pub instances: Vec<InstanceName>,
 }
 

@@ -137,7 +137,6 @@ impl Group {
     }
 }
 
-/// All processes of this machine.
 pub(crate) fn processes() -> impl Iterator<Item = Process> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let named = entries.filter(|entry| entry.file_name().as_encoded_bytes()[0].is_ascii_digit());

@@ -80,7 +80,6 @@ impl Decisions {
         self.group.as_ref().is_none_or(|group| group.is_itself(&self.me.instance, self.life))
     }
 
-    /// The name of this instance.
     pub fn me(&self) -> &InstanceName {
         &self.me.instance
     }

@@ -33,9 +33,12 @@ pub(super) enum Hindrance {
     },
     /// The shell cannot use the data directory or the agent's record, or gets no answer from PostgreSQL:
     /// [`Observation::trouble`].
-    Observed { why: String },
-    /// The last task on PostgreSQL failed.
-    TaskFailed { why: String },
+    Observed {
+        why: String,
+    },
+    TaskFailed {
+        why: String,
+    },
     /// In `quorum`, the heir does not know yet whether others have commits that it lacks.
     PositionsMissing {
         /// How many positions it still needs.
@@ -44,17 +47,29 @@ pub(super) enum Hindrance {
         silent: Vec<InstanceName>,
     },
     /// In `quorum`, the heir fetches commits that it lacks.
-    Behind { fetches_from: InstanceName },
+    Behind {
+        fetches_from: InstanceName,
+    },
     /// The disk has no room for a promotion. Both fields are in bytes.
-    DiskFull { left: u64, needed: u64 },
+    DiskFull {
+        left: u64,
+        needed: u64,
+    },
     /// The primary stepped down because its PostgreSQL hangs, and PostgreSQL has not stopped yet.
-    Hung { patience: Duration },
+    Hung {
+        patience: Duration,
+    },
     /// PostgreSQL refuses the agent's login, or a statement that it needs. `why` has the remedy, if one is known.
-    LockedOut { why: String },
+    LockedOut {
+        why: String,
+    },
     /// PostgreSQL breaks the agent's connection, or refuses it for another reason.
-    Unanswered { why: String },
-    /// A write probe failed.
-    ProbeFailed { why: String },
+    Unanswered {
+        why: String,
+    },
+    ProbeFailed {
+        why: String,
+    },
 }
 
 impl fmt::Display for Hindrance {

@@ -157,7 +157,6 @@ pub enum Note {
     Gathers(String),
     /// A task begins, and why: a clause that can follow the task and a colon.
     Begins(Task, &'static str),
-    /// A task failed, and why.
     Failed(Task, String),
 }
 

@@ -151,7 +151,6 @@ impl Probes {
         }
     }
 
-    /// The result of an attempt that began at `began`.
     pub fn answered(&mut self, began: Time, answer: Answer) {
         let answers = match answer {
             Answer::Answered => {
@@ -192,7 +191,6 @@ impl Probes {
         }
     }
 
-    /// The result of a write probe that began at `began`.
     pub fn probed(&mut self, began: Time, probe: Probe, now: Time) {
         match probe {
             Probe::Committed(filed) => {

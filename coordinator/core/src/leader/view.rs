@@ -44,9 +44,7 @@ const BACK: Duration = Duration::from_millis(500);
 /// A process that was refused beside an instance with its name.
 #[derive(Clone, Debug)]
 pub struct RefusedLife {
-    /// When it was refused first.
     pub first: Time,
-    /// When it was refused last.
     pub last: Time,
 }
 
@@ -199,7 +197,6 @@ impl View {
         }
     }
 
-    /// This node has refused an instance.
     pub fn refuse(&mut self, group: &GroupName, instance: InstanceName, why: Rejected, now: Time) {
         let refused = &mut self.group_mut(group, now).refused;
         refused.retain(|_, (_, at)| now < *at + REFUSAL_SHOWN);

@@ -77,12 +77,10 @@ impl Problem {
         Problem { form: Form::Clause, ..Problem::new(kind, text).about(instance) }
     }
 
-    /// The sentence is about this instance.
     pub fn about(self, instance: &InstanceName) -> Problem {
         Problem { instance: Some(instance.clone()), ..self }
     }
 
-    /// The sentence is about this node.
     pub fn about_node(self, node: NodeId) -> Problem {
         Problem { node: Some(node), ..self }
     }

@@ -6,7 +6,6 @@ use crate::ids::RegionName;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Comparison {
     pub table: String,
-    /// The number of rows in each region.
     pub rows: Vec<(RegionName, u64)>,
     /// Of [`PARTS`]: those that differ although no region has written them lately.
     pub different_parts: u32,

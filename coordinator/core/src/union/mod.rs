@@ -82,7 +82,6 @@ pub struct TableTerms {
     pub source: Option<RegionNumber>,
 }
 
-/// A change of a union, as an entry of the log.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UnionChange {

@@ -19,7 +19,6 @@ use std::collections::BTreeSet;
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Withdrawal {
     pub epoch: Epoch,
-    /// The version of the offer.
     pub version: u64,
     pub members: BTreeSet<InstanceName>,
 }

@@ -183,7 +183,6 @@ impl Monitor {
         self.facts().following = followed;
     }
 
-    /// Sets the instances to which the relay has connections.
     pub fn set_connected(&self, to: Vec<InstanceName>) {
         self.facts().connected = to;
     }

@@ -28,7 +28,6 @@ impl StreamNames {
         &self.lives
     }
 
-    /// The name under which an instance streams.
     pub fn of(&self, instance: &InstanceName) -> String {
         let life = self.lives.get(instance);
         life.map_or_else(|| instance.to_string(), |life| with_life(instance.as_str(), *life))

@@ -18,11 +18,7 @@ pub enum Synchronous {
         names: Vec<String>,
     },
     /// Any `count` of these standbys.
-    Any {
-        count: usize,
-        /// The instances.
-        names: Vec<String>,
-    },
+    Any { count: usize, names: Vec<String> },
 }
 
 impl fmt::Display for Synchronous {

@@ -10,7 +10,6 @@ use super::{
     Server, Synchronous, config, configure, conninfo, elsewhere, files, hostaddr, lockfile, place, recovery,
 };
 
-/// A finished clone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cloned {
     /// The new path of the directory that was there before.

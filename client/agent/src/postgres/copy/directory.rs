@@ -35,7 +35,6 @@ pub enum Directory {
     Missing,
     /// No files, or only those that were written after all others were deleted.
     Empty,
-    /// A PostgreSQL cluster.
     Cluster(Cluster),
     /// Other files, or a cluster too damaged to be read.
     Foreign {
@@ -70,7 +69,6 @@ pub struct Cluster {
     /// False for a copy or a rewound server that has not yet replayed up to `min_recovery_end` for the first
     /// time.
     pub consistent: bool,
-    /// Whether its pages have checksums.
     pub checksums: bool,
     /// Whether `pg_rewind` can rewind it: it has checksums, or logs hint bits.
     pub rewindable: bool,

@@ -15,7 +15,6 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// From this major version on, `pg_rewind` can be told where the configuration is.
 const CONFIG_FILE_SINCE: u32 = 15;
 
-/// The result of a rewind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rewind {
     /// The directory was rewound. Start it as a standby.

@@ -49,7 +49,6 @@ pub struct Survey {
 /// The state of a running server.
 #[derive(Debug)]
 pub struct Live {
-    /// The postmaster.
     pub pid: i32,
     /// The directory of its first socket.
     pub socket_dir: PathBuf,

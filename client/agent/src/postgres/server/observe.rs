@@ -49,7 +49,6 @@ pub struct Observation {
     pub asks: bool,
     /// A standby's connection to its upstream, if there is one.
     pub streaming_from: Option<Streaming>,
-    /// The standbys that stream from it.
     pub standbys: Vec<Standby>,
     /// The setting `synchronous_standby_names`.
     pub synchronous: Option<String>,

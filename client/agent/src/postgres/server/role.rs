@@ -33,7 +33,6 @@ const FUNCTIONS: [&str; 7] = [
 pub struct ReplicationRole {
     /// The statements that give it what it lacks.
     pub lacks: Vec<String>,
-    /// Whether it has any password.
     pub has_password: bool,
     /// Whether its password is the configured one. `None` if none is configured.
     pub knows_password: Option<bool>,

@@ -53,10 +53,8 @@ pub enum Mode {
     Killed,
 }
 
-/// The result of stopping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stopped {
-    /// No server was running.
     WasNotRunning,
     /// It ended in this mode, the last one that was needed.
     By(Mode),
@@ -66,10 +64,7 @@ pub enum Stopped {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Adopted {
     /// A server was running. It is supervised now.
-    Running {
-        /// The postmaster.
-        pid: i32,
-    },
+    Running { pid: i32 },
     /// No server was running. The children of a dead postmaster have been killed.
     NotRunning {
         /// The number of killed processes.

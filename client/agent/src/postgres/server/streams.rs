@@ -8,7 +8,6 @@ use super::lsn::Lsn;
 /// A standby that lacks fewer bytes than this keeps up.
 const NEAR: u64 = 128 << 10;
 
-/// The streams from a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Streams {
     /// WAL is written at least this far.

@@ -41,7 +41,6 @@ pub struct Owner {
     pub heard: bool,
 }
 
-/// One of the agent's slots.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Slot {
     pub name: String,
@@ -56,7 +55,6 @@ pub struct Slot {
 /// The present slots, and how much WAL they may keep.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Slots {
-    /// The agent's slots.
     pub slots: Vec<Slot>,
     /// How far this server has replayed.
     pub end: Lsn,

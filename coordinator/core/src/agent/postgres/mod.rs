@@ -223,7 +223,6 @@ impl Postgres {
         Some(setup)
     }
 
-    /// The role to report.
     pub fn role(&self, decisions: &Decisions) -> Role {
         if self.is_foreign(decisions) { Role::Refused } else { self.seen.role }
     }

@@ -12,10 +12,8 @@ use crate::message::Standing;
 use crate::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 
-/// A deleted group.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Deleted {
-    /// The group as it was last.
     pub last: Group,
     /// The highest epoch that its witnesses can have decided. The name cannot be used again before this is
     /// known.
