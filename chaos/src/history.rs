@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use serde::Serialize;
 
 use crate::clock::now_ns;
+use crate::wait::Wait;
 
 /// The outcome of a write. `Failed` means that it certainly had no effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +58,11 @@ impl Write {
             Outcome::Acknowledged(receipt) => Some(receipt),
             _ => None,
         }
+    }
+
+    /// `u64::MAX` if it was not acknowledged.
+    pub fn acknowledged_ns(&self) -> u64 {
+        self.receipt().map_or(u64::MAX, |receipt| receipt.at_ns)
     }
 }
 
@@ -148,6 +154,25 @@ impl History {
 
     pub fn acknowledged(&self) -> usize {
         self.lock().acknowledged
+    }
+
+    /// The number of acknowledged rows of a kind.
+    pub fn count(&self, kind: impl Fn(&Write) -> bool) -> usize {
+        self.lock().writes.values().filter(|write| write.receipt().is_some() && kind(write)).count()
+    }
+
+    /// Waits for `more` acknowledged rows of a kind than there are now.
+    pub async fn until_more(
+        &self,
+        wait: Wait,
+        what: &str,
+        more: usize,
+        kind: impl Fn(&Write) -> bool,
+    ) -> anyhow::Result<()> {
+        let before = self.count(&kind);
+        let rows = wait.repeat(async || self.count(&kind) - before, |rows| *rows >= more).await;
+        anyhow::ensure!(rows >= more, "{what}: {rows} rows within {:?}, expected {more}", wait.limit);
+        Ok(())
     }
 
     /// The newest timeline with an acknowledged row; 0 if there is none.

@@ -8,7 +8,7 @@
 //! - [`demo`] combines all of these.
 //! - [`union`] has the processes, load and faults for several regions that write the same tables.
 //! - [`half_dead`] leaves a PostgreSQL half dead, and [`shim`] breaks what the processes rely on.
-//! - [`pgbench`] puts load on a server.
+//! - [`pgbench`] puts load on a server, and [`wait`] waits for conditions.
 //! - [`wrong_builds`] shows that the harness notices builds that are wrong.
 //! - [`played_agents`] stands in for more agents than there can be PostgreSQL servers here.
 //! - [`bench`] measures calm clusters and such faults, and [`race`] runs the same against other products.
@@ -58,6 +58,7 @@ pub mod sim;
 pub mod terminal;
 pub mod timeline;
 pub mod union;
+pub mod wait;
 pub mod wan;
 pub mod workload;
 pub mod wrong_builds;

@@ -9,17 +9,18 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use regent_chaos::cluster::{ending, lost_wal, processes, run_dir};
-use regent_chaos::history::{History, Write};
+use regent_chaos::history::History;
 use regent_chaos::invariants::{accounted_rows, one_writable_primary};
+use regent_chaos::wait::Wait;
 use regent_chaos::wan::relays::{LinkSpec, Relays};
 use regent_chaos::workload::{Account, Clients, Table, Workload};
 use tokio::runtime::Handle;
 
 const LOCAL: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-const LONG: Duration = Duration::from_secs(60);
+const WAIT: Wait = Wait::up_to(Duration::from_secs(60)).every_ms(20);
 
 /// A PostgreSQL server that is killed when the test ends, even after a failure.
 struct Server {
@@ -93,16 +94,11 @@ fn link(wan: &Relays, from: &str, to: &str, server: &Server) -> SocketAddr {
     wan.link(LinkSpec { from, to, listen: LOCAL, target: server.address(), round_trip }).unwrap()
 }
 
-async fn written(history: &History, enough: impl Fn(&[Write]) -> bool) {
-    let start = Instant::now();
-    while !enough(&history.writes()) {
-        assert!(start.elapsed() < LONG, "{:?}", history.writes().iter().rev().take(3).collect::<Vec<_>>());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-fn acknowledged(writes: &[Write], instance: usize) -> usize {
-    writes.iter().filter(|write| write.instance == instance && write.receipt().is_some()).count()
+/// Waits until an instance has acknowledged `rows` in all.
+async fn written(history: &History, instance: usize, rows: usize) {
+    let count =
+        WAIT.repeat(async || history.count(|write| write.instance == instance), |count| *count >= rows).await;
+    assert!(count >= rows, "{:?}", history.writes().iter().rev().take(3).collect::<Vec<_>>());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -136,16 +132,16 @@ async fn lost_rows_are_counted_and_found_in_the_old_log() {
         &account,
         &history,
     );
-    written(&history, |writes| acknowledged(writes, 0) >= 50).await;
+    written(&history, 0, 50).await;
 
     wan.cut("standby");
-    let safe = acknowledged(&history.writes(), 0);
-    written(&history, |writes| acknowledged(writes, 0) >= safe + 50).await;
+    let safe = history.count(|write| write.instance == 0);
+    written(&history, 0, safe + 50).await;
     wan.cut("us-east");
     processes::kill_all_under(&primary.dir).unwrap();
     wan.restore("standby");
     run(&path, "pg_ctl", &["-w", "-D", standby.dir.to_str().unwrap(), "promote"]);
-    written(&history, |writes| acknowledged(writes, 1) >= 50).await;
+    written(&history, 1, 50).await;
     workload.stop().await;
 
     let writes = history.writes();

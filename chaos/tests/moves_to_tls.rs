@@ -4,16 +4,17 @@
 #![allow(clippy::unwrap_used, reason = "a test ends where it cannot go on")]
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use regent_chaos::clock::now_ns;
-use regent_chaos::cluster::admin::{Admin, View, wait_for};
+use regent_chaos::cluster::admin::Admin;
 use regent_chaos::cluster::topology::{REGIONS, RoundTrips};
 use regent_chaos::cluster::{Cluster, Options, Process};
 use regent_chaos::demo::{figures::longest_silence, setup};
 use regent_chaos::history::History;
 use regent_chaos::invariants::{accounted_rows, one_writable_primary};
+use regent_chaos::wait::Wait;
 use regent_chaos::workload::{Account, Table, Workload};
 use regent_core::log::replication::Mode;
 use regent_proto::transport::TlsMode;
@@ -114,17 +115,10 @@ impl Moving {
     /// Waits until nothing is missing and the clients of all regions write. Writes may not have stopped for too
     /// long since `since_ns`.
     async fn is_well(&mut self, what: &str, since_ns: u64) -> anyhow::Result<()> {
-        wait_for(&mut self.cluster, what, LONG, View::is_whole, |_| ()).await?;
+        self.cluster.until_whole(what, LONG).await?;
         for client in self.cluster.names() {
-            let written = || {
-                let writes = self.history.writes();
-                writes.iter().filter(|write| write.receipt().is_some() && write.client == *client).count()
-            };
-            let (start, before) = (Instant::now(), written());
-            while written() < before + WARM {
-                ensure!(start.elapsed() < LONG, "{what}: the clients in {client} do not write");
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
+            let (wait, what) = (Wait::up_to(LONG).every_ms(20), format!("{what}, clients in {client}"));
+            self.history.until_more(wait, &what, WARM, |write| write.client == *client).await?;
         }
         let gap_ms = longest_silence(&self.history.writes(), None, since_ns..now_ns());
         println!("{what}; longest write gap {gap_ms:.0} ms");
@@ -134,7 +128,7 @@ impl Moving {
 
     /// Stops the clients. Every acknowledged row must be there, and none may come from an old primary.
     async fn judge(&mut self, writing: Workload) -> anyhow::Result<()> {
-        let view = wait_for(&mut self.cluster, "whole", LONG, View::is_whole, |_| ()).await?;
+        let view = self.cluster.until_whole("whole", LONG).await?;
         writing.stop().await;
         let primary = view.primary.context("a whole group has a primary")?;
         let writes = self.history.writes();

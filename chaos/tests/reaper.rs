@@ -5,21 +5,14 @@
 use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use regent_chaos::cluster::processes;
+use regent_chaos::wait::Wait;
 
 fn reaper(run: &Path, leases: &Path) -> Child {
     let mut command = Command::new(env!("CARGO_BIN_EXE_regent-chaos"));
     command.arg("reap").args([run, leases]).stdin(Stdio::piped()).spawn().unwrap()
-}
-
-fn wait_for_process_under(dir: &Path) {
-    let start = Instant::now();
-    while processes::under(dir).unwrap().is_empty() {
-        assert!(start.elapsed() < Duration::from_secs(20), "nothing runs under {}", dir.display());
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }
 
 #[test]
@@ -31,7 +24,8 @@ fn the_end_of_the_harness_ends_the_run() {
     let daemon = ["-c", "setsid -f sleep 600"];
     let mut shell = processes::spawn(Path::new("/bin/sh"), &daemon, &run, &home.join("log"), None).unwrap();
     shell.wait().unwrap();
-    wait_for_process_under(&run);
+    let wait = Wait::up_to(Duration::from_secs(20)).every_ms(5);
+    wait.block_until("the daemon runs", || Ok(!processes::under(&run)?.is_empty())).unwrap();
     let mut reaper = reaper(&run, &leases);
     std::thread::sleep(Duration::from_millis(300));
     assert!(reaper.try_wait().unwrap().is_none(), "the reaper waits for the harness to end");

@@ -1,16 +1,16 @@
 //! Measures how long writes stop when the primary's PostgreSQL is half dead, by kind of fault. It also checks
 //! that a slow PostgreSQL is not replaced, neither under load nor when each commit takes 300 ms longer.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use regent_core::log::replication::Mode;
 use serde::Serialize;
 
 use super::report::Row;
 use crate::clock::ms_between;
 use crate::cluster::Cluster;
-use crate::cluster::admin::{View, wait_for};
+use crate::cluster::admin::View;
 use crate::cluster::disk::Disk;
 use crate::cluster::topology::RoundTrips;
 use crate::demo::{fault::bring_home, setup};
@@ -18,6 +18,7 @@ use crate::half_dead::{Kind, disk, inject};
 use crate::history::History;
 use crate::pgbench::{self, Server, Throughput};
 use crate::terminal::Progress;
+use crate::wait::Wait;
 use crate::workload::{Account, Workload};
 
 /// The region of the faulty PostgreSQL. For faults of disks, the instance gets a disk of its own while it is
@@ -26,7 +27,7 @@ const FAULTY: usize = 1;
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Rows that must be acknowledged before each fault.
 const WARM: usize = 100;
-const POLL: Duration = Duration::from_millis(5);
+const WAIT: Wait = Wait::up_to(PATIENCE).every_ms(5);
 /// The extra time of each WAL flush on the slow disk.
 const SLOW: Duration = Duration::from_millis(300);
 
@@ -100,7 +101,8 @@ impl Bench {
             let writing = self.start_writing().await?;
             let timeline = self.history.newest_timeline();
             let injected = inject(kind, &self.cluster, FAULTY, disk.take())?;
-            let took = self.until_written(timeline, injected.at_ns).await?;
+            let first = WAIT.until_some("a successor writes", || self.history.first_after(timeline)).await?;
+            let took = ms_between(injected.at_ns, first.acknowledged_ns());
             disk = injected.end()?;
             let after = self.whole().await?;
             writing.stop().await;
@@ -157,7 +159,7 @@ impl Bench {
     }
 
     async fn whole(&mut self) -> anyhow::Result<View> {
-        wait_for(&mut self.cluster, "calm", PATIENCE, View::is_whole, |_| ()).await
+        self.cluster.until_whole("calm", PATIENCE).await
     }
 
     /// Clients write in every region but the one with the fault.
@@ -166,23 +168,7 @@ impl Bench {
         let regions = (0..self.cluster.regions()).filter(|region| *region != FAULTY);
         let clients = regions.map(|region| self.cluster.writers(region));
         let writing = Workload::start(clients.collect(), &self.account, &self.history);
-        let start = Instant::now();
-        while self.history.acknowledged() < before + WARM {
-            ensure!(start.elapsed() < PATIENCE, "clients do not write");
-            tokio::time::sleep(POLL).await;
-        }
+        WAIT.until_true("clients write", async || Ok(self.history.acknowledged() >= before + WARM)).await?;
         Ok(writing)
-    }
-
-    async fn until_written(&self, timeline: u32, since_ns: u64) -> anyhow::Result<f64> {
-        let start = Instant::now();
-        while start.elapsed() < PATIENCE {
-            if let Some(first) = self.history.first_after(timeline) {
-                let receipt = first.receipt().context("the first row was acknowledged")?;
-                return Ok(ms_between(since_ns, receipt.at_ns));
-            }
-            tokio::time::sleep(POLL).await;
-        }
-        bail!("no other wrote within {PATIENCE:?}")
     }
 }

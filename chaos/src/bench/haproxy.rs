@@ -8,7 +8,6 @@ use serde::Serialize;
 
 use super::report::Row;
 use crate::clock::now_ns;
-use crate::cluster::admin::{View, retry, wait_for};
 use crate::cluster::haproxy::HaProxy;
 use crate::cluster::topology::{REGIONS, RoundTrips};
 use crate::cluster::{Cluster, Victim};
@@ -17,6 +16,7 @@ use crate::demo::figures::{Spread, longest_silence};
 use crate::demo::setup;
 use crate::history::History;
 use crate::terminal::Progress;
+use crate::wait;
 use crate::workload::{Clients, Workload};
 
 const SURVIVOR: usize = 1;
@@ -84,16 +84,14 @@ async fn lose_region(cluster: &mut Cluster, history: &History, is_frozen: bool) 
     let [direct_ms, behind_haproxy_ms] =
         [REGIONS[SURVIVOR], BEHIND].map(|client| longest_silence(&writes, Some(client), window.clone()));
     if is_frozen { cluster.thaw(HOME) } else { cluster.restore_region(HOME) }?;
-    wait_for(cluster, "streaming again", PATIENCE, View::is_whole, |_| ()).await?;
+    cluster.until_whole("streaming again", PATIENCE).await?;
     Ok(Gaps { direct_ms, behind_haproxy_ms })
 }
 
 async fn until_both_write(history: &History, since_ns: u64) -> anyhow::Result<()> {
-    retry("waiting for writes", PATIENCE, async || {
-        let mut writes = history.writes();
-        writes.retain(|write| write.invoked_ns > since_ns && write.receipt().is_some());
+    wait::until("waiting for writes", PATIENCE, async || {
         for client in [REGIONS[SURVIVOR], BEHIND] {
-            let rows = writes.iter().filter(|write| write.client == client).count();
+            let rows = history.count(|write| write.client == client && write.invoked_ns > since_ns);
             ensure!(rows >= ROWS, "the writers {client} have written {rows} rows");
         }
         Ok(())

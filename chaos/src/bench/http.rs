@@ -9,12 +9,12 @@ use serde::Serialize;
 
 use super::fleet;
 use super::report::{Row, quantile};
-use crate::cluster::admin::retry;
 use crate::cluster::run_dir::Programs;
 use crate::cluster::topology::RoundTrips;
 use crate::cluster::{Cluster, Options, Process, http};
 use crate::live::open_files;
 use crate::terminal::bold;
+use crate::wait;
 
 const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);
 /// The time for a node to open its port on a busy machine.
@@ -64,7 +64,7 @@ pub async fn measure(round_trips: RoundTrips, rounds: usize, plan: fleet::Plan) 
 /// Scrapes every node, and has the page of the first one open. Ends only with an error.
 async fn visit(nodes: &[SocketAddr]) -> anyhow::Result<()> {
     for node in nodes {
-        retry("waiting for HTTP", START, async || http::ask(*node, "GET", "/liveness").await).await?;
+        wait::until("waiting for HTTP", START, async || http::ask(*node, "GET", "/liveness").await).await?;
     }
     let (mut events, mut nowhere) = (http::request(nodes[0], "GET", "/events").await?, tokio::io::sink());
     tokio::select! {

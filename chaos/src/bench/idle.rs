@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 use serde::Serialize;
 
 use super::report::Row;
-use crate::cluster::admin::{View, wait_for};
+use crate::cluster::admin::View;
 use crate::cluster::topology::RoundTrips;
 use crate::cluster::{Cluster, Process};
 use crate::demo::setup;
@@ -40,12 +40,12 @@ impl Row for Figures {
 pub async fn measure(round_trips: RoundTrips, seconds: u64) -> anyhow::Result<Vec<Figures>> {
     let (mut cluster, _) = setup::start(round_trips).await?;
     tokio::time::sleep(SETTLING).await;
-    let before = wait_for(&mut cluster, "calm", PATIENCE, View::is_whole, |_| ()).await?;
+    let before = cluster.until_whole("calm", PATIENCE).await?;
     let progress = Progress::begin(format!("nothing happens for {seconds} s"));
     let (start, used) = (Instant::now(), all(&cluster, &before)?);
     tokio::time::sleep(Duration::from_secs(seconds)).await;
     let (elapsed, using) = (start.elapsed(), all(&cluster, &before)?);
-    let after = wait_for(&mut cluster, "calm", PATIENCE, View::is_whole, |_| ()).await?;
+    let after = cluster.until_whole("calm", PATIENCE).await?;
     ensure!(
         (after.epoch, after.leader) == (before.epoch, before.leader),
         "something happened, the figures are void: {before:?}, then {after:?}"

@@ -6,7 +6,7 @@
 //! the other is idle. Nodes and agents also run while the plain servers are measured; `bench idle` shows
 //! their cost.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use regent_core::log::replication::Mode;
@@ -15,14 +15,14 @@ use serde::Serialize;
 use super::plain::Plain;
 use super::report::{Row, quantile};
 use crate::cluster::Cluster;
-use crate::cluster::admin::{View, wait_for};
+use crate::cluster::admin::View;
 use crate::cluster::topology::RoundTrips;
 use crate::demo::setup;
 use crate::pgbench::{Server, Throughput};
 use crate::terminal::Progress;
+use crate::wait::Wait;
 
 const PATIENCE: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(50);
 /// The region of both primaries.
 const HOME: usize = 0;
 /// pgbench's built-in scripts. Sessions of `tpcb-like` contend for the same rows, sessions of `simple-update`
@@ -91,7 +91,7 @@ pub fn known() -> Vec<Mode> {
 pub async fn measure(round_trips: RoundTrips, plan: &Plan) -> anyhow::Result<Vec<Figures>> {
     let (mut cluster, _) = setup::start(round_trips).await?;
     let calm = |view: &View| view.is_whole() && view.primary == Some(HOME);
-    let before = wait_for(&mut cluster, "calm at home", PATIENCE, calm, |_| ()).await?;
+    let before = cluster.until("calm at home", PATIENCE, calm).await?;
     let progress = Progress::begin("plain streaming replication beside it");
     let plain = Plain::start(&cluster, HOME)?;
     let gated = Server::of(&cluster, HOME);
@@ -109,7 +109,7 @@ pub async fn measure(round_trips: RoundTrips, plan: &Plan) -> anyhow::Result<Vec
         }
         progress.done("");
     }
-    let after = wait_for(&mut cluster, "calm", PATIENCE, View::is_whole, |_| ()).await?;
+    let after = cluster.until_whole("calm", PATIENCE).await?;
     ensure!(
         after.epoch == before.epoch,
         "the primary moved, the figures are void: {before:?}, then {after:?}"
@@ -120,13 +120,10 @@ pub async fn measure(round_trips: RoundTrips, plan: &Plan) -> anyhow::Result<Vec
 /// Sets the mode, and waits until nodes and primary apply it.
 async fn in_force(cluster: &Cluster, primary: &Server, mode: Mode) -> anyhow::Result<()> {
     setup::set_mode(cluster, mode).await?;
-    let start = Instant::now();
     // On a change to `async`, the log has the new mode before PostgreSQL stops waiting for standbys.
-    while mode == Mode::Async && !primary.ask("SHOW synchronous_standby_names")?.is_empty() {
-        ensure!(start.elapsed() < PATIENCE, "{mode}: Postgres still waits for standbys");
-        tokio::time::sleep(POLL).await;
-    }
-    Ok(())
+    let is_applied =
+        async || Ok(mode != Mode::Async || primary.ask("SHOW synchronous_standby_names")?.is_empty());
+    Wait::up_to(PATIENCE).until_true("Postgres stops waiting for standbys", is_applied).await
 }
 
 /// One line for each load and mode. Lines of one load are adjacent, plain replication first.

@@ -7,15 +7,15 @@ use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Child;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 
 use crate::cluster::{Cluster, processes};
 use crate::pgbench::Server;
+use crate::wait::Wait;
 
-const PATIENCE: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(50);
+const WAIT: Wait = Wait::up_to(Duration::from_secs(60));
 /// The settings of Regent's primary, except Regent's own settings, names of places, and the upstream.
 const REGENT_SETTINGS: &str = "SELECT name || ' = ' || quote_literal(current_setting(name)) FROM pg_settings \
     WHERE source IN ('configuration file', 'command line') AND name NOT LIKE 'regent.%' \
@@ -54,7 +54,7 @@ impl Plain {
             plain.serve(cluster, region, cluster.free_address(region)?, &given)?;
         }
         let streaming = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'";
-        until("both standbys stream", || {
+        WAIT.block_until("both standbys stream", || {
             Ok(plain.primary().ask(streaming)?.parse::<usize>()? == cluster.regions() - 1)
         })?;
         Ok(plain)
@@ -84,7 +84,7 @@ impl Plain {
         let server = Server { socket_dir: dir, port: listen.port(), ..Server::of(cluster, region) };
         self.servers.push((server, child));
         let (server, child) = self.servers.last_mut().context("it was just added")?;
-        until("it answers", || {
+        WAIT.block_until("it answers", || {
             let ended = child.try_wait()?;
             ensure!(ended.is_none(), "a plain Postgres ended: see {}", log.display());
             Ok(server.ask("SELECT 1").is_ok())
@@ -112,15 +112,4 @@ fn append(path: &std::path::Path, text: &str) -> anyhow::Result<()> {
     let file = OpenOptions::new().append(true).open(path);
     file.and_then(|mut file| file.write_all(text.as_bytes()))
         .with_context(|| format!("cannot write {}", path.display()))
-}
-
-fn until(what: &str, mut done: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-    let start = Instant::now();
-    while start.elapsed() < PATIENCE {
-        if done()? {
-            return Ok(());
-        }
-        std::thread::sleep(POLL);
-    }
-    bail!("{what}: not within {PATIENCE:?}")
 }

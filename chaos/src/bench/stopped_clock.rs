@@ -7,21 +7,22 @@
 //! (`docs/modes.md`). The figures must show this failure: it proves that they can.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use regent_core::log::replication::Mode;
 use serde::Serialize;
 
 use super::report::Row;
 use crate::clock::{ms_between, now_ns};
 use crate::cluster::Cluster;
-use crate::cluster::admin::{View, wait_for};
+use crate::cluster::admin::View;
 use crate::cluster::topology::RoundTrips;
 use crate::demo::{fault::bring_home, setup};
 use crate::history::{History, Write};
 use crate::invariants::{accounted_rows, one_writable_primary};
 use crate::terminal::Progress;
+use crate::wait::Wait;
 use crate::workload::{Account, Clients, Table, Workload};
 
 /// The region of the primary with the stopped clock.
@@ -30,7 +31,6 @@ const STOPPED: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Acknowledged rows of each region's clients before the clock stops, and of all clients after the stop.
 const WARM: usize = 50;
-const POLL: Duration = Duration::from_millis(20);
 
 /// Faults in the primary's region beside the stopped clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -176,7 +176,7 @@ impl Bench {
         if variant == Variant::CutFromNodes {
             self.cluster.heal_nodes(HOME)?;
         }
-        self.written("writes go on", WARM, |write| write.invoked_ns > stopped_ns).await?;
+        self.written("writes go on", |write| write.invoked_ns > stopped_ns).await?;
         let after = self.whole().await?;
         writing.stop().await;
         figures.promoted += usize::from(after.epoch > before.epoch);
@@ -204,9 +204,10 @@ impl Bench {
         figures.lost += lost_now.difference(&self.lost).count();
         figures.acknowledged += mine.iter().filter(|write| write.receipt().is_some()).count();
         figures.s1_broken += one_writable_primary::check(mine).late.len();
-        let successor_ns = self.history.first_after(old).as_ref().map_or(u64::MAX, at_ns);
+        let successor_ns = self.history.first_after(old).as_ref().map_or(u64::MAX, Write::acknowledged_ns);
         let of_old = mine.iter().filter(|write| write.receipt().is_some_and(|one| one.timeline == old));
-        let of_old: Vec<u64> = of_old.map(at_ns).filter(|at_ns| *at_ns > stopped_ns).collect();
+        let of_old: Vec<u64> =
+            of_old.map(Write::acknowledged_ns).filter(|at_ns| *at_ns > stopped_ns).collect();
         figures.after_successor += of_old.iter().filter(|at_ns| **at_ns > successor_ns).count();
         if successor_ns != u64::MAX {
             let last = of_old.iter().max().map_or(0.0, |last| ms_between(stopped_ns, *last));
@@ -224,7 +225,7 @@ impl Bench {
     }
 
     async fn whole(&mut self) -> anyhow::Result<View> {
-        wait_for(&mut self.cluster, "calm", PATIENCE, View::is_whole, |_| ()).await
+        self.cluster.until_whole("calm", PATIENCE).await
     }
 
     /// Clients in the other regions follow the primary. The client at home knows only the server there. Its
@@ -237,25 +238,16 @@ impl Bench {
         let writing = Workload::start(all, &self.account, &self.history);
         for region in self.cluster.names() {
             let of_region = |write: &Write| write.client == *region && write.invoked_ns > begun_ns;
-            self.written("clients write", WARM, of_region).await?;
+            self.written("clients write", of_region).await?;
         }
         Ok(writing)
     }
 
-    /// Waits for `count` acknowledged rows of a kind.
-    async fn written(&self, what: &str, count: usize, kind: impl Fn(&Write) -> bool) -> anyhow::Result<()> {
-        let start = Instant::now();
-        while start.elapsed() < PATIENCE {
-            let writes = self.history.writes();
-            if writes.iter().filter(|write| write.receipt().is_some() && kind(write)).count() >= count {
-                return Ok(());
-            }
-            tokio::time::sleep(POLL).await;
-        }
-        bail!("{what}: not within {PATIENCE:?}")
+    /// Waits until `WARM` rows of a kind are acknowledged.
+    async fn written(&self, what: &str, kind: impl Fn(&Write) -> bool) -> anyhow::Result<()> {
+        Wait::up_to(PATIENCE)
+            .every_ms(20)
+            .until_true(what, async || Ok(self.history.count(&kind) >= WARM))
+            .await
     }
-}
-
-fn at_ns(write: &Write) -> u64 {
-    write.receipt().map_or(u64::MAX, |receipt| receipt.at_ns)
 }

@@ -20,12 +20,13 @@ use tokio::time::timeout;
 use super::report::{Row, quantile};
 use crate::clock::{ms_between, now_ns};
 use crate::cluster::Cluster;
-use crate::cluster::admin::{Admin, View, group, retry, wait_for};
+use crate::cluster::admin::{Admin, group};
 use crate::cluster::certificates::Caller;
 use crate::cluster::topology::{REGIONS, RoundTrips};
 use crate::demo::setup;
 use crate::terminal::Progress;
 use crate::timeline;
+use crate::wait;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The watched node. It is a follower, like two of the three nodes.
@@ -68,12 +69,12 @@ pub async fn measure(watchers: usize, trials: usize) -> anyhow::Result<Vec<Figur
     let (mut told, _watching) = watch(&cluster, watchers).await?;
     let mut figures = Vec::new();
     for _ in 0..trials {
-        let view = wait_for(&mut cluster, "calm", PATIENCE, View::is_whole, |_| ()).await?;
+        let view = cluster.until_whole("calm", PATIENCE).await?;
         let to = view.heir.context("a whole group has an heir")?;
         let admin = Admin::of(&cluster)?;
         let progress = Progress::begin(format!("{watchers} watchers, primary to {}", REGIONS[to]));
         let since_ns = now_ns();
-        retry("moving the primary", PATIENCE, async || admin.switchover(to).await).await?;
+        wait::until("moving the primary", PATIENCE, async || admin.switchover(to).await).await?;
         let times = times(&mut told, watchers, view.epoch).await?;
         tokio::time::sleep(AUDITED).await;
         let done = of_decision(&cluster, since_ns, times)?;

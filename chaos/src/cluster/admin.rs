@@ -1,7 +1,7 @@
 //! The admin calls that the harness needs, and waiting for a state of the cluster.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use regent_client::{
@@ -14,10 +14,11 @@ use regent_core::message::Role;
 
 use super::Cluster;
 use super::certificates::Caller;
+use super::superuser::as_superuser;
 use super::topology::{GROUP, instance, region_of};
+use crate::wait::Wait;
 
 const CALL: Duration = Duration::from_secs(5);
-const POLL: Duration = Duration::from_millis(50);
 
 /// The cluster at one moment, as one node knows it. Regions are positions in `topology::REGIONS`.
 #[derive(Clone, Debug, Default)]
@@ -195,44 +196,48 @@ fn name(region: usize) -> anyhow::Result<InstanceName> {
     Ok(InstanceName::new(instance(region))?)
 }
 
-/// Waits until `done` accepts a view. `tell` gets every other view. Fails with the last view when time is up,
-/// and at once when a process has died by itself.
-pub async fn wait_for(
-    cluster: &mut Cluster,
-    what: &str,
-    limit: Duration,
-    done: impl Fn(&View) -> bool,
-    mut tell: impl FnMut(&View),
-) -> anyhow::Result<View> {
-    let start = Instant::now();
-    let mut last = String::from("nothing was heard");
-    while start.elapsed() < limit {
-        cluster.check_alive()?;
-        match Admin::of(cluster)?.view().await {
-            Ok(view) if done(&view) => return Ok(view),
-            Ok(view) => {
-                tell(&view);
-                last = format!("{view:?}");
-            }
-            Err(error) => last = error.to_string(),
-        }
-        tokio::time::sleep(POLL).await;
+impl Cluster {
+    pub async fn until_whole(&mut self, what: &str, limit: Duration) -> anyhow::Result<View> {
+        self.until(what, limit, View::is_whole).await
     }
-    bail!("{what}: not within {limit:?}; last seen: {last}")
-}
 
-/// Repeats an admin call until it succeeds: after a start or a change of the leader there may be no leader.
-pub async fn retry<T>(
-    what: &str,
-    limit: Duration,
-    mut call: impl AsyncFnMut() -> anyhow::Result<T>,
-) -> anyhow::Result<T> {
-    let start = Instant::now();
-    loop {
-        match call().await {
-            Ok(answer) => return Ok(answer),
-            Err(error) if start.elapsed() > limit => return Err(error).with_context(|| what.to_string()),
-            Err(_) => tokio::time::sleep(POLL).await,
+    /// Waits until `done` accepts a view. Fails with the last view when time is up, and at once when a process
+    /// has died by itself.
+    pub async fn until(
+        &mut self,
+        what: &str,
+        limit: Duration,
+        mut done: impl FnMut(&View) -> bool,
+    ) -> anyhow::Result<View> {
+        let mut last = Err(String::new());
+        let look = async || {
+            self.check_alive()?;
+            last = Admin::of(self)?.view().await.map_err(|error| error.to_string());
+            anyhow::Ok(last.as_ref().is_ok_and(&mut done))
+        };
+        let is_done = Wait::up_to(limit).repeat(look, |result| !matches!(result, Ok(false))).await?;
+        match last {
+            Ok(view) if is_done => Ok(view),
+            Ok(view) => bail!("{what}: not within {limit:?}; last seen: {view:?}"),
+            Err(error) => bail!("{what}: not within {limit:?}; last seen: {error}"),
         }
+    }
+
+    /// Waits until `look` returns something. The error has the view of the nodes.
+    pub async fn seen<T>(
+        &self,
+        wait: Wait,
+        what: &str,
+        look: impl FnMut() -> Option<T>,
+    ) -> anyhow::Result<T> {
+        match wait.until_some(what, look).await {
+            Ok(found) => Ok(found),
+            Err(error) => bail!("{error}; the nodes say {:?}", Admin::of(self)?.view().await),
+        }
+    }
+
+    /// The answer of a region's PostgreSQL, once it answers.
+    pub async fn answer(&self, wait: Wait, region: usize, sql: &str) -> anyhow::Result<String> {
+        self.seen(wait, sql, || as_superuser(self, region, sql).ok()).await
     }
 }

@@ -1,20 +1,19 @@
 //! A report on the heir that holds up its replay when the primary is lost.
 
 use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::Cluster;
 use super::superuser::{as_superuser, psql};
 use super::topology::REGIONS;
+use crate::wait::Wait;
 
 /// PostgreSQL itself ends the report 30 s after it began to hold up the replay.
-const PATIENCE: Duration = Duration::from_secs(15);
-/// The time between two looks at a server.
-const LOOK: Duration = Duration::from_millis(20);
+const WAIT: Wait = Wait::up_to(Duration::from_secs(15)).every_ms(20);
 const REPORT: &str =
     "begin isolation level repeatable read; select count(*) from reported; select pg_sleep(60)";
 const HELD_UP: &str = "select count(*) from pg_stat_activity where backend_type = 'startup' and wait_event like 'RecoveryConflict%'";
@@ -42,21 +41,18 @@ pub async fn begin(cluster: &Cluster, primary: usize, heir: usize) -> anyhow::Re
     let report = Report(child);
     until(cluster, heir, "select count(*) from pg_stat_activity where wait_event = 'PgSleep'").await?;
     as_superuser(cluster, primary, "delete from reported")?;
-    let start = Instant::now();
-    while as_superuser(cluster, heir, HELD_UP)? == "0" {
-        ensure!(start.elapsed() < PATIENCE, "{}: the report does not hold up the replay", REGIONS[heir]);
+    let is_held_up = async || {
+        if as_superuser(cluster, heir, HELD_UP)? != "0" {
+            return Ok(true);
+        }
         // Commits that were under way at the end of the deletion keep the rows. Then only a later attempt removes them.
-        as_superuser(cluster, primary, "vacuum reported")?;
-        tokio::time::sleep(LOOK).await;
-    }
+        as_superuser(cluster, primary, "vacuum reported").map(|_| false)
+    };
+    WAIT.until_true(&format!("{}: the report holds up the replay", REGIONS[heir]), is_held_up).await?;
     Ok(report)
 }
 
 async fn until(cluster: &Cluster, heir: usize, counts: &str) -> anyhow::Result<()> {
-    let start = Instant::now();
-    while as_superuser(cluster, heir, counts)? == "0" {
-        ensure!(start.elapsed() < PATIENCE, "{}: waited in vain for: {counts}", REGIONS[heir]);
-        tokio::time::sleep(LOOK).await;
-    }
-    Ok(())
+    let what = format!("{}: {counts}", REGIONS[heir]);
+    WAIT.until_true(&what, async || Ok(as_superuser(cluster, heir, counts)? != "0")).await
 }

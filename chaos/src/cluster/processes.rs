@@ -187,11 +187,8 @@ mod tests {
         let log = home.join("log");
         let script = "cd data && setsid -f sleep 600; sleep 600";
         let mut child = Some(spawn(Path::new("/bin/sh"), &["-c", script], &home, &log, None).unwrap());
-        let start = Instant::now();
-        while under(&inner).unwrap().len() < 2 {
-            assert!(start.elapsed() < DYING, "the daemon did not start");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        let wait = crate::wait::Wait::up_to(DYING).every_ms(5);
+        wait.block_until("the daemon starts", || Ok(under(&inner)?.len() >= 2)).unwrap();
         assert!(kill_all_under(&home).unwrap() >= 2);
         end(&mut child);
         assert!(under(&home).unwrap().is_empty());

@@ -3,14 +3,14 @@
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 
 use super::{Cluster, Process, processes};
 use crate::cluster::topology::{GROUP, REGIONS, instance};
+use crate::wait::Wait;
 
-const LOOK: Duration = Duration::from_millis(10);
 /// The first command that fails ends the script, and is named. It is one line with the script's first one, so that
 /// the numbers of lines are those of the script.
 const STRICT: &str = r#"set -e; trap 'echo "line $LINENO: $BASH_COMMAND" >&2' ERR; "#;
@@ -79,15 +79,12 @@ impl Cluster {
 }
 
 async fn succeeds(child: &mut Child, limit: Duration) -> anyhow::Result<()> {
-    let start = Instant::now();
-    loop {
-        if let Some(status) = child.try_wait()? {
-            ensure!(status.success(), "it failed with {status}");
-            return Ok(());
-        }
-        ensure!(start.elapsed() < limit, "it still ran after {limit:?}; `&` lets a command continue");
-        tokio::time::sleep(LOOK).await;
-    }
+    let wait = Wait::up_to(limit).every_ms(10);
+    let status = wait.repeat(async || child.try_wait(), |status| !matches!(status, Ok(None))).await?;
+    let status =
+        status.with_context(|| format!("it still ran after {limit:?}; `&` lets a command continue"))?;
+    ensure!(status.success(), "it failed with {status}");
+    Ok(())
 }
 
 fn last_lines(log: &Path) -> String {

@@ -6,8 +6,9 @@ use clap::ValueEnum;
 use serde::Serialize;
 
 use crate::clock::now_ns;
-use crate::cluster::admin::{Admin, View, retry};
+use crate::cluster::admin::{Admin, View};
 use crate::cluster::{Cluster, Loss, Process, Victim};
+use crate::wait;
 
 /// The region of the primary when a trial begins.
 pub const HOME: usize = 0;
@@ -186,5 +187,5 @@ pub async fn arrange(
         anyhow::ensure!(home && view.is_whole(), "not there yet: {view:?}");
         Ok(view)
     };
-    retry("moving primary and Raft leader", limit, at_home).await
+    wait::until("moving primary and Raft leader", limit, at_home).await
 }

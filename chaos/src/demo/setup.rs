@@ -6,12 +6,13 @@ use anyhow::Context;
 use regent_client::NewGroup;
 use regent_core::log::replication::{Mode, Policy};
 
-use crate::cluster::admin::{Admin, View, group, retry, wait_for};
+use crate::cluster::admin::{Admin, View, group};
 use crate::cluster::run_dir::Programs;
 use crate::cluster::superuser::as_superuser;
 use crate::cluster::topology::{GROUP, REGIONS, RoundTrips};
 use crate::cluster::{Cluster, Options};
 use crate::terminal::Progress;
+use crate::wait;
 use crate::workload::{Account, Table};
 
 /// The time for initdb and two copies of it on a busy machine.
@@ -51,8 +52,8 @@ pub async fn set_mode_and_policy(
     let admin = Admin::of(cluster)?;
     let new = NewGroup { mode: Some(mode), policy, ..NewGroup::new(group()?) };
     let policy = new.terms().policy;
-    retry("changing the mode", ANSWER, async || admin.set_mode(mode, policy).await).await?;
-    retry("the mode in force", ANSWER, async || admin.in_force().await).await
+    wait::until("changing the mode", ANSWER, async || admin.set_mode(mode, policy).await).await?;
+    wait::until("the mode in force", ANSWER, async || admin.in_force().await).await
 }
 
 async fn let_in(mut cluster: Cluster) -> anyhow::Result<(Cluster, Account)> {
@@ -70,7 +71,7 @@ async fn prepare(cluster: &mut Cluster) -> anyhow::Result<Account> {
     let progress = Progress::begin(format!("{regions} regions, {apart} ms apart"));
     let (admin, ttl) = (Admin::of(cluster)?, cluster.ttl.or(cluster.round_trips.ttl()));
     tokio::select! {
-        created = retry("creating the group", ANSWER, async || admin.create_group(ttl).await) => created?,
+        created = wait::until("creating the group", ANSWER, async || admin.create_group(ttl).await) => created?,
         died = watch_over(cluster) => died?,
     }
     if cluster.awaits_adoption(0) {
@@ -79,10 +80,11 @@ async fn prepare(cluster: &mut Cluster) -> anyhow::Result<Account> {
     progress.done(REGIONS[..regions].join(", "));
 
     let mut progress = Progress::begin("PostgreSQL in each, streaming");
-    let view = wait_for(cluster, "all standbys stream", WHOLE, View::is_whole, |view| {
+    let is_whole = |view: &View| {
         progress.tell(format!("{} of {} stream", view.streaming, view.standbys));
-    })
-    .await?;
+        view.is_whole()
+    };
+    let view = cluster.until("all standbys stream", WHOLE, is_whole).await?;
     progress.done(&view.forecast);
     let primary = view.primary.context("a whole group has a primary")?;
     let account = Account { user: "demo".into(), password: "demo".into(), database: "postgres".into() };

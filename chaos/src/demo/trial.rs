@@ -11,7 +11,7 @@ use super::fault::{Fault, HOME, arrange};
 use super::figures::{ClientGap, Trial, longest_silence};
 use super::report::counted;
 use crate::clock::ms_between;
-use crate::cluster::admin::{View, wait_for};
+use crate::cluster::admin::View;
 use crate::cluster::topology::{REGIONS, RoundTrips, instance};
 use crate::cluster::{Cluster, Loss, hold_up, lost_wal};
 use crate::history::{History, Outcome, Write};
@@ -19,6 +19,7 @@ use crate::invariants::accounted_rows::{self, Tail};
 use crate::invariants::{lost_within, one_writable_primary};
 use crate::terminal::Progress;
 use crate::timeline::{self, Step, Track};
+use crate::wait::Wait;
 use crate::workload::{Account, Table, Workload};
 use regent_core::log::replication::Mode;
 
@@ -101,7 +102,7 @@ impl Trials {
         let (one_writable_primary, accounted_rows) = self.check(&after).await?;
         let writes = self.history.writes();
         let lost_within = self.lost_within(&writes, &lost_before, old_timeline);
-        let window_end = at_ns(&again) + WINDOW_NS;
+        let window_end = again.acknowledged_ns() + WINDOW_NS;
         let window = loss.at_ns..window_end.max(loss.at_ns + 2 * WINDOW_NS);
         let gap = |region| longest_silence(&writes, region, window.clone());
         let refused = |write: &&Write| {
@@ -116,7 +117,7 @@ impl Trials {
             processes_killed: loss.processes,
             gap_ms: gap(None),
             new_connections,
-            first_write_ms: first.as_ref().map(|write| ms_between(loss.at_ns, at_ns(write))),
+            first_write_ms: first.as_ref().map(|write| ms_between(loss.at_ns, write.acknowledged_ns())),
             clients: self
                 .survivors()
                 .filter(|c| *c != fault.region(heir))
@@ -137,8 +138,7 @@ impl Trials {
     /// Waits until all standbys stream, and the primary and the Raft leader are at home.
     async fn calm(&mut self) -> anyhow::Result<View> {
         let progress = Progress::begin("primary and Raft leader together");
-        let whole = |view: &View| view.is_whole();
-        wait_for(&mut self.cluster, "calm", CALM, whole, |_| ()).await?;
+        self.cluster.until_whole("calm", CALM).await?;
         let view = arrange(&self.cluster, HOME, HOME, CALM).await?;
         progress.done(format!("in {}, epoch {}", REGIONS[HOME], view.epoch));
         Ok(view)
@@ -186,7 +186,6 @@ impl Trials {
 
     /// Waits for the first row after the fault. If that moves the primary, the row is on a later timeline.
     async fn wait_for_writes(&self, fault: Fault, old_timeline: u32, lost_ns: u64) -> anyhow::Result<Write> {
-        let start = Instant::now();
         let again = || match fault.moves_primary() {
             true => self.history.first_after(old_timeline),
             // An answer that was on its way when the fault began says nothing.
@@ -196,15 +195,8 @@ impl Trials {
                 .into_iter()
                 .find(|write| write.invoked_ns > lost_ns && write.receipt().is_some()),
         };
-        loop {
-            if let Some(first) = again() {
-                return Ok(first);
-            }
-            if start.elapsed() > NEVER {
-                bail!("{}: no row was acknowledged within {NEVER:?}", fault.words());
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let first = Wait::up_to(NEVER).every_ms(10).repeat(async || again(), Option::is_some).await;
+        first.with_context(|| format!("{}: no row was acknowledged within {NEVER:?}", fault.words()))
     }
 
     /// The directory with the old primary's WAL as the fault left it. If only PostgreSQL was killed, its
@@ -233,8 +225,11 @@ impl Trials {
         let mut progress = Progress::begin(format!("{} comes back", REGIONS[fault.region(heir)]));
         let start = Instant::now();
         fault.undo(&mut self.cluster, heir)?;
-        let tell = |view: &View| progress.tell(format!("{} of 2 standbys stream", view.streaming));
-        let view = wait_for(&mut self.cluster, "streaming again", CALM, View::is_whole, tell).await?;
+        let is_whole = |view: &View| {
+            progress.tell(format!("{} of 2 standbys stream", view.streaming));
+            view.is_whole()
+        };
+        let view = self.cluster.until("streaming again", CALM, is_whole).await?;
         let rejoin_ms = start.elapsed().as_secs_f64() * 1e3;
         progress.done(&view.forecast);
         Ok((rejoin_ms, view))
@@ -274,13 +269,14 @@ impl Trials {
         if let Some(first) = first {
             let what = format!("first write acknowledged by {}", instance(first.instance));
             let who = format!("{:<8} client", first.client);
-            steps.push(Step { ms: ms_between(loss.at_ns, at_ns(first)), who, what, track: Track::Write });
+            steps.push(Step {
+                ms: ms_between(loss.at_ns, first.acknowledged_ns()),
+                who,
+                what,
+                track: Track::Write,
+            });
         }
         steps.sort_by(|a, b| a.ms.total_cmp(&b.ms));
         steps
     }
-}
-
-fn at_ns(write: &Write) -> u64 {
-    write.receipt().map_or(u64::MAX, |receipt| receipt.at_ns)
 }

@@ -9,7 +9,7 @@ use anyhow::Context;
 use regent_core::log::replication::{Mode, Policy};
 use tokio::task::JoinHandle;
 
-use crate::cluster::admin::{Admin, View, retry, wait_for};
+use crate::cluster::admin::{Admin, View};
 use crate::cluster::emulated_network::EmulatedNetwork;
 use crate::cluster::superuser::as_superuser;
 use crate::cluster::ways::Ways;
@@ -17,6 +17,7 @@ use crate::cluster::{Cluster, Options};
 use crate::demo::{fault::bring_home, setup};
 use crate::scenario::Setting;
 use crate::terminal::Progress;
+use crate::wait;
 use crate::wan::terms::{Change, Rate, Share, Size, Span, Toggle};
 use crate::workload::Account;
 use crate::wrong_builds::WrongBuild;
@@ -117,14 +118,14 @@ impl Testbed {
         let progress = Progress::begin("calm");
         self.electorate = None;
         self.mend_links()?;
-        wait_for(&mut self.cluster, "calm", LONG, View::is_whole, |_| ()).await?;
+        self.cluster.until_whole("calm", LONG).await?;
         if self.mode != (setting.mode, setting.policy) {
             setup::set_mode_and_policy(&self.cluster, setting.mode, setting.policy).await?;
             self.mode = (setting.mode, setting.policy);
         }
         let view = bring_home(&self.cluster, HOME, LONG).await?;
         let admin = Admin::of(&self.cluster)?;
-        retry("the mode in force", LONG, async || admin.in_force().await).await?;
+        wait::until("the mode in force", LONG, async || admin.in_force().await).await?;
         self.shed_wal()?;
         self.cluster.settle_disks()?;
         self.links = setting.links;

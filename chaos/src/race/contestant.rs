@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::ValueEnum;
 use regent_core::log::replication::Mode;
@@ -14,6 +15,19 @@ use super::installed::Peers;
 use super::patroni::Patroni;
 use super::regent::Regent;
 use crate::cluster::emulated_network::EmulatedNetwork;
+use crate::wait::Wait;
+
+/// The time to start a server over the longest link, on a busy machine.
+pub const START: Duration = Duration::from_secs(120);
+
+/// Errors mean that the condition does not hold yet.
+pub async fn until(what: &str, mut is_so: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
+    let attempt = async || {
+        anyhow::ensure!(is_so()?, "not within {START:?}");
+        Ok(())
+    };
+    Wait::up_to(START).every_ms(250).until(&format!("waiting for {what}"), attempt).await
+}
 
 /// How fast a contestant is set to react.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,7 +16,6 @@ mod results;
 mod site;
 mod table;
 mod trial;
-mod wait;
 
 use std::path::PathBuf;
 use std::sync::Arc;

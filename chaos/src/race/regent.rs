@@ -8,7 +8,7 @@ use anyhow::Context;
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;
 
-use super::contestant::{Contestant, State};
+use super::contestant::{Contestant, START, State};
 use super::fault::{Fault, HOME};
 use crate::cluster::admin::{Admin, View};
 use crate::cluster::emulated_network::EmulatedNetwork;
@@ -17,6 +17,7 @@ use crate::cluster::superuser::as_superuser;
 use crate::cluster::ways::Ways;
 use crate::cluster::{Cluster, Options, Process, Victim};
 use crate::demo::setup;
+use crate::wait;
 use regent_core::log::replication::Mode;
 
 pub struct Regent {
@@ -28,10 +29,7 @@ impl Regent {
     pub async fn start(network: &Arc<EmulatedNetwork>, mode: Mode) -> anyhow::Result<Regent> {
         let cluster = Cluster::start_with(Programs::find()?, Options::over_network(network))?;
         let admin = Admin::of(&cluster)?;
-        crate::cluster::admin::retry("creating the group", super::wait::LIMIT, async || {
-            admin.create_group(None).await
-        })
-        .await?;
+        wait::until("creating the group", START, async || admin.create_group(None).await).await?;
         if mode != Mode::Async {
             setup::set_mode(&cluster, mode).await?;
         }
@@ -40,12 +38,12 @@ impl Regent {
 
     fn view(&self) -> anyhow::Result<View> {
         let admin = Admin::of(&self.cluster)?;
-        wait(admin.view())
+        block_on(admin.view())
     }
 }
 
 /// Contestants have blocking calls, so this waits for an async one.
-fn wait<T>(call: impl Future<Output = T>) -> T {
+fn block_on<T>(call: impl Future<Output = T>) -> T {
     block_in_place(|| Handle::current().block_on(call))
 }
 
@@ -61,10 +59,10 @@ impl Contestant for Regent {
     fn arrange(&mut self, fault: Fault, state: &State) -> anyhow::Result<()> {
         let admin = Admin::of(&self.cluster)?;
         if state.primary != Some(HOME) {
-            wait(admin.switchover(HOME))?;
+            block_on(admin.switchover(HOME))?;
         }
         if state.leader != Some(fault.leader()) {
-            wait(admin.transfer_leader(fault.leader()))?;
+            block_on(admin.transfer_leader(fault.leader()))?;
         }
         Ok(())
     }
@@ -78,7 +76,7 @@ impl Contestant for Regent {
             Fault::Hung => drop(self.cluster.freeze(HOME, Victim::Postgres)?),
             Fault::Switchover => {
                 let heir = self.view()?.heir.context("a whole group has an heir")?;
-                wait(Admin::of(&self.cluster)?.switchover(heir))?;
+                block_on(Admin::of(&self.cluster)?.switchover(heir))?;
             }
         }
         Ok(())

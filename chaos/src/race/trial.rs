@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
-use super::contestant::{Contestant, State};
+use super::contestant::{Contestant, State, until};
 use super::fault::{Fault, HOME};
 use super::figures::{Seen, Trial, judge};
 use super::site::NUMBER;
-use super::wait;
 use crate::clock::{ms_between, now_ns};
 use crate::cluster::emulated_network::EmulatedNetwork;
 use crate::cluster::topology::REGIONS;
 use crate::history::History;
 use crate::terminal::Progress;
+use crate::wait::Wait;
 use crate::workload::stubborn::{Known, Stubborn};
 use crate::workload::{Account, Clients, Table, Workload};
 
@@ -152,13 +152,10 @@ impl RunningContestant {
             following: Workload::start(clients, &self.account, &self.history),
             stubborn: Stubborn::start(at_home, &self.account, &self.history),
         };
-        let start = Instant::now();
-        while self.history.acknowledged() < before + WARM {
-            if start.elapsed() > WARMING {
-                let last = self.history.writes().pop().map(|write| write.outcome);
-                bail!("clients wrote too little in {WARMING:?}; the last: {last:?}");
-            }
-            tokio::time::sleep(POLL).await;
+        let wait = Wait::up_to(WARMING).every_ms(100);
+        if wait.repeat(async || self.history.acknowledged() - before, |rows| *rows >= WARM).await < WARM {
+            let last = self.history.writes().pop().map(|write| write.outcome);
+            bail!("clients wrote too little in {WARMING:?}; the last: {last:?}");
         }
         Ok(writers)
     }
@@ -201,7 +198,7 @@ impl RunningContestant {
         let mut progress = Progress::begin("all well again");
         let start = Instant::now();
         let contestant = &mut self.contestant;
-        let well = wait::until("all well", || {
+        let well = until("all well", || {
             let state = contestant.state()?;
             progress.tell(state.missing.as_deref().unwrap_or_default());
             Ok(state.missing.is_none())

@@ -3,6 +3,7 @@
 use super::stage::{ALL, Layout, Stage, UNION, connect, until};
 use crate::bench::report::quantile;
 use crate::cluster::topology::RoundTrips;
+use crate::wait::Wait;
 use anyhow::{Context, ensure};
 use nix::sys::signal::Signal;
 use std::time::{Duration, Instant};
@@ -133,12 +134,8 @@ async fn mark_arrives(clients: &[Client; 3], table: &str, regions: &[usize]) -> 
 }
 
 async fn has_row(client: &Client, query: &str) -> anyhow::Result<()> {
-    let (statement, deadline) = (client.prepare(query).await?, Instant::now() + Duration::from_secs(600));
-    while client.execute(&statement, &[]).await? == 0 {
-        ensure!(Instant::now() < deadline, "nothing has arrived for: {query}");
-        sleep(Duration::from_millis(2)).await;
-    }
-    Ok(())
+    let (statement, wait) = (client.prepare(query).await?, Wait::up_to(Duration::from_secs(600)).every_ms(2));
+    wait.until_true(query, async || Ok(client.execute(&statement, &[]).await? != 0)).await
 }
 
 async fn settle(clients: &[Client; 3], table: &str) -> anyhow::Result<()> {

@@ -2,11 +2,11 @@
 //! Everything is done through `regent` and `psql`, as an admin would.
 
 use super::config::{Files, issue};
-use crate::cluster::admin::retry;
 use crate::cluster::network::free_port;
 use crate::cluster::run_dir::{Programs, RunDir};
 use crate::cluster::topology::{REGIONS, RoundTrips, address};
 use crate::cluster::{CLUSTER, ending, processes};
+use crate::wait;
 use crate::wan::relays::{LinkSpec, Relays};
 use anyhow::{Context, ensure};
 use nix::sys::signal::Signal;
@@ -358,5 +358,5 @@ pub async fn connect(config: &Config) -> anyhow::Result<Client> {
 
 /// Repeats an attempt until it succeeds.
 pub async fn until<T>(what: &str, attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    retry(&format!("waited in vain until {what}"), PATIENCE, attempt).await
+    wait::until(&format!("waited in vain until {what}"), PATIENCE, attempt).await
 }

@@ -6,13 +6,14 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use regent_chaos::cluster::processes;
 use regent_chaos::cluster::run_dir::{Programs, RunDir, User};
 use regent_chaos::cluster::topology::{REGIONS, address, instance};
+use regent_chaos::wait::Wait;
 
 /// The region of the primary.
 pub const EAST: usize = 0;
@@ -366,14 +367,8 @@ impl Bench {
     }
 
     pub fn until(&self, what: &str, holds: impl Fn() -> bool) {
-        let deadline = Instant::now() + PATIENCE;
-        while !holds() {
-            assert!(
-                Instant::now() < deadline,
-                "waited in vain until {what}; files in {}",
-                self.run.path().display()
-            );
-            std::thread::sleep(Duration::from_millis(50));
+        if let Err(error) = Wait::up_to(PATIENCE).block_until(what, || Ok(holds())) {
+            panic!("{error}; files in {}", self.run.path().display());
         }
     }
 }

@@ -16,7 +16,7 @@ use regent_chaos::wan::terms::Change;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-use super::stage::{HOME, LONG, Stage, play};
+use super::stage::{HOME, LONG, Stage, WAIT, play};
 
 /// The region in which faults strike. It has a standby, and no leader.
 const HERE: usize = 2;
@@ -151,7 +151,7 @@ async fn control_groups(stage: &mut Stage) -> anyhow::Result<()> {
     let answer = as_superuser(&stage.cluster, HERE, much);
     ensure!(answer.is_err(), "expected to be killed, got {answer:?}");
     stage.cluster.lift_memory_limit(HERE)?;
-    stage.answers(HERE, much).await?;
+    stage.cluster.answer(WAIT, HERE, much).await?;
     stage.whole().await.map(drop)
 }
 

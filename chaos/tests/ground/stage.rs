@@ -2,24 +2,25 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
-use regent_chaos::cluster::admin::{Admin, View, wait_for};
+use anyhow::{Context, ensure};
+use regent_chaos::cluster::admin::View;
 use regent_chaos::cluster::disk::Disk;
 use regent_chaos::cluster::emulated_network::EmulatedNetwork;
-use regent_chaos::cluster::superuser::as_superuser;
 use regent_chaos::cluster::topology::RoundTrips;
 use regent_chaos::cluster::{Cluster, Options};
 use regent_chaos::demo::{fault::bring_home, setup};
-use regent_chaos::history::{History, Write};
+use regent_chaos::history::History;
 use regent_chaos::invariants::{accounted_rows, one_writable_primary};
 use regent_chaos::terminal;
+use regent_chaos::wait::Wait;
 use regent_chaos::workload::{Account, Table, Workload};
 use regent_core::log::replication::Mode;
 
 pub const HOME: usize = 0;
 pub const LONG: Duration = Duration::from_secs(90);
+pub const WAIT: Wait = Wait::up_to(LONG).every_ms(20);
 /// Rows that the clients of each region write before a fault. A fault among idle clients proves nothing.
 const WARM: usize = 20;
 
@@ -96,9 +97,9 @@ impl Stage {
     /// date from before it was killed.
     pub async fn whole(&mut self) -> anyhow::Result<View> {
         for region in 0..self.cluster.regions() {
-            self.answers(region, "SELECT 1").await?;
+            self.cluster.answer(WAIT, region, "SELECT 1").await?;
         }
-        wait_for(&mut self.cluster, "whole", LONG, View::is_whole, |_| ()).await
+        self.cluster.until_whole("whole", LONG).await
     }
 
     pub async fn start_writing(&self) -> anyhow::Result<Workload> {
@@ -111,29 +112,13 @@ impl Stage {
     /// Waits until the clients of each region have more rows acknowledged.
     pub async fn all_write(&self, what: &str) -> anyhow::Result<()> {
         for region in self.cluster.names() {
-            let here = |write: &&Write| write.receipt().is_some() && write.client == *region;
-            let now = || self.history.writes().iter().filter(here).count();
-            let before = now();
-            self.seen(what, || (now() >= before + WARM).then_some(())).await?;
+            self.history.until_more(WAIT, what, WARM, |write| write.client == *region).await?;
         }
         Ok(())
     }
 
-    pub async fn seen<T>(&self, what: &str, mut look: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
-        let start = Instant::now();
-        while start.elapsed() < LONG {
-            if let Some(found) = look() {
-                return Ok(found);
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        let view = Admin::of(&self.cluster)?.view().await;
-        bail!("{what}: not within {LONG:?}; the nodes say {view:?}")
-    }
-
-    /// The answer of a region's PostgreSQL, once it answers.
-    pub async fn answers(&self, region: usize, sql: &str) -> anyhow::Result<String> {
-        self.seen(sql, || as_superuser(&self.cluster, region, sql).ok()).await
+    pub async fn seen<T>(&self, what: &str, look: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
+        self.cluster.seen(WAIT, what, look).await
     }
 
     /// Waits until the cluster is whole and all clients write. Then every acknowledged row must be there.

@@ -4,15 +4,15 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::ensure;
-use regent_chaos::cluster::admin::retry;
 use regent_chaos::cluster::{Process, http};
+use regent_chaos::wait;
 use tokio_util::sync::CancellationToken;
 
 use super::stage::{HOME, LONG, Stage, play};
 
 /// Waits until exactly these regions pass a check.
 async fn pass(stage: &Stage, path: &str, expected: &[usize]) -> anyhow::Result<()> {
-    retry(path, LONG, async || {
+    wait::until(path, LONG, async || {
         for region in 0..stage.cluster.instances() {
             for method in ["GET", "HEAD", "OPTIONS"] {
                 let answer = http::ask(stage.cluster.http(region, Process::Agent), method, path).await?;

@@ -54,7 +54,7 @@ fn an_agent_dies_and_the_gate_closes_by_itself() {
         let first = stage.heir(&before).await?;
         // The old server keeps running, and its client keeps writing to it. Only the gate can stop these
         // writes.
-        let since_ns = first.receipt().map_or(u64::MAX, |receipt| receipt.at_ns);
+        let since_ns = first.acknowledged_ns();
         stage.refused(REGIONS[HOME], since_ns, "25006").await?;
         ensure!(postmaster.is_some() && stage.cluster.postmaster(HOME)? == postmaster);
         let log = stage.keep_log(HOME)?;

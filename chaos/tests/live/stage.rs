@@ -7,9 +7,9 @@ use std::process::{Command, ExitStatus, Output};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use regent_chaos::clock::now_ns;
-use regent_chaos::cluster::admin::{self, Admin, View, wait_for};
+use regent_chaos::cluster::admin::{self, Admin, View};
 use regent_chaos::cluster::topology::{GROUP, RoundTrips, instance};
 use regent_chaos::cluster::{Cluster, Process, lost_wal};
 use regent_chaos::demo::{fault::bring_home, setup};
@@ -18,6 +18,7 @@ use regent_chaos::invariants::accounted_rows::{self, Tail};
 use regent_chaos::invariants::one_writable_primary;
 use regent_chaos::readers::Readers;
 use regent_chaos::timeline::{self, Event};
+use regent_chaos::wait::Wait;
 use regent_chaos::workload::{Account, Clients, Table, Workload};
 
 /// The region of the primary and the Raft leader when a test begins.
@@ -26,7 +27,6 @@ pub const HOME: usize = 0;
 pub const LONG: Duration = Duration::from_secs(90);
 /// If `regent status` finds nothing wrong, clients write again this soon after the loss of the primary.
 const SOON: Duration = Duration::from_secs(5);
-const POLL: Duration = Duration::from_millis(20);
 /// The exit code of `regent` when a request is refused or called off.
 const REFUSED: i32 = 6;
 /// The pause before such a request is repeated.
@@ -146,7 +146,7 @@ impl Stage {
     /// has not killed.
     pub async fn until(&mut self, what: &str, done: impl Fn(&View) -> bool) -> anyhow::Result<View> {
         let start = Instant::now();
-        let view = wait_for(&mut self.cluster, what, LONG, done, |_| ()).await;
+        let view = self.cluster.until(what, LONG, done).await;
         waited(start, what);
         view
     }
@@ -207,10 +207,8 @@ impl Stage {
         count: usize,
         kind: impl Fn(&Write) -> bool,
     ) -> anyhow::Result<()> {
-        let acknowledged = |write: &&Write| write.receipt().is_some() && kind(write);
-        let now = || self.history.writes().iter().filter(acknowledged).count();
-        let before = now();
-        self.seen(what, || (now() >= before + count).then_some(())).await
+        let enough = self.history.count(&kind) + count;
+        self.seen(what, || (self.history.count(&kind) >= enough).then_some(())).await
     }
 
     /// Waits for the first row that is acknowledged on a later timeline than `timeline`.
@@ -249,20 +247,15 @@ impl Stage {
     }
 
     /// Waits until `look` returns something.
-    pub async fn seen<T>(&self, what: &str, mut look: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
+    pub async fn seen<T>(&self, what: &str, look: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
         let start = Instant::now();
-        loop {
-            if let Some(found) = look() {
-                waited(start, what);
-                return Ok(found);
-            }
-            if start.elapsed() > LONG {
-                let writes = self.history.writes();
-                let last: Vec<_> = writes.iter().rev().take(3).map(|write| &write.outcome).collect();
-                bail!("{what}: not within {LONG:?}; the last writes: {last:?}");
-            }
-            tokio::time::sleep(POLL).await;
-        }
+        let found = Wait::up_to(LONG).every_ms(20).until_some(what, look).await;
+        waited(start, what);
+        found.map_err(|error| {
+            let last: Vec<_> =
+                self.history.writes().into_iter().rev().take(3).map(|write| write.outcome).collect();
+            anyhow::anyhow!("{error}; the last writes: {last:?}")
+        })
     }
 
     /// Loses the home region while clients write, and waits until its successor writes. The lost WAL is read

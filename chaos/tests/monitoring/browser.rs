@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, ensure};
-use regent_chaos::cluster::admin::retry;
+use regent_chaos::wait;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{ChildStdin, ChildStdout, Command};
@@ -77,7 +77,7 @@ impl Browser {
         let expression = format!(
             "((text) => ({condition}) || document.body.innerText)((id) => document.getElementById(id).innerText)"
         );
-        retry(condition, LONG, async || {
+        wait::until(condition, LONG, async || {
             let result = self.call("Runtime.evaluate", json!({ "expression": expression })).await?;
             ensure!(result["result"]["value"] == true, "{result}");
             Ok(())

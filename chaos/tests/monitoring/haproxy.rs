@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use regent_chaos::cluster::Process;
-use regent_chaos::cluster::admin::{View, retry, wait_for};
 use regent_chaos::cluster::haproxy::HaProxy;
+use regent_chaos::wait;
 use regent_chaos::workload::Account;
 use tokio_postgres::{Client, Config, NoTls};
 
@@ -21,7 +21,7 @@ async fn session(address: SocketAddr, account: &Account, is_standby: bool) -> an
     let mut config = Config::new();
     config.hostaddr(address.ip()).port(address.port());
     config.user(&account.user).password(&account.password).dbname(&account.database);
-    retry("a session through HAProxy", LONG, async || {
+    wait::until("a session through HAProxy", LONG, async || {
         let (client, connection) = config.connect(NoTls).await?;
         tokio::spawn(connection);
         let recovers: bool = client.query_one("SELECT pg_is_in_recovery()", &[]).await?.get(0);
@@ -43,7 +43,7 @@ async fn restarts_of_the_agent_end_no_session_and_a_failover_is_followed() -> an
         tokio::time::sleep(AWAY).await;
         cluster.start_processes(HOME)?;
         tokio::time::sleep(AWAY).await;
-        wait_for(&mut cluster, "the agent is back", LONG, View::is_whole, |_| ()).await?;
+        cluster.until_whole("the agent is back", LONG).await?;
         let committed = writer.simple_query("SELECT pg_current_xact_id()").await;
         committed.with_context(|| format!("restart {restart}: {}", haproxy.log().unwrap_or_default()))?;
     }

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
-use regent_chaos::cluster::admin::retry;
 use regent_chaos::cluster::topology::GROUP;
 use regent_chaos::cluster::{Cluster, Process, http, processes};
+use regent_chaos::wait;
 use serde_json::Value;
 
 use super::{HOME, LONG, cluster};
@@ -51,7 +51,7 @@ impl Prometheus {
     }
 
     async fn until_result(&self, query: &str) -> anyhow::Result<()> {
-        retry(query, LONG, async || {
+        wait::until(query, LONG, async || {
             let results = self.query(query).await?;
             ensure!(results.iter().any(|result| result["value"][1] != "NaN"), "only {results:?}");
             Ok(())
@@ -61,7 +61,7 @@ impl Prometheus {
 
     /// Waits until all of these alerts are pending or fire, or none if the list is empty.
     async fn until_alerts(&self, expected: &[&str]) -> anyhow::Result<()> {
-        retry("alerts", LONG, async || {
+        wait::until("alerts", LONG, async || {
             let alerts = self.get("alerts").await?["alerts"].to_string();
             let has_all = expected.iter().all(|name| alerts.contains(&format!("\"Regent{name}\"")));
             ensure!(has_all && (alerts == "[]") == expected.is_empty(), "expected {expected:?}: {alerts}");

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use regent_chaos::clock::now_ns;
-use regent_chaos::cluster::admin::{Admin, View, retry, wait_for};
+use regent_chaos::cluster::admin::{Admin, View};
 use regent_chaos::cluster::run_dir::Programs;
 use regent_chaos::cluster::superuser::as_superuser;
 use regent_chaos::cluster::topology::{GROUP, REGIONS, RoundTrips, instance};
@@ -19,6 +19,7 @@ use regent_chaos::demo::{fault::bring_home, figures::longest_silence, setup};
 use regent_chaos::history::{History, Write};
 use regent_chaos::invariants::{accounted_rows, one_writable_primary};
 use regent_chaos::pgbench::Server;
+use regent_chaos::wait::{self, Wait};
 use regent_chaos::workload::{Account, Table, Workload};
 use regent_core::log::replication::Mode;
 use serde_json::Value;
@@ -29,7 +30,7 @@ pub const HOME: usize = 0;
 const LONG: Duration = Duration::from_secs(90);
 /// The primary has chosen its heir by then.
 const SETTLED: Duration = Duration::from_secs(10);
-const POLL: Duration = Duration::from_millis(50);
+const WAIT: Wait = Wait::up_to(LONG);
 /// The longest time without an acknowledgement to any client.
 const GAP_MS: f64 = 5_000.0;
 /// In ms. The primary tells standbys apart by steps of 5 ms, and prefers the nearest one as its heir.
@@ -73,7 +74,7 @@ impl Stage {
             ensure!(view.leased && view.primary != Some(HOME), "{view:?}");
             Ok(())
         };
-        retry("another instance takes over", LONG, moved).await?;
+        wait::until("another instance takes over", LONG, moved).await?;
         self.cluster.heal(&Ways::Around(HOME))?;
         let ended = commits.join().map_err(|_| anyhow::anyhow!("the commits ended with a panic"))?;
         ensure!(ended.is_err(), "the old primary commits without a lease");
@@ -158,8 +159,7 @@ impl Stage {
         // A standby that is further away lacks commits of the heir, and never the reverse. So it can follow
         // the heir without a rewind, during which commits would wait.
         let is_next = |view: &View| view.is_whole() && view.heir == nearest;
-        let near =
-            wait_for(&mut self.cluster, "the nearest standby is the heir", SETTLED, is_next, |_| ()).await;
+        let near = self.cluster.until("the nearest standby is the heir", SETTLED, is_next).await;
         let (begun, timeline) = (now_ns(), self.history.newest_timeline());
         self.cluster.kill_region(region)?;
         let first = self.seen("another instance writes", || self.history.first_after(timeline)).await?;
@@ -189,12 +189,8 @@ impl Stage {
     async fn is_well(&mut self, what: &str, since_ns: u64) -> anyhow::Result<()> {
         let primary = self.whole().await?.primary.context("a whole group has a primary")?;
         for client in self.cluster.names() {
-            let here = |write: &&Write| {
-                write.receipt().is_some() && write.client == *client && write.instance == primary
-            };
-            let written = || self.history.writes().iter().filter(here).count();
-            let before = written();
-            self.seen(what, || (written() >= before + WARM).then_some(())).await?;
+            let is_here = |write: &Write| write.client == *client && write.instance == primary;
+            self.history.until_more(WAIT, what, WARM, is_here).await?;
         }
         self.statuses_agree().await.context(what.to_owned())?;
         let gap_ms = longest_silence(&self.history.writes(), None, since_ns..now_ns());
@@ -207,10 +203,9 @@ impl Stage {
     /// date from before it was killed.
     async fn whole(&mut self) -> anyhow::Result<View> {
         for region in 0..self.cluster.regions() {
-            let answers = || as_superuser(&self.cluster, region, "select 1").ok();
-            self.seen("PostgreSQL answers", answers).await?;
+            self.cluster.answer(WAIT, region, "select 1").await?;
         }
-        wait_for(&mut self.cluster, "whole", LONG, View::is_whole, |_| ()).await
+        self.cluster.until_whole("whole", LONG).await
     }
 
     /// Waits until each node tells both versions of the command the same: that there is no problem.
@@ -262,16 +257,8 @@ impl Stage {
         record["durable"]["incarnation"].as_u64().context("the agent's record has no incarnation")
     }
 
-    async fn seen<T>(&self, what: &str, mut look: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
-        let start = Instant::now();
-        while start.elapsed() < LONG {
-            if let Some(found) = look() {
-                return Ok(found);
-            }
-            tokio::time::sleep(POLL).await;
-        }
-        let view = Admin::of(&self.cluster)?.view().await;
-        bail!("{what}: not within {LONG:?}; the nodes say {view:?}")
+    async fn seen<T>(&self, what: &str, look: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
+        self.cluster.seen(WAIT, what, look).await
     }
 }
 

@@ -13,9 +13,9 @@ use crate::bench::idle::used;
 use crate::bench::report::{Row, quantile};
 use crate::clock::now_ns;
 use crate::cluster::Cluster;
-use crate::cluster::admin::retry;
 use crate::cluster::topology::REGIONS;
 use crate::terminal::Progress;
+use crate::wait;
 
 /// The region that is lost.
 const LOST: usize = 0;
@@ -172,7 +172,7 @@ async fn lose_region(
 ) -> anyhow::Result<AfterLoss> {
     let client = client(cluster, &cluster.living())?;
     let leader = NodeId(LOST as u64 + 1);
-    retry("moving the Raft leader", ANSWER, async || {
+    wait::until("moving the Raft leader", ANSWER, async || {
         client.transfer_leader(leader).await.context("no transfer").map(drop)
     })
     .await?;

@@ -11,10 +11,10 @@ use tokio::process::Command;
 use super::{ANSWER, Plan, client, flushes, ms_per_s, used_by_nodes};
 use crate::bench::report::{Row, quantile};
 use crate::cluster::Cluster;
-use crate::cluster::admin::retry;
 use crate::cluster::topology::REGIONS;
 use crate::played_agents::{group, instance};
 use crate::terminal::Progress;
+use crate::wait;
 
 /// How many groups are created at the same time. Each creation waits for a majority of the regions.
 const AT_ONCE: usize = 64;
@@ -105,7 +105,7 @@ pub(super) async fn wait_for_leader(cluster: &Cluster) -> anyhow::Result<()> {
     let (regions, apart) = (cluster.regions(), cluster.round_trips.words());
     let progress = Progress::begin(format!("{regions} nodes, {apart} ms apart"));
     let client = client(cluster, &cluster.living())?;
-    retry("the nodes answer", ANSWER, async || {
+    wait::until("the nodes answer", ANSWER, async || {
         let status = client.status(&[]).await?;
         status.leader.context("there is no Raft leader").map(drop)
     })
@@ -124,7 +124,7 @@ pub async fn create(cluster: &mut Cluster, groups: u32) -> anyhow::Result<Durati
     let create = async |number: u32| {
         let first = instance(REGIONS[number as usize % regions])?;
         let new = NewGroup { first: Some(first), ttl, ..NewGroup::new(group(number)?) };
-        retry("creating a group", ANSWER, async || match client.create_group(new.clone()).await {
+        wait::until("creating a group", ANSWER, async || match client.create_group(new.clone()).await {
             // The answer to an earlier attempt was lost.
             Ok(_) | Err(Error::AlreadyExists { .. }) => Ok(()),
             Err(error) => Err(error.into()),
@@ -141,7 +141,7 @@ pub async fn create(cluster: &mut Cluster, groups: u32) -> anyhow::Result<Durati
 /// Waits until the node that is asked for the status knows all groups. It may be behind in the log.
 async fn wait_for_groups(cluster: &Cluster, groups: u32) -> anyhow::Result<()> {
     let client = client(cluster, &[ASKED_NODE])?;
-    retry("waiting until a node knows all groups", ANSWER, async || {
+    wait::until("waiting until a node knows all groups", ANSWER, async || {
         let known = client.groups().await?.len();
         ensure!(known == groups as usize, "the node knows {known} of {groups} groups");
         Ok(())

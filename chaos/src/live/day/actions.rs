@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 
@@ -14,12 +14,13 @@ use crate::cluster::superuser::end_sessions;
 use crate::record::ActionRecord;
 use crate::scenario::action::Action;
 use crate::scenario::place::{Place, Roles};
+use crate::wait::Wait;
 
 /// The limit for one command. What takes longer has to continue in the background.
 pub const COMMAND: Duration = Duration::from_secs(60);
 /// How long an `undo` or a `check` that fails is repeated. The server may be down for most of it.
 const REPEATED: Duration = Duration::from_secs(40);
-const AGAIN: Duration = Duration::from_millis(500);
+const WAIT: Wait = Wait::up_to(REPEATED).every_ms(500);
 /// Writers commit so often that a flush begins within this time.
 const NEXT_FLUSH: Duration = Duration::from_millis(200);
 
@@ -92,9 +93,8 @@ impl Ongoing {
     pub async fn check(&self, cluster: &Cluster) -> Option<String> {
         let script = self.action.check.as_ref()?;
         for (region, dir) in &self.places {
-            if let Err(error) =
-                repeated(async || cluster.run_shell(*region, dir, script, COMMAND).await).await
-            {
+            let attempt = async || cluster.run_shell(*region, dir, script, COMMAND).await;
+            if let Err(error) = WAIT.repeat(attempt, Result::is_ok).await {
                 return Some(format!(
                     "the `check` of the action {} failed for {REPEATED:?}: {error:#}",
                     self.action.name
@@ -127,22 +127,11 @@ impl Ongoing {
 
 /// Repeats the script until it succeeds. A server that is being copied cannot be changed.
 async fn undo(cluster: &Cluster, region: usize, dir: &Path, script: &str) -> anyhow::Result<()> {
-    repeated(async || {
+    let attempt = async || {
         cluster.run_dir().make(dir)?;
         let ended = cluster.run_shell(region, dir, script, COMMAND).await;
         clear(dir)?;
         ended
-    })
-    .await
-}
-
-async fn repeated(attempt: impl AsyncFn() -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let start = Instant::now();
-    loop {
-        let ended = attempt().await;
-        if ended.is_ok() || start.elapsed() > REPEATED {
-            return ended;
-        }
-        tokio::time::sleep(AGAIN).await;
-    }
+    };
+    WAIT.repeat(attempt, Result::is_ok).await
 }

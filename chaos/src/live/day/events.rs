@@ -1,6 +1,6 @@
 //! The one event of an ordinary day.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 use regent_client::{Error, InstanceName, RegionName, Restart, Switchover};
@@ -15,6 +15,7 @@ use crate::live::report;
 use crate::live::testbed::Testbed;
 use crate::record::{EventRecord, PlannedRecord};
 use crate::scenario::day::DayEvent;
+use crate::wait::Wait;
 
 /// How long clients are observed after an event, beside the time that the forecast allows.
 const OBSERVED: Duration = Duration::from_secs(3);
@@ -27,7 +28,6 @@ const RECONFIGURE: &str = r#"regent config "$GROUP" set max_connections=120 --re
 const AWAY: Duration = Duration::from_secs(1);
 /// How long a drained region may keep its primary.
 const DRAINING: Duration = Duration::from_secs(15);
-const LOOK: Duration = Duration::from_millis(50);
 
 /// Makes the event in the region of the primary, and ends it. `allowed` is how long writes may stop.
 pub async fn play(
@@ -67,10 +67,9 @@ pub async fn play(
 /// Gives the clients that were served at `from_ns` the time to be served again.
 async fn observe(callers: &Callers, from_ns: u64) {
     tokio::time::sleep(OBSERVED - WRITERS).await;
-    let start = Instant::now();
-    while start.elapsed() < SERVED_AGAIN && !callers.are_served_as_at(from_ns) {
-        tokio::time::sleep(LOOK).await;
-    }
+    Wait::up_to(SERVED_AGAIN)
+        .repeat(async || callers.are_served_as_at(from_ns), |is_served| *is_served)
+        .await;
     tokio::time::sleep(WRITERS).await;
 }
 
@@ -140,17 +139,8 @@ async fn drain(testbed: &Testbed, region: usize) -> anyhow::Result<PlannedRecord
 }
 
 async fn has_left(admin: &Admin, region: usize) -> bool {
-    let start = Instant::now();
-    while start.elapsed() < DRAINING {
-        if let Ok(view) = admin.view().await
-            && view.leased
-            && view.primary != Some(region)
-        {
-            return true;
-        }
-        tokio::time::sleep(LOOK).await;
-    }
-    false
+    let look = async || admin.view().await.is_ok_and(|view| view.leased && view.primary != Some(region));
+    Wait::up_to(DRAINING).repeat(look, |has_left| *has_left).await
 }
 
 fn announced(plan: Result<Option<Duration>, Error>) -> PlannedRecord {

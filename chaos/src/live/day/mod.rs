@@ -16,7 +16,7 @@ use regent_core::status::{Degree, Problem};
 use super::report;
 use super::testbed::{HOME, LONG, Testbed};
 use crate::clock::{ms_between, now_ns};
-use crate::cluster::admin::{Admin, group, retry};
+use crate::cluster::admin::{Admin, group};
 use crate::cluster::adopted::Neighbour;
 use crate::cluster::topology::instance;
 use crate::record::{Caller, DayRecord, ForecastRecord, ProblemRecord};
@@ -25,6 +25,7 @@ use crate::scenario::action::TAKES;
 use crate::scenario::day::{BACK_WITHIN, Day, DayEvent};
 use crate::scenario::place::Roles;
 use crate::terminal::Progress;
+use crate::wait::{self, Wait};
 use actions::Ongoing;
 use callers::Callers;
 
@@ -38,7 +39,6 @@ const WARMING: Duration = Duration::from_secs(40);
 const ALLOWANCE: Duration = Duration::from_secs(1);
 /// How long the nodes may take to name the problems.
 const STATUS: Duration = Duration::from_secs(10);
-const LOOK: Duration = Duration::from_millis(50);
 
 /// A day whose event is over.
 pub struct Today {
@@ -93,7 +93,8 @@ pub async fn play(
     }
     tokio::time::sleep(day.actions.iter().map(|action| action.takes).max().unwrap_or(TAKES)).await;
     let admin = Admin::of(cluster)?;
-    let forecast = retry("the status before the event", STATUS, async || forecast(&admin).await).await?;
+    let forecast =
+        wait::until("the status before the event", STATUS, async || forecast(&admin).await).await?;
 
     let mut event = day.event;
     if event != DayEvent::None && admin.view().await?.primary != Some(HOME) {
@@ -115,14 +116,12 @@ pub async fn play(
 async fn is_warm(callers: &Callers) -> anyhow::Result<()> {
     let start = Instant::now();
     for caller in [Caller::Plain, Caller::OwnDatabase, Caller::Neighbour] {
-        while callers.written(caller) < WARM {
-            if start.elapsed() > WARMING {
-                let error = callers.last_error(caller).unwrap_or_default();
-                anyhow::bail!(
-                    "the client {caller:?} was not served before the first action. Its last error: {error}"
-                );
-            }
-            tokio::time::sleep(LOOK).await;
+        let wait = Wait::up_to(WARMING.saturating_sub(start.elapsed()));
+        if wait.repeat(async || callers.written(caller), |rows| *rows >= WARM).await < WARM {
+            let error = callers.last_error(caller).unwrap_or_default();
+            anyhow::bail!(
+                "the client {caller:?} was not served before the first action. Its last error: {error}"
+            );
         }
     }
     Ok(())
@@ -168,7 +167,7 @@ impl Today {
             }
             Ok(())
         };
-        let back = retry(&format!("a switchover to {}", instance(HOME)), left, switch_over).await;
+        let back = wait::until(&format!("a switchover to {}", instance(HOME)), left, switch_over).await;
         self.record.no_way_back = back.err().map(|error| format!("{error:#}"));
         Ok(self.record.no_way_back.is_none())
     }

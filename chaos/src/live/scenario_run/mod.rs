@@ -5,9 +5,9 @@ mod schedule;
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 
 use super::choice::Run;
 use super::clients::Clients;
@@ -24,6 +24,7 @@ use crate::readers::Readers;
 use crate::record::{self, FaultRecord, Ids, Start};
 use crate::terminal::Progress;
 use crate::timeline;
+use crate::wait::Wait;
 use crate::workload::{Pace, Table};
 
 const POLL: Duration = Duration::from_millis(5);
@@ -116,30 +117,11 @@ impl ScenarioRun<'_> {
         let pace = if self.run.scenario.day.is_some() { Pace::COARSE } else { Pace::FINE };
         let clients = Clients::start(cluster, account, &self.history, HOME, beside, pace).await?;
         let regions = self.testbed.cluster.names().iter();
-        let waits =
-            regions.map(|region| self.written("clients write", WARM, LONG, |write| write.client == *region));
+        let waits = regions.map(|region| {
+            self.history.until_more(Wait::up_to(LONG), "clients write", WARM, |write| write.client == *region)
+        });
         futures::future::try_join_all(waits).await?;
         Ok(clients)
-    }
-
-    /// Waits for `count` more acknowledged rows of a kind.
-    async fn written(
-        &self,
-        what: &str,
-        count: usize,
-        limit: Duration,
-        of: impl Fn(&Write) -> bool,
-    ) -> anyhow::Result<()> {
-        let rows =
-            || self.history.writes().iter().filter(|write| write.receipt().is_some() && of(write)).count();
-        let (start, before) = (Instant::now(), rows());
-        while rows() < before + count {
-            if start.elapsed() > limit {
-                bail!("{what}: {} rows within {limit:?}, expected {count}", rows() - before);
-            }
-            tokio::time::sleep(10 * POLL).await;
-        }
-        Ok(())
     }
 
     fn tally(&self, schedule_ns: u64) -> String {

@@ -7,9 +7,9 @@ use anyhow::{Context, bail, ensure};
 use regent_core::log::state::Change;
 use regent_core::majority::vote::Reason;
 
-use super::{POLL, ScenarioRun};
+use super::ScenarioRun;
 use crate::clock::now_ns;
-use crate::cluster::admin::{Admin, View, retry, wait_for};
+use crate::cluster::admin::{Admin, View};
 use crate::cluster::lost_wal;
 use crate::history::Write;
 use crate::live::testbed::{Electorate, LONG};
@@ -17,12 +17,18 @@ use crate::readers::Readers;
 use crate::record::{End, Ids};
 use crate::terminal::Progress;
 use crate::timeline;
+use crate::wait::{self, Wait};
 use crate::workload::Table;
 
 /// The clients write for this long after the cluster is whole. So other effects are recorded, too.
 const AFTERWARDS: Duration = Duration::from_secs(1);
 /// The number of acknowledged rows, and of answered reads, that shows that a region's clients are served.
 const SERVED: usize = 10;
+
+/// What is left of [`LONG`], which several waits share.
+fn rest(start: Instant) -> Wait {
+    Wait::up_to(LONG.saturating_sub(start.elapsed())).every_ms(5)
+}
 
 impl ScenarioRun<'_> {
     /// Waits until the cluster is whole, and the clients of every region are served again.
@@ -35,7 +41,7 @@ impl ScenarioRun<'_> {
         let asked = self.testbed.electorate.as_ref().map(|asked| asked.regions.clone());
         let governed = |view: &View| asked.as_ref().is_none_or(|asked| view.electorate == *asked);
         let whole = |view: &View| view.is_whole() && governed(view);
-        match wait_for(&mut self.testbed.cluster, "whole", limit, whole, |_| ()).await {
+        match self.testbed.cluster.until("whole", limit, whole).await {
             Ok(_) => end.whole_ns = Some(now_ns()),
             Err(error) => {
                 let refused = self.testbed.electorate.as_ref().map(Electorate::refused).unwrap_or_default();
@@ -56,31 +62,28 @@ impl ScenarioRun<'_> {
             (0..self.testbed.cluster.regions()).map(|region| readers.answered(region)).collect();
         for region in self.testbed.cluster.names() {
             let of = |write: &Write| write.client == *region && write.invoked_ns > off_ns;
-            self.written(&format!("writers of {region} are served again"), SERVED, LONG, of).await?;
+            let what = format!("writers of {region} are served again");
+            self.history.until_more(Wait::up_to(LONG), &what, SERVED, of).await?;
         }
         let start = Instant::now();
         for (region, (name, before)) in self.testbed.cluster.names().iter().zip(answered).enumerate() {
-            while readers.answered(region) < before + SERVED {
-                if start.elapsed() > LONG {
-                    let answers = readers.answered(region) - before;
-                    bail!("readers in {name} got {answers} answers within {LONG:?}, expected {SERVED}");
-                }
-                tokio::time::sleep(POLL).await;
-            }
+            let answers = rest(start)
+                .repeat(async || readers.answered(region) - before, |answers| *answers >= SERVED)
+                .await;
+            ensure!(
+                answers >= SERVED,
+                "readers in {name} got {answers} answers within {LONG:?}, expected {SERVED}"
+            );
         }
-        self.agree(LONG.saturating_sub(start.elapsed())).await?;
+        self.agree(rest(start).limit).await?;
         let changes = Admin::of(&self.testbed.cluster)?.changes().await?;
         let of_terms = |change: &Change| change.epoch.0 > self.start && change.reason == Reason::Terms;
         if self.testbed.electorate.is_some() && !changes.iter().any(of_terms) {
             bail!("the electorate was to change, and never did");
         }
         let last = changes.last().context("a whole group has an epoch")?.epoch;
-        while readers.watched_up_to() < last {
-            if start.elapsed() > LONG {
-                bail!("a watcher was not told of epoch {last} within {LONG:?}");
-            }
-            tokio::time::sleep(POLL).await;
-        }
+        let epoch = rest(start).repeat(async || readers.watched_up_to(), |epoch| *epoch >= last).await;
+        ensure!(epoch >= last, "a watcher was not told of epoch {last} within {LONG:?}");
         Ok(())
     }
 
@@ -97,7 +100,7 @@ impl ScenarioRun<'_> {
             ensure!(said.iter().all(|one| *one == said[0]), "their answers differ: {said:?}");
             Ok(())
         };
-        retry("every node names the same leader, primary and epoch", limit, all_say_the_same).await
+        wait::until("every node names the same leader, primary and epoch", limit, all_say_the_same).await
     }
 
     /// Records the final state, as far as the cluster still answers.

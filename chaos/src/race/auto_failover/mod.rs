@@ -9,11 +9,10 @@ use std::sync::Arc;
 
 use anyhow::Context;
 
-use super::contestant::{Contestant, Speed, State};
+use super::contestant::{Contestant, Speed, State, until};
 use super::fault::{ELSEWHERE, Fault, HOME};
 use super::installed::Peers;
 use super::site::{NUMBER, Site};
-use super::wait;
 use crate::cluster::emulated_network::EmulatedNetwork;
 use crate::cluster::topology::instance;
 
@@ -51,13 +50,13 @@ impl AutoFailover {
     async fn set_up(&mut self) -> anyhow::Result<()> {
         self.create_monitor()?;
         self.start_monitor()?;
-        wait::until("a monitor", || self.states().map(|_| true)).await?;
+        until("a monitor", || self.states().map(|_| true)).await?;
         for region in 0..NUMBER {
             self.create_keeper(region)?;
             self.start_agent(region)?;
             let primary_serves = || Ok(self.site.psql(HOME, "SELECT pg_is_in_recovery()")? == "f");
-            wait::until("a primary", primary_serves).await?;
-            wait::until("a settled group", || Ok(self.unsettled(region + 1)?.is_none())).await?;
+            until("a primary", primary_serves).await?;
+            until("a settled group", || Ok(self.unsettled(region + 1)?.is_none())).await?;
         }
         Ok(())
     }

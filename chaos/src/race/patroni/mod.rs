@@ -11,11 +11,10 @@ use std::sync::Arc;
 
 use anyhow::Context;
 
-use super::contestant::{Contestant, Speed, State};
+use super::contestant::{Contestant, Speed, State, until};
 use super::fault::{Fault, HOME};
 use super::installed::Peers;
 use super::site::{NUMBER, Site};
-use super::wait;
 use crate::cluster::emulated_network::EmulatedNetwork;
 use crate::cluster::topology::{GROUP, instance};
 
@@ -48,10 +47,10 @@ impl Patroni {
             fs::write(self.config(region), text)?;
             etcd::start(&mut self.site, region)?;
         }
-        wait::until("a leader of etcd", || Ok(etcd::leader(&self.site)?.is_some())).await?;
+        until("a leader of etcd", || Ok(etcd::leader(&self.site)?.is_some())).await?;
         self.start_agent(HOME)?;
         let primary_serves = || Ok(self.site.psql(HOME, "SELECT pg_is_in_recovery()")? == "f");
-        wait::until("a primary", primary_serves).await?;
+        until("a primary", primary_serves).await?;
         (1..NUMBER).try_for_each(|region| self.start_agent(region))
     }
 
