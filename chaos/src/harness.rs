@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Subcommand;
+use clap::{Subcommand, ValueEnum};
 use regent_chaos::bench::{self, What, fleet, modes, tls};
 use regent_chaos::cluster::topology::RoundTrips;
 use regent_chaos::demo::{self, fault::Fault};
@@ -212,7 +212,7 @@ impl Bench {
         let mut mode = Mode::Async;
         let (what, round_trips, output) = match self {
             Bench::Failover { fault, policy, common } => {
-                let faults = if fault.is_empty() { Fault::ALL.to_vec() } else { fault };
+                let faults = if fault.is_empty() { Fault::value_variants().to_vec() } else { fault };
                 let plan = demo::Plan { policy, ..common.plan(faults, false) };
                 return run_until_stopped(false, demo::run(plan));
             }
@@ -223,7 +223,7 @@ impl Bench {
                 (what, RoundTrips::NONE, output)
             }
             Bench::Gray { kind, load, common } => {
-                let kinds = if kind.is_empty() { Kind::ALL.to_vec() } else { kind };
+                let kinds = if kind.is_empty() { Kind::value_variants().to_vec() } else { kind };
                 let what = What::HalfDead { kinds, trials: common.trials.into(), seconds: load };
                 mode = common.mode;
                 (what, common.distances.rtt, common.output)

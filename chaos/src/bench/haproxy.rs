@@ -8,9 +8,10 @@ use serde::Serialize;
 
 use super::report::Row;
 use crate::clock::now_ns;
+use crate::cluster::Cluster;
+use crate::cluster::faults::Kind;
 use crate::cluster::haproxy::HaProxy;
 use crate::cluster::topology::{REGIONS, RoundTrips};
-use crate::cluster::{Cluster, Victim};
 use crate::demo::fault::{HOME, bring_home};
 use crate::demo::figures::{Spread, longest_silence};
 use crate::demo::setup;
@@ -61,11 +62,11 @@ pub async fn measure(round_trips: RoundTrips, trials: usize) -> anyhow::Result<V
     let behind = Clients { region: BEHIND, instances: vec![haproxy.writes], ..cluster.writers(SURVIVOR) };
     let _writing = Workload::start(vec![cluster.writers(SURVIVOR), behind], &account, &history);
     let mut rows = Vec::new();
-    for (region, is_frozen) in [("killed", false), ("frozen", true)] {
+    for (region, kind) in [("killed", Kind::KillRegion), ("frozen", Kind::FreezeRegion)] {
         let mut gaps = Vec::new();
         for trial in 1..=trials {
             let progress = Progress::begin(format!("region {region}, {trial} of {trials}"));
-            let measured = lose_region(&mut cluster, &history, is_frozen).await?;
+            let measured = lose_region(&mut cluster, &history, kind).await?;
             let Gaps { direct_ms, behind_haproxy_ms } = measured;
             progress.done(format!("{direct_ms:.0} ms, and {behind_haproxy_ms:.0} ms behind HAProxy"));
             gaps.push(measured);
@@ -75,15 +76,15 @@ pub async fn measure(round_trips: RoundTrips, trials: usize) -> anyhow::Result<V
     Ok(rows)
 }
 
-async fn lose_region(cluster: &mut Cluster, history: &History, is_frozen: bool) -> anyhow::Result<Gaps> {
+async fn lose_region(cluster: &mut Cluster, history: &History, kind: Kind) -> anyhow::Result<Gaps> {
     bring_home(cluster, HOME, PATIENCE).await?;
     until_both_write(history, now_ns()).await?;
-    let loss = if is_frozen { cluster.freeze(HOME, Victim::Region)? } else { cluster.kill_region(HOME)? };
+    let loss = cluster.inject(kind, HOME)?;
     until_both_write(history, now_ns()).await?;
     let (writes, window) = (history.writes(), loss.at_ns..now_ns());
     let [direct_ms, behind_haproxy_ms] =
         [REGIONS[SURVIVOR], BEHIND].map(|client| longest_silence(&writes, Some(client), window.clone()));
-    if is_frozen { cluster.thaw(HOME) } else { cluster.restore_region(HOME) }?;
+    cluster.undo(kind, HOME)?;
     cluster.until_whole("streaming again", PATIENCE).await?;
     Ok(Gaps { direct_ms, behind_haproxy_ms })
 }

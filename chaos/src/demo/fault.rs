@@ -7,7 +7,8 @@ use serde::Serialize;
 
 use crate::clock::now_ns;
 use crate::cluster::admin::{Admin, View};
-use crate::cluster::{Cluster, Loss, Process, Victim};
+use crate::cluster::faults::Kind;
+use crate::cluster::{Cluster, Loss};
 use crate::wait;
 
 /// The region of the primary when a trial begins.
@@ -45,22 +46,6 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// In the order of the table.
-    pub const ALL: [Fault; 12] = [
-        Fault::Region,
-        Fault::RegionAlone,
-        Fault::Report,
-        Fault::ReportAlone,
-        Fault::Heir,
-        Fault::HeirAlone,
-        Fault::HeirFrozen,
-        Fault::HeirFrozenAlone,
-        Fault::Postgres,
-        Fault::Agent,
-        Fault::Leader,
-        Fault::Switchover,
-    ];
-
     pub fn words(self) -> &'static str {
         match self {
             Fault::Region => "region lost, with primary and Raft leader",
@@ -93,9 +78,16 @@ impl Fault {
         matches!(self, Fault::Report | Fault::ReportAlone)
     }
 
-    /// Whether processes are stopped, and not killed.
-    pub fn freezes(self) -> bool {
-        matches!(self, Fault::HeirFrozen | Fault::HeirFrozenAlone)
+    pub fn kind(self) -> Kind {
+        match self {
+            Fault::Region | Fault::RegionAlone | Fault::Report | Fault::ReportAlone => Kind::KillRegion,
+            Fault::Heir | Fault::HeirAlone => Kind::KillRegion,
+            Fault::HeirFrozen | Fault::HeirFrozenAlone => Kind::FreezeRegion,
+            Fault::Postgres => Kind::KillPostgres,
+            Fault::Agent => Kind::KillAgent,
+            Fault::Leader => Kind::KillNode,
+            Fault::Switchover => Kind::Switchover,
+        }
     }
 
     /// The region of the Raft leader at the fault.
@@ -122,41 +114,12 @@ impl Fault {
     }
 
     pub async fn inject(self, cluster: &mut Cluster, heir: usize) -> anyhow::Result<Loss> {
-        let region = self.region(heir);
-        match self {
-            Fault::Region
-            | Fault::RegionAlone
-            | Fault::Report
-            | Fault::ReportAlone
-            | Fault::Heir
-            | Fault::HeirAlone => cluster.kill_region(region),
-            Fault::HeirFrozen | Fault::HeirFrozenAlone => cluster.freeze(region, Victim::Region),
-            Fault::Postgres => cluster.kill_postgres(region),
-            Fault::Agent => cluster.kill_process(region, Process::Agent),
-            Fault::Leader => cluster.kill_process(region, Process::Node),
-            Fault::Switchover => {
-                let at_ns = now_ns();
-                Admin::of(cluster)?.switchover(heir).await?;
-                Ok(Loss { at_ns, processes: 0 })
-            }
+        if self != Fault::Switchover {
+            return cluster.inject(self.kind(), self.region(heir));
         }
-    }
-
-    /// Starts killed processes again, and lets stopped ones continue.
-    pub fn undo(self, cluster: &mut Cluster, heir: usize) -> anyhow::Result<()> {
-        let region = self.region(heir);
-        match self {
-            Fault::Region
-            | Fault::RegionAlone
-            | Fault::Report
-            | Fault::ReportAlone
-            | Fault::Heir
-            | Fault::HeirAlone => cluster.restore_region(region),
-            Fault::HeirFrozen | Fault::HeirFrozenAlone => cluster.thaw(region),
-            Fault::Agent | Fault::Leader => cluster.start_processes(region),
-            // The agent restarts its PostgreSQL by itself.
-            Fault::Postgres | Fault::Switchover => Ok(()),
-        }
+        let at_ns = now_ns();
+        Admin::of(cluster)?.switchover(heir).await?;
+        Ok(Loss { at_ns, processes: 0 })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use clap::ValueEnum;
 use serde_json::{Value, json};
 
 use super::Plan;
@@ -128,7 +129,7 @@ pub fn table(trials: &[Trial]) {
             "write gap, ms", "trials", "median", "worst", "limit", "good", "valid"
         ))
     );
-    for fault in Fault::ALL {
+    for &fault in Fault::value_variants() {
         let of_fault: Vec<&Trial> = trials.iter().filter(|trial| trial.fault == fault).collect();
         if of_fault.is_empty() {
             continue;

@@ -12,6 +12,7 @@ use super::figures::{ClientGap, Trial, longest_silence};
 use super::report::counted;
 use crate::clock::ms_between;
 use crate::cluster::admin::View;
+use crate::cluster::faults::Kind;
 use crate::cluster::topology::{REGIONS, RoundTrips, instance};
 use crate::cluster::{Cluster, Loss, hold_up, lost_wal};
 use crate::history::{History, Outcome, Write};
@@ -92,7 +93,7 @@ impl Trials {
         };
         drop(report);
         let region = REGIONS[fault.region(heir)];
-        let how = if fault.freezes() { "stopped" } else { "killed" };
+        let how = if fault.kind() == Kind::FreezeRegion { "stopped" } else { "killed" };
         progress.done(format!("{} {how} in {region}", counted(loss.processes, ["process", "processes"])));
         let first = self.history.first_after(old_timeline);
         self.read_tail(&old_files, old_timeline, first.as_ref())?;
@@ -224,7 +225,7 @@ impl Trials {
     async fn heal(&mut self, fault: Fault, heir: usize) -> anyhow::Result<(f64, View)> {
         let mut progress = Progress::begin(format!("{} comes back", REGIONS[fault.region(heir)]));
         let start = Instant::now();
-        fault.undo(&mut self.cluster, heir)?;
+        self.cluster.undo(fault.kind(), fault.region(heir))?;
         let is_whole = |view: &View| {
             progress.tell(format!("{} of 2 standbys stream", view.streaming));
             view.is_whole()

@@ -44,17 +44,6 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// In the order of the table.
-    pub const ALL: [Kind; 7] = [
-        Kind::Postmaster,
-        Kind::Backends,
-        Kind::Mute,
-        Kind::CrashLoop,
-        Kind::DiskFrozen,
-        Kind::AllFrozen,
-        Kind::DiskFull,
-    ];
-
     pub fn words(self) -> &'static str {
         match self {
             Kind::Postmaster => "postmaster stopped",

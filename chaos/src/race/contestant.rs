@@ -54,17 +54,6 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// In the order of the table.
-    pub const ALL: [Kind; 7] = [
-        Kind::Patroni,
-        Kind::PatroniFastest,
-        Kind::PgAutoFailover,
-        Kind::PgAutoFailoverFastest,
-        Kind::Regent,
-        Kind::PatroniSynchronous,
-        Kind::RegentSync,
-    ];
-
     pub fn words(self) -> &'static str {
         match self {
             Kind::Patroni => "Patroni, defaults",
@@ -77,11 +66,7 @@ impl Kind {
         }
     }
 
-    /// Whether `deploy/get-peers` installs it.
-    pub fn is_peer(self) -> bool {
-        !self.is_regent()
-    }
-
+    /// `deploy/get-peers` installs the others.
     pub fn is_regent(self) -> bool {
         matches!(self, Kind::Regent | Kind::RegentSync)
     }

@@ -3,6 +3,8 @@
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::faults::Kind;
+
 /// The region of the primary when a trial begins.
 pub const HOME: usize = 0;
 /// The region of the coordinator's leader, if it must not be at home.
@@ -28,17 +30,6 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// In the order of the table.
-    pub const ALL: [Fault; 7] = [
-        Fault::Region,
-        Fault::RegionAlone,
-        Fault::Frozen,
-        Fault::Agent,
-        Fault::Cut,
-        Fault::Hung,
-        Fault::Switchover,
-    ];
-
     pub fn words(self) -> &'static str {
         match self {
             Fault::Region => "region killed, the coordinator's leader in it",
@@ -51,6 +42,17 @@ impl Fault {
         }
     }
 
+    pub fn kind(self) -> Kind {
+        match self {
+            Fault::Region | Fault::RegionAlone => Kind::KillRegion,
+            Fault::Frozen => Kind::FreezeRegion,
+            Fault::Agent => Kind::KillAgent,
+            Fault::Cut => Kind::Cut,
+            Fault::Hung => Kind::FreezePostgres,
+            Fault::Switchover => Kind::Switchover,
+        }
+    }
+
     /// The region in which the coordinator's leader must be, if it can be moved.
     pub fn leader(self) -> usize {
         if self == Fault::RegionAlone { ELSEWHERE } else { HOME }
@@ -58,7 +60,7 @@ impl Fault {
 
     /// Whether every process in the region is killed.
     pub fn kills_region(self) -> bool {
-        matches!(self, Fault::Region | Fault::RegionAlone)
+        self.kind() == Kind::KillRegion
     }
 
     /// Whether writes may continue at the same primary.

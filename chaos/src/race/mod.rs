@@ -24,6 +24,7 @@ use std::time::Duration;
 use crate::cluster::emulated_network::EmulatedNetwork;
 use crate::cluster::topology::RoundTrips;
 use crate::terminal::{bold, dim};
+use clap::ValueEnum;
 use contestant::Kind;
 use fault::Fault;
 use installed::{NotInstalled, Peers};
@@ -65,9 +66,9 @@ pub fn network(args: &Args) -> anyhow::Result<Arc<EmulatedNetwork>> {
 /// true.
 pub async fn run(args: Args, network: Arc<EmulatedNetwork>) -> anyhow::Result<bool> {
     let peers = Peers::find()?;
-    let kinds = if args.only.is_empty() { Kind::ALL.to_vec() } else { args.only.clone() };
+    let kinds = if args.only.is_empty() { Kind::value_variants().to_vec() } else { args.only.clone() };
     let (there, missing): (Vec<_>, Vec<_>) =
-        kinds.into_iter().partition(|kind| peers.is_some() || !kind.is_peer());
+        kinds.into_iter().partition(|kind| peers.is_some() || kind.is_regent());
     let mut race = Race { results: Results::read(args.json.as_deref())?, args, network, peers };
     race.results.runs.push(Run::now(race.peers.as_ref())?);
     for round in 1..=race.args.trials.into() {
@@ -98,7 +99,11 @@ struct Race {
 impl Race {
     /// All faults for one contestant.
     async fn run(&mut self, kind: Kind, round: usize) -> anyhow::Result<()> {
-        let faults = if self.args.fault.is_empty() { Fault::ALL.to_vec() } else { self.args.fault.clone() };
+        let faults = if self.args.fault.is_empty() {
+            Fault::value_variants().to_vec()
+        } else {
+            self.args.fault.clone()
+        };
         let mut running = None;
         for fault in faults {
             println!("\n{} {}", bold(kind.words()), dim(format!("round {round}: {}", fault.words())));

@@ -15,7 +15,7 @@ use crate::cluster::emulated_network::EmulatedNetwork;
 use crate::cluster::run_dir::Programs;
 use crate::cluster::superuser::as_superuser;
 use crate::cluster::ways::Ways;
-use crate::cluster::{Cluster, Options, Process, Victim};
+use crate::cluster::{Cluster, Options};
 use crate::demo::setup;
 use crate::wait;
 use regent_core::log::replication::Mode;
@@ -69,28 +69,20 @@ impl Contestant for Regent {
 
     fn inject(&mut self, fault: Fault) -> anyhow::Result<()> {
         match fault {
-            Fault::Region | Fault::RegionAlone => drop(self.cluster.kill_region(HOME)?),
-            Fault::Frozen => drop(self.cluster.freeze(HOME, Victim::Region)?),
-            Fault::Agent => drop(self.cluster.kill_process(HOME, Process::Agent)?),
-            Fault::Cut => self.cluster.cut(&Ways::Around(HOME))?,
-            Fault::Hung => drop(self.cluster.freeze(HOME, Victim::Postgres)?),
+            Fault::Cut => self.cluster.cut(&Ways::Around(HOME)),
             Fault::Switchover => {
                 let heir = self.view()?.heir.context("a whole group has an heir")?;
-                block_on(Admin::of(&self.cluster)?.switchover(heir))?;
+                block_on(Admin::of(&self.cluster)?.switchover(heir))
             }
+            _ => self.cluster.inject(fault.kind(), HOME).map(drop),
         }
-        Ok(())
     }
 
     fn undo(&mut self, fault: Fault) -> anyhow::Result<()> {
         match fault {
-            Fault::Region | Fault::RegionAlone => self.cluster.restore_region(HOME)?,
-            Fault::Frozen | Fault::Hung => self.cluster.thaw(HOME)?,
-            Fault::Agent => self.cluster.start_processes(HOME)?,
-            Fault::Cut => self.cluster.heal(&Ways::Around(HOME))?,
-            Fault::Switchover => {}
+            Fault::Cut => self.cluster.heal(&Ways::Around(HOME)),
+            _ => self.cluster.undo(fault.kind(), HOME),
         }
-        Ok(())
     }
 
     fn postgres(&self) -> Vec<SocketAddr> {

@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use clap::ValueEnum;
+
 use super::contestant::Kind;
 use super::fault::Fault;
 use super::results::Entry;
@@ -10,8 +12,11 @@ use super::results::Entry;
 type Cell = fn(&[&Entry]) -> String;
 
 pub fn all(entries: &[Entry]) -> String {
-    let kinds: Vec<Kind> =
-        Kind::ALL.into_iter().filter(|kind| entries.iter().any(|one| one.contestant == *kind)).collect();
+    let kinds: Vec<Kind> = Kind::value_variants()
+        .iter()
+        .copied()
+        .filter(|kind| entries.iter().any(|one| one.contestant == *kind))
+        .collect();
     let tables: [(&str, Cell); 5] = [
         ("Write gap in seconds: median (least to most)", gap),
         ("Acknowledged rows lost, in each trial", |of| each(of, |one| one.trial.lost)),
@@ -30,7 +35,7 @@ fn table(title: &str, kinds: &[Kind], entries: &[Entry], cell: Cell) -> String {
     let heads: Vec<&str> = kinds.iter().map(|kind| kind.words()).collect();
     let mut text =
         format!("\n{title}:\n\n| | {} |\n|---|{}\n", heads.join(" | "), "---|".repeat(kinds.len()));
-    for fault in Fault::ALL {
+    for &fault in Fault::value_variants() {
         let of = |kind: &Kind| -> Vec<&Entry> {
             entries.iter().filter(|one| one.fault == fault && one.contestant == *kind).collect()
         };

@@ -3,64 +3,8 @@
 use std::time::Duration;
 
 use super::Class;
+pub use crate::cluster::faults::Kind;
 use crate::wan::terms::Change;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
-    KillRegion,
-    KillPostgres,
-    KillPostmaster,
-    KillBackend,
-    KillAgent,
-    KillNode,
-    KillNodeAtFlush,
-    KillAgentAtFlush,
-    FreezeRegion,
-    FreezePostmaster,
-    FreezeBackend,
-    FreezeBackends,
-    FreezeAgent,
-    FreezeNode,
-    Restart,
-    ClockAhead,
-    ClockBehind,
-    ClocksStop,
-    Cut,
-    Link,
-    Flap,
-    Reset,
-    NamesSilent,
-    NamesLie,
-    PowerCut,
-    FreezeDisk,
-    FillDisk,
-    FailDisk,
-    SlowDisk,
-    WipeNode,
-    FlipBit,
-    TearTail,
-    FreezePostgres,
-    CrashLoop,
-    PauseReplay,
-    Report,
-    FreezeStartup,
-    LoseWal,
-    ExchangeDatabase,
-    TransferLeader,
-    Switchover,
-    Electorate,
-    Starve,
-    LimitMemory,
-    NoDescriptors,
-    BlockLogs,
-    Watchers,
-    SilentWatchers,
-    SlowSenders,
-    Garbage,
-    Malformed,
-    Oversized,
-    Replay,
-}
 
 /// The argument of a fault, beside its place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

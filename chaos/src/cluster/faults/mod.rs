@@ -5,11 +5,14 @@
 pub mod clock;
 mod database;
 pub mod disk;
+mod kind;
 pub mod network;
 pub mod process;
 pub mod resources;
 mod store;
 pub mod victim;
+
+pub use kind::Kind;
 
 /// A fault found no target.
 #[derive(Debug, thiserror::Error)]

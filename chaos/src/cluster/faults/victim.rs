@@ -4,8 +4,8 @@ use anyhow::Context;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::NothingThere;
 use super::process::Loss;
+use super::{Kind, NothingThere};
 use crate::clock::now_ns;
 use crate::cluster::topology::REGIONS;
 use crate::cluster::{Cluster, Process, processes};
@@ -29,7 +29,53 @@ pub enum Victim {
     Region,
 }
 
+#[derive(Clone, Copy)]
+pub enum Harm {
+    Killed,
+    Stopped,
+}
+
+impl Kind {
+    /// The processes that a fault kills or stops.
+    pub fn victim(self) -> Option<(Victim, Harm)> {
+        use Harm::{Killed, Stopped};
+        Some(match self {
+            Kind::KillRegion => (Victim::Region, Killed),
+            Kind::KillPostgres => (Victim::Postgres, Killed),
+            Kind::KillPostmaster => (Victim::Postmaster, Killed),
+            Kind::KillBackend => (Victim::Backend, Killed),
+            Kind::KillAgent => (Victim::Agent, Killed),
+            Kind::KillNode => (Victim::Node, Killed),
+            Kind::FreezeRegion => (Victim::Region, Stopped),
+            Kind::FreezePostgres => (Victim::Postgres, Stopped),
+            Kind::FreezePostmaster => (Victim::Postmaster, Stopped),
+            Kind::FreezeBackend => (Victim::Backend, Stopped),
+            Kind::FreezeStartup => (Victim::Startup, Stopped),
+            Kind::FreezeAgent => (Victim::Agent, Stopped),
+            Kind::FreezeNode => (Victim::Node, Stopped),
+            _ => return None,
+        })
+    }
+}
+
 impl Cluster {
+    /// Makes a fault that has a [`Kind::victim`].
+    pub fn inject(&mut self, kind: Kind, region: usize) -> anyhow::Result<Loss> {
+        match kind.victim().with_context(|| format!("{kind:?} kills and stops no process"))? {
+            (victim, Harm::Killed) => self.kill(region, victim),
+            (victim, Harm::Stopped) => self.freeze(region, victim),
+        }
+    }
+
+    /// Starts the killed victim again, or lets the stopped one continue. Does nothing for other faults.
+    pub fn undo(&mut self, kind: Kind, region: usize) -> anyhow::Result<()> {
+        match kind.victim() {
+            Some((victim, Harm::Killed)) => self.revive(region, victim),
+            Some((_, Harm::Stopped)) => self.thaw(region),
+            None => Ok(()),
+        }
+    }
+
     pub fn kill(&mut self, region: usize, victim: Victim) -> anyhow::Result<Loss> {
         match victim {
             Victim::Node => self.kill_process(region, Process::Node),

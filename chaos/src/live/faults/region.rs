@@ -17,20 +17,11 @@ const PROCESSES: [Process; 2] = [Process::Node, Process::Agent];
 const PAGE: u64 = 4096;
 const MIB: u64 = 1 << 20;
 
-#[derive(Clone, Copy)]
-enum Done {
-    Killed,
-    Stopped,
-}
-
 /// Makes a fault in a region. Returns it if it continues by itself until it is ended.
 pub async fn inject(cluster: &mut Cluster, fault: &Fault, region: usize) -> anyhow::Result<Option<Injected>> {
     let by_ms = i64::try_from(fault.by.as_millis())?;
-    if let Some((victim, done)) = victim(fault.kind) {
-        match done {
-            Done::Killed => cluster.kill(region, victim)?,
-            Done::Stopped => cluster.freeze(region, victim)?,
-        };
+    if fault.kind.victim().is_some() {
+        cluster.inject(fault.kind, region)?;
         return Ok(None);
     }
     match fault.kind {
@@ -114,30 +105,9 @@ fn inject_disk_or_resource_fault(cluster: &mut Cluster, fault: &Fault, region: u
     Ok(())
 }
 
-/// The processes that a fault kills or stops.
-fn victim(kind: Kind) -> Option<(Victim, Done)> {
-    use Done::{Killed, Stopped};
-    Some(match kind {
-        Kind::KillRegion => (Victim::Region, Killed),
-        Kind::KillPostgres => (Victim::Postgres, Killed),
-        Kind::KillPostmaster => (Victim::Postmaster, Killed),
-        Kind::KillBackend => (Victim::Backend, Killed),
-        Kind::KillAgent => (Victim::Agent, Killed),
-        Kind::KillNode => (Victim::Node, Killed),
-        Kind::FreezeRegion => (Victim::Region, Stopped),
-        Kind::FreezePostgres => (Victim::Postgres, Stopped),
-        Kind::FreezePostmaster => (Victim::Postmaster, Stopped),
-        Kind::FreezeBackend => (Victim::Backend, Stopped),
-        Kind::FreezeStartup => (Victim::Startup, Stopped),
-        Kind::FreezeAgent => (Victim::Agent, Stopped),
-        Kind::FreezeNode => (Victim::Node, Stopped),
-        _ => return None,
-    })
-}
-
 /// Whether the fault kills or stops processes that come back or continue when it is over.
 pub fn ends_or_stops(kind: Kind) -> bool {
-    victim(kind).is_some() || matches!(kind, Kind::FreezeBackends | Kind::CrashLoop)
+    kind.victim().is_some() || matches!(kind, Kind::FreezeBackends | Kind::CrashLoop)
 }
 
 /// Ends a fault in a region: killed processes start again, stopped ones continue.
@@ -166,11 +136,7 @@ pub fn undo(cluster: &mut Cluster, kind: Kind, region: usize) -> anyhow::Result<
             PROCESSES.iter().try_for_each(|process| cluster.release_descriptors(region, *process))
         }
         Kind::BlockLogs => PROCESSES.iter().try_for_each(|process| cluster.unblock_log(region, *process)),
-        kind => match victim(kind) {
-            Some((victim, Done::Killed)) => cluster.revive(region, victim),
-            Some((_, Done::Stopped)) => cluster.thaw(region),
-            None => Ok(()),
-        },
+        kind => cluster.undo(kind, region),
     }
 }
 

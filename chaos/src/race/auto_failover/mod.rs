@@ -202,6 +202,7 @@ impl Contestant for AutoFailover {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use clap::ValueEnum;
 
     #[test]
     fn a_group_is_settled_when_each_node_has_its_goal_state() {
@@ -221,7 +222,8 @@ mod tests {
 
     #[test]
     fn the_monitor_dies_with_the_region_only_where_the_coordinator_is_meant_to() {
-        let at_home = Fault::ALL.into_iter().filter(|fault| place_of_monitor(*fault) == HOME);
+        let at_home =
+            Fault::value_variants().iter().copied().filter(|fault| place_of_monitor(*fault) == HOME);
         assert_eq!(at_home.collect::<Vec<_>>(), [Fault::Region]);
     }
 }
