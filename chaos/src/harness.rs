@@ -4,8 +4,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
-use regent_chaos::bench::{self, What, fleet, modes, tls};
-use regent_chaos::cluster::topology::RoundTrips;
+use regent_chaos::bench::{
+    fleet, half_dead, haproxy, http, idle, modes, reads, report, stopped_clock, tls, watch,
+};
 use regent_chaos::demo::{self, fault::Fault};
 use regent_chaos::half_dead::Kind;
 use regent_chaos::live::{self, list};
@@ -190,7 +191,7 @@ pub enum Bench {
 impl Command {
     pub fn run(self) -> ExitCode {
         match self {
-            Command::Bench { what } => exit(what.run()),
+            Command::Bench { what } => exit(run_until_stopped(false, Box::pin(what.run()))),
             Command::Union(args) => exit(run_until_stopped(false, Box::pin(union::faults::run(args)))),
             Command::Sim(args) => exit(sim::run(&args)),
             Command::Model(args) => exit(model::run(&args)),
@@ -208,55 +209,67 @@ impl Command {
 }
 
 impl Bench {
-    fn run(self) -> anyhow::Result<bool> {
-        let mut mode = Mode::Async;
-        let (what, round_trips, output) = match self {
+    /// Measures, prints a table, and writes the figures.
+    async fn run(self) -> anyhow::Result<bool> {
+        match self {
             Bench::Failover { fault, policy, common } => {
                 let faults = if fault.is_empty() { Fault::value_variants().to_vec() } else { fault };
-                let plan = demo::Plan { policy, ..common.plan(faults, false) };
-                return run_until_stopped(false, demo::run(plan));
+                return Box::pin(demo::run(demo::Plan { policy, ..common.plan(faults, false) })).await;
             }
-            Bench::Union(args) => return run_until_stopped(false, Box::pin(union::bench::run(args))),
-            Bench::Reads { distances, output } => (What::Reads, distances.rtt, output),
+            Bench::Union(args) => return Box::pin(union::bench::run(args)).await,
+            Bench::Reads { distances, output } => {
+                output.tell("reads", &reads::measure(distances.rtt).await?)?
+            }
             Bench::Watch { watchers, trials, output } => {
-                let what = What::Watch { watchers: watchers.into(), trials: trials.into() };
-                (what, RoundTrips::NONE, output)
+                output.tell("watch", &watch::measure(watchers.into(), trials.into()).await?)?;
             }
-            Bench::Gray { kind, load, common } => {
+            Bench::Gray { kind, load, common: Common { distances, trials, mode, output } } => {
                 let kinds = if kind.is_empty() { Kind::value_variants().to_vec() } else { kind };
-                let what = What::HalfDead { kinds, trials: common.trials.into(), seconds: load };
-                mode = common.mode;
-                (what, common.distances.rtt, common.output)
+                output.tell(
+                    "gray",
+                    &half_dead::measure(distances.rtt, mode, &kinds, trials.into(), load).await?,
+                )?;
             }
             Bench::Modes { mode, sessions, rounds, seconds, distances, output } => {
                 let modes = if mode.is_empty() { modes::known() } else { mode };
                 let plan = modes::Plan { modes, sessions, rounds: rounds.into(), seconds };
-                (What::Modes(plan), distances.rtt, output)
+                output.tell("modes", &modes::measure(distances.rtt, &plan).await?)?;
             }
-            Bench::Clock(common) => {
-                mode = common.mode;
-                (What::Clock { trials: common.trials.into() }, common.distances.rtt, common.output)
+            Bench::Clock(Common { distances, trials, mode, output }) => {
+                let variants = &stopped_clock::Variant::ALL;
+                let figures = stopped_clock::measure(distances.rtt, mode, variants, trials.into()).await?;
+                output.tell("clock", &figures)?;
+                return Ok(figures.iter().all(stopped_clock::Figures::good));
             }
             Bench::Fleet { groups, without_agents, distances, output } => {
                 let plan = fleet::Plan { groups, with_agents: !without_agents, calm: CALM };
-                (What::Fleet(plan), distances.rtt, output)
+                report::write("fleet", &fleet::measure(distances.rtt, plan).await?, output.json.as_deref())?;
             }
             Bench::Tls { rounds, trials, groups, distances, output } => {
                 let groups = fleet::Plan { groups, with_agents: true, calm: CALM };
                 let plan = tls::Plan { rounds: rounds.into(), trials: trials.into(), groups };
-                (What::Tls(plan), distances.rtt, output)
+                output.tell("tls", &tls::measure(distances.rtt, &plan).await?)?;
             }
             Bench::Http { rounds, groups, distances, output } => {
                 let groups = fleet::Plan { groups, with_agents: true, calm: CALM };
-                (What::Http { rounds: rounds.into(), groups }, distances.rtt, output)
+                output.tell("http", &[http::measure(distances.rtt, rounds.into(), groups).await?])?;
             }
             Bench::Haproxy { trials, distances, output } => {
-                (What::HaProxy { trials: trials.into() }, distances.rtt, output)
+                output.tell("haproxy", &haproxy::measure(distances.rtt, trials.into()).await?)?;
             }
-            Bench::Idle { seconds, distances, output } => (What::Idle { seconds }, distances.rtt, output),
-        };
-        let plan = bench::Plan { what, mode, round_trips, json: output.json };
-        run_until_stopped(false, bench::run(plan))
+            Bench::Idle { seconds, distances, output } => {
+                output.tell("idle", &idle::measure(distances.rtt, seconds).await?)?;
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl Output {
+    /// Prints the table, and writes the same figures to the file.
+    fn tell(&self, bench: &str, rows: &[impl report::Row]) -> anyhow::Result<()> {
+        report::print(rows);
+        report::write(bench, &rows, self.json.as_deref())
     }
 }
 

@@ -62,25 +62,19 @@ impl Row for Figures {
         &["pgbench", "sessions", "mode", "rounds", "tps", "latency ms", "ratio", "lowest", "highest"];
 
     fn cells(&self) -> Vec<String> {
-        let ratio = |share| format!("{:.3}", middle(&self.ratio, share));
+        let ratio = |share| format!("{:.3}", quantile(&self.ratio, share));
         vec![
             self.script.to_owned(),
             self.sessions.to_string(),
             self.mode.clone(),
             self.tps.len().to_string(),
-            format!("{:.0}", middle(&self.tps, 0.5)),
-            format!("{:.2}", middle(&self.latency_ms, 0.5)),
+            format!("{:.0}", quantile(&self.tps, 0.5)),
+            format!("{:.2}", quantile(&self.latency_ms, 0.5)),
             ratio(0.5),
             ratio(0.0),
             ratio(1.0),
         ]
     }
-}
-
-fn middle(figures: &[f64], share: f64) -> f64 {
-    let mut sorted = figures.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    quantile(&sorted, share)
 }
 
 /// The modes that this build can parse.

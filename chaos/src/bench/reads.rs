@@ -112,7 +112,6 @@ async fn ask(
         took.extend(times);
         failed += failures;
     }
-    took.sort_by(f64::total_cmp);
     let per_second = took.len() as f64 / MEASURED.as_secs_f64();
     progress.done(format!("{per_second:.0} a second"));
     Ok(Figures {

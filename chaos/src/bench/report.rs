@@ -14,13 +14,6 @@ pub trait Row: Serialize {
     fn cells(&self) -> Vec<String>;
 }
 
-/// Prints the table, and writes the same figures to `json`.
-pub fn tell<R: Row>(bench: &str, rows: &[R], json: Option<&Path>) -> anyhow::Result<()> {
-    print(rows);
-    write(bench, &rows, json)
-}
-
-/// Prints a table.
 pub fn print<R: Row>(rows: &[R]) {
     let cells: Vec<Vec<String>> = rows.iter().map(Row::cells).collect();
     let headings: Vec<String> = R::COLUMNS.iter().map(|heading| (*heading).to_string()).collect();
@@ -51,8 +44,10 @@ fn line(cells: &[String], widths: &[usize]) -> String {
     padded.collect::<Vec<_>>().join("   ")
 }
 
-/// The value below which `share` of the sorted values lies. It is 0 if there are no values.
-pub fn quantile(sorted: &[f64], share: f64) -> f64 {
+/// The value below which `share` of the values lies. It is 0 if there are no values.
+pub fn quantile(values: &[f64], share: f64) -> f64 {
+    let mut sorted = values.to_vec();
+    sorted.sort_by(f64::total_cmp);
     let Some(last) = sorted.len().checked_sub(1) else { return 0.0 };
     sorted[((sorted.len() as f64 * share) as usize).min(last)]
 }

@@ -159,8 +159,7 @@ fn of_decision(cluster: &Cluster, since_ns: u64, (epoch, times): (u64, Vec<u64>)
     let majority = cluster.regions() / 2;
     let decided = of_epoch("vote").nth(majority).context("a decision has the votes of a majority")?.t_ns;
     let knew = of_epoch("decided").find(|event| event.region == REGIONS[WATCHED]);
-    let mut told: Vec<f64> = times.iter().map(|at| ms_between(decided, *at)).collect();
-    told.sort_by(f64::total_cmp);
+    let told: Vec<f64> = times.iter().map(|at| ms_between(decided, *at)).collect();
     Ok(Figures {
         epoch,
         watchers: told.len(),

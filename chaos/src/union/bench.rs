@@ -110,9 +110,7 @@ async fn compare(
 }
 
 fn median(values: &[f64]) -> f64 {
-    let mut sorted = values.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    quantile(&sorted, 0.5)
+    quantile(values, 0.5)
 }
 
 fn summary(values: &[f64]) -> String {

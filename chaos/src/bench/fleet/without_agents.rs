@@ -164,6 +164,5 @@ async fn status_ms(cluster: &Cluster, number: Option<u32>) -> anyhow::Result<f64
         let said = String::from_utf8_lossy(&output.stderr);
         ensure!(!output.stdout.is_empty(), "regent status: {}: {said}", output.status);
     }
-    taken.sort_by(f64::total_cmp);
     Ok(quantile(&taken, 0.5))
 }
