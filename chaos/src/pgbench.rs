@@ -1,13 +1,11 @@
 //! Load without a fault: pgbench, over a server's own socket.
 
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 
-use crate::cluster::Cluster;
 use crate::cluster::run_dir::User;
+use crate::cluster::{Cluster, processes};
 
 /// Writing sessions: far more than there are processors.
 pub const CLIENTS: u32 = 24;
@@ -44,14 +42,15 @@ impl Server {
 
     /// Creates pgbench's tables.
     pub fn prepare(&self, scale: u32) -> anyhow::Result<()> {
-        self.pgbench(&["-q", "-i", "-s", &scale.to_string()]).map(drop)
+        self.run("pgbench", &["-q", "-i", "-s", &scale.to_string()]).map(drop)
     }
 
     /// Runs a built-in script of pgbench.
     pub fn load(&self, script: &str, sessions: u32, seconds: u64) -> anyhow::Result<Throughput> {
         let jobs = sessions.min(2).to_string();
         let (sessions, seconds) = (sessions.to_string(), seconds.to_string());
-        let said = self.pgbench(&["-n", "-b", script, "-c", &sessions, "-j", &jobs, "-T", &seconds])?;
+        let said =
+            self.run("pgbench", &["-n", "-b", script, "-c", &sessions, "-j", &jobs, "-T", &seconds])?;
         read(&said).with_context(|| format!("pgbench says no figures: {said}"))
     }
 
@@ -61,22 +60,12 @@ impl Server {
         Ok(said.trim().to_owned())
     }
 
-    fn pgbench(&self, args: &[&str]) -> anyhow::Result<String> {
-        self.run("pgbench", args)
-    }
-
     fn run(&self, program: &str, args: &[&str]) -> anyhow::Result<String> {
-        let (dir, port) = (path(&self.socket_dir), self.port.to_string());
-        let mut command = Command::new(self.bin.join(program));
-        command.args(args).args(["-U", "postgres", "-p", &port, "-h", dir, "postgres"]);
+        let port = self.port.to_string();
+        let mut command = processes::command(self.bin.join(program), self.user.as_ref());
+        command.args(args).args(["-U", "postgres", "-p", &port, "-h"]).arg(&self.socket_dir).arg("postgres");
         command.current_dir(&self.socket_dir);
-        if let Some(account) = &self.user {
-            command.uid(account.uid).gid(account.gid);
-        }
-        let output = command.output().with_context(|| format!("cannot run {program}"))?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{program} {args:?}: {said}");
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        processes::output(&mut command, &format!("{program} {args:?}"))
     }
 }
 
@@ -88,11 +77,6 @@ fn read(said: &str) -> Option<Throughput> {
     Some(Throughput { tps: after("tps = ")?, latency_ms: after("latency average = ")? })
 }
 
-fn path(path: &Path) -> &str {
-    // This crate names the run's directory.
-    path.to_str().unwrap_or_default()
-}
-
 /// Creates pgbench's tables.
 pub fn prepare(cluster: &Cluster, region: usize) -> anyhow::Result<()> {
     Server::of(cluster, region).prepare(5)
@@ -100,7 +84,7 @@ pub fn prepare(cluster: &Cluster, region: usize) -> anyhow::Result<()> {
 
 /// Drops pgbench's tables.
 pub fn clear(cluster: &Cluster, region: usize) -> anyhow::Result<()> {
-    Server::of(cluster, region).pgbench(&["-q", "-i", "-I", "d"]).map(drop)
+    Server::of(cluster, region).run("pgbench", &["-q", "-i", "-I", "d"]).map(drop)
 }
 
 /// Writes as fast as possible. Returns the transactions a second.

@@ -6,9 +6,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::{PermissionsExt, chown};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use regent_chaos::cluster::{ending, lost_wal, processes, run_dir};
@@ -48,11 +46,9 @@ impl Server {
 }
 
 fn run(home: &Path, program: &str, args: &[&str]) {
-    let mut command = Command::new(run_dir::postgres_bin().unwrap().join(program));
+    let user = run_dir::user().unwrap();
+    let mut command = processes::command(run_dir::postgres_bin().unwrap().join(program), user.as_ref());
     command.args(args).current_dir(home);
-    if let Some(user) = run_dir::user().unwrap() {
-        command.uid(user.uid).gid(user.gid);
-    }
     // The output goes into a file: a daemon that inherited a pipe would keep it open.
     let log = std::fs::File::create(home.join("tools.log")).unwrap();
     let status = command.stdout(log.try_clone().unwrap()).stderr(log).status().unwrap();
@@ -108,21 +104,11 @@ async fn lost_rows_are_counted_and_found_in_the_old_log() {
     let wan = Relays::start().unwrap();
     let [primary, standby] = primary_and_standby(&path, &wan);
     let account = Account { user: "demo".into(), password: String::new(), database: "postgres".into() };
+    let port = primary.port.to_string();
     run(
         &path,
         "psql",
-        &[
-            "-h",
-            "127.0.0.1",
-            "-p",
-            &primary.port.to_string(),
-            "-U",
-            "demo",
-            "-d",
-            "postgres",
-            "-c",
-            Table::CREATE,
-        ],
+        &["-h", "127.0.0.1", "-p", &port, "-U", "demo", "-d", "postgres", "-c", Table::CREATE],
     );
 
     let instances = vec![link(&wan, "us-west", "us-east", &primary), standby.address()];

@@ -41,10 +41,7 @@ fn a_running_cluster_moves_over_to_tls() {
     let moved = runtime.block_on(async {
         let mut moving = Moving::begin().await?;
         let moved = moving.by_all_steps().await;
-        if moved.is_err() {
-            moving.cluster.keep_files();
-        }
-        moved.with_context(|| format!("its files are in {}", moving.cluster.run_dir().path().display()))
+        moving.cluster.keeping_logs(moved)
     });
     moved.unwrap_or_else(|error| panic!("{error:#}"));
 }
@@ -59,7 +56,7 @@ impl Moving {
     async fn begin() -> anyhow::Result<Moving> {
         let over_relays = Options::over_relays(RoundTrips::parse(ROUND_TRIPS)?);
         let (cluster, account) = setup::start_with(Options { tls: false, ..over_relays }).await?;
-        let history = History::create(&cluster.run_dir().path().join("history.jsonl"))?;
+        let history = cluster.new_history()?;
         setup::set_mode(&cluster, Mode::Sync { count: 1 }).await?;
         Ok(Moving { cluster, history, account })
     }

@@ -10,7 +10,7 @@
 #[path = "upgrade/stage.rs"]
 mod stage;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use regent_chaos::cluster::run_dir::Programs;
 use regent_chaos::terminal;
 use stage::{HOME, Stage};
@@ -28,10 +28,7 @@ fn the_released_version_is_upgraded_region_by_region() {
     let upgraded = runtime.block_on(async {
         let mut stage = Stage::build(released).await?;
         let upgraded = upgrade_all(&mut stage).await;
-        if upgraded.is_err() {
-            stage.cluster.keep_files();
-        }
-        upgraded.with_context(|| format!("its files are in {}", stage.cluster.run_dir().path().display()))
+        stage.cluster.keeping_logs(upgraded)
     });
     upgraded.unwrap_or_else(|error| panic!("{error:#}"));
 }

@@ -67,7 +67,7 @@ pub async fn measure(
 ) -> anyhow::Result<Vec<Figures>> {
     let (cluster, account) = setup::start_under_shim(round_trips).await?;
     setup::set_mode(&cluster, mode).await?;
-    let history = History::create(&cluster.run_dir().path().join("history.jsonl"))?;
+    let history = cluster.new_history()?;
     let mut bench = Bench { cluster, account, history };
     let mut all = Vec::new();
     for kind in kinds {

@@ -58,7 +58,7 @@ impl Row for Figures {
 pub async fn measure(round_trips: RoundTrips, trials: usize) -> anyhow::Result<Vec<Figures>> {
     let (mut cluster, account) = setup::start(round_trips).await?;
     let haproxy = HaProxy::start(&cluster, SURVIVOR)?;
-    let history = History::create(&cluster.run_dir().path().join("history.jsonl"))?;
+    let history = cluster.new_history()?;
     let behind = Clients { region: BEHIND, instances: vec![haproxy.writes], ..cluster.writers(SURVIVOR) };
     let _writing = Workload::start(vec![cluster.writers(SURVIVOR), behind], &account, &history);
     let mut rows = Vec::new();

@@ -9,7 +9,6 @@ use serde::Serialize;
 
 use super::fleet;
 use super::report::{Row, quantile};
-use crate::cluster::run_dir::Programs;
 use crate::cluster::topology::RoundTrips;
 use crate::cluster::{Cluster, Options, Process, http};
 use crate::live::open_files;
@@ -46,7 +45,7 @@ pub async fn measure(round_trips: RoundTrips, rounds: usize, plan: fleet::Plan) 
             let kind = if http { "scraped and watched" } else { "HTTP off" };
             println!("{}", bold(format!("Round {} of {rounds}, {kind}", round + 1)));
             let options = Options { instances: 0, tls: false, http, ..Options::over_relays(round_trips) };
-            let mut cluster = Cluster::start_with(Programs::find()?, options)?;
+            let mut cluster = Cluster::start(options)?;
             let nodes: Vec<SocketAddr> =
                 (0..cluster.regions()).map(|region| cluster.http(region, Process::Node)).collect();
             let renewals = tokio::select! {

@@ -126,7 +126,7 @@ pub async fn measure(
 ) -> anyhow::Result<Vec<Figures>> {
     let (cluster, account) = setup::start_under_shim(round_trips).await?;
     setup::set_mode(&cluster, mode).await?;
-    let history = History::create(&cluster.run_dir().path().join("history.jsonl"))?;
+    let history = cluster.new_history()?;
     let mut bench = Bench { cluster, account, history, judged: 0, lost: BTreeSet::new() };
     let mut all = Vec::new();
     for &variant in variants {
@@ -139,11 +139,8 @@ pub async fn measure(
         };
         for _ in 0..trials {
             let progress = Progress::begin(variant.words());
-            if let Err(error) = bench.trial(variant, &mut figures).await {
-                bench.cluster.keep_files();
-                return Err(error)
-                    .with_context(|| format!("logs are in {}", bench.cluster.run_dir().path().display()));
-            }
+            let trial = bench.trial(variant, &mut figures).await;
+            bench.cluster.keeping_logs(trial)?;
             progress.done(format!("{} acknowledged, {} lost so far", figures.acknowledged, figures.lost));
         }
         all.push(figures);

@@ -151,11 +151,8 @@ impl Neighbour {
         let mut psql = psql(cluster, self.region, SETTINGS);
         // Of two options, the later one counts.
         psql.arg("-h").arg(&self.dir).args(["-p", &self.address.port().to_string()]);
-        let output = psql.output().context("cannot run psql")?;
-        ensure!(output.status.success(), "psql: {}", String::from_utf8_lossy(&output.stderr).trim());
-        for (name, value) in
-            String::from_utf8_lossy(&output.stdout).lines().filter_map(|line| line.split_once('|'))
-        {
+        let settings = processes::output(&mut psql, "psql")?;
+        for (name, value) in settings.lines().filter_map(|line| line.split_once('|')) {
             state.insert(format!("the setting {name}"), value.to_owned());
         }
         Ok(state)

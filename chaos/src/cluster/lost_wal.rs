@@ -86,6 +86,15 @@ pub fn read_kept(postgres_bin: &Path, kept: &Path) -> anyhow::Result<Vec<Tail>> 
     parts.into_iter().map(|(timeline, fork)| dump(postgres_bin, kept, timeline, fork, fork)).collect()
 }
 
+/// Runs the command of that note, as an operator would. Returns it, and the number of commits that it lists.
+pub fn follow_note(kept: &Path) -> anyhow::Result<(String, usize)> {
+    let note = kept.join("README");
+    let text = fs::read_to_string(&note).with_context(|| format!("cannot read {}", note.display()))?;
+    let command = text.lines().find(|line| line.contains("--start")).context("the note has no command")?;
+    let output = Command::new("sh").args(["-c", command]).output()?;
+    Ok((command.to_owned(), String::from_utf8_lossy(&output.stdout).matches("desc: COMMIT").count()))
+}
+
 /// Timeline and start position, if the line is a command of this note.
 fn part(line: &str) -> Option<(u32, u64)> {
     let words: Vec<&str> = line.split_whitespace().collect();

@@ -30,9 +30,8 @@ pub mod ways;
 use std::collections::BTreeSet;
 use std::io::PipeReader;
 use std::net::SocketAddr;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Child;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,6 +50,7 @@ use run_dir::{Programs, RunDir};
 pub use running::Process;
 use topology::{REGIONS, RoundTrips};
 
+use crate::history::History;
 use crate::shim::{Library, Shim};
 use crate::wan::LatenessReport;
 use crate::wan::relays::Relays;
@@ -155,73 +155,44 @@ impl Options {
 
     /// The same on an emulated network. The cluster must be started inside [`EmulatedNetwork::run`].
     pub fn over_network(network: &Arc<EmulatedNetwork>) -> Options {
-        let instances = network.round_trips().regions();
         Options {
-            instances,
             network: ChosenNetwork::Emulated(network.clone()),
-            shim: false,
-            disks: Vec::new(),
-            ttl: None,
-            wrong_build: None,
-            count_flushes: false,
-            older: None,
-            tls: true,
-            adopted: false,
-            archives: false,
-            http: true,
+            ..Options::over_relays(network.round_trips())
         }
     }
 }
 
 impl Cluster {
-    /// Starts everything over relays. Returns as soon as the processes run, before they are ready.
-    pub fn start(programs: Programs, round_trips: RoundTrips) -> anyhow::Result<Cluster> {
-        Cluster::start_with(programs, Options::over_relays(round_trips))
-    }
-
-    /// The same with other options.
-    pub fn start_with(programs: Programs, options: Options) -> anyhow::Result<Cluster> {
-        let Options {
-            network,
-            instances,
-            shim,
-            disks,
-            ttl,
-            wrong_build,
-            count_flushes,
-            older,
-            tls,
-            adopted,
-            archives,
-            http,
-        } = options;
-        let network = match network {
+    /// Returns as soon as the processes run, before they are ready.
+    pub fn start(options: Options) -> anyhow::Result<Cluster> {
+        let programs = Programs::find()?;
+        let network = match options.network {
             ChosenNetwork::Relays(round_trips) => Network::Relays(Relays::start()?, round_trips),
             ChosenNetwork::Emulated(network) => Network::Emulated(network),
         };
-        let tls = (tls && older.is_none()).then_some(TlsMode::Required);
-        let mut cluster = Cluster::make(programs, network, instances, tls)?;
-        (cluster.ttl, cluster.archives, cluster.serves_http) = (ttl, archives, http);
-        if shim {
+        let tls = (options.tls && options.older.is_none()).then_some(TlsMode::Required);
+        let mut cluster = Cluster::make(programs, network, options.instances, tls)?;
+        (cluster.ttl, cluster.archives, cluster.serves_http) = (options.ttl, options.archives, options.http);
+        if options.shim {
             cluster.install_shim()?;
         }
-        for region in disks {
+        for region in options.disks {
             let mount = cluster.run.region(region).join(ending::DISK);
             cluster.regions[region].disk = Some(Disk::make(&mount, disk::SIZE, cluster.run.user())?);
         }
-        if let Some(wrong_build) = wrong_build {
+        if let Some(wrong_build) = options.wrong_build {
             wrong_build.install(&cluster.programs.bin_dir, &cluster.run.path().join("bin"))?;
             cluster.wrong_build = Some(wrong_build);
         }
-        if count_flushes {
+        if options.count_flushes {
             cluster.flush_count = Some(flush_count::library(&cluster.run.path().join("bin"))?);
         }
         for region in 0..cluster.regions() {
-            if let Some(older) = &older {
+            if let Some(older) = &options.older {
                 cluster.run.install(region, older)?;
             }
             cluster.write_config(region)?;
-            if adopted && region == 0 {
+            if options.adopted && region == 0 {
                 cluster.make_own_server(region)?;
                 cluster.regions[region].awaits_adoption = true;
             }
@@ -342,15 +313,9 @@ impl Cluster {
 
     /// Runs one of PostgreSQL's programs to its end, as the user of the servers.
     pub fn run_of_postgres(&self, program: &str, args: &[&str]) -> anyhow::Result<()> {
-        let mut command = Command::new(self.postgres_bin().join(program));
+        let mut command = processes::command(self.postgres_bin().join(program), self.run.user());
         command.args(args).current_dir("/").env("LC_ALL", "C");
-        if let Some(user) = self.run.user() {
-            command.uid(user.uid).gid(user.gid);
-        }
-        let output = command.output().with_context(|| format!("cannot run {program}"))?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{program} {args:?}: {said}");
-        Ok(())
+        processes::output(&mut command, &format!("{program} {args:?}")).map(drop)
     }
 
     /// Address of a region's node, as the harness reaches it.
@@ -413,6 +378,19 @@ impl Cluster {
     /// Keeps the run's files when the run is over.
     pub fn keep_files(&mut self) {
         self.run.keep();
+    }
+
+    /// Keeps the run's files if this has failed.
+    pub fn keeping_logs<T>(&mut self, result: anyhow::Result<T>) -> anyhow::Result<T> {
+        if result.is_err() {
+            self.keep_files();
+        }
+        result.with_context(|| format!("logs are in {}", self.run.path().display()))
+    }
+
+    /// Begins a history with its file among those of the run.
+    pub fn new_history(&self) -> std::io::Result<History> {
+        History::create(&self.run.path().join("history.jsonl"))
     }
 }
 

@@ -9,7 +9,6 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, TcpListener};
-use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -101,18 +100,12 @@ impl Network {
 
     /// A program that will run in a region, as `user`.
     pub fn command(&self, region: usize, program: &Path, user: Option<&User>) -> anyhow::Result<Command> {
-        let ids = user.map(|user| (user.uid, user.gid));
-        let command = match self {
-            Network::Relays(..) => {
-                let mut command = Command::new(program);
-                if let Some((user, group)) = ids {
-                    command.uid(user).gid(group);
-                }
-                command
+        Ok(match self {
+            Network::Relays(..) => super::processes::command(program, user),
+            Network::Emulated(network) => {
+                network.region(region).daemon(program, user.map(|user| (user.uid, user.gid)))?
             }
-            Network::Emulated(network) => network.region(region).daemon(program, ids)?,
-        };
-        Ok(command)
+        })
     }
 
     /// A task on this runtime is a client in the region.

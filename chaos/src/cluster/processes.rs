@@ -23,6 +23,23 @@ use super::run_dir::User;
 /// A process that takes longer to die by SIGKILL is stuck in the kernel.
 const DYING: Duration = Duration::from_secs(20);
 
+/// A command that runs as `user`, or as the present one.
+pub fn command(program: impl AsRef<OsStr>, user: Option<&User>) -> Command {
+    let mut command = Command::new(program);
+    if let Some(user) = user {
+        command.uid(user.uid).gid(user.gid);
+    }
+    command
+}
+
+/// Runs a command to its end, and returns its output. If it fails, the error begins with `what`.
+pub fn output(command: &mut Command, what: &str) -> anyhow::Result<String> {
+    let output =
+        command.output().with_context(|| format!("cannot run {}", command.get_program().display()))?;
+    ensure!(output.status.success(), "{what}: {}", String::from_utf8_lossy(&output.stderr).trim());
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
 /// Starts `program` in `dir`, in its own process group. Its output is appended to `log`.
 pub fn spawn(
     program: &Path,
@@ -31,11 +48,8 @@ pub fn spawn(
     log: &Path,
     user: Option<&User>,
 ) -> anyhow::Result<Child> {
-    let mut command = Command::new(program);
+    let mut command = command(program, user);
     command.args(args);
-    if let Some(user) = user {
-        command.uid(user.uid).gid(user.gid);
-    }
     spawn_command(command, dir, append(log)?, user)
 }
 

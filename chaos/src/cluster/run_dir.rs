@@ -8,9 +8,10 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 
 use super::cleanup::{self, Held};
+use super::processes;
 use super::topology::REGIONS;
 use crate::wan;
 
@@ -90,10 +91,8 @@ impl Programs {
 /// Copies a program in a process of its own. A child that another thread starts at this moment inherits what this
 /// process has open, and no program can be run while it is open for writing.
 fn copy_program(from: &Path, to: &Path) -> anyhow::Result<()> {
-    let copied = Command::new("cp").arg(from).arg(to).output().context("cannot run cp")?;
-    let said = String::from_utf8_lossy(&copied.stderr);
-    ensure!(copied.status.success(), "cannot copy {}: {}", from.display(), said.trim());
-    Ok(())
+    processes::output(Command::new("cp").arg(from).arg(to), &format!("cannot copy {}", from.display()))
+        .map(drop)
 }
 
 /// The directory of PostgreSQL's programs: `REGENT_PG_BIN`, else the newest installed version, else one on

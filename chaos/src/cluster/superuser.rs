@@ -1,12 +1,11 @@
 //! Statements for the servers of a cluster, with all rights and without a network.
 
-use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-use super::Cluster;
 use super::topology::REGIONS;
+use super::{Cluster, processes};
 
 /// Runs SQL in a region as the superuser, which can only log in through the unix socket. Returns the answer
 /// without headings. It waits at most 30 s, because a server may accept a connection and never answer.
@@ -32,12 +31,9 @@ pub fn end_sessions(cluster: &Cluster, region: usize, application: &str) -> anyh
 /// The command for that.
 pub fn psql(cluster: &Cluster, region: usize, sql: &str) -> Command {
     let (dir, port) = (cluster.run_dir().region(region), cluster.postgres(region).port());
-    let mut psql = Command::new("timeout");
+    let mut psql = processes::command("timeout", cluster.run_dir().user());
     psql.arg("30").arg(cluster.postgres_bin().join("psql")).env("PGCONNECT_TIMEOUT", "5");
     psql.args(["-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-U", "postgres", "-d", "postgres"]);
     psql.arg("-h").arg(&dir).args(["-p", &port.to_string(), "-c", sql]).current_dir(&dir);
-    if let Some(account) = cluster.run_dir().user() {
-        psql.uid(account.uid).gid(account.gid);
-    }
     psql
 }

@@ -7,7 +7,6 @@ use regent_client::NewGroup;
 use regent_core::log::replication::{Mode, Policy};
 
 use crate::cluster::admin::{Admin, View, group};
-use crate::cluster::run_dir::Programs;
 use crate::cluster::superuser::as_superuser;
 use crate::cluster::topology::{GROUP, REGIONS, RoundTrips};
 use crate::cluster::{Cluster, Options};
@@ -28,14 +27,15 @@ pub async fn start(round_trips: RoundTrips) -> anyhow::Result<(Cluster, Account)
 
 /// The same, with every process under the shim of its region.
 pub async fn start_under_shim(round_trips: RoundTrips) -> anyhow::Result<(Cluster, Account)> {
-    let mut options = Options::over_relays(round_trips);
-    options.shim = true;
-    start_with(options).await
+    start_with(Options { shim: true, ..Options::over_relays(round_trips) }).await
 }
 
 /// The same with other options.
 pub async fn start_with(options: Options) -> anyhow::Result<(Cluster, Account)> {
-    let_in(Cluster::start_with(Programs::find()?, options)?).await
+    let mut cluster = Cluster::start(options)?;
+    let prepared = prepare(&mut cluster).await;
+    let account = cluster.keeping_logs(prepared)?;
+    Ok((cluster, account))
 }
 
 /// Sets the group's mode, and waits until it is in force.
@@ -54,16 +54,6 @@ pub async fn set_mode_and_policy(
     let policy = new.terms().policy;
     wait::until("changing the mode", ANSWER, async || admin.set_mode(mode, policy).await).await?;
     wait::until("the mode in force", ANSWER, async || admin.in_force().await).await
-}
-
-async fn let_in(mut cluster: Cluster) -> anyhow::Result<(Cluster, Account)> {
-    match prepare(&mut cluster).await {
-        Ok(account) => Ok((cluster, account)),
-        Err(error) => {
-            cluster.keep_files();
-            Err(error).with_context(|| format!("logs are in {}", cluster.run_dir().path().display()))
-        }
-    }
 }
 
 async fn prepare(cluster: &mut Cluster) -> anyhow::Result<Account> {

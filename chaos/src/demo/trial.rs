@@ -52,7 +52,7 @@ pub struct Trials {
 impl Trials {
     pub fn new(cluster: Cluster, account: Account, plan: &Plan) -> anyhow::Result<Trials> {
         let (mode, round_trips) = (plan.mode, plan.round_trips);
-        let history = History::create(&cluster.run_dir().path().join("history.jsonl"))?;
+        let history = cluster.new_history()?;
         let (tails, lost) = (Vec::new(), BTreeSet::new());
         Ok(Trials { cluster, account, history, tails, lost, mode, round_trips, done: 0 })
     }

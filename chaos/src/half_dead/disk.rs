@@ -5,10 +5,8 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context, ensure};
-
 use crate::cluster::disk::{self, Disk};
-use crate::cluster::{Cluster, Process};
+use crate::cluster::{Cluster, Process, processes};
 
 /// Moves a standby's data directory to a disk of its own. With `state`, everything that its agent must not
 /// forget moves, too. Agent and PostgreSQL are restarted.
@@ -55,8 +53,6 @@ fn data_dir(dir: &Path) -> String {
 }
 
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
-    let output = Command::new("cp").arg("-a").args([from, to]).output().context("cannot run cp")?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "cp -a {} {}: {}", from.display(), to.display(), said.trim());
-    Ok(())
+    let what = format!("cp -a {} {}", from.display(), to.display());
+    processes::output(Command::new("cp").arg("-a").args([from, to]), &what).map(drop)
 }

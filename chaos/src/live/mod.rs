@@ -202,14 +202,14 @@ impl Session {
                 report::verdict(&verdict, self.results.kept(&dir));
                 self.tally.count(run, &verdict);
                 if !whole {
-                    testbed.keep_files();
+                    testbed.cluster.keep_files();
                     testbed.mend_links()?;
                 }
                 // No `undo` removes every trace, and a seed has to show the same day after any other.
                 Ok((whole && run.scenario.day.is_none()).then_some(testbed))
             }
             Err(error) => {
-                testbed.keep_files();
+                testbed.cluster.keep_files();
                 self.results.end(&dir, false)?;
                 report::failed(run, &error, Some(&dir));
                 self.tally.fail(run, &format!("{error:#}"));

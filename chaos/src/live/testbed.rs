@@ -148,11 +148,6 @@ impl Testbed {
         straighten(&self.cluster, Change::default())
     }
 
-    /// Keeps the cluster's files when it is over.
-    pub fn keep_files(&mut self) {
-        self.cluster.keep_files();
-    }
-
     /// What a node knows now.
     pub async fn view(&self) -> anyhow::Result<View> {
         Admin::of(&self.cluster)?.view().await.context("no node reports the state of the cluster")

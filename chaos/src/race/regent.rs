@@ -12,7 +12,6 @@ use super::contestant::{Contestant, START, State};
 use super::fault::{Fault, HOME};
 use crate::cluster::admin::{Admin, View};
 use crate::cluster::emulated_network::EmulatedNetwork;
-use crate::cluster::run_dir::Programs;
 use crate::cluster::superuser::as_superuser;
 use crate::cluster::ways::Ways;
 use crate::cluster::{Cluster, Options};
@@ -27,7 +26,7 @@ pub struct Regent {
 impl Regent {
     /// Starts it like the demo does.
     pub async fn start(network: &Arc<EmulatedNetwork>, mode: Mode) -> anyhow::Result<Regent> {
-        let cluster = Cluster::start_with(Programs::find()?, Options::over_network(network))?;
+        let cluster = Cluster::start(Options::over_network(network))?;
         let admin = Admin::of(&cluster)?;
         wait::until("creating the group", START, async || admin.create_group(None).await).await?;
         if mode != Mode::Async {

@@ -187,11 +187,7 @@ impl Site {
 
     /// A program that needs no network.
     fn here(&self, program: &Path, args: &[&str]) -> anyhow::Result<Command> {
-        use std::os::unix::process::CommandExt;
-        let mut command = Command::new(program);
-        if let Some(user) = self.run.user() {
-            command.uid(user.uid).gid(user.gid);
-        }
+        let mut command = processes::command(program, self.run.user());
         command.args(args).current_dir(self.run.path());
         self.environment(&mut command, COMMAND_REGION);
         Ok(command)

@@ -9,7 +9,6 @@
 //! what = "socket-asks-for-password"
 //! ```
 
-use regent_core::log::replication::Mode;
 use serde::Deserialize;
 
 use super::action::{Action, ActionEntry, catalogue, regions};
@@ -81,10 +80,7 @@ impl DayEntry {
             move |wrong| NoScenarios::Value { name, key, wrong }
         };
         let event: DayEvent = self.event.parse().map_err(wrong("event"))?;
-        let mode = self.mode.as_deref().unwrap_or("async");
-        let mode: Mode = mode
-            .parse()
-            .map_err(|_| wrong("mode")(Wrong::new("async, sync 1, quorum 1 or bounded 100ms", mode)))?;
+        let mode = super::parse::mode(self.mode.as_deref()).map_err(wrong("mode"))?;
         let mut actions = Vec::new();
         for (named, number) in self.action.iter().zip(1..) {
             let key = |key: &str| format!("action {number}, {key}");

@@ -152,11 +152,7 @@ impl Entry {
         if !(2..=regions).contains(&instances) {
             return Err(("instances", Wrong::new(format!("2 to {regions}"), instances.to_string())));
         }
-        let mode = self.mode.as_deref().unwrap_or("async");
-        let mode: Mode = mode.parse().map_err(|_| {
-            let expected = "async, sync 1, quorum 1 or bounded 100ms";
-            ("mode", Wrong::new(expected, mode))
-        })?;
+        let mode = mode(self.mode.as_deref()).map_err(|wrong| ("mode", wrong))?;
         let policy = self.policy.as_deref().map(str::parse).transpose();
         let policy =
             policy.map_err(|unknown: Unknown| ("policy", Wrong::new(unknown.expected, unknown.got)))?;
@@ -240,6 +236,11 @@ fn told<T>(key: &'static str, wanted: bool, got: Option<T>) -> Result<Option<T>,
 pub(super) fn duration(text: &str) -> Result<Duration, Wrong> {
     let time = humantime::parse_duration(text).ok().filter(|time| *time <= LONGEST);
     time.ok_or_else(|| Wrong::new("a time of at most 1h, as in 500ms or 1m 30s", text))
+}
+
+pub(super) fn mode(text: Option<&str>) -> Result<Mode, Wrong> {
+    let text = text.unwrap_or("async");
+    text.parse().map_err(|_| Wrong::new("async, sync 1, quorum 1 or bounded 100ms", text))
 }
 
 /// `promoted`, or `promoted + 3s`.

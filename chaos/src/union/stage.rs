@@ -260,26 +260,12 @@ impl Stage {
     /// Runs statements as the superuser. Returns the rows without headings.
     pub async fn psql(&self, machine: usize, database: &str, statements: &str) -> anyhow::Result<String> {
         let machine = &self.machines[machine];
-        let mut psql = Command::new(self.postgres_bin.join("psql"));
-        psql.args([
-            "-XqAt",
-            "-v",
-            "ON_ERROR_STOP=1",
-            "-U",
-            "postgres",
-            "-d",
-            database,
-            "-c",
-            statements,
-            "-h",
-        ])
-        .arg(&machine.dir);
+        let mut psql = Command::from(processes::command(self.postgres_bin.join("psql"), self.run.user()));
+        psql.args(["-XqAt", "-v", "ON_ERROR_STOP=1", "-U", "postgres", "-d", database]);
+        psql.args(["-c", statements, "-h"]).arg(&machine.dir);
         psql.args(["-p", &machine.address.port().to_string()])
             .current_dir(self.run.path())
             .kill_on_drop(true);
-        if let Some(user) = self.run.user() {
-            psql.uid(user.uid).gid(user.gid);
-        }
         let output = tokio::time::timeout(PATIENCE, psql.output()).await.context("psql does not end")??;
         ensure!(
             output.status.success(),

@@ -3,7 +3,6 @@
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
@@ -133,11 +132,8 @@ impl Bench {
     }
 
     fn command(&self, program: &Path) -> Command {
-        let mut command = Command::new(program);
+        let mut command = processes::command(program, self.user());
         command.current_dir("/").env("LC_ALL", "C");
-        if let Some(user) = self.user() {
-            command.uid(user.uid).gid(user.gid);
-        }
         command
     }
 
@@ -247,19 +243,8 @@ impl Bench {
     pub fn try_sql(&self, region: usize, statement: &str) -> Result<String, String> {
         let mut command = self.command(&self.postgres_program("psql"));
         let (port, Place { sockets, superuser, .. }) = (self.ports[region].to_string(), self.place(region));
-        command.args([
-            "-XqAt",
-            "-U",
-            superuser,
-            "-d",
-            "postgres",
-            "-p",
-            &port,
-            "-h",
-            text(sockets),
-            "-c",
-            statement,
-        ]);
+        command.args(["-XqAt", "-U", superuser, "-d", "postgres", "-p", &port]);
+        command.args(["-h", text(sockets), "-c", statement]);
         match ended(&mut command) {
             (Some(0), said) => Ok(said.trim().to_owned()),
             (_, said) => Err(said),

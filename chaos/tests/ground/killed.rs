@@ -26,7 +26,7 @@ fn a_harness_that_waits_to_be_killed() {
     }
     let Some(land) = land() else { return };
     land.run(async || {
-        let mut cluster = Cluster::start_with(Programs::find().unwrap(), options(&land)).unwrap();
+        let mut cluster = Cluster::start(options(&land)).unwrap();
         cluster.check_alive().unwrap();
         println!("\nrun {}", cluster.run_dir().path().display());
         std::future::pending::<()>().await;

@@ -63,14 +63,8 @@ pub fn play(scenario: impl AsyncFnOnce(&mut Stage) -> anyhow::Result<()> + Send)
             Some(stage) => stage,
             None => Stage::build(&land).await?,
         };
-        match stage.played(scenario).await {
-            Ok(()) => Ok(stage),
-            Err(error) => {
-                stage.cluster.keep_files();
-                let files = format!("its files are in {}", stage.cluster.run_dir().path().display());
-                Err(error.context(files))
-            }
-        }
+        let played = stage.played(scenario).await;
+        stage.cluster.keeping_logs(played).map(|()| stage)
     });
     *shared = Some(played.unwrap().unwrap_or_else(|error| panic!("{error:#}")));
 }
@@ -78,7 +72,7 @@ pub fn play(scenario: impl AsyncFnOnce(&mut Stage) -> anyhow::Result<()> + Send)
 impl Stage {
     async fn build(land: &Arc<EmulatedNetwork>) -> anyhow::Result<Stage> {
         let (cluster, account) = setup::start_with(options(land)).await?;
-        let history = History::create(&cluster.run_dir().path().join("history.jsonl"))?;
+        let history = cluster.new_history()?;
         setup::set_mode(&cluster, Mode::Sync { count: 1 }).await?;
         Ok(Stage { cluster, land: land.clone(), account, history })
     }

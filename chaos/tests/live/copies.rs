@@ -1,14 +1,14 @@
 //! Copies of instances run beside the group. They have the names, the files and the settings of their originals.
 
 use std::fs;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, ensure};
+use regent_chaos::cluster::run_dir::User;
 use regent_chaos::cluster::superuser::as_superuser;
 use regent_chaos::cluster::topology::{GROUP, instance};
-use regent_chaos::cluster::{Cluster, Victim};
+use regent_chaos::cluster::{Cluster, Victim, processes};
 
 use super::stage::{HOME, Stage, play};
 
@@ -100,7 +100,7 @@ struct Copy {
     dir: PathBuf,
     /// The directory of PostgreSQL's programs, and the user of the servers.
     bin: PathBuf,
-    user: Option<(u32, u32)>,
+    user: Option<User>,
     agent: Option<Child>,
 }
 
@@ -110,7 +110,7 @@ impl Copy {
         // Not in the directory of the region, which is lost with it.
         let dir = run.path().join(format!("copy-of-{}", instance(region)));
         run.make(&dir)?;
-        let user = run.user().map(|user| (user.uid, user.gid));
+        let user = run.user().cloned();
         let copy = Copy { of: region, dir, bin: cluster.postgres_bin().to_owned(), user, agent: None };
         let (socket, port) = (run.region(region), cluster.postgres(region).port().to_string());
         let from = ["-h", text(&socket), "-p", &port, "-U", "postgres"];
@@ -153,27 +153,19 @@ impl Copy {
     }
 
     fn command(&self, program: &Path) -> Command {
-        let mut command = Command::new(program);
+        let mut command = processes::command(program, self.user.as_ref());
         command.current_dir(&self.dir).env("LC_ALL", "C").stdout(Stdio::null());
-        if let Some((uid, gid)) = self.user {
-            command.uid(uid).gid(gid);
-        }
         command
     }
 
     fn run(&self, program: &str, args: &[&str]) -> anyhow::Result<()> {
-        let output = self.command(&self.bin.join(program)).args(args).output()?;
-        ensure!(output.status.success(), "{program}: {}", String::from_utf8_lossy(&output.stderr));
-        Ok(())
+        processes::output(self.command(&self.bin.join(program)).args(args), program).map(drop)
     }
 }
 
 impl Drop for Copy {
     fn drop(&mut self) {
-        if let Some(agent) = &mut self.agent {
-            let _ = agent.kill();
-            let _ = agent.wait();
-        }
+        processes::end(&mut self.agent);
         if self.data().join("postmaster.pid").exists() {
             let _ = self.run("pg_ctl", &["stop", "-m", "immediate", "-D", text(&self.data())]);
         }

@@ -123,7 +123,7 @@ impl Stage {
     async fn build() -> anyhow::Result<Stage> {
         let round_trips = std::env::var(DISTANT).unwrap_or_else(|_| ROUND_TRIPS.to_owned());
         let (cluster, account) = setup::start(RoundTrips::parse(&round_trips)?).await?;
-        let history = History::create(&cluster.run_dir().path().join("history.jsonl"))?;
+        let history = cluster.new_history()?;
         let readers = Readers::default();
         Ok(Stage { cluster, history, account, readers, tails: Vec::new(), lost: BTreeSet::new(), copies: 0 })
     }
@@ -310,12 +310,7 @@ impl Stage {
             tail.commits.len(),
             lost_wal::format_lsn(tail.fork)
         );
-        let note = Path::new(kept["kept"].as_str().unwrap_or_default()).join("README");
-        let note = fs::read_to_string(&note).with_context(|| format!("cannot read {}", note.display()))?;
-        let command =
-            note.lines().find(|line| line.contains("--start")).context("the note has no command")?;
-        let listed = Command::new("sh").args(["-c", command]).output()?;
-        let commits = String::from_utf8_lossy(&listed.stdout).matches("desc: COMMIT").count();
+        let (command, commits) = lost_wal::follow_note(Path::new(kept["kept"].as_str().unwrap_or_default()))?;
         ensure!(
             commits == tail.commits.len(),
             "`{command}` lists {commits} commits, expected {}",

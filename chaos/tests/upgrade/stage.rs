@@ -14,7 +14,7 @@ use regent_chaos::cluster::run_dir::Programs;
 use regent_chaos::cluster::superuser::as_superuser;
 use regent_chaos::cluster::topology::{GROUP, REGIONS, RoundTrips, instance};
 use regent_chaos::cluster::ways::Ways;
-use regent_chaos::cluster::{Cluster, Options, Process};
+use regent_chaos::cluster::{Cluster, Options, Process, lost_wal};
 use regent_chaos::demo::{fault::bring_home, figures::longest_silence, setup};
 use regent_chaos::history::{History, Write};
 use regent_chaos::invariants::{accounted_rows, one_writable_primary};
@@ -52,7 +52,7 @@ impl Stage {
         let over_relays = Options::over_relays(RoundTrips::parse(ROUND_TRIPS)?);
         let options = Options { older: Some(released.clone()), ..over_relays };
         let (cluster, account) = setup::start_with(options).await?;
-        let history = History::create(&cluster.run_dir().path().join("history.jsonl"))?;
+        let history = cluster.new_history()?;
         Ok(Stage { cluster, released, present: Programs::find()?, history, account })
     }
 
@@ -90,12 +90,7 @@ impl Stage {
             lost.flatten().next().cloned()
         };
         let lost = self.seen("the history has lost WAL", told).await?;
-        let note = Path::new(lost["kept"].as_str().unwrap_or_default()).join("README");
-        let text = fs::read_to_string(&note).with_context(|| format!("cannot read {}", note.display()))?;
-        let command =
-            text.lines().find(|line| line.contains("--start")).context("the note has no command")?;
-        let listed = Command::new("sh").args(["-c", command]).output()?;
-        let commits = String::from_utf8_lossy(&listed.stdout).matches("desc: COMMIT").count();
+        let (command, commits) = lost_wal::follow_note(Path::new(lost["kept"].as_str().unwrap_or_default()))?;
         ensure!(commits > 0 && lost["commits"] == commits, "`{command}` lists {commits} commits of {lost}");
         Ok(lost)
     }

@@ -15,7 +15,6 @@ use serde::Serialize;
 use super::idle::used;
 use super::report;
 use crate::cluster::certificates::Caller;
-use crate::cluster::run_dir::Programs;
 use crate::cluster::topology::RoundTrips;
 use crate::cluster::{self, Cluster, Process};
 use crate::live::open_files;
@@ -44,19 +43,16 @@ pub async fn measure(round_trips: RoundTrips, plan: Plan) -> anyhow::Result<Figu
     let over_relays = cluster::Options::over_relays(round_trips);
     // With TLS, each agent would need connections of its own.
     let options = cluster::Options { instances: 0, count_flushes: true, tls: false, ..over_relays };
-    let mut cluster = Cluster::start_with(Programs::find()?, options)?;
+    let mut cluster = Cluster::start(options)?;
     let measured = measure_in(&mut cluster, plan).await;
-    if measured.is_err() {
-        cluster.keep_files();
-    }
-    measured.with_context(|| format!("logs are in {}", cluster.run_dir().path().display()))
+    cluster.keeping_logs(measured)
 }
 
 /// How many leases are renewed in one second of the nodes' processor time, in a new cluster.
 pub async fn renewals_per_cpu_s(round_trips: RoundTrips, plan: Plan, tls: bool) -> anyhow::Result<f64> {
     open_files::raise_limit();
     let options = cluster::Options { instances: 0, tls, ..cluster::Options::over_relays(round_trips) };
-    renewals_in(&mut Cluster::start_with(Programs::find()?, options)?, plan).await
+    renewals_in(&mut Cluster::start(options)?, plan).await
 }
 
 /// The same in a cluster without instances that has just been started.

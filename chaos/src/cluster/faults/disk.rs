@@ -134,10 +134,10 @@ impl Cluster {
     /// The same, with a copy beside it: a node that finds damage changes more files while it examines them.
     fn copied_store(&self, region: usize) -> anyhow::Result<PathBuf> {
         let store = self.store(region)?;
-        let output =
-            Command::new("cp").arg("-a").arg(&store).arg(aside(&store)?).output().context("cannot run cp")?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "cannot copy a node's files: {}", said.trim());
+        processes::output(
+            Command::new("cp").arg("-a").arg(&store).arg(aside(&store)?),
+            "cannot copy a node's files",
+        )?;
         if let Some(disk) = &self.regions[region].disk {
             disk.settle()?; // the node had flushed its files, and may get the copies back
         }

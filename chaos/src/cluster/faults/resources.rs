@@ -2,9 +2,7 @@
 //! log.
 
 use std::io::{ErrorKind, PipeWriter, Write};
-use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context, ensure};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
@@ -12,7 +10,7 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use super::victim::Victim;
 use crate::cluster::control_group::{ControlGroup, Resource};
 use crate::cluster::topology::REGIONS;
-use crate::cluster::{Cluster, Process, running::Log};
+use crate::cluster::{Cluster, Process, processes, running::Log};
 
 impl Cluster {
     /// From now on all processes of a region have `percent` of one processor together, including processes
@@ -71,15 +69,9 @@ impl Cluster {
 
     /// Runs `prlimit` as the user of the process: root lacks this right on some machines, that user has it.
     fn prlimit(&self, pid: u32, args: &[&str]) -> anyhow::Result<String> {
-        let mut command = Command::new("prlimit");
+        let mut command = processes::command("prlimit", self.run.user());
         command.arg("--pid").arg(pid.to_string()).args(args);
-        if let Some(user) = self.run.user() {
-            command.uid(user.uid).gid(user.gid);
-        }
-        let output = command.output().context("cannot run prlimit")?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "prlimit {args:?} of {pid}: {}", said.trim());
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        processes::output(&mut command, &format!("prlimit {args:?} of {pid}"))
     }
 
     fn running(&self, region: usize, which: Process) -> anyhow::Result<u32> {
