@@ -47,7 +47,6 @@ pub struct Write {
     pub client: &'static str,
     /// Region of the instance to which it was sent.
     pub instance: usize,
-    /// When it was sent.
     pub invoked_ns: u64,
     pub outcome: Outcome,
 }
@@ -147,7 +146,6 @@ impl History {
         inner.after + inner.writes.len() as u64
     }
 
-    /// Writes buffered lines to the file.
     pub fn flush(&self) -> std::io::Result<()> {
         self.lock().file.flush()
     }

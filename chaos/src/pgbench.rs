@@ -20,10 +20,8 @@ pub struct Server {
     pub user: Option<User>,
 }
 
-/// The results of pgbench.
 #[derive(Clone, Copy, Debug)]
 pub struct Throughput {
-    /// Transactions a second.
     pub tps: f64,
     /// The average.
     pub latency_ms: f64,
@@ -45,7 +43,6 @@ impl Server {
         self.run("pgbench", &["-q", "-i", "-s", &scale.to_string()]).map(drop)
     }
 
-    /// Runs a built-in script of pgbench.
     pub fn load(&self, script: &str, sessions: u32, seconds: u64) -> anyhow::Result<Throughput> {
         let jobs = sessions.min(2).to_string();
         let (sessions, seconds) = (sessions.to_string(), seconds.to_string());

@@ -55,7 +55,6 @@ impl Progress {
         progress
     }
 
-    /// Shows the progress.
     pub fn tell(&mut self, how: impl Display) {
         let how = how.to_string();
         if how != self.told {

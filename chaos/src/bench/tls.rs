@@ -15,7 +15,6 @@ use crate::demo::fault::Fault;
 use crate::terminal::bold;
 use regent_core::log::replication::Mode;
 
-/// The number of callers.
 const CALLERS: usize = 16;
 /// How often each asks: one of them in each millisecond. Calls that come together cost a node less, because it wakes
 /// only once for them. Without TLS more would do so, because such callers are quicker.

@@ -17,7 +17,6 @@ fn day(record: &mut Record) -> &mut DayRecord {
     record.end.day.as_mut().unwrap()
 }
 
-/// The rules that a record breaks.
 fn broken(record: &Record) -> Vec<&'static str> {
     let findings = verdict(record).findings;
     findings.iter().filter(|finding| !finding.holds()).map(|finding| finding.theorem).collect()

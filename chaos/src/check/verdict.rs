@@ -57,7 +57,6 @@ pub struct Verdict {
     pub late: Option<String>,
     /// Clients that wrote too little, one sentence each.
     pub idle: Vec<String>,
-    /// Acknowledged rows.
     pub acknowledged: usize,
     /// The longest time without an acknowledgement to any client, from the first fault on.
     pub gap_ms: f64,

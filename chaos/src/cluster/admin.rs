@@ -27,7 +27,6 @@ pub struct View {
     pub primary: Option<usize>,
     /// The primary's epoch; 0 before the first.
     pub epoch: u64,
-    /// Whether the primary holds a lease.
     pub leased: bool,
     /// The expected number of standbys.
     pub standbys: usize,

@@ -28,9 +28,7 @@ const HARNESS: &str = "harness";
 /// The holder of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// The node of a region.
     Node(usize),
-    /// The agent of a region.
     Agent(usize),
     /// The agent of an instance that does not exist.
     UnknownAgent,
@@ -70,7 +68,6 @@ impl Caller {
     }
 }
 
-/// All certificates of a run.
 pub struct Certificates {
     dir: PathBuf,
     authority: Authority,
@@ -212,7 +209,6 @@ impl Cluster {
         Ok(Dialer::new(tls))
     }
 
-    /// A client of these nodes.
     pub fn client(
         &self,
         caller: Caller,

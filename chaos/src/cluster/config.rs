@@ -17,7 +17,6 @@ pub struct RegionConfig<'a> {
     /// The directory for durable files: `dir`, or a disk of its own.
     pub durable: &'a Path,
     pub lease_dir: &'a Path,
-    /// The path of the gate library.
     pub gate: &'a Path,
     pub postgres_bin: &'a Path,
     /// Each node's address, as seen from this region.
@@ -32,7 +31,6 @@ pub struct RegionConfig<'a> {
     pub networks: &'a str,
     /// Whether PostgreSQL archives its WAL.
     pub archives: bool,
-    /// The longest round trip to expect.
     pub max_round_trip_ms: u64,
     /// The certificates of node and agent. `None`: without TLS.
     pub tls: [Option<TlsFiles>; 2],

@@ -24,7 +24,6 @@ const HARNESS: &str = "harness";
 const WORKERS: usize = 1;
 const HARNESS_WORKERS: usize = 2;
 
-/// Why there is no network.
 #[derive(Debug, thiserror::Error)]
 pub enum NoNetwork {
     /// PostgreSQL does not run as root, and in a user namespace of its own this user can only be root.

@@ -117,7 +117,6 @@ pub struct Options {
     /// Programs of an older version, with which every region begins. [`RunDir::install`] replaces them. They have
     /// no TLS.
     pub older: Option<Programs>,
-    /// Whether everything begins with TLS.
     pub tls: bool,
     /// Whether the server of the first region was there before Regent. [`Cluster::adopt`] starts its agent.
     pub adopted: bool,
@@ -127,7 +126,6 @@ pub struct Options {
     pub http: bool,
 }
 
-/// What connects the regions.
 pub enum ChosenNetwork {
     /// Relays that emulate these distances.
     Relays(RoundTrips),

@@ -30,7 +30,6 @@ use crate::wan::{LatenessReport, NETWORKS};
 /// it restarts.
 const PORTS: std::ops::Range<u16> = 15_000..31_000;
 
-/// A fault that relays cannot make.
 #[derive(Debug, thiserror::Error)]
 #[error("{fault}: needs a cluster on an emulated network; this one uses relays, which {why}")]
 pub struct NotOverRelays {

@@ -118,7 +118,6 @@ pub fn address(region: usize) -> IpAddr {
     Ipv4Addr::new(127, 0, region as u8 + 1, 1).into()
 }
 
-/// The name of a region's instance.
 pub fn instance(region: usize) -> String {
     format!("{GROUP}-{}", REGIONS[region])
 }

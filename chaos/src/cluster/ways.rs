@@ -3,7 +3,6 @@
 /// A set of ways. Each leads from one region to another; regions are given by their positions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ways {
-    /// All ways between all regions.
     All,
     /// All ways to and from one region.
     Around(usize),

@@ -97,7 +97,6 @@ impl Fault {
         if is_with_heir { heir } else { HOME }
     }
 
-    /// The region in which something fails.
     pub fn region(self, heir: usize) -> usize {
         if self.concerns_heir() { heir } else { HOME }
     }

@@ -23,7 +23,6 @@ pub struct Trial {
     /// Counts from 1.
     pub number: usize,
     pub fault: Fault,
-    /// The region of the fault.
     pub region: &'static str,
     /// The region of the Raft leader before the fault.
     pub leader: &'static str,
@@ -52,7 +51,6 @@ pub struct Trial {
     pub accounted_rows: accounted_rows::Report,
     /// S4 and S5 for this fault: the age of the lost rows, compared with the mode's bound.
     pub lost_within: lost_within::Report,
-    /// How late the emulated links were.
     pub lateness: LatenessReport,
     pub timeline: Vec<Step>,
 }

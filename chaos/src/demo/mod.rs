@@ -26,7 +26,6 @@ pub struct Plan {
     pub faults: Vec<Fault>,
     /// For each fault.
     pub trials: usize,
-    /// The file for the figures.
     pub json: Option<PathBuf>,
     /// Whether the regions stay up afterwards, until Ctrl-C.
     pub stay: bool,

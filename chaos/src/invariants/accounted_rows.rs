@@ -21,7 +21,6 @@ pub struct Tail {
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Report {
-    /// Acknowledged rows.
     pub acknowledged: usize,
     /// Of those, rows on the primary at the end.
     pub present: usize,

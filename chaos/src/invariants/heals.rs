@@ -9,7 +9,6 @@ use crate::clock::ms_between;
 pub struct Observed {
     /// When every fault was over.
     pub off_ns: u64,
-    /// When the cluster was whole.
     pub whole_ns: Option<u64>,
     /// When the clients of every region had been served again.
     pub served_ns: Option<u64>,
@@ -17,7 +16,6 @@ pub struct Observed {
     pub trouble: Option<String>,
 }
 
-/// A violation of the theorem.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Violation {
     /// It took too long.

@@ -12,7 +12,6 @@ pub mod one_writable_primary;
 pub mod promoted_after_votes;
 pub mod promotions;
 
-/// Data for tests.
 #[cfg(test)]
 pub mod testing {
     use std::collections::BTreeMap;
@@ -42,7 +41,6 @@ pub mod testing {
         Event { witness: Some(witness), ..event(t_ns, &proc, "vote", epoch, instance) }
     }
 
-    /// A change in the log.
     pub fn change(epoch: u64, primary: &str) -> Change {
         Change {
             revision: Revision(epoch),

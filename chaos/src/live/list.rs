@@ -74,7 +74,6 @@ fn show(scenario: &Scenario) -> Shown<'_> {
     }
 }
 
-/// One line of a table.
 fn row(one: &Shown) -> String {
     let Shown { name, class, what, mode, promotions, heals_within_s, .. } = one;
     let gap = one.gap_within_ms.map_or("-".to_owned(), |ms| format!("{:.1} s", ms as f64 / 1e3));

@@ -57,7 +57,6 @@ pub fn again(run: &Run) {
     println!("  {}  {}: the machine was too slow for a result", bold("again  "), run.scenario.name);
 }
 
-/// The line that repeats the run.
 fn repeat(command: &str) -> String {
     bold(format!("again, with revision {}: {command}", REVISION))
 }

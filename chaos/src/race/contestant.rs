@@ -146,7 +146,6 @@ pub trait Contestant {
     /// The address of each PostgreSQL, in the order of the regions. It is the same for all regions.
     fn postgres(&self) -> Vec<SocketAddr>;
 
-    /// Runs SQL as the superuser.
     fn as_superuser(&self, region: usize, sql: &str) -> anyhow::Result<String>;
 
     /// Keeps the files of the run, and returns their directory.

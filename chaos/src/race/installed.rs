@@ -5,7 +5,6 @@ use std::process::Command;
 
 use anyhow::Context;
 
-/// The other contestants are not installed.
 #[derive(Debug, thiserror::Error)]
 #[error("not installed: run ./deploy/get-peers")]
 pub struct NotInstalled;
@@ -49,7 +48,6 @@ impl Peers {
         self.dir.join("patroni/bin/patroni")
     }
 
-    /// Patroni's command.
     pub fn patronictl(&self) -> PathBuf {
         self.dir.join("patroni/bin/patronictl")
     }
@@ -59,7 +57,6 @@ impl Peers {
         self.dir.join("usr/bin/etcd")
     }
 
-    /// etcd's command.
     pub fn etcdctl(&self) -> PathBuf {
         self.dir.join("usr/bin/etcdctl")
     }
@@ -69,7 +66,6 @@ impl Peers {
         self.dir.join("usr/bin/pg_autoctl")
     }
 
-    /// The versions that the programs report.
     pub fn versions(&self) -> anyhow::Result<Vec<String>> {
         let first = |program: PathBuf, argument: &str| {
             let said = Command::new(&program).arg(argument).output();

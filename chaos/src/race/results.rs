@@ -48,7 +48,6 @@ pub struct Run {
     pub date: String,
     /// The number of processors, and the version of the kernel.
     pub machine: BTreeMap<String, String>,
-    /// The versions that the programs report.
     pub versions: Vec<String>,
 }
 

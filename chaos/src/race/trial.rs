@@ -24,7 +24,6 @@ const CALM: Duration = Duration::from_secs(240);
 /// Rows that must be acknowledged before the fault. A trial with idle clients shows nothing.
 const WARM: usize = 150;
 const WARMING: Duration = Duration::from_secs(60);
-/// How long a region is frozen.
 const FROZEN: Duration = Duration::from_secs(60);
 /// The clients write for this long after the first row of a new primary, and after the end of a freeze. So
 /// writes that an old primary still acknowledges are seen.

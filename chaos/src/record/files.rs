@@ -24,13 +24,8 @@ const TOLD: &str = "told.jsonl";
 /// Why a directory is not the record of a run.
 #[derive(Debug, thiserror::Error)]
 pub enum Unreadable {
-    /// A file is missing.
     #[error("cannot read {}: expected a directory that `regent-chaos live --keep` left", path.display())]
-    Missing {
-        /// The missing file.
-        path: PathBuf,
-        source: io::Error,
-    },
+    Missing { path: PathBuf, source: io::Error },
     /// A line does not have the expected form.
     #[error("{}, line {line}: expected {expected}", path.display())]
     Text {
@@ -62,12 +57,10 @@ enum Told {
     Compacted { t: u64, watcher: usize },
 }
 
-/// Writes `run.json`.
 pub fn write_run(dir: &Path, run: &Run) -> io::Result<()> {
     write_json(&dir.join(RUN), run)
 }
 
-/// Writes `end.json`.
 pub fn write_end(dir: &Path, end: &End) -> io::Result<()> {
     write_json(&dir.join(END), end)
 }
@@ -76,7 +69,6 @@ fn write_json(path: &Path, what: &impl Serialize) -> io::Result<()> {
     fs::write(path, serde_json::to_string_pretty(what)? + "\n")
 }
 
-/// Writes `told.jsonl`.
 pub fn write_told(dir: &Path, reads: &[Operation], watched: &[Vec<watch::Event>]) -> io::Result<()> {
     let mut file = BufWriter::new(File::create(dir.join(TOLD))?);
     let of_watchers = watched

@@ -43,7 +43,6 @@ pub struct Run {
     /// The scenario in one sentence.
     pub what: String,
     pub seed: u64,
-    /// Revision of the code that ran.
     pub revision: String,
     /// The command that repeats the run.
     pub again: String,
@@ -59,7 +58,6 @@ pub struct Run {
     pub schedule_ns: u64,
     /// When every fault was over.
     pub off_ns: u64,
-    /// The faults as they happened.
     #[serde(rename = "strikes")]
     pub faults: Vec<FaultRecord>,
     /// How often the primary had to move, and how often it was allowed to.
@@ -117,7 +115,6 @@ pub struct End {
     pub log: Vec<Change>,
     /// The lost WAL of old primaries, from their own files.
     pub tails: Vec<Tail>,
-    /// How late the emulated links were.
     pub lateness: Option<LatenessReport>,
     /// Flushes of the machine's own disk that took long.
     #[serde(default)]

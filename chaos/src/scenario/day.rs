@@ -24,7 +24,6 @@ const ADOPTED: u64 = 8;
 /// A prime number. Successive seeds have actions and events that are this far from each other.
 const STEP: u64 = 7919;
 
-/// An ordinary day.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Day {
     pub actions: Vec<Action>,

@@ -41,12 +41,10 @@ pub enum Silences {
 }
 
 impl Silences {
-    /// Whether the agent is silenced.
     pub fn agent(self) -> bool {
         matches!(self, Silences::Agent | Silences::Both)
     }
 
-    /// Whether the node is silenced.
     pub fn node(self) -> bool {
         matches!(self, Silences::Node | Silences::Both)
     }
@@ -63,7 +61,6 @@ pub struct Row {
     /// Whether it continues until it is ended.
     pub lasts: bool,
     pub needs: Needs,
-    /// The processes that it silences.
     pub silences: Silences,
 }
 
@@ -211,7 +208,6 @@ pub const TABLE: &[Row] = {
     ]
 };
 
-/// A fault with its argument.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Fault {
     pub kind: Kind,

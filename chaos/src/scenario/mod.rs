@@ -176,7 +176,6 @@ impl Begins {
 pub enum Ends {
     /// It does not last.
     AtOnce,
-    /// After this time.
     After(Duration),
     /// This long after another instance has acknowledged a write.
     AfterPromotion(Duration),

@@ -11,7 +11,6 @@ use crate::cluster::topology::REGIONS;
 pub enum Role {
     /// The primary's region.
     Home,
-    /// The heir's region.
     Heir,
     /// The first region that is neither.
     Third,
@@ -21,7 +20,6 @@ pub enum Role {
     Followers,
     /// All regions but the primary's.
     Others,
-    /// Every region.
     All,
     /// One region by its position, whatever its role.
     Named(usize),
@@ -43,7 +41,6 @@ pub enum Place {
 /// The regions with each role at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Roles {
-    /// The number of regions.
     pub regions: usize,
     pub home: usize,
     pub heir: usize,

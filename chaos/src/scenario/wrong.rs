@@ -2,7 +2,6 @@
 
 use super::Class;
 
-/// A value that is not valid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected {expected}, got `{got}`")]
 pub struct Wrong {

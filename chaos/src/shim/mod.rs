@@ -63,7 +63,6 @@ pub fn compile(source: &str, dir: &Path, name: &str) -> anyhow::Result<PathBuf> 
 /// Where names of hosts lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Names {
-    /// To the right hosts.
     Right,
     /// Nowhere: the name server is silent.
     Silent,

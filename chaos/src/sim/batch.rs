@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 /// another cause.
 const SHRUNK: usize = 3;
 
-/// The results of a batch.
 #[derive(Default)]
 pub struct Tally {
     pub worlds: u64,
@@ -27,7 +26,6 @@ pub struct Tally {
     /// Changes of the primary.
     pub failovers: u64,
     pub events: u64,
-    /// Acknowledged writes.
     pub acknowledged: u64,
     /// Of these, writes that only an old primary had.
     pub lost: u64,

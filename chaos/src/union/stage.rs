@@ -60,7 +60,6 @@ pub struct Stage {
     run: RunDir,
 }
 
-/// What `regent` has answered.
 #[derive(Debug)]
 pub struct Answer {
     pub code: i32,

@@ -31,7 +31,6 @@ pub struct Lateness {
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct LatenessReport {
-    /// The number of measured chunks.
     pub chunks: u64,
     /// The median of chunks.
     pub p50_ms: f64,

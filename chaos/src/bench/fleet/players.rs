@@ -41,7 +41,6 @@ impl Players {
         Ok(players)
     }
 
-    /// All leases so far.
     pub fn leases(&self) -> anyhow::Result<Leases> {
         let events: anyhow::Result<Vec<_>> = self.records.iter().map(|path| record::read(path)).collect();
         Ok(Leases::of(&events?))

@@ -17,7 +17,6 @@ use crate::cluster::topology::REGIONS;
 use crate::terminal::Progress;
 use crate::wait;
 
-/// The region that is lost.
 const LOST: usize = 0;
 /// The time for all groups to get a primary and all heirs. After it, the measurement begins without the others:
 /// where the machine is too slow, the figures say so.

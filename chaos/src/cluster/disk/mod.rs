@@ -143,7 +143,6 @@ impl Disk {
         Ok(())
     }
 
-    /// Releases this space.
     pub fn free(&self) -> anyhow::Result<()> {
         match fs::remove_file(self.mount.join(FILLER)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),

@@ -47,7 +47,6 @@ impl Cluster {
         self.disk(region)?.freeze()
     }
 
-    /// Lets these writes continue.
     pub fn thaw_disk(&self, region: usize) -> anyhow::Result<()> {
         self.disk(region)?.thaw();
         Ok(())

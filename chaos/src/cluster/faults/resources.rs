@@ -20,7 +20,6 @@ impl Cluster {
         self.confine(region, Resource::Processor, percent)
     }
 
-    /// Removes this limit.
     pub fn lift_processor_limit(&self, region: usize) -> anyhow::Result<()> {
         self.control_group(region, Resource::Processor)?.limit(None)
     }

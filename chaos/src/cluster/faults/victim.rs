@@ -130,7 +130,6 @@ impl Cluster {
         Ok(Loss { at_ns, processes: pids.len() })
     }
 
-    /// The present processes of a victim.
     pub fn pids(&self, region: usize, victim: Victim) -> anyhow::Result<Vec<i32>> {
         let of = |which| self.pid(region, which).map(|pid| pid as i32).into_iter().collect();
         Ok(match victim {

@@ -24,7 +24,6 @@ const SERVED_AGAIN: Duration = Duration::from_secs(7);
 /// The writers find a new primary no later than this after the other clients.
 const WRITERS: Duration = Duration::from_secs(1);
 const RECONFIGURE: &str = r#"regent config "$GROUP" set max_connections=120 --restart --yes"#;
-/// How long an agent is away.
 const AWAY: Duration = Duration::from_secs(1);
 /// How long a drained region may keep its primary.
 const DRAINING: Duration = Duration::from_secs(15);

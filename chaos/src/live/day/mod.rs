@@ -62,7 +62,6 @@ pub async fn prepare(testbed: &mut Testbed, day: &Day, setting: &Setting) -> any
     Ok(())
 }
 
-/// Plays the actions and the event.
 pub async fn play(
     testbed: &mut Testbed,
     day: &Day,

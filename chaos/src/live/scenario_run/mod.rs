@@ -96,7 +96,6 @@ pub async fn run_scenario(testbed: &mut Testbed, run: &Run, dir: &Path) -> anyho
     collect(testbed, begun_ns, dir)
 }
 
-/// A run in progress.
 struct ScenarioRun<'a> {
     run: &'a Run,
     testbed: &'a mut Testbed,

@@ -23,7 +23,6 @@ use crate::wan::terms::Change;
 /// A promotion that has not happened within this time will not happen.
 const NEVER: Duration = Duration::from_secs(40);
 
-/// A fault that has begun.
 pub(super) struct ActiveFault {
     fault: Ongoing,
     /// The position of its record in the run's list.

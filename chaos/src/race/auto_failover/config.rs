@@ -31,7 +31,6 @@ pub fn monitor(speed: Speed) -> String {
     text
 }
 
-/// Settings of a keeper.
 pub fn keeper(speed: Speed) -> &'static [(&'static str, &'static str)] {
     match speed {
         Speed::Default => &[],
