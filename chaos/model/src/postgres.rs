@@ -2,10 +2,9 @@
 //! checked here.
 
 use crate::words::instance;
-use regent_core::agent::{Observation, Task, Upstream, Waits};
-use regent_core::ids::{Epoch, InstanceName, Lsn, Position};
+use regent_core::agent::{Observation, Task, Upstream};
+use regent_core::ids::{Epoch, InstanceName, Lsn};
 use regent_core::message::Role;
-use regent_core::time::Time;
 use std::collections::BTreeMap;
 
 /// The largest number of instances in any configuration.
@@ -28,32 +27,16 @@ impl Postgres {
 
     pub fn observe(&self) -> Observation {
         Observation {
-            at: Time::ZERO,
             role: self.role,
             was_primary: self.was_primary,
             streaming: self.role == Role::Standby && self.following.is_some(),
             following: self.following.clone(),
             turned: self.role == Role::Standby && self.following.is_some(),
             asks: self.role == Role::Standby,
-            supply: regent_core::agent::Supply::Unknown,
-            stops: false,
-            broken: false,
-            position: Position::default(),
             standbys: self.standbys(),
-            behind: BTreeMap::new(),
             system_id: Some(7),
             gate_armed: true,
-            waits: Some(Waits::default()),
-            pending_restart: Vec::new(),
-            locked_out: None,
-            archive: None,
-            knows_password: None,
-            room: None,
-            wal_segment: None,
-            connected: Vec::new(),
-            setup: None,
-            trouble: String::new(),
-            warnings: Vec::new(),
+            ..Observation::default()
         }
     }
 

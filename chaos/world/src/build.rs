@@ -61,9 +61,7 @@ impl World {
         self.nodes.iter_mut().for_each(|peer| {
             (peer.view.members, peer.view.level) = (members.clone(), level);
         });
-        for who in self.by_name.values().copied().collect::<Vec<_>>() {
-            self.link(who, index);
-        }
+        self.relink_node(index);
     }
 
     /// Adds an instance and starts its agent.

@@ -425,7 +425,7 @@ impl World {
         self.pump(Proc::Node(at));
     }
 
-    /// Connects every agent again to a node that has restarted.
+    /// Connects every agent to a node that is new or has restarted.
     pub(crate) fn relink_node(&mut self, at: NodeIndex) {
         for who in self.by_name.values().copied().collect::<Vec<_>>() {
             self.link(who, at);

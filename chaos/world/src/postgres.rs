@@ -186,23 +186,15 @@ impl Postgres {
             following: self.following.as_ref().map(|(upstream, _)| upstream.clone()),
             turned: self.role == Role::Standby,
             asks: self.role == Role::Standby && !self.gets_histories(),
-            supply: regent_core::agent::Supply::Unknown,
             position: Position { timeline: self.timeline(), received: end, flushed, replayed: flushed },
             standbys: self.said.iter().map(|(name, said)| (name.clone(), Lsn(*said))).collect(),
             behind: BTreeMap::new(), // without this, the same standbys continue to confirm
             system_id: self.system_id,
             gate_armed: true,
             waits: Some(self.waits.clone()),
-            pending_restart: Vec::new(),
-            locked_out: None,
-            archive: None,
-            knows_password: None,
             room: matches!(self.files, Filed::Refused(_)).then_some(0),
-            wal_segment: None,
-            connected: Vec::new(),
             setup: self.setup.clone().filter(|_| self.runs()).map(Box::new),
-            trouble: String::new(),
-            warnings: Vec::new(),
+            ..Observation::default()
         }
     }
 
