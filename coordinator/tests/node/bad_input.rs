@@ -1,6 +1,6 @@
 //! Malformed, misdirected and oversized messages: the sender gets an error, and nothing else happens.
 
-use super::support::{Cluster, PATIENCE, led};
+use super::support::{Cluster, PATIENCE, expect, led, open_after};
 use regent_proto::v1;
 use regent_proto::v1::agent_message::Message as Said;
 use regent_proto::v1::{AgentMessage, CreateGroupRequest, Hello, NodeHello, NodeMessage, Report};
@@ -20,9 +20,8 @@ fn hello_to(cluster: &str, to: u64) -> AgentMessage {
 
 /// The status that ends an agent's stream.
 async fn attend(cluster: &Cluster, messages: Vec<AgentMessage>) -> Status {
-    let open = tokio_stream::StreamExt::chain(tokio_stream::iter(messages), tokio_stream::pending());
-    let mut client = cluster.nodes[0].witness().await.max_encoding_message_size(64 << 20);
-    let mut answers = client.attend(open).await.unwrap().into_inner();
+    let mut client = cluster.nodes[0].witness().max_encoding_message_size(64 << 20);
+    let mut answers = client.attend(open_after(messages)).await.unwrap().into_inner();
     let end = async {
         loop {
             if let Err(status) = answers.message().await {
@@ -34,58 +33,38 @@ async fn attend(cluster: &Cluster, messages: Vec<AgentMessage>) -> Status {
 }
 
 async fn confer(cluster: &Cluster, messages: Vec<NodeMessage>) -> Status {
-    let open = tokio_stream::StreamExt::chain(tokio_stream::iter(messages), tokio_stream::pending());
-    let mut silence = cluster.nodes[0].witness_as(2).await.confer(open).await.unwrap().into_inner();
+    let mut silence = cluster.nodes[0].witness_as(2).confer(open_after(messages)).await.unwrap().into_inner();
     let end = tokio::time::timeout(PATIENCE, silence.message()).await;
     end.expect("the stream is refused").unwrap_err()
-}
-
-fn expect(status: &Status, code: Code, part: &str) {
-    assert_eq!(status.code(), code, "{status}");
-    assert!(status.message().contains(part), "{status}: expected {part:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_messages_are_answered_and_disturb_no_other_caller() {
     let cluster = Cluster::start().await;
     cluster.create_group(3_000).await;
-    let report = |instance: &str| AgentMessage {
-        message: Some(Said::Report(Box::new(Report {
-            group: "g".into(),
-            instance: instance.into(),
-            seq: Some(v1::Seq { incarnation: 1, number: 1 }),
-            position: Some(v1::Position::default()),
-            ..Default::default()
-        }))),
+    let report = |instance: &str| Report {
+        group: "g".into(),
+        instance: instance.into(),
+        seq: Some(v1::Seq { incarnation: 1, number: 1 }),
+        position: Some(v1::Position::default()),
+        ..Default::default()
     };
-    expect(
-        &attend(&cluster, vec![hello("other")]).await,
-        Code::FailedPrecondition,
-        "expected \"test\", got \"other\"",
-    );
-    // Otherwise an agent with two addresses of the same node would count one promise as two.
-    expect(
-        &attend(&cluster, vec![hello_to("test", 2)]).await,
-        Code::FailedPrecondition,
-        "this is node 1, the agent meant node 2",
-    );
-    expect(
-        &attend(&cluster, vec![report("a")]).await,
-        Code::FailedPrecondition,
-        "expected a hello for group g",
-    );
-    expect(&attend(&cluster, vec![hello("test"), report("b")]).await, Code::InvalidArgument, "instance a");
-    expect(&attend(&cluster, vec![AgentMessage { message: None }]).await, Code::InvalidArgument, "message");
-    let mut incomplete = report("a");
-    if let Some(Said::Report(report)) = &mut incomplete.message {
-        report.seq = None;
+    let (mut incomplete, mut huge) = (report("a"), report("a"));
+    incomplete.seq = None;
+    huge.trouble = "x".repeat(2 << 20);
+    let send = |report| AgentMessage { message: Some(Said::Report(Box::new(report))) };
+    for (messages, code, part) in [
+        (vec![hello("other")], Code::FailedPrecondition, "expected \"test\", got \"other\""),
+        // Otherwise an agent with two addresses of the same node would count one promise as two.
+        (vec![hello_to("test", 2)], Code::FailedPrecondition, "this is node 1, the agent meant node 2"),
+        (vec![send(report("a"))], Code::FailedPrecondition, "expected a hello for group g"),
+        (vec![hello("test"), send(report("b"))], Code::InvalidArgument, "instance a"),
+        (vec![AgentMessage { message: None }], Code::InvalidArgument, "message"),
+        (vec![hello("test"), send(incomplete)], Code::InvalidArgument, "report.seq"),
+        (vec![hello("test"), send(huge)], Code::OutOfRange, ""),
+    ] {
+        expect(&attend(&cluster, messages).await, code, part);
     }
-    expect(&attend(&cluster, vec![hello("test"), incomplete]).await, Code::InvalidArgument, "report.seq");
-    let mut huge = report("a");
-    if let Some(Said::Report(report)) = &mut huge.message {
-        report.trouble = "x".repeat(2 << 20);
-    }
-    expect(&attend(&cluster, vec![hello("test"), huge]).await, Code::OutOfRange, "");
 
     let node_hello = |cluster: &str, from, to| NodeMessage {
         message: Some(v1::node_message::Message::Hello(NodeHello {
@@ -106,7 +85,7 @@ async fn bad_messages_are_answered_and_disturb_no_other_caller() {
         "node 3",
     );
 
-    let mut admin = cluster.nodes[0].admin().await;
+    let mut admin = cluster.nodes[0].admin();
     let create = |group: &str| CreateGroupRequest { group: group.into(), ..Default::default() };
     let again = led(|| async { admin.clone().create_group(create("g")).await }).await.unwrap_err();
     expect(&again, Code::AlreadyExists, "group g already exists");
@@ -120,7 +99,7 @@ async fn bad_messages_are_answered_and_disturb_no_other_caller() {
     let mut astray = Request::new(create("h"));
     astray.metadata_mut().insert_bin("regent-passed-on-bin", MetadataValue::from_bytes(b"other"));
     expect(&admin.create_group(astray).await.unwrap_err(), Code::FailedPrecondition, "\"other\"");
-    let mut large = cluster.nodes[0].admin().await.max_encoding_message_size(64 << 20);
+    let mut large = cluster.nodes[0].admin().max_encoding_message_size(64 << 20);
     let oversized = create(&"x".repeat(1 << 20));
     expect(&large.create_group(oversized).await.unwrap_err(), Code::OutOfRange, "");
     // All nodes still run.
@@ -136,12 +115,10 @@ async fn a_newer_stream_of_an_instance_takes_the_older_ones_place() {
     cluster.create_group(3_000).await;
     let first = attend(&cluster, vec![hello("test")]);
     let newer = async {
-        let mut client = cluster.nodes[0].witness().await;
+        let mut client = cluster.nodes[0].witness();
         // The first stream may not be there yet. So this opens newer ones until the first is replaced.
         loop {
-            let open =
-                tokio_stream::StreamExt::chain(tokio_stream::iter([hello("test")]), tokio_stream::pending());
-            let mut answers = client.attend(open).await.unwrap().into_inner();
+            let mut answers = client.attend(open_after(vec![hello("test")])).await.unwrap().into_inner();
             match answers.message().await {
                 Ok(known) => {
                     let known = known.unwrap().message;
@@ -162,7 +139,7 @@ async fn a_newer_stream_of_an_instance_takes_the_older_ones_place() {
 #[tokio::test(flavor = "multi_thread")]
 async fn health_and_reflection_are_served() {
     let cluster = Cluster::start().await;
-    let channel = cluster.nodes[0].channel().await;
+    let channel = cluster.nodes[0].channel();
     let mut health = tonic_health::pb::health_client::HealthClient::new(channel.clone());
     for service in ["", "regent.v1.Witness", "regent.v1.Leadership", "regent.v1.Admin"] {
         let request = tonic_health::pb::HealthCheckRequest { service: service.into() };

@@ -2,10 +2,7 @@
 
 use super::failover::CALM;
 use super::security::{YEAR, issue};
-use super::support::{Cluster, Node, eventually};
-use regent_core::ids::NodeId;
-use regent_core::log::level::Level;
-use regent_proto::convert::NodeHello;
+use super::support::{Cluster, Node, eventually, hello_of_node, open_after, until};
 use regent_proto::raft::Envelope;
 use regent_proto::raft::raft_client::RaftClient;
 use regent_proto::v1::admin_client::AdminClient;
@@ -13,8 +10,8 @@ use regent_proto::v1::agent_message::Message;
 use regent_proto::v1::leadership_client::LeadershipClient;
 use regent_proto::v1::witness_client::WitnessClient;
 use regent_proto::v1::{
-    AgentMessage, GetPrimaryRequest, Hello, ListGroupsRequest, NodeMessage, RemoveNodeRequest,
-    SetModeRequest, WatchRequest,
+    AgentMessage, GetPrimaryRequest, Hello, ListGroupsRequest, RemoveNodeRequest, SetModeRequest,
+    WatchRequest,
 };
 use serde_json::json;
 use tonic::transport::Channel;
@@ -68,9 +65,7 @@ async fn every_refusal_is_written_down_with_its_caller() {
     let hello = tokio_stream::iter([hello("b")]);
     let mut answers = WitnessClient::new(agent).attend(hello).await.unwrap().into_inner();
     answers.message().await.unwrap_err();
-    let (from, to, level) = (NodeId(3), NodeId(1), Level::PRESENT);
-    let hello = NodeHello { cluster: "test".into(), from, to, level, takes_several: true };
-    let hello = tokio_stream::iter([NodeMessage::from(hello)]);
+    let hello = tokio_stream::iter([hello_of_node(3, 1)]);
     let mut answers = WitnessClient::new(second.clone()).confer(hello).await.unwrap().into_inner();
     answers.message().await.unwrap_err();
     let envelope = Envelope { cluster: "test".into(), from: 3, to: 1, ..Envelope::default() };
@@ -118,7 +113,7 @@ async fn an_invalid_change_is_written_down_with_its_caller_and_content() {
 #[tokio::test(flavor = "multi_thread")]
 async fn health_and_reflection_read_no_large_request() {
     let cluster = Cluster::start().await;
-    let (channel, large) = (cluster.nodes[0].channel().await, "x".repeat(300 << 10));
+    let (channel, large) = (cluster.nodes[0].channel(), "x".repeat(300 << 10));
     let request = HealthCheckRequest { service: large.clone() };
     let refused = HealthClient::new(channel.clone()).check(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::OutOfRange, "{refused}");
@@ -148,9 +143,9 @@ async fn an_agent_with_too_many_calls_still_reaches_the_witness() {
     let refused = watch().await.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
     let line = "a call of spiffe://test/agent/r1/g/a is refused: this caller has 100 calls in progress";
-    eventually("the line in the log", || async { node.log().contains(line).then_some(()) }).await;
+    until("the line in the log", || node.log().contains(line)).await;
 
-    let open = tokio_stream::StreamExt::chain(tokio_stream::iter([hello("a")]), tokio_stream::pending());
+    let open = open_after(vec![hello("a")]);
     let mut answers = WitnessClient::new(agent.clone()).attend(open).await.unwrap().into_inner();
     assert!(answers.message().await.unwrap().is_some());
     drop(watches);

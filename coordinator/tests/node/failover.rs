@@ -1,6 +1,6 @@
 //! Leases and promotions, with and without a Raft leader.
 
-use super::support::{Agent, Cluster, eventually, led, patient};
+use super::support::{Agent, Cluster, eventually, expect, led, patient};
 use nix::sys::signal::Signal;
 use regent_core::message::{Refusal, ToAgent};
 use regent_proto::v1::{
@@ -162,7 +162,7 @@ async fn a_switchover_goes_where_it_is_asked_to_from_any_node() {
     let _agents = calm(&cluster, CALM).await;
     let leader = cluster.leader().await;
     let follower = cluster.nodes.iter().find(|node| node.id != leader).unwrap();
-    let admin = follower.admin().await;
+    let admin = follower.admin();
     let ask = async |to: &str| {
         let request = SwitchoverRequest { group: "g".into(), to: Some(to.into()), ..Default::default() };
         led(|| async { admin.clone().switchover(request.clone()).await }).await
@@ -180,8 +180,7 @@ async fn a_switchover_goes_where_it_is_asked_to_from_any_node() {
     let refused = ask("c").await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition, "{refused}");
     let unknown = ask("x").await.unwrap_err();
-    assert_eq!(unknown.code(), tonic::Code::NotFound);
-    assert!(unknown.message().contains("a in r1, b in r2, c in r3"), "{unknown}");
+    expect(&unknown, tonic::Code::NotFound, "a in r1, b in r2, c in r3");
 }
 
 /// A standby restarts as a standby, and the primary in place. If that would take too long, the primary hands
@@ -192,7 +191,7 @@ async fn an_instance_is_restarted_as_what_it_is() {
     let agents = calm(&cluster, CALM).await;
     let leader = cluster.leader().await;
     let follower = cluster.nodes.iter().find(|node| node.id != leader).unwrap();
-    let admin = follower.admin().await;
+    let admin = follower.admin();
     let ask = async |of: &str| {
         let request = RestartRequest { group: "g".into(), instance: of.into(), wait_ms: None };
         led(|| async { admin.clone().restart(request.clone()).await }).await
@@ -223,7 +222,7 @@ async fn an_instance_is_restarted_as_what_it_is() {
 async fn an_electorate_shrinks_and_grows_while_the_primary_stays() {
     let cluster = Cluster::start().await;
     let _agents = calm(&cluster, QUICK).await;
-    let admin = cluster.nodes[0].admin().await;
+    let admin = cluster.nodes[0].admin();
     for electorate in [vec![1, 2], vec![1, 2, 3]] {
         let request = SetElectorateRequest { group: "g".into(), electorate: electorate.clone() };
         let set = || async { admin.clone().set_electorate(patient(request.clone())).await };
@@ -239,12 +238,12 @@ async fn raft_leadership_moves_where_it_is_asked_to() {
     let leader = cluster.leader().await;
     let to = 1 + leader % 3;
     for node in &cluster.nodes {
-        let admin = node.admin().await;
+        let admin = node.admin();
         led(|| async { admin.clone().transfer_leader(TransferLeaderRequest { to }).await }).await.unwrap();
         assert_eq!(cluster.leader().await, to);
     }
     let unknown =
-        cluster.nodes[0].admin().await.transfer_leader(TransferLeaderRequest { to: 9 }).await.unwrap_err();
+        cluster.nodes[0].admin().transfer_leader(TransferLeaderRequest { to: 9 }).await.unwrap_err();
     assert_eq!((unknown.code(), unknown.message()), (tonic::Code::NotFound, "no node 9: known are 1, 2, 3"));
 }
 
@@ -252,7 +251,7 @@ async fn raft_leadership_moves_where_it_is_asked_to() {
 async fn a_change_is_not_passed_on_to_a_leader_that_has_vanished() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
-    let admin = cluster.node(1 + leader % 3).admin().await;
+    let admin = cluster.node(1 + leader % 3).admin();
     let request = SetElectorateRequest { group: "unknown".into(), electorate: vec![1] };
     let change = || async { admin.clone().set_electorate(patient(request.clone())).await };
     assert_eq!(led(change).await.unwrap_err().code(), tonic::Code::NotFound);
@@ -268,8 +267,7 @@ async fn a_node_explains_a_failover_alone_and_after_its_restart() {
     agents[0].say(|words| words.silent = true);
     let explained = async |cluster: &Cluster, id: u64| {
         let request = GetHistoryRequest { group: "g".into() };
-        let history =
-            cluster.nodes[id as usize - 1].admin().await.get_history(request).await.ok()?.into_inner();
+        let history = cluster.nodes[id as usize - 1].admin().get_history(request).await.ok()?.into_inner();
         history.explanations.into_iter().find(|change| change.to.as_ref().is_some_and(|to| to != "a"))
     };
     // A node that is late may get the change from the log alone.

@@ -25,7 +25,7 @@ fn name(number: usize) -> String {
 /// Creates groups, with first primaries in all regions.
 async fn create(cluster: &Cluster, groups: usize) {
     let leader = cluster.leader().await;
-    let admin = cluster.nodes[leader as usize - 1].admin().await;
+    let admin = cluster.nodes[leader as usize - 1].admin();
     let begun = Instant::now();
     let calls = iter(0..groups).map(|number| {
         let request = CreateGroupRequest {
@@ -46,7 +46,7 @@ async fn create(cluster: &Cluster, groups: usize) {
 async fn slowest_status(cluster: &Cluster, asked: Vec<String>, times: usize) -> Duration {
     let mut slowest = Duration::ZERO;
     for node in &cluster.nodes {
-        let mut admin = node.admin().await.max_decoding_message_size(64 << 20);
+        let mut admin = node.admin().max_decoding_message_size(64 << 20);
         for _ in 0..times {
             let begun = Instant::now();
             admin.get_status(GetStatusRequest { groups: asked.clone() }).await.unwrap();
@@ -73,7 +73,7 @@ async fn ten_thousand_groups_without_agents() {
     create(&cluster, groups).await;
     for node in &cluster.nodes {
         let last = GetStatusRequest { groups: vec![name(groups - 1)] };
-        let known = || async { node.admin().await.get_status(last.clone()).await.ok() };
+        let known = || async { node.admin().get_status(last.clone()).await.ok() };
         eventually("the last group everywhere", known).await;
     }
     println!("status of one group: {:?}", slowest_status(&cluster, vec![name(groups / 2)], 20).await);

@@ -2,7 +2,7 @@
 //! amount of memory. Afterwards the nodes serve as before.
 
 use super::security::{YEAR, issue, load};
-use super::support::{Agent, Cluster, Node, PATIENCE, eventually};
+use super::support::{Agent, Cluster, Node, PATIENCE, eventually, until};
 use futures::future::join_all;
 use hyper_util::rt::TokioIo;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -149,10 +149,7 @@ async fn five_thousand_watchers_survive_a_dead_leader_and_end_no_lease() {
     site.expect_unharmed();
     let leader = site.cluster.leader().await;
     site.cluster.node(leader).kill();
-    eventually("the watchers notice it", || async {
-        (present.load(Ordering::Relaxed) < WATCHERS).then_some(())
-    })
-    .await;
+    until("the watchers notice it", || present.load(Ordering::Relaxed) < WATCHERS).await;
     site.cluster.leader().await;
     eventually("all watchers at the other nodes", all).await;
     site.expect_unharmed();
@@ -217,7 +214,7 @@ async fn bodies_that_never_end_are_bounded_for_each_caller() {
             });
         }
     }
-    eventually("the limit", || async { (refused.load(Ordering::Relaxed) >= 2_000).then_some(()) }).await;
+    until("the limit", || refused.load(Ordering::Relaxed) >= 2_000).await;
     // Calls that a reader has no right to count as well.
     let channel = eventually("a connection", || connect(&dialer, node)).await;
     let denied = AdminClient::new(channel).create_group(CreateGroupRequest::default()).await.unwrap_err();
@@ -261,7 +258,7 @@ async fn watchers_that_never_read_are_bounded_for_each_caller() {
         }
     }
     // The node refuses a watch only when it holds as many as one caller may have.
-    eventually("the limit", || async { (refused.load(Ordering::Relaxed) > 0).then_some(()) }).await;
+    until("the limit", || refused.load(Ordering::Relaxed) > 0).await;
     // Another caller is served meanwhile.
     site.expect_service().await;
     site.expect_unharmed();
@@ -314,7 +311,7 @@ async fn readers_leave_descriptors_for_nodes_agents_and_admins() {
             flood.add(watch(dialer.clone(), Arc::new(vec![node.address.clone()]), 0, present.clone()));
         }
     }
-    eventually("the limit", || async { node.log().contains("it takes no more").then_some(()) }).await;
+    until("the limit", || node.log().contains("it takes no more")).await;
     let served = present.load(Ordering::Relaxed);
     assert!(served <= 268, "{served} readers, but half of the node's room is 268");
     let agent = site.dialer("agent/r4/g/d");

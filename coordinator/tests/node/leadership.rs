@@ -1,6 +1,6 @@
 //! Reads and watches of the primary.
 
-use super::support::{Agent, Cluster, Words, eventually};
+use super::support::{Agent, Cluster, Words, eventually, expect};
 use regent_proto::v1::{
     Assignment, Consistency, GetPrimaryRequest, SwitchoverRequest, WatchEvent, WatchRequest,
 };
@@ -17,7 +17,7 @@ async fn ask(
     let mut request =
         Request::new(GetPrimaryRequest { group: "g".into(), consistency, awaits_writes: false });
     request.set_timeout(patience);
-    let mut client = cluster.nodes[node as usize - 1].leadership().await;
+    let mut client = cluster.nodes[node as usize - 1].leadership();
     Ok(client.get_primary(request).await?.into_inner())
 }
 
@@ -41,7 +41,7 @@ async fn begun(cluster: &Cluster) -> Vec<Agent> {
 async fn switchover(cluster: &Cluster, to: &str) {
     eventually("a switchover", || async {
         let request = SwitchoverRequest { group: "g".into(), to: Some(to.into()), ..Default::default() };
-        match cluster.nodes[0].admin().await.switchover(request).await {
+        match cluster.nodes[0].admin().switchover(request).await {
             // An earlier attempt was carried out, although its answer was lost.
             Err(status) if status.message().contains("already the primary") => Some(()),
             answer => answer.ok().map(drop),
@@ -82,8 +82,7 @@ async fn every_node_answers_while_a_majority_lives_and_none_without() {
         (refused.code() != Code::Cancelled).then_some(refused)
     })
     .await;
-    assert_eq!(alone.code(), Code::Unavailable, "{alone}");
-    assert!(alone.message().contains("no majority"), "{alone}");
+    expect(&alone, Code::Unavailable, "no majority");
     assert_eq!(ask(&cluster, x, Consistency::Local, LONG).await.unwrap().epoch, 1);
 }
 
@@ -91,7 +90,7 @@ async fn every_node_answers_while_a_majority_lives_and_none_without() {
 async fn an_unknown_group_is_not_found_and_the_known_are_named() {
     let cluster = Cluster::start().await;
     cluster.create_group(3_000).await;
-    let mut client = cluster.nodes[1].leadership().await;
+    let mut client = cluster.nodes[1].leadership();
     let request = GetPrimaryRequest { group: "nope".into(), ..Default::default() };
     let status = client.get_primary(request).await.unwrap_err();
     assert_eq!((status.code(), status.message()), (Code::NotFound, "no group nope: known are g"));
@@ -120,7 +119,7 @@ async fn next(watch: &mut tonic::Streaming<WatchEvent>) -> (u64, String, bool) {
 async fn a_watch_tells_the_present_then_each_change_in_order_and_can_be_resumed() {
     let cluster = Cluster::start().await;
     let _agents = begun(&cluster).await;
-    let mut client = cluster.nodes[2].leadership().await;
+    let mut client = cluster.nodes[2].leadership();
     let mut watch = client.watch(WatchRequest::default()).await.unwrap().into_inner();
     assert_eq!(next(&mut watch).await, (1, "a".into(), true));
     switchover(&cluster, "b").await;
@@ -144,7 +143,7 @@ async fn a_watch_tells_the_present_then_each_change_in_order_and_can_be_resumed(
 async fn a_caller_that_awaits_writes_hears_only_of_primaries_that_accept_them() {
     let cluster = Cluster::start().await;
     let agents = begun(&cluster).await;
-    let client = cluster.nodes[2].leadership().await;
+    let client = cluster.nodes[2].leadership();
     let request = WatchRequest { awaits_writes: true, ..Default::default() };
     let mut watch = client.clone().watch(request).await.unwrap().into_inner();
     assert_eq!(next(&mut watch).await, (1, "a".into(), true));
@@ -179,6 +178,6 @@ async fn a_node_without_reports_hears_of_an_open_gate_from_a_witness() {
     agent.promised_by(1, 1, 0).await;
     agent.say(|words| (words.opens_gate, words.avoids) = (true, Some(3)));
     let request = WatchRequest { awaits_writes: true, ..Default::default() };
-    let mut watch = cluster.nodes[2].leadership().await.watch(request).await.unwrap().into_inner();
+    let mut watch = cluster.nodes[2].leadership().watch(request).await.unwrap().into_inner();
     while next(&mut watch).await.1 != "a" {}
 }

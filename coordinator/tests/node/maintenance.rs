@@ -1,7 +1,7 @@
 //! Paused groups, parameters, and instances that stay stopped.
 
 use super::failover::{CALM, QUICK, calm};
-use super::support::{Agent, Cluster, eventually, led, patient};
+use super::support::{Agent, Cluster, eventually, expect, led, patient};
 use regent_core::message::ToAgent;
 use regent_proto::v1::{SetParametersRequest, SetPausedRequest, SetStoppedRequest};
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use tonic::Code;
 async fn a_lost_primary_is_replaced_when_the_pause_is_over() {
     let cluster = Cluster::start().await;
     let agents = calm(&cluster, QUICK).await;
-    let admin = cluster.nodes[1].admin().await;
+    let admin = cluster.nodes[1].admin();
     let begun = Instant::now();
     let pause = SetPausedRequest { group: "g".into(), paused: true, lasts_ms: Some(3_000) };
     let group = led(|| async { admin.clone().set_paused(patient(pause.clone())).await }).await.unwrap();
@@ -36,14 +36,13 @@ async fn a_lost_primary_is_replaced_when_the_pause_is_over() {
 async fn a_standby_that_shall_stop_leaves_the_succession_first() {
     let cluster = Cluster::start().await;
     let _agents = calm(&cluster, CALM).await;
-    let admin = cluster.nodes[1].admin().await;
+    let admin = cluster.nodes[1].admin();
     let stop = async |instance: &str| {
         let request = SetStoppedRequest { group: "g".into(), instance: instance.into(), stopped: true };
         led(|| async { admin.clone().set_stopped(patient(request.clone())).await }).await
     };
     let refused = stop("a").await.unwrap_err();
-    assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
-    assert!(refused.message().contains("a is the primary"), "{refused}");
+    expect(&refused, Code::FailedPrecondition, "a is the primary");
     assert_eq!(stop("b").await.unwrap().stopped, ["b"]);
     eventually("c alone", || async {
         (cluster.nodes[0].group().await?.group?.succession == ["c"]).then_some(())
@@ -55,7 +54,7 @@ async fn a_standby_that_shall_stop_leaves_the_succession_first() {
 async fn every_witness_sends_the_parameters_to_present_and_new_agents() {
     let cluster = Cluster::start().await;
     let mut agents = calm(&cluster, CALM).await;
-    let admin = cluster.nodes[1].admin().await;
+    let admin = cluster.nodes[1].admin();
     let set = [("work_mem".to_owned(), "8MB".to_owned())].into();
     let change = SetParametersRequest { group: "g".into(), set, unset: Vec::new() };
     let hears_them = async |agent: &Agent| {

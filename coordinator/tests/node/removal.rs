@@ -1,7 +1,7 @@
 //! Instances leave a group, and a full group accepts no more.
 
 use super::failover::{CALM, calm};
-use super::support::{Agent, Cluster, Node, Words, eventually, led, patient};
+use super::support::{Agent, Cluster, Node, Words, eventually, expect, led, patient};
 use regent_proto::v1::SetRemovedRequest;
 use tonic::{Code, Request};
 
@@ -19,13 +19,12 @@ async fn instances(node: &Node) -> Vec<String> {
 async fn a_removed_instance_comes_back_only_when_its_name_is_allowed_again() {
     let cluster = Cluster::start().await;
     let _agents = calm(&cluster, CALM).await;
-    let admin = cluster.nodes[1].admin().await;
+    let admin = cluster.nodes[1].admin();
     let ask = async |instance: &str, removed: bool| {
         led(|| async { admin.clone().set_removed(set(instance, removed)).await }).await
     };
     let refused = ask("a", true).await.unwrap_err();
-    assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
-    assert!(refused.message().contains("a is the primary"), "{refused}");
+    expect(&refused, Code::FailedPrecondition, "a is the primary");
 
     let group = ask("b", true).await.unwrap();
     assert_eq!((group.succession, group.removed), (vec!["c".to_owned()], vec!["b".to_owned()]));

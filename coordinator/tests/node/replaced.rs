@@ -1,10 +1,9 @@
 //! A node is lost for good, and a new one replaces it.
 
 use super::failover::{CALM, calm};
-use super::support::{Cluster, Node, PATIENCE, eventually, led, patient};
-use regent_core::ids::NodeId;
-use regent_core::log::level::Level;
-use regent_proto::convert::NodeHello;
+use super::support::{
+    Cluster, Node, PATIENCE, eventually, expect, hello_of_node, led, open_after, patient, until,
+};
 use regent_proto::v1::admin_client::AdminClient;
 use regent_proto::v1::{
     AddNodeRequest, CreateGroupRequest, GetStandingRequest, NodeMessage, RemoveNodeRequest,
@@ -16,11 +15,8 @@ use tonic::{Code, Request, Streaming};
 
 /// A stream that another node keeps open.
 async fn open_stream(from: u64, to: &Node) -> Streaming<NodeMessage> {
-    let (from, level) = (NodeId(from), Level::PRESENT);
-    let hello = NodeHello { cluster: "test".into(), from, to: NodeId(to.id), level, takes_several: true };
-    let hello = tokio_stream::iter([NodeMessage::from(hello)]);
-    let open = tokio_stream::StreamExt::chain(hello, tokio_stream::pending());
-    let mut stream = to.witness_as(from.0).await.confer(open).await.unwrap().into_inner();
+    let open = open_after(vec![hello_of_node(from, to.id)]);
+    let mut stream = to.witness_as(from).confer(open).await.unwrap().into_inner();
     let refused = timeout(Duration::from_millis(500), stream.message()).await;
     assert!(refused.is_err(), "the stream is not accepted: {refused:?}");
     stream
@@ -41,10 +37,9 @@ async fn a_lost_node_is_replaced_by_a_new_one() {
     let new = cluster.further();
     cluster.node(new).start();
     let newcomer = &cluster.nodes[new as usize - 1];
-    let said = || async { newcomer.log().contains("`regent node add").then_some(()) };
-    eventually("it says how it becomes one of them", said).await;
+    until("it says how it becomes one of them", || newcomer.log().contains("`regent node add")).await;
 
-    let admin = cluster.nodes[other as usize - 1].admin().await;
+    let admin = cluster.nodes[other as usize - 1].admin();
     let request = AddNodeRequest { address: newcomer.address.clone() };
     let add = || async { admin.clone().add_node(patient(request.clone())).await };
     let added = led(add).await.unwrap();
@@ -54,8 +49,7 @@ async fn a_lost_node_is_replaced_by_a_new_one() {
 
     let remove = || async { admin.clone().remove_node(RemoveNodeRequest { node: lost }).await };
     let refused = led(remove).await.unwrap_err();
-    assert_eq!(refused.code(), Code::FailedPrecondition);
-    assert!(refused.message().contains("governs g"), "{refused}");
+    expect(&refused, Code::FailedPrecondition, "governs g");
     let left = [leader.min(other), leader.max(other), new];
     for electorate in [&left[..2], &left] {
         let request = SetElectorateRequest { group: "g".into(), electorate: electorate.to_vec() };
@@ -66,8 +60,7 @@ async fn a_lost_node_is_replaced_by_a_new_one() {
     led(remove).await.unwrap();
     led(remove).await.unwrap();
     let ended = timeout(PATIENCE, stream.message()).await.expect("the removal ends its stream").unwrap_err();
-    assert_eq!(ended.code(), Code::PermissionDenied, "{ended}");
-    assert!(ended.message().contains("was removed"), "{ended}");
+    expect(&ended, Code::PermissionDenied, "was removed");
     for node in cluster.alive() {
         eventually("every node knows the members", || async {
             let nodes: Vec<u64> = node.status().await.ok()?.nodes.iter().map(|node| node.id).collect();
@@ -79,9 +72,8 @@ async fn a_lost_node_is_replaced_by_a_new_one() {
     // Its certificate is still valid, but whoever has it gets no answer to a message between nodes, and cannot call
     // in the name of somebody else.
     let standing = GetStandingRequest { cluster: "test".into(), group: "g".into() };
-    let refused = newcomer.witness_as(lost).await.get_standing(standing).await.unwrap_err();
-    assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
-    assert!(refused.message().contains("was removed"), "{refused}");
+    let refused = newcomer.witness_as(lost).get_standing(standing).await.unwrap_err();
+    expect(&refused, Code::PermissionDenied, "was removed");
     let mut request = Request::new(CreateGroupRequest { group: "stolen".into(), ..Default::default() });
     request.metadata_mut().insert("regent-caller", "spiffe://test/admin/alice".parse().unwrap());
     let stolen = AdminClient::new(newcomer.channel_as(&format!("node.{lost}"))).create_group(request).await;
@@ -100,7 +92,7 @@ async fn a_lost_node_is_replaced_by_a_new_one() {
     .await;
     cluster.node(lost).kill();
     cluster.node(other).kill();
-    let leading = cluster.nodes[leader as usize - 1].admin().await;
+    let leading = cluster.nodes[leader as usize - 1].admin();
     eventually("the log takes more", || async {
         let request = CreateGroupRequest { group: "h".into(), ..Default::default() };
         let group = leading.clone().create_group(request).await;

@@ -1,14 +1,13 @@
 //! Who may call a node that requires TLS. Callers have real certificates.
 
-use super::support::{Cluster, PATIENCE, config_text, eventually, free_address, led};
+use super::support::{Cluster, PATIENCE, config_text, eventually, free_address, hello_of_node, led, until};
 use hyper_util::rt::TokioIo;
 use rcgen::{CertificateParams, Issuer, KeyPair, SanType};
 use regent_core::ids::NodeId;
 use regent_core::log::command::Instance;
-use regent_core::log::level::Level;
 use regent_core::message::ToWitness;
 use regent_pki::{Authority, Names};
-use regent_proto::convert::{Addressee, NodeHello, agent_message};
+use regent_proto::convert::{Addressee, agent_message};
 use regent_proto::raft::Envelope;
 use regent_proto::raft::raft_client::RaftClient;
 use regent_proto::rights::{ROLES, Right, TABLE};
@@ -16,7 +15,7 @@ use regent_proto::transport::{Dialer, Identity, Limits, Tls, TlsFiles, TlsMode};
 use regent_proto::v1::admin_client::AdminClient;
 use regent_proto::v1::witness_client::WitnessClient;
 use regent_proto::v1::{
-    AddNodeRequest, CreateGroupRequest, GetPrimaryRequest, GetStatusRequest, ListGroupsRequest, NodeMessage,
+    AddNodeRequest, CreateGroupRequest, GetPrimaryRequest, GetStatusRequest, ListGroupsRequest,
     SetPausedRequest,
 };
 use rustls::crypto::aws_lc_rs;
@@ -283,10 +282,7 @@ async fn without_a_good_certificate_no_rpc_answers() {
         }
     }
     // The last caller was refused for this reason, and not because of an error in its handshake.
-    eventually("the reason in the log", || async {
-        node.log().contains("it has no certificate").then_some(())
-    })
-    .await;
+    until("the reason in the log", || node.log().contains("it has no certificate")).await;
 }
 
 #[tokio::test]
@@ -318,9 +314,7 @@ async fn nobody_speaks_for_another_process() {
         let envelope = Envelope { cluster: "test".into(), from, to: 1, ..Envelope::default() };
         let refused = RaftClient::new(second.clone()).vote(envelope).await.unwrap_err();
         assert_eq!(refused.code() == Code::PermissionDenied, denied, "node {from}: {refused:?}");
-        let (from, to, level) = (NodeId(from), NodeId(1), Level::PRESENT);
-        let hello = NodeHello { cluster: "test".into(), from, to, level, takes_several: true };
-        let messages = tokio_stream::iter([NodeMessage::from(hello)]);
+        let messages = tokio_stream::iter([hello_of_node(from, 1)]);
         let mut answers = WitnessClient::new(second.clone()).confer(messages).await.unwrap().into_inner();
         let ended = answers.message().await;
         assert_eq!(ended.is_err(), denied, "node {from}: {ended:?}");
@@ -390,7 +384,7 @@ async fn a_node_that_has_used_tls_is_not_added_without_it() {
     std::fs::write(&config, without_tls.join("\n")).unwrap();
     cluster.node(new).start();
     let request = AddNodeRequest { address: cluster.nodes[new as usize - 1].address.clone() };
-    let admin = cluster.nodes[0].admin().await;
+    let admin = cluster.nodes[0].admin();
     eventually("the node is refused", || async {
         let refused = admin.clone().add_node(request.clone()).await.unwrap_err();
         refused.message().contains("has used TLS before").then_some(())

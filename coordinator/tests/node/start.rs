@@ -1,6 +1,6 @@
 //! Starts, and refused starts with one line and exit code 2.
 
-use super::support::{Cluster, config_text, eventually, free_address};
+use super::support::{Cluster, config_text, eventually, free_address, until};
 use nix::sys::resource::{Resource, getrlimit};
 use regent_proto::v1::GetStatusRequest;
 use std::net::TcpListener;
@@ -161,10 +161,9 @@ async fn a_node_that_can_open_nothing_more_says_so_and_goes_on_when_it_can() {
     let cluster = Cluster::start().await;
     for (node, left) in cluster.nodes.iter().zip([None, Some(9)]) {
         let allowed = node.limit_descriptors(left.map_or(0, |left| node.descriptors() + left));
-        let mut admin = node.admin().await;
+        let mut admin = node.admin();
         tokio::spawn(async move { admin.get_status(GetStatusRequest::default()).await });
-        let said = || async { node.log().contains("no connection can be accepted").then_some(()) };
-        eventually("it says so", said).await;
+        until("it says so", || node.log().contains("no connection can be accepted")).await;
         node.limit_descriptors(allowed);
         eventually("it serves", || async { node.status().await.ok() }).await;
     }

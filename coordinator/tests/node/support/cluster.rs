@@ -159,7 +159,7 @@ impl Cluster {
             ..Default::default()
         };
         eventually("the group", || async {
-            let answer = self.alive().next()?.admin().await.create_group(request.clone()).await;
+            let answer = self.alive().next()?.admin().create_group(request.clone()).await;
             match answer {
                 Err(status) if status.code() != tonic::Code::AlreadyExists => None,
                 _ => Some(()),
@@ -256,25 +256,25 @@ impl Node {
         fs::read_to_string(self.dir.join(format!("log{}", self.id))).unwrap_or_default()
     }
 
-    pub async fn channel(&self) -> Channel {
+    pub fn channel(&self) -> Channel {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.address)).unwrap();
         endpoint.connect_lazy()
     }
 
-    pub async fn admin(&self) -> AdminClient<Channel> {
-        AdminClient::new(self.channel().await)
+    pub fn admin(&self) -> AdminClient<Channel> {
+        AdminClient::new(self.channel())
     }
 
-    pub async fn leadership(&self) -> LeadershipClient<Channel> {
-        LeadershipClient::new(self.channel().await)
+    pub fn leadership(&self) -> LeadershipClient<Channel> {
+        LeadershipClient::new(self.channel())
     }
 
-    pub async fn witness(&self) -> WitnessClient<Channel> {
-        WitnessClient::new(self.channel().await)
+    pub fn witness(&self) -> WitnessClient<Channel> {
+        WitnessClient::new(self.channel())
     }
 
     /// A client with the certificate of another node.
-    pub async fn witness_as(&self, node: u64) -> WitnessClient<Channel> {
+    pub fn witness_as(&self, node: u64) -> WitnessClient<Channel> {
         WitnessClient::new(self.channel_as(&format!("node.{node}")))
     }
 
@@ -293,7 +293,7 @@ impl Node {
     }
 
     pub async fn status(&self) -> Result<Status, tonic::Status> {
-        let status = self.admin().await.get_status(GetStatusRequest::default()).await?;
+        let status = self.admin().get_status(GetStatusRequest::default()).await?;
         Ok(status.into_inner())
     }
 
@@ -304,7 +304,7 @@ impl Node {
 
     pub async fn standing(&self) -> Option<Standing> {
         let request = GetStandingRequest { cluster: "test".into(), group: "g".into() };
-        Some(self.witness().await.get_standing(request).await.ok()?.into_inner())
+        Some(self.witness().get_standing(request).await.ok()?.into_inner())
     }
 
     /// The events of one kind in the node's audit file.

@@ -7,8 +7,12 @@ mod lease;
 pub use agent::{Agent, Words};
 pub use cluster::{Cluster, Node, TOKEN, config_text, free_address};
 
-use std::future::Future;
+use regent_core::ids::NodeId;
+use regent_core::log::level::Level;
+use regent_proto::convert::NodeHello;
+use regent_proto::v1::NodeMessage;
 use std::time::{Duration, Instant};
+use tokio_stream::{Stream, StreamExt};
 
 /// The time limit for everything, long enough for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -23,6 +27,10 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, ask: impl 
         assert!(Instant::now() < deadline, "in vain: {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+}
+
+pub async fn until(what: &str, holds: impl Fn() -> bool) {
+    eventually(what, || async { holds().then_some(()) }).await;
 }
 
 /// The answer to a call that needs the Raft leader. On a busy machine, another node can be elected at any
@@ -45,4 +53,21 @@ pub fn patient<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.set_timeout(PATIENCE);
     request
+}
+
+/// Expects this code, and `part` in the message.
+#[track_caller]
+pub fn expect(status: &tonic::Status, code: tonic::Code, part: &str) {
+    assert_eq!(status.code(), code, "{status}");
+    assert!(status.message().contains(part), "{status}: expected {part:?}");
+}
+
+/// A stream that stays open after these messages.
+pub fn open_after<T>(messages: Vec<T>) -> impl Stream<Item = T> {
+    tokio_stream::iter(messages).chain(tokio_stream::pending())
+}
+
+pub fn hello_of_node(from: u64, to: u64) -> NodeMessage {
+    let (from, to, level) = (NodeId(from), NodeId(to), Level::PRESENT);
+    NodeHello { cluster: "test".into(), from, to, level, takes_several: true }.into()
 }
