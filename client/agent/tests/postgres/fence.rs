@@ -21,7 +21,6 @@ use tokio::task::JoinSet;
 
 use super::fixture::{Bench, PATIENCE, connect, sql};
 
-#[path = "fence/left.rs"]
 mod left;
 
 /// Longer than the machine's stalls, and short enough to wait for.

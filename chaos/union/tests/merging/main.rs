@@ -5,15 +5,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test ends where it cannot go on")]
 
-#[path = "merging/beats.rs"]
 mod beats;
-#[path = "merging/cases.rs"]
 mod cases;
-#[path = "merging/model.rs"]
 mod model;
-#[path = "merging/refusals.rs"]
 mod refusals;
-#[path = "merging/regions.rs"]
 mod regions;
-#[path = "merging/server.rs"]
 mod server;

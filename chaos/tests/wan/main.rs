@@ -3,11 +3,8 @@
 //! skipped.
 #![allow(clippy::unwrap_used, reason = "a test ends where it cannot go on")]
 
-#[path = "wan/alone.rs"]
 mod alone;
-#[path = "wan/inside.rs"]
 mod inside;
-#[path = "wan/measured.rs"]
 mod measured;
 
 use std::sync::{Mutex, MutexGuard};

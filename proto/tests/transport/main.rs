@@ -1,17 +1,11 @@
 //! Connections between processes with real certificates.
 #![allow(clippy::unwrap_used)] // in a test, an unwrap is an assertion
 
-#[path = "transport/failures.rs"]
 mod failures;
-#[path = "transport/hosts.rs"]
 mod hosts;
-#[path = "transport/memory.rs"]
 mod memory;
-#[path = "transport/own_authority.rs"]
 mod own_authority;
-#[path = "transport/revocations.rs"]
 mod revocations;
-#[path = "transport/rights.rs"]
 mod rights;
 
 use rcgen::{CertificateParams, CertificateRevocationListParams, ExtendedKeyUsagePurpose, Issuer, KeyPair};

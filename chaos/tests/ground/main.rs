@@ -3,17 +3,11 @@
 //! root. Without it, each test reports that it is skipped.
 #![allow(clippy::unwrap_used, reason = "a test ends where it cannot go on")]
 
-#[path = "ground/faults.rs"]
 mod faults;
-#[path = "ground/killed.rs"]
 mod killed;
-#[path = "ground/lost.rs"]
 mod lost;
-#[path = "ground/slow.rs"]
 mod slow;
-#[path = "ground/stage.rs"]
 mod stage;
-#[path = "ground/stall.rs"]
 mod stall;
 
 use std::sync::{Mutex, MutexGuard};

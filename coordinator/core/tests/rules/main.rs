@@ -25,73 +25,39 @@ use regent_core::time::{Time, outlived};
 use regent_core::witness::{Durable, Effect, Event, Witness};
 use std::collections::{BTreeMap, BTreeSet};
 
-#[path = "rules/absence.rs"]
 mod absence;
-#[path = "rules/agents.rs"]
 mod agents;
-#[path = "rules/confirm.rs"]
 mod confirm;
-#[path = "rules/deletion.rs"]
 mod deletion;
-#[path = "rules/drain.rs"]
 mod drain;
-#[path = "rules/explanation.rs"]
 mod explanation;
-#[path = "rules/fitness.rs"]
 mod fitness;
-#[path = "rules/forecast.rs"]
 mod forecast;
-#[path = "rules/joint.rs"]
 mod joint;
-#[path = "rules/level.rs"]
 mod level;
-#[path = "rules/life.rs"]
 mod life;
-#[path = "rules/locked_out.rs"]
 mod locked_out;
-#[path = "rules/log.rs"]
 mod log;
-#[path = "rules/maintenance.rs"]
 mod maintenance;
-#[path = "rules/many_groups.rs"]
 mod many_groups;
-#[path = "rules/nodes.rs"]
 mod nodes;
-#[path = "rules/parameters.rs"]
 mod parameters;
-#[path = "rules/password.rs"]
 mod password;
-#[path = "rules/probe.rs"]
 mod probe;
-#[path = "rules/removal.rs"]
 mod removal;
-#[path = "rules/restart.rs"]
 mod restart;
-#[path = "rules/service.rs"]
 mod service;
-#[path = "rules/solicit.rs"]
 mod solicit;
-#[path = "rules/status.rs"]
 mod status;
-#[path = "rules/stray.rs"]
 mod stray;
-#[path = "rules/subscriber.rs"]
 mod subscriber;
-#[path = "rules/switchover.rs"]
 mod switchover;
-#[path = "rules/tags.rs"]
 mod tags;
-#[path = "rules/terms.rs"]
 mod terms;
-#[path = "rules/timeline.rs"]
 mod timeline;
-#[path = "rules/unanswered.rs"]
 mod unanswered;
-#[path = "rules/union.rs"]
 mod union;
-#[path = "rules/voting.rs"]
 mod voting;
-#[path = "rules/withdrawal.rs"]
 mod withdrawal;
 
 fn instance(name: &str) -> InstanceName {

@@ -2,15 +2,10 @@
 
 #![allow(clippy::unwrap_used)] // tests
 
-#[path = "plan/data.rs"]
 mod data;
-#[path = "plan/file.rs"]
 mod file;
-#[path = "plan/odds.rs"]
 mod odds;
-#[path = "plan/scenarios.rs"]
 mod scenarios;
-#[path = "plan/world.rs"]
 mod world;
 
 use regent_plan::Data;
@@ -20,9 +15,9 @@ const TODAY: &str = "2026-12-26";
 /// Some rows of AWS that never change.
 fn frozen() -> Data {
     Data::of(
-        include_str!("frozen/regions.csv"),
-        include_str!("frozen/rtt.csv"),
-        include_str!("frozen/prices.csv"),
+        include_str!("../frozen/regions.csv"),
+        include_str!("../frozen/rtt.csv"),
+        include_str!("../frozen/prices.csv"),
     )
     .unwrap()
 }

@@ -27,31 +27,18 @@ use tokio::task::JoinHandle;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Error, NoTls};
 
-#[path = "gate/bound.rs"]
 mod bound;
-#[path = "gate/commits.rs"]
 mod commits;
-#[path = "gate/copies.rs"]
 mod copies;
-#[path = "gate/first_look.rs"]
 mod first_look;
-#[path = "gate/lease_file.rs"]
 mod lease_file;
-#[path = "gate/promoted.rs"]
 mod promoted;
-#[path = "gate/read_only.rs"]
 mod read_only;
-#[path = "gate/reads.rs"]
 mod reads;
-#[path = "gate/restored.rs"]
 mod restored;
-#[path = "gate/second_look.rs"]
 mod second_look;
-#[path = "gate/standbys.rs"]
 mod standbys;
-#[path = "gate/start.rs"]
 mod start;
-#[path = "gate/subscription.rs"]
 mod subscription;
 
 /// Long enough that no test fails because of a loaded machine. A test that succeeds does not wait for it.

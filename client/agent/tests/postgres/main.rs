@@ -1,0 +1,33 @@
+//! The local PostgreSQL, with real servers. Their programs are in `REGENT_PG_BIN`, or where the client finds
+//! them.
+
+// The fixture is not inside a test function, but is part of the tests.
+#![allow(clippy::unwrap_used)]
+
+mod agent_slots;
+mod archive;
+mod by_command;
+mod certificates;
+mod closed_archive;
+mod copies;
+mod elsewhere;
+#[path = "../../../tests/fake/mod.rs"]
+mod fake;
+mod fence;
+mod fixture;
+mod life;
+mod locked_out;
+mod measure;
+mod others;
+mod probe;
+mod refusals;
+mod rejoin;
+mod relay;
+mod reload;
+mod replication;
+mod role;
+mod service;
+mod setup;
+mod slots;
+mod tail;
+mod timelines;
