@@ -48,9 +48,10 @@ impl ParameterSource {
         (ParameterSource { parameters, revision: Arc::default() }, changes)
     }
 
-    /// Takes the group as a witness has sent it.
+    /// Takes the group as a witness has sent it. The first one to answer may be behind the saved parameters.
     pub fn hear_witness(&self, group: Option<&Group>) {
-        if let Some(group) = group.filter(|group| group.shows_parameters()) {
+        let since = self.parameters.borrow().since;
+        if let Some(group) = group.filter(|group| group.shows_parameters() && group.revision >= since) {
             self.hear(group);
         }
     }
@@ -155,6 +156,9 @@ mod tests {
         source.hear(&on);
         source.hear_witness(Some(&off));
         assert_eq!(heard.borrow().values, pairs(&[("jit", "on")]), "the witness is behind the status");
+        let (restarted, saved) = ParameterSource::new(heard.borrow().clone());
+        restarted.hear_witness(Some(&off));
+        assert_eq!(saved.borrow().values, pairs(&[("jit", "on")]), "the witness is behind the saved ones");
         source.hear(&removed);
         assert_eq!(heard.borrow().values, pairs(&[]));
     }

@@ -16,6 +16,8 @@ const NOT_AWAITED: [&str; 3] = [
 /// PostgreSQL runs this one at a reload, which every promotion has, if all of [`PASSPHRASE_AT_RELOAD`] are on.
 const PASSPHRASE: &str = "ssl_passphrase_command";
 const PASSPHRASE_AT_RELOAD: [&str; 2] = ["ssl", "ssl_passphrase_command_supports_reload"];
+/// What ends a command of the shell.
+const SEPARATORS: [char; 4] = [';', '&', '|', '\n'];
 
 /// The value that an agent reports for this parameter, if it is such a command and has a time limit. The text of a
 /// command may have a secret, and stays hidden.
@@ -48,36 +50,50 @@ fn may_be_awaited(name: &str) -> bool {
 fn has_time_limit(command: &str) -> bool {
     let Some(text) = outside_quotes(command) else { return false };
     let text = text.replace(">&", ">");
-    let mut parts = text.split([';', '&', '|', '\n']).filter(|part| !part.trim().is_empty()).peekable();
-    parts.peek().is_some() && parts.all(begins_with_timeout)
+    let mut parts = text.split(SEPARATORS).filter(|part| !part.trim().is_empty()).peekable();
+    parts.peek().is_some() && parts.all(ends_in_time)
 }
 
-/// The command without its quoted texts. `None` if the shell starts a program in order to build it.
+/// The command with each quoted text as one word. `None` if the shell starts a program in order to build it.
 fn outside_quotes(command: &str) -> Option<String> {
     let (mut text, mut quote) = (String::new(), None);
     let mut characters = command.chars().peekable();
     while let Some(character) = characters.next() {
         match (quote, character) {
             (Some(open), _) if open == character => quote = None,
-            (Some('\''), _) => {}
+            (Some('\''), _) => text.extend(is_plain(character).then_some(character)),
             (_, '\\') => drop(characters.next()),
             (_, '`') => return None,
             (_, '$') if characters.peek() == Some(&'(') => return None,
             (None, '\'' | '"') => quote = Some(character),
             (None, _) => text.push(character),
-            (Some(_), _) => {}
+            (Some(_), _) => text.extend(is_plain(character).then_some(character)),
         }
     }
     Some(text)
 }
 
-/// `timeout 0` sets no limit.
-fn begins_with_timeout(part: &str) -> bool {
+fn is_plain(character: char) -> bool {
+    !character.is_whitespace() && !SEPARATORS.contains(&character)
+}
+
+fn ends_in_time(part: &str) -> bool {
     let mut words = part.split_whitespace();
-    let program = words.next().and_then(|path| path.rsplit('/').next());
-    let limit = words.find(|word| word.starts_with(|first: char| first.is_ascii_digit() || first == '.'));
-    program == Some("timeout")
-        && limit.is_some_and(|limit| limit.contains(|digit| matches!(digit, '1'..='9')))
+    match words.next().and_then(|path| path.rsplit('/').next()) {
+        Some("true" | ":" | "exit") => true,
+        Some("timeout") => {
+            while let Some(word) = words.next() {
+                if ["-k", "-s", "--kill-after", "--signal"].contains(&word) {
+                    words.next();
+                } else if !word.starts_with('-') {
+                    // `timeout 0` sets no limit.
+                    return word.contains(|digit| matches!(digit, '1'..='9'));
+                }
+            }
+            false
+        }
+        _ => false,
+    }
 }
 
 #[cfg(test)]
@@ -93,7 +109,9 @@ mod tests {
             ("timeout 2 sh -c \"a; b 'c\"", true),
             ("timeout 2 a && timeout 1 b;", true),
             ("timeout 2 find -exec a \\; -print", true),
+            ("timeout '2' a || true; exit 0", true),
             ("", false),
+            ("timeout -k 5 0 notify", false),
             ("notify timeout 2", false),
             ("mytimeout 2 notify", false),
             ("timeout 0 notify", false),
