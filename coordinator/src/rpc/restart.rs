@@ -82,10 +82,10 @@ impl Service {
             if let Some(why) = view.called_off(&wish.instance, ticket, now) {
                 return off(&why);
             }
-            // An instance that still claims the epoch has not yet reported why it steps down.
+            // An instance that still claims an epoch goes on with its restart, or reports why not.
             let claims = view
                 .last_report(&wish.instance)
-                .is_some_and(|(report, at)| report.claims == Some(epoch) && now < at + HAND_OVER_PATIENCE);
+                .is_some_and(|(report, at)| report.claims >= Some(epoch) && now < at + HAND_OVER_PATIENCE);
             let over = |group: &Group| view.current(group).0 > epoch && !claims;
             let over = knowledge.state().groups.get(&wish.group).is_some_and(over);
             if over {

@@ -41,8 +41,8 @@ impl Agent {
         let continues = self.postgres.seen().role == Role::Primary;
         let incarnation = self.durable.incarnation;
         self.confirmation.begin(epoch, certificate.as_ref(), continues, &self.decisions, incarnation);
+        self.planned_stop.enter_epoch(&decided, out);
         self.decisions.take_over(decided, certificate.clone());
-        self.planned_stop.forget();
         self.lease.begin(epoch, &self.links, now);
         out.report_now();
         out.push(self.persist());

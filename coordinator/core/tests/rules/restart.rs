@@ -61,6 +61,26 @@ fn a_primary_is_restarted_under_its_lease() {
     assert_eq!(starts(&agent.step(ask("a", 7), Time(100 * MS))), None);
 }
 
+/// The leader clears a single vote by naming the same primary again. A switchover is called off then.
+#[test]
+fn a_restart_outlasts_a_new_epoch_of_its_primary() {
+    let named_again = || decided(&begun().groups[&group()], 3, "a", 1);
+    let mut agent = stopping();
+    agent.step(stopped(), Time::ZERO);
+    agent.step(done(stop(), Ok(())), Time::ZERO);
+    agent.step(named_again(), Time(50 * MS));
+    assert_eq!(agent.durable().acted, Epoch(3));
+    let seen = Observation { at: Time(100 * MS), ..primary() };
+    let effects = agent.step(agent::Event::Observed(seen), Time(100 * MS));
+    assert!(effects.contains(&agent::Effect::Note(agent::Note::Restarted(Epoch(3)))), "{effects:?}");
+
+    let (mut agent, _) = in_office(streamed());
+    agent.step(asks_for(hand_over(PlannedChange::Switchover { to: instance("b") }, 7)), Time::ZERO);
+    let effects = agent.step(named_again(), Time(50 * MS));
+    let off = agent::Note::CalledOff(instance("b"), "epoch 1 is over".to_owned());
+    assert!(effects.contains(&agent::Effect::Note(off)), "{effects:?}");
+}
+
 /// A look that began before the stop had ended says nothing about the PostgreSQL that is started.
 #[test]
 fn a_late_look_at_the_old_postgres_opens_no_gate() {

@@ -26,6 +26,7 @@ mod switchover;
 
 use super::confirmation::Confirmation;
 use super::decisions::Decisions;
+use super::durable::Decided;
 use super::hindrance::Hindrance;
 use super::interface::{Effect, Note, Observation, Output, Task, Upstream};
 use super::lease::START_PATIENCE;
@@ -191,9 +192,20 @@ impl PlannedStop {
         })
     }
 
-    /// Forgets the last request, because this instance has taken over in another epoch.
-    pub fn forget(&mut self) {
-        self.request = None;
+    /// This instance takes over by this decision, which ends the last request.
+    /// Rule "A restart outlasts a new epoch of its primary" in `docs/protocol.md`.
+    pub fn enter_epoch(&mut self, decided: &Decided, out: &mut Output) {
+        let Some(request) = self.request.as_mut().filter(|request| request.step.under_way()) else {
+            self.request = None;
+            return;
+        };
+        let before = request.wish.epoch;
+        let has_stayed = decided.since <= before && !mutant::on(Mutant::RestartEndsWithEpoch);
+        if request.wish.change.is_restart() && has_stayed {
+            request.wish.epoch = decided.epoch;
+        } else {
+            self.call_off(format!("epoch {before} is over"), out);
+        }
     }
 
     /// Takes a request up, unless another one is under way. The leader repeats a request until it sees that

@@ -1,5 +1,5 @@
-//! A restart of this PostgreSQL in its present role. No other instance becomes primary, and the epoch stays
-//! the same.
+//! A restart of this PostgreSQL in its present role. No other instance becomes primary, and the restart needs
+//! no new epoch.
 //!
 //! A primary restarts under its lease, which its agent goes on renewing: for the witnesses nothing happens.
 //! The restart is a switchover without a successor. First comes a checkpoint, while commits pass. Once the
