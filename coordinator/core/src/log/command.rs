@@ -269,18 +269,18 @@ impl Command {
     /// changes what a command does, needs the level of its release.
     pub fn level(&self) -> Level {
         match self {
-            Command::CreateGroup { terms: Terms { policy: Policy::Proceed, .. }, .. }
-            | Command::SetMode { policy: Policy::Proceed, .. } => Level::THIRD,
+            Command::CreateGroup { terms: Terms { mode, policy, .. }, .. }
+            | Command::SetMode { mode, policy, .. } => {
+                mode.level().max(if *policy == Policy::Proceed { Level::THIRD } else { Level::FIRST })
+            }
             Command::SetLife { .. } => Level::FOURTH,
             Command::ChangeUnion { .. } => Level::FIFTH,
             Command::SetNode { .. }
             | Command::RemoveNode { .. }
-            | Command::CreateGroup { .. }
             | Command::Register { .. }
             | Command::Begin { .. }
             | Command::SetSystem { .. }
             | Command::SetSuccession { .. }
-            | Command::SetMode { .. }
             | Command::SetDesiredElectorate { .. }
             | Command::SetDrained { .. }
             | Command::Record { .. }

@@ -118,6 +118,7 @@
 use crate::fitness::{Purpose, fitness};
 use crate::ids::{InstanceName, Revision};
 use crate::leader::view::GroupView;
+use crate::log::level::Level;
 use crate::log::state::{Group, MAX_INSTANCES, Rejected};
 #[cfg(doc)]
 use crate::postgres::bound::Bound;
@@ -222,6 +223,14 @@ impl Mode {
             Mode::Async => Duration::MAX,
             Mode::Sync { .. } | Mode::Quorum { .. } => Duration::ZERO,
             Mode::Bounded { rpo, .. } => rpo,
+        }
+    }
+
+    /// The lowest level at which nodes know this mode. For one above the first, the RPCs that set a mode also have to
+    /// call `check_agents`.
+    pub fn level(self) -> Level {
+        match self {
+            Mode::Async | Mode::Sync { .. } | Mode::Quorum { .. } | Mode::Bounded { .. } => Level::FIRST,
         }
     }
 

@@ -101,12 +101,13 @@ impl Durable {
     /// in `docs/protocol.md`.
     pub fn level(&self) -> Level {
         let waits = self.absence.is_some() && !mutant::on(Mutant::OldNodeForgetsWait);
-        match (&self.withdrawal, waits) {
+        let level = match (&self.withdrawal, waits) {
             _ if self.former_life.is_some() => Level::FOURTH,
             (Some(_), _) => Level::THIRD,
             (None, true) => Level::SECOND,
             (None, false) => Level::FIRST,
-        }
+        };
+        level.max(self.group.terms.mode.level())
     }
 }
 
