@@ -74,7 +74,10 @@ impl Service {
             let view = knowledge.view.group(&wish.group);
             let restarted =
                 |progress: &Progress| progress.ticket == ticket && progress.step == Step::Restarted;
-            if view.progress(&wish.instance).is_some_and(restarted) {
+            // An agent forgets a finished restart when it enters a new epoch.
+            let was_heard =
+                view.switching().is_some_and(|heard| heard.ticket == ticket && heard.step == Step::Restarted);
+            if was_heard || view.progress(&wish.instance).is_some_and(restarted) {
                 return Some(Ok(()));
             }
             let off =
@@ -82,10 +85,12 @@ impl Service {
             if let Some(why) = view.called_off(&wish.instance, ticket, now) {
                 return off(&why);
             }
-            // An instance that still claims an epoch goes on with its restart, or reports why not.
-            let claims = view
-                .last_report(&wish.instance)
-                .is_some_and(|(report, at)| report.claims >= Some(epoch) && now < at + HAND_OVER_PATIENCE);
+            // An instance that still claims the epoch has not yet reported why it steps down. One that still
+            // reports the restart continues it in a new epoch.
+            let claims = view.last_report(&wish.instance).is_some_and(|(report, at)| {
+                let continues = report.hand_over.as_ref().is_some_and(|progress| progress.ticket == ticket);
+                (report.claims == Some(epoch) || continues) && now < at + HAND_OVER_PATIENCE
+            });
             let over = |group: &Group| view.current(group).0 > epoch && !claims;
             let over = knowledge.state().groups.get(&wish.group).is_some_and(over);
             if over {
