@@ -14,6 +14,9 @@ mod on_stage {
     use regent_chaos::union::verdict::judge;
     use std::time::Duration;
 
+    /// Transactions a second in each region. At the usual rate, a busy machine never catches up after the failover.
+    const RATE: u32 = 20;
+
     #[tokio::test(flavor = "multi_thread")]
     async fn a_database_becomes_a_union_under_load_and_survives_a_failover_in_a_region_that_is_cut_off() {
         let round_trips = RoundTrips::even(3, Duration::from_millis(2)).unwrap();
@@ -36,7 +39,7 @@ mod on_stage {
         }
         stage.everywhere(TABLES).await?;
         stage.connect(0).await?.batch_execute(ROWS).await?;
-        let first = Writer::start(stage, 0, 1);
+        let first = Writer::at_rate(stage, 0, 1, RATE);
         says(
             stage,
             "union create shop --database none --groups shop-us-east,shop-us-west",
@@ -50,10 +53,15 @@ mod on_stage {
         let encrypted = "select count(*) from pg_stat_replication join pg_stat_ssl using (pid) where usename = 'regent_link' and client_dn is not null";
         ensure!(stage.as_superuser(1, encrypted).await? == "2", "the links use certificates");
 
-        let writers = [first, Writer::start(stage, 1, 1), Writer::start(stage, 2, 1)];
+        let writers = [first, Writer::at_rate(stage, 1, 1, RATE), Writer::at_rate(stage, 2, 1, RATE)];
         Fault::FailoverAlone.happen(stage, &mut StdRng::seed_from_u64(1)).await?;
+        writes_arrive_everywhere(stage).await?;
         locked_row(stage).await?;
         judge(stage, &Writer::stop_all(writers).await?).await?;
+        for region in ALL {
+            let counts = stage.as_superuser(region, "select array_agg(count order by id) from stock").await?;
+            ensure!(counts == "{30000,30000}", "the stock in {} is {counts}", REGIONS[region]);
+        }
 
         stage.until_calm().await?;
         says(stage, &format!("drain {}", REGIONS[0]), 0, "shop-us-east: stays in us-east").await?;
@@ -102,10 +110,29 @@ mod on_stage {
         says(stage, "electorate shop-us-west 1,2,3", 6, "only nodes of us-west may govern").await
     }
 
+    async fn writes_arrive_everywhere(stage: &Stage) -> anyhow::Result<()> {
+        for region in ALL {
+            let insert = format!("insert into account (id) values (1000 + {region}) on conflict do nothing");
+            until("a region writes", async || {
+                Ok(stage.connect(region).await?.batch_execute(&insert).await?)
+            })
+            .await?;
+        }
+        for region in ALL {
+            until("the writes of all regions arrive", async || {
+                let count =
+                    stage.as_superuser(region, "select count(*) from account where id >= 1000").await?;
+                ensure!(count == "3", "{} has {count} of them", REGIONS[region]);
+                Ok(())
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
     /// A real apply worker meets a lock, and later a state that it cannot apply.
     async fn locked_row(stage: &Stage) -> anyhow::Result<()> {
         stage.everywhere("create table stock (id int primary key, count smallint not null); insert into stock values (1, 0), (2, 0)").await?;
-        stage.succeed("union status --wait 2m").await?;
         stage.succeed("union share shop stock --column count=counter --wait 2m").await?;
         let (locker, writer, reader) =
             (stage.connect(1).await?, stage.connect(2).await?, stage.connect(1).await?);

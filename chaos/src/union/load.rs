@@ -58,11 +58,17 @@ pub async fn share_all(stage: &Stage) -> anyhow::Result<()> {
 
 impl Writer {
     pub fn start(stage: &Stage, region: usize, seed: u64) -> Writer {
+        Writer::at_rate(stage, region, seed, RATE)
+    }
+
+    /// `rate` is in transactions a second.
+    pub fn at_rate(stage: &Stage, region: usize, seed: u64, rate: u32) -> Writer {
         let (stop, acknowledged) = (CancellationToken::new(), Arc::new(AtomicU64::new(0)));
         let task = tokio::spawn(write(
             stage.application(region),
             region as i64,
             seed,
+            rate,
             stop.clone(),
             acknowledged.clone(),
         ));
@@ -92,12 +98,13 @@ async fn write(
     config: Config,
     region: i64,
     seed: u64,
+    rate: u32,
     stop: CancellationToken,
     acknowledged: Arc<AtomicU64>,
 ) -> Account {
     let (mut account, mut random) =
         (Account::default(), StdRng::seed_from_u64(seed * 3 + region.unsigned_abs()));
-    let (mut ticks, mut client) = (interval(Duration::from_secs(1) / RATE), None::<Client>);
+    let (mut ticks, mut client) = (interval(Duration::from_secs(1) / rate), None::<Client>);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for token in (region..).step_by(3) {
         if stop.run_until_cancelled(ticks.tick()).await.is_none() {
