@@ -12,7 +12,7 @@ use regent_chaos::half_dead::Kind;
 use regent_chaos::live::{self, list};
 use regent_chaos::wan::stand_alone as wan;
 use regent_chaos::{check, model, played_agents, race, sim, union, wrong_builds};
-use regent_core::log::replication::{Mode, Policy};
+use regent_core::log::replication::{DEFAULT_RPO, Mode, Policy};
 
 use super::{Common, Distances, Output, exit, run_until_stopped, until_told_to_stop};
 
@@ -231,7 +231,7 @@ impl Bench {
                 )?;
             }
             Bench::Modes { mode, sessions, rounds, seconds, distances, output } => {
-                let modes = if mode.is_empty() { modes::known() } else { mode };
+                let modes = if mode.is_empty() { Mode::one_of_each(DEFAULT_RPO) } else { mode };
                 let plan = modes::Plan { modes, sessions, rounds: rounds.into(), seconds };
                 output.tell("modes", &modes::measure(distances.rtt, &plan).await?)?;
             }

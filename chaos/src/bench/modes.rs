@@ -77,11 +77,6 @@ impl Row for Figures {
     }
 }
 
-/// The modes that this build can parse.
-pub fn known() -> Vec<Mode> {
-    ["async", "bounded 100ms", "sync 1", "quorum 1"].iter().filter_map(|text| text.parse().ok()).collect()
-}
-
 pub async fn measure(round_trips: RoundTrips, plan: &Plan) -> anyhow::Result<Vec<Figures>> {
     let (mut cluster, _) = setup::start(round_trips).await?;
     let calm = |view: &View| view.is_whole() && view.primary == Some(HOME);
@@ -116,7 +111,7 @@ async fn in_force(cluster: &Cluster, primary: &Server, mode: Mode) -> anyhow::Re
     setup::set_mode(cluster, mode).await?;
     // On a change to `async`, the log has the new mode before PostgreSQL stops waiting for standbys.
     let is_applied =
-        async || Ok(mode != Mode::Async || primary.ask("SHOW synchronous_standby_names")?.is_empty());
+        async || Ok(mode.waits_for_standbys() || primary.ask("SHOW synchronous_standby_names")?.is_empty());
     Wait::up_to(PATIENCE).until_true("Postgres stops waiting for standbys", is_applied).await
 }
 

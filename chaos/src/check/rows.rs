@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use regent_core::log::replication::Mode;
-
 use super::Finding;
 use crate::cluster::topology::{REGIONS, RoundTrips};
 use crate::history::Write;
@@ -55,7 +53,7 @@ pub(super) fn lost(record: &Record) -> Finding {
     let lost: BTreeSet<u64> =
         report_of_rows(record).map(|report| report.lost).unwrap_or_default().into_iter().collect();
     let timelines: BTreeSet<u32> = lost_on(&record.writes, &lost);
-    let slack = (mode != Mode::Async).then(|| mode.slack());
+    let slack = mode.waits_for_standbys().then(|| mode.slack());
     let mut broken = Vec::new();
     let mut oldest = 0.0_f64;
     for timeline in timelines {

@@ -259,7 +259,7 @@ impl Trials {
             let region = REGIONS.iter().position(|region| *region == client).filter(|region| *region != HOME);
             region.map_or(Duration::ZERO, |region| self.round_trips.between(HOME, region) / 2)
         };
-        let slack = (self.mode != Mode::Async).then(|| self.mode.slack());
+        let slack = self.mode.waits_for_standbys().then(|| self.mode.slack());
         let lost = self.lost.difference(before).copied().collect();
         lost_within::check(writes, &lost, timeline, travels, slack)
     }

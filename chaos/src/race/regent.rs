@@ -29,7 +29,7 @@ impl Regent {
         let cluster = Cluster::start(Options::over_network(network))?;
         let admin = Admin::of(&cluster)?;
         wait::until("creating the group", START, async || admin.create_group(None).await).await?;
-        if mode != Mode::Async {
+        if mode.waits_for_standbys() {
             setup::set_mode(&cluster, mode).await?;
         }
         Ok(Regent { cluster })

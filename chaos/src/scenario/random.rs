@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use regent_core::log::replication::Mode;
+use regent_core::log::replication::{DEFAULT_RPO, Mode};
 
 use super::fault::{Fault, Kind, Needs, Row, TABLE, Wants};
 use super::place::{Place, Role};
@@ -33,9 +33,7 @@ impl Shift {
 
 pub fn draw(seed: u64) -> Scenario {
     let mut chance = StdRng::seed_from_u64(seed);
-    let rpo = Duration::from_millis(100);
-    let modes =
-        [Mode::Async, Mode::Bounded { rpo, count: 1 }, Mode::Sync { count: 1 }, Mode::Quorum { count: 1 }];
+    let modes = Mode::one_of_each(DEFAULT_RPO);
     let mode = modes[chance.random_range(0..modes.len())];
     let rows: Vec<&Row> = TABLE.iter().filter(|row| drawn(row)).collect();
     let number = chance.random_range(3..=6);

@@ -1,7 +1,8 @@
 //! Seeds do something, and shrink to the faults that matter. `./deploy/test proofs` shows that those of every
 //! profile are sound, and give the same result twice.
 
-use regent_world::{Planned, Profile, faults_of, replay, run, shrink_by, trace};
+use regent_core::log::replication::{DEFAULT_RPO, Mode};
+use regent_world::{Fault, Planned, Profile, faults_of, replay, run, shrink_by, trace};
 
 fn profile(name: &str) -> Profile {
     Profile::named(name).expect("a profile of that name")
@@ -28,6 +29,18 @@ fn runs_do_something() {
         let failovers: u64 = runs.iter().map(|run| run.failovers).sum();
         assert_eq!(failovers > 0, profile.name != "calm", "{profile}: {failovers} failovers");
     }
+}
+
+#[test]
+fn worlds_change_to_every_mode() {
+    let faults = Profile::ALL.iter().flat_map(|profile| (0..20).flat_map(|seed| faults_of(seed, profile)));
+    let mut missing = Mode::one_of_each(DEFAULT_RPO);
+    for planned in faults {
+        if let Fault::Mode(_, drawn) = planned.fault {
+            missing.retain(|mode| mode.kind() != drawn.kind());
+        }
+    }
+    assert_eq!(missing, [], "draw them in schedule.rs, and give them a profile in topology.rs");
 }
 
 #[test]

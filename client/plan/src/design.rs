@@ -2,7 +2,7 @@
 
 use crate::data::{Data, Point};
 use regent_core::ids::{GroupName, RegionName};
-use regent_core::log::replication::{Mode, Policy};
+use regent_core::log::replication::{DEFAULT_RPO, Mode, Policy};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -270,17 +270,16 @@ impl Design {
     }
 
     /// One mode of each kind. `bounded` has the longest bound that meets the aim.
-    pub(crate) fn usual_modes(&self) -> [Mode; 4] {
+    pub(crate) fn usual_modes(&self) -> Vec<Mode> {
         let bounds = regent_core::postgres::bound::RPO_RANGE;
-        let aim = self.aims.rpo.filter(|rpo| rpo >= bounds.start()).unwrap_or(Duration::from_millis(100));
+        let aim = self.aims.rpo.filter(|rpo| rpo >= bounds.start()).unwrap_or(DEFAULT_RPO);
         let rpo = Duration::from_millis(aim.min(*bounds.end()).as_millis() as u64);
-        [Mode::Async, Mode::Bounded { rpo, count: 1 }, Mode::Sync { count: 1 }, Mode::Quorum { count: 1 }]
+        Mode::one_of_each(rpo)
     }
 
     /// The design in each mode that all its groups can have, and in its own.
     pub fn in_each_mode(&self) -> Vec<Design> {
-        let (all, mut modes): (Vec<usize>, _) =
-            ((0..self.groups.len()).collect(), self.usual_modes().to_vec());
+        let (all, mut modes): (Vec<usize>, _) = ((0..self.groups.len()).collect(), self.usual_modes());
         modes.extend(self.groups.iter().map(|group| group.mode));
         let designs = distinct(modes).into_iter().filter_map(|mode| {
             let mut design = Design { name: mode.to_string(), ..self.clone() };

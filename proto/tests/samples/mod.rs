@@ -378,12 +378,10 @@ fn mode() -> impl Strategy<Value = (Mode, Policy)> {
         (0..10_000_u64).prop_map(Duration::from_millis),
         (0..10_000_000_000_u64).prop_map(Duration::from_nanos)
     ];
-    let mode = prop_oneof![
-        Just(Mode::Async),
-        any::<u8>().prop_map(|count| Mode::Sync { count }),
-        (span, any::<u8>()).prop_map(|(rpo, count)| Mode::Bounded { rpo, count }),
-        any::<u8>().prop_map(|count| Mode::Quorum { count })
-    ];
+    let mode = (span, any::<u8>(), any::<prop::sample::Index>()).prop_map(|(rpo, count, index)| {
+        let mode = *index.get(&Mode::one_of_each(rpo));
+        mode.with_count(count).unwrap_or(mode)
+    });
     (mode, prop::sample::select(vec![Policy::Block, Policy::Degrade, Policy::Proceed]))
 }
 

@@ -39,7 +39,7 @@ pub type Kind = (Discriminant<What>, Option<Mode>);
 /// Of two changes the later one is made first, because a mode may need the instance that comes with it.
 pub fn changes(design: &Design, data: &Data, present: &Assessment) -> Vec<Change> {
     let mut all = vec![What::Degrade];
-    all.extend(design.usual_modes().map(What::Mode));
+    all.extend(design.usual_modes().into_iter().map(What::Mode));
     all.extend(present.courses.iter().flatten().filter_map(Course::safer_ttl).max().map(What::Ttl));
     all.extend(design.groups.iter().any(|group| group.electorate.is_some()).then_some(What::WholeElectorate));
     // A primary in another region would only avoid the question of `--what-if`.

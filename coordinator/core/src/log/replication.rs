@@ -127,6 +127,7 @@ use crate::time::Time;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
+use std::iter::successors;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -157,10 +158,21 @@ pub enum Mode {
 }
 
 /// The `rpo` of `bounded` if none is given.
-const DEFAULT_RPO: Duration = Duration::from_millis(100);
+pub const DEFAULT_RPO: Duration = Duration::from_millis(100);
 
 // Every question has a match without a wildcard, so that a new mode has to answer each of them.
 impl Mode {
+    /// One mode of each kind, from the weakest on. Plans compare these, and tests draw from them.
+    pub fn one_of_each(rpo: Duration) -> Vec<Mode> {
+        let modes = successors(Some(Mode::Async), |mode| match mode {
+            Mode::Async => Some(Mode::Bounded { rpo, count: 1 }),
+            Mode::Bounded { .. } => Some(Mode::Sync { count: 1 }),
+            Mode::Sync { .. } => Some(Mode::Quorum { count: 1 }),
+            Mode::Quorum { .. } => None,
+        });
+        modes.collect()
+    }
+
     /// Whether a commit may have to wait for standbys.
     pub fn waits_for_standbys(self) -> bool {
         match self {
@@ -192,6 +204,7 @@ impl Mode {
             Mode::Quorum { .. } => true,
         }
     }
+
     /// How many standbys confirm each commit.
     pub fn count(self) -> usize {
         match self {
