@@ -83,7 +83,8 @@ impl Client {
     }
 
     /// Moves the primary. Returns when the new primary is decided. Commits wait meanwhile, and none fails.
-    /// The deadline of the call must be longer than [`Switchover::wait`].
+    /// The deadline of the call must be longer than [`Switchover::wait`]. If a vote has ended the epoch first,
+    /// the answer names the primary of that vote, which may be the former one.
     ///
     /// # Errors
     /// [`Error::Refused`] says why it cannot be done, or why it was called off; [`Error::NotFound`] names
