@@ -179,6 +179,7 @@ fn the_status() {
         certificate_expires_in_ms: Some(-5),
         certificate_needs_renewal: true,
         kept_out_by_trouble: Some(false),
+        spare: true,
     };
     let never = v1::InstanceStatus {
         name: "north".into(),

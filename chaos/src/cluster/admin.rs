@@ -35,6 +35,8 @@ pub struct View {
     pub wanted: usize,
     /// Standbys in the succession.
     pub successors: usize,
+    /// Standbys outside of it that are fit for a place.
+    pub spares: usize,
     pub streaming: usize,
     /// The regions of the nodes that govern the group.
     pub electorate: Vec<usize>,
@@ -78,6 +80,7 @@ impl View {
                 Mode::Sync { count } | Mode::Bounded { count, .. } => usize::from(count),
             },
             successors: others().filter(|one| one.place.is_some()).count(),
+            spares: group.instances.iter().filter(|one| one.is_spare).count(),
             streaming: others().filter(|one| streams(one)).count(),
             electorate: group.group.electorate.iter().map(|id| id.0 as usize - 1).collect(),
             forecast: forecast.map(|forecast| forecast.words.clone()).unwrap_or_default(),
@@ -149,7 +152,7 @@ impl Admin {
     pub async fn in_force(&self) -> anyhow::Result<()> {
         let status = self.client.status(&[group()?]).await?;
         let one = status.groups.first().context("the node does not know the group")?;
-        ensure!(one.group.terms.mode == Mode::Async || one.group.in_force(), "{:?}", one.troubles);
+        ensure!(!one.group.terms.mode.waits_for_standbys() || one.group.in_force(), "{:?}", one.troubles);
         Ok(())
     }
 

@@ -19,8 +19,9 @@ fn agreeing(stage: &Stage) -> Option<Value> {
 #[test]
 fn the_plan_of_a_calm_cluster_agrees_with_its_status() {
     play(async |stage| {
-        for mode in ["sync 1", "async"] {
+        for (mode, spares) in [("sync 1", 1), ("async", 0)] {
             stage.change_mode(mode).await?;
+            stage.until("only a standby without a place is spare", |view| view.spares == spares).await?;
             let group = stage.seen("a plan that agrees with the status", || agreeing(stage)).await?;
             ensure!(group["mode"] == mode && group["losses"][0]["lost"][0] == REGIONS[HOME], "{group}");
             ensure!(group["losses"][0]["gap_most_ms"].as_f64() > Some(495.0), "{group}");

@@ -172,6 +172,8 @@ impl Look<'_> {
             fences,
             place: place.and_then(|place| u32::try_from(place + 1).ok()),
             is_kept_out_by_trouble: matches!(obstacle, Some(Obstacle::Troubled(_))),
+            is_spare: place.is_none()
+                && !fitness(self.group, self.view(), name, self.now, Purpose::Succession).is_unfit(),
             why_not: obstacle.map_or(String::new(), |obstacle| obstacle.to_string()),
             trouble: report.map_or(String::new(), |report| in_words(&report.troubles)),
             progress: fresh.map_or(String::new(), |report| report.progress.clone()),

@@ -48,6 +48,8 @@ async fn a_standby_that_shall_stop_leaves_the_succession_first() {
         (cluster.nodes[0].group().await?.group?.succession == ["c"]).then_some(())
     })
     .await;
+    let instances = cluster.nodes[0].group().await.unwrap().instances;
+    assert!(instances.iter().all(|one| !one.spare), "{instances:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -174,6 +174,9 @@ pub struct InstanceStatus {
     /// Whether `why_not` repeats `trouble`.
     #[serde(skip)]
     pub is_kept_out_by_trouble: bool,
+    /// Whether it has no place in the succession, and is fit for one.
+    #[serde(skip)]
+    pub is_spare: bool,
     /// The progress of a long task of its agent. Empty if there is none.
     #[serde(serialize_with = "json::text_or_null")]
     pub progress: String,

@@ -80,16 +80,11 @@ fn written(before: &GroupStatus, after: &GroupStatus) -> Option<u64> {
 }
 
 fn condition(seen: &GroupStatus, standby: &InstanceStatus) -> Condition {
-    let (logged, terms) = (&seen.group, &seen.group.terms);
+    let logged = &seen.group;
     let is_fit = match standby.place {
         Some(_) => standby.why_not.is_empty() || logged.paused.is_some(),
         // Where a few standbys confirm, the others wait outside of the succession.
-        None => {
-            terms.mode.succession_needs_offer()
-                && !standby.is_kept_out_by_trouble
-                && standby.lag_bytes.is_some_and(|lag| lag <= terms.max_promotion_lag)
-                && logged.instances.get(&standby.name).is_some_and(|instance| !instance.tags.no_promote)
-        }
+        None => logged.terms.mode.succession_needs_offer() && standby.is_spare,
     };
     match (standby.streaming, is_fit) {
         (false, _) => Condition::Away,

@@ -168,6 +168,22 @@ async fn what_does_not_hold_now_is_not_promised() {
     futures::future::join_all(runs).await;
 }
 
+#[tokio::test]
+async fn the_node_says_whether_a_standby_outside_the_succession_counts() {
+    let runs = [true, false].map(async |spare| {
+        let mut status = measured(healthy());
+        let orders = &mut status.groups[0];
+        orders.group.as_mut().unwrap().terms.as_mut().unwrap().mode = "sync 1".into();
+        orders.instances[2].spare = spare;
+        let plan = regent(&node_with(status).await, &["plan", "--from-cluster"]).await.out;
+        assert!(
+            plan.contains("us-west") && plan.contains("none: no standby confirms commits") != spare,
+            "{plan}"
+        );
+    });
+    futures::future::join_all(runs).await;
+}
+
 fn commits_wait() -> v1::Problem {
     v1::Problem { kind: "commits_wait".into(), text: "commits wait".into(), ..Default::default() }
 }
