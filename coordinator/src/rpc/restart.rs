@@ -8,12 +8,7 @@ use super::admin::Service;
 use super::stopping;
 use super::switchover::refused;
 use crate::node::Knowledge;
-use regent_core::ids::Epoch;
-use regent_core::leader::plan::HAND_OVER_PATIENCE;
-use regent_core::log::state::Group;
-use regent_core::message::{HandOver, Progress, Role, Step};
-use regent_core::planned::restart::{How, Plan};
-use regent_core::time::Time;
+use regent_core::planned::restart::{Awaited, How, Plan};
 use regent_proto::api::{Restart, RestartPlan, Switchover};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -37,84 +32,35 @@ impl Service {
     ) -> Result<RestartPlan, Status> {
         self.group(&wish.group)?;
         let plan = self.node.restart(wish.clone()).await.map_err(stopping)?.map_err(refused)?;
-        if let How::AfterSwitchover(to) = &plan.how {
+        let awaited = if let How::AfterSwitchover(to) = &plan.how {
             let away = Switchover { group: wish.group.clone(), to: Some(to.clone()), wait: wish.wait };
-            let moved = self.switch(away.into(), deadline).await?;
-            self.streams(&wish, moved.epoch, deadline).await?;
+            Awaited::Stream { since: self.switch(away.into(), deadline).await?.epoch }
         } else {
-            self.restarted(&wish, &plan.wish, deadline).await?;
-        }
+            Awaited::Report { ticket: plan.wish.ticket, epoch: plan.wish.epoch }
+        };
+        self.wait_for(&wish, awaited, deadline).await?;
         Ok(answer(wish, plan))
     }
 
-    /// Waits until the former primary receives WAL from the one of epoch `since`. It may also be the primary
-    /// again, if its agent was restarted meanwhile.
-    async fn streams(&self, wish: &Restart, since: Epoch, deadline: Instant) -> Result<(), Status> {
-        let receives = move |knowledge: &Knowledge, wish: &Restart, _| {
-            let (view, name) = (knowledge.view.group(&wish.group), &wish.instance);
-            let leads = |group: &Group| {
-                let (epoch, primary) = view.current(group);
-                epoch >= since && primary == Some(name)
-            };
-            if knowledge.state().groups.get(&wish.group).is_some_and(leads) {
-                let group = &wish.group;
-                let why = format!("{name} has become the primary again: see `regent history {group}`");
-                return Some(Err(format!("the restart of {name} was called off: {why}")));
-            }
-            let (report, _) = view.last_report(name)?;
-            (report.role == Role::Standby && report.streaming).then_some(Ok(()))
-        };
-        self.wait_for(wish, deadline, receives).await
-    }
-
-    /// Waits until the instance reports the end of the restart.
-    async fn restarted(&self, wish: &Restart, asked: &HandOver, deadline: Instant) -> Result<(), Status> {
-        let (ticket, epoch) = (asked.ticket, asked.epoch);
-        let ended = move |knowledge: &Knowledge, wish: &Restart, now: Time| {
-            let view = knowledge.view.group(&wish.group);
-            let restarted =
-                |progress: &Progress| progress.ticket == ticket && progress.step == Step::Restarted;
-            // An agent forgets a finished restart when it enters a new epoch.
-            let was_heard =
-                view.switching().is_some_and(|heard| heard.ticket == ticket && heard.step == Step::Restarted);
-            if was_heard || view.progress(&wish.instance).is_some_and(restarted) {
-                return Some(Ok(()));
-            }
-            let off =
-                |why: &str| Some(Err(format!("the restart of {} was called off: {why}", wish.instance)));
-            if let Some(why) = view.called_off(&wish.instance, ticket, now) {
-                return off(&why);
-            }
-            // An instance that still claims the epoch has not yet reported why it steps down. One that still
-            // reports the restart continues it in a new epoch.
-            let claims = view.last_report(&wish.instance).is_some_and(|(report, at)| {
-                let continues = report.hand_over.as_ref().is_some_and(|progress| progress.ticket == ticket);
-                (report.claims == Some(epoch) || continues) && now < at + HAND_OVER_PATIENCE
-            });
-            let over = |group: &Group| view.current(group).0 > epoch && !claims;
-            let over = knowledge.state().groups.get(&wish.group).is_some_and(over);
-            if over {
-                off(&format!("epoch {epoch} is over: see `regent history {}`", wish.group))
-            } else {
-                None
-            }
-        };
-        self.wait_for(wish, deadline, ended).await
-    }
-
-    async fn wait_for(
-        &self,
-        wish: &Restart,
-        deadline: Instant,
-        ended: impl Fn(&Knowledge, &Restart, Time) -> Option<Result<(), String>> + Clone + Send + 'static,
-    ) -> Result<(), Status> {
+    async fn wait_for(&self, wish: &Restart, awaited: Awaited, deadline: Instant) -> Result<(), Status> {
         let looked = async {
             loop {
-                let (asked, ended) = (wish.clone(), ended.clone());
-                match self.node.ask(move |knowledge: &Knowledge, now| ended(knowledge, &asked, now)).await {
-                    Ok(None) => tokio::time::sleep(LOOK).await,
-                    Ok(Some(done)) => return done.map_err(Status::failed_precondition),
-                    Err(stopped) => return Err(stopping(stopped)),
+                let (name, instance) = (wish.group.clone(), wish.instance.clone());
+                let outcome = self.node.ask(move |knowledge: &Knowledge, now| {
+                    awaited.outcome(
+                        knowledge.state().groups.get(&name)?,
+                        knowledge.view.group(&name),
+                        &instance,
+                        now,
+                    )
+                });
+                match outcome.await.map_err(stopping)? {
+                    None => tokio::time::sleep(LOOK).await,
+                    Some(Ok(())) => return Ok(()),
+                    Some(Err(why)) => {
+                        let message = format!("the restart of {} was called off: {why}", wish.instance);
+                        return Err(Status::failed_precondition(message));
+                    }
                 }
             }
         };

@@ -1,11 +1,13 @@
-//! Plans the restart of an instance: how it is done, about how long commits wait, and why it is refused.
+//! Plans the restart of an instance: how it is done, about how long commits wait, why it is refused, and when
+//! it is over.
 
 use crate::fitness::{Doubt, let_go, outgrown};
-use crate::ids::{InstanceName, NodeId, RegionName};
+use crate::ids::{Epoch, InstanceName, NodeId, RegionName};
 use crate::leader::forecast;
+use crate::leader::plan::HAND_OVER_PATIENCE;
 use crate::leader::view::GroupView;
 use crate::log::state::Group;
-use crate::message::{HandOver, PlannedChange};
+use crate::message::{HandOver, PlannedChange, Role, Step};
 use crate::planned::switchover::{self, Refused, refuse_second};
 use crate::postgres::archive;
 use crate::postgres::setup::Setup;
@@ -136,4 +138,56 @@ fn expect_high_standbys(
         return Ok(());
     }
     Err(Refused::StandbysFirst { instance: primary.clone(), raise: raise.join("; ") })
+}
+
+/// The sign that a restart is over.
+#[derive(Clone, Copy, Debug)]
+pub enum Awaited {
+    /// The instance reports the end of the request with this ticket, which was made in this epoch.
+    Report { ticket: u64, epoch: Epoch },
+    /// It has handed over, and receives WAL from the primary of this epoch.
+    Stream { since: Epoch },
+}
+
+impl Awaited {
+    /// `None` while the restart continues. An error says why it was called off.
+    pub fn outcome(
+        self,
+        group: &Group,
+        view: &GroupView,
+        instance: &InstanceName,
+        now: Time,
+    ) -> Option<Result<(), String>> {
+        let (present_epoch, primary) = view.current(group);
+        match self {
+            // Its agent was restarted meanwhile.
+            Awaited::Stream { since } if present_epoch >= since && primary == Some(instance) => Some(Err(
+                format!("{instance} has become the primary again: see `regent history {}`", group.name),
+            )),
+            Awaited::Stream { .. } => {
+                let (report, _) = view.last_report(instance)?;
+                (report.role == Role::Standby && report.streaming).then_some(Ok(()))
+            }
+            Awaited::Report { ticket, epoch } => {
+                let progress = view.progress(instance).filter(|progress| progress.ticket == ticket);
+                // An agent forgets a finished restart when it enters a new epoch.
+                let was_heard = view
+                    .switching()
+                    .is_some_and(|heard| heard.ticket == ticket && heard.step == Step::Restarted);
+                if was_heard || progress.is_some_and(|progress| progress.step == Step::Restarted) {
+                    return Some(Ok(()));
+                }
+                if let Some(why) = view.called_off(instance, ticket, now) {
+                    return Some(Err(why));
+                }
+                // An instance that still claims the epoch has not yet reported why it steps down. One that still
+                // reports the restart continues it in a new epoch.
+                let can_finish = view.last_report(instance).is_some_and(|(report, arrival)| {
+                    (report.claims == Some(epoch) || progress.is_some()) && now < arrival + HAND_OVER_PATIENCE
+                });
+                (present_epoch > epoch && !can_finish)
+                    .then(|| Err(format!("epoch {epoch} is over: see `regent history {}`", group.name)))
+            }
+        }
+    }
 }

@@ -4,7 +4,7 @@ use super::*;
 use regent_core::fitness::Trouble;
 use regent_core::ids::Lsn;
 use regent_core::message::{PlannedChange, Progress, Step};
-use regent_core::planned::restart::How;
+use regent_core::planned::restart::{Awaited, How};
 use regent_core::planned::switchover::Refused;
 use regent_core::postgres::subscriber::SlowSubscribers;
 use std::time::Duration;
@@ -305,5 +305,32 @@ fn a_primary_steps_down_at_once_whatever_is_left_of_its_data_directory() {
         let (mut agent, _) = in_office(streamed());
         agent.step(agent::Event::Observed(Observation { role, ..Observation::default() }), Time::ZERO);
         assert_eq!(agent.durable().release, Some((None, Reason::PostgresDied)), "{role}");
+    }
+}
+
+/// The restart of a was asked for in epoch 1. Since then, epoch 3 has named a again.
+#[test]
+fn the_call_for_a_restart_ends_by_the_reports_of_its_instance() {
+    let mut state = begun();
+    state.apply(&record(majority(&state.groups[&group()], 3, "a", 1), None)).expect("a majority");
+    let over = Some(Err("epoch 1 is over: see `regent history g`".to_owned()));
+    // The epoch that a claims, the steps in its reports, and the seconds since the last one.
+    for (epoch, steps, seconds, expected) in [
+        (1, &[None][..], 0, None),
+        (3, &[None], 0, over.clone()),
+        (3, &[Some(Step::Starting)], 0, None),
+        (3, &[Some(Step::Starting)], 60, over),
+        (3, &[Some(Step::Starting), Some(Step::Restarted), None], 0, Some(Ok(()))),
+        (1, &[Some(Step::CalledOff)], 0, Some(Err("why".to_owned()))),
+    ] {
+        let mut view = View::default();
+        for (number, step) in (1..).zip(steps) {
+            let hand_over =
+                step.map(|step| Progress { ticket: 7, to: instance("a"), step, why: "why".to_owned() });
+            view.report(&Report { claims: Some(Epoch(epoch)), hand_over, ..report("a", number) }, Time::ZERO);
+        }
+        let (awaited, now) = (Awaited::Report { ticket: 7, epoch: Epoch(1) }, Time(seconds * 1_000 * MS));
+        let outcome = awaited.outcome(&state.groups[&group()], view.group(&group()), &instance("a"), now);
+        assert_eq!(outcome, expected, "epoch {epoch}, {steps:?}, after {seconds} s");
     }
 }
