@@ -17,6 +17,7 @@ use crate::cluster::ways::Ways;
 use crate::cluster::{Cluster, Options};
 use crate::demo::setup;
 use crate::wait;
+use regent_core::log::command::Terms;
 use regent_core::log::replication::Mode;
 
 pub struct Regent {
@@ -29,7 +30,7 @@ impl Regent {
         let cluster = Cluster::start(Options::over_network(network))?;
         let admin = Admin::of(&cluster)?;
         wait::until("creating the group", START, async || admin.create_group(None).await).await?;
-        if mode.waits_for_standbys() {
+        if mode != Terms::default().mode {
             setup::set_mode(&cluster, mode).await?;
         }
         Ok(Regent { cluster })

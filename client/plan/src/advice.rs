@@ -152,7 +152,7 @@ pub fn benchmark(design: &Design, network: &Network, courses: &[&Course]) -> Opt
         "regent-chaos bench failover --fault region --rtt {}",
         list(round_trips.iter().flatten()).replace(' ', "")
     );
-    if setting.terms.mode.waits_for_standbys() {
+    if setting.terms.mode != Terms::default().mode {
         line += &format!(" --mode '{}' --policy {}", setting.terms.mode, setting.terms.policy);
     }
     Some(line)
