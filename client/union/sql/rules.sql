@@ -1,20 +1,28 @@
 -- How vectors, counters, sets and maps are written and joined. Each join is idempotent, commutative and associative.
 -- chaos/union has the same in Rust.
 
+-- The writers of a vector or a counter, as an array. PL/pgSQL evaluates this without a query, which would cost more
+-- than the rest of their joins.
+create function regent.writers(entries jsonb) returns jsonb language sql immutable as $$
+    select jsonb_path_query_array(entries, '$.keyvalue().key')
+$$;
+
 -- A vector: {writer: its highest event}.
 create function regent.join_vectors(ours jsonb, theirs jsonb) returns jsonb language plpgsql immutable as $$
 declare
+    writers jsonb;
     writer text;
-    event jsonb;
 begin
     if theirs is null or ours = theirs then return ours; end if;
     if ours is null then return theirs; end if;
-    for writer, event in select * from jsonb_each(theirs) loop
-        if event > coalesce(ours -> writer, '0') then
-            ours := ours || jsonb_build_object(writer, event);
+    writers := regent.writers(ours);
+    for place in 0 .. jsonb_array_length(writers) - 1 loop
+        writer := writers ->> place;
+        if ours -> writer > coalesce(theirs -> writer, '0') then
+            theirs := jsonb_set(theirs, array[writer], ours -> writer);
         end if;
     end loop;
-    return ours;
+    return theirs;
 end $$;
 
 -- A row exists while it has an event that no delete has seen. No delete has seen more than the vector.
@@ -48,12 +56,20 @@ $$;
 
 create function regent.join_counters(ours jsonb, theirs jsonb, out joined jsonb, out total numeric)
 language plpgsql immutable as $$
+declare
+    writers jsonb;
+    writer text;
 begin
-    select coalesce(jsonb_object_agg(writer, entry), '{}'), coalesce(sum((entry ->> 1)::numeric), 0) into joined, total
-    from (
-        select writer, case when theirs -> writer -> 0 > coalesce(ours -> writer -> 0, '0') then theirs else ours end -> writer
-        from jsonb_object_keys(ours || theirs) as writer
-    ) as newest (writer, entry);
+    joined := ours || theirs;
+    writers := regent.writers(joined);
+    total := 0;
+    for place in 0 .. jsonb_array_length(writers) - 1 loop
+        writer := writers ->> place;
+        if ours -> writer -> 0 > joined -> writer -> 0 then
+            joined := jsonb_set(joined, array[writer], ours -> writer);
+        end if;
+        total := total + (joined -> writer -> 1)::numeric;
+    end loop;
 end $$;
 
 -- A set: {element: {writer: [event]}}. A map: {key: {writer: [event, stamp, value]}}.
