@@ -4,14 +4,15 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::{self, JoinHandle};
+use std::sync::{Arc, Mutex};
+use std::thread;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::clock::{ms_between, now_ns};
+use crate::repeating::Repeating;
+use regent_proto::lock::Lock;
 
 /// The pause between two flushes of a few bytes.
 const EVERY: Duration = Duration::from_millis(50);
@@ -34,9 +35,8 @@ impl Slow {
 
 /// A thread that writes and flushes repeatedly until this is dropped.
 pub struct Flushes {
-    ended: Arc<AtomicBool>,
     slow: Arc<Mutex<Vec<Slow>>>,
-    thread: Option<JoinHandle<()>>,
+    _thread: Repeating,
 }
 
 impl Flushes {
@@ -51,25 +51,23 @@ impl Flushes {
 
     /// Notes every flush that takes longer than `limit_ms`.
     fn watch(limit_ms: f64, flush: impl Fn() + Send + 'static) -> std::io::Result<Flushes> {
-        let (ended, slow) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(Vec::new())));
-        let (stop, found) = (ended.clone(), slow.clone());
-        let thread = thread::Builder::new().name("flushes".into()).spawn(move || {
-            while !stop.load(Ordering::Relaxed) {
-                let from_ns = now_ns();
-                flush();
-                let taken = Slow { from_ns, to_ns: now_ns() };
-                if taken.ms() > limit_ms {
-                    found.lock().unwrap_or_else(PoisonError::into_inner).push(taken);
-                }
-                thread::sleep(EVERY);
+        let slow = Arc::new(Mutex::new(Vec::new()));
+        let found = slow.clone();
+        let thread = Repeating::start("flushes", move || {
+            let from_ns = now_ns();
+            flush();
+            let taken = Slow { from_ns, to_ns: now_ns() };
+            if taken.ms() > limit_ms {
+                found.locked().push(taken);
             }
+            thread::sleep(EVERY);
         })?;
-        Ok(Flushes { ended, slow, thread: Some(thread) })
+        Ok(Flushes { slow, _thread: thread })
     }
 
     /// The flushes so far that took longer than [`LIMIT_MS`].
     pub fn slow(&self) -> Vec<Slow> {
-        self.slow.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.slow.locked().clone()
     }
 }
 
@@ -79,19 +77,10 @@ fn flush(file: &File) -> std::io::Result<()> {
     file.sync_data()
 }
 
-impl Drop for Flushes {
-    fn drop(&mut self) {
-        self.ended.store(true, Ordering::Relaxed);
-        if let Some(thread) = self.thread.take() {
-            // The thread cannot panic: it only writes and sleeps.
-            let _ = thread.join();
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::sync::atomic::{AtomicBool, Ordering};
 
     #[test]
     fn only_what_takes_long_is_noted_with_its_time() {

@@ -122,8 +122,9 @@ impl History {
         id
     }
 
-    /// Notes the outcome of a write, which was known at `at_ns`.
-    pub fn complete(&self, proc: &str, id: u64, at_ns: u64, outcome: Outcome) {
+    /// Notes the outcome of a write. An acknowledgement has the time of its receipt.
+    pub fn complete(&self, proc: &str, id: u64, outcome: Outcome) {
+        let at_ns = if let Outcome::Acknowledged(receipt) = &outcome { receipt.at_ns } else { now_ns() };
         let mut inner = self.lock();
         let write = inner.writes.get_mut(&id).expect("only what was invoked is completed");
         write.outcome = outcome;

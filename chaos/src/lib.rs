@@ -51,6 +51,8 @@ pub mod readers;
 #[cfg(feature = "harness")]
 pub mod record;
 #[cfg(feature = "harness")]
+mod repeating;
+#[cfg(feature = "harness")]
 pub mod scenario;
 pub mod shim;
 #[cfg(feature = "harness")]

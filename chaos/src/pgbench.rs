@@ -9,6 +9,8 @@ use crate::cluster::{Cluster, processes};
 
 /// Writing sessions: far more than there are processors.
 pub const CLIENTS: u32 = 24;
+/// The scale of their tables.
+pub const SCALE: u32 = 5;
 
 /// The server to which pgbench writes.
 pub struct Server {
@@ -43,6 +45,11 @@ impl Server {
         self.run("pgbench", &["-q", "-i", "-s", &scale.to_string()]).map(drop)
     }
 
+    /// Drops them.
+    pub fn clear(&self) -> anyhow::Result<()> {
+        self.run("pgbench", &["-q", "-i", "-I", "d"]).map(drop)
+    }
+
     pub fn load(&self, script: &str, sessions: u32, seconds: u64) -> anyhow::Result<Throughput> {
         let jobs = sessions.min(2).to_string();
         let (sessions, seconds) = (sessions.to_string(), seconds.to_string());
@@ -72,21 +79,6 @@ fn read(said: &str) -> Option<Throughput> {
         rest.split(' ').next()?.parse().ok()
     };
     Some(Throughput { tps: after("tps = ")?, latency_ms: after("latency average = ")? })
-}
-
-/// Creates pgbench's tables.
-pub fn prepare(cluster: &Cluster, region: usize) -> anyhow::Result<()> {
-    Server::of(cluster, region).prepare(5)
-}
-
-/// Drops pgbench's tables.
-pub fn clear(cluster: &Cluster, region: usize) -> anyhow::Result<()> {
-    Server::of(cluster, region).run("pgbench", &["-q", "-i", "-I", "d"]).map(drop)
-}
-
-/// Writes as fast as possible. Returns the transactions a second.
-pub fn saturate(cluster: &Cluster, region: usize, seconds: u64) -> anyhow::Result<f64> {
-    Ok(Server::of(cluster, region).load("tpcb-like", CLIENTS, seconds)?.tps)
 }
 
 #[cfg(test)]

@@ -2,13 +2,14 @@
 //! the regions of a real cluster do not.
 
 use std::fs;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::{self, JoinHandle};
+use std::sync::{Arc, Mutex};
+use std::thread;
 use std::time::Duration;
 
 use crate::clock::now_ns;
 use crate::flushes::Slow;
+use crate::repeating::Repeating;
+use regent_proto::lock::Lock;
 
 const EVERY: Duration = Duration::from_millis(200);
 /// The machine is busy while a process waits for a processor for more than this share of the time.
@@ -16,44 +17,32 @@ const BUSY: f64 = 0.8;
 
 /// A thread that looks repeatedly until this is dropped.
 pub struct Pressure {
-    ended: Arc<AtomicBool>,
     busy: Arc<Mutex<Vec<Slow>>>,
-    thread: Option<JoinHandle<()>>,
+    _thread: Repeating,
 }
 
 impl Pressure {
     /// Without the kernel's pressure stall information, the machine never counts as busy.
     pub fn start() -> std::io::Result<Pressure> {
-        let (ended, busy) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(Vec::new())));
-        let (stop, found) = (ended.clone(), busy.clone());
-        let thread = thread::Builder::new().name("pressure".into()).spawn(move || {
-            let (mut from_ns, mut before) = (now_ns(), waited_us());
-            while !stop.load(Ordering::Relaxed) {
-                thread::sleep(EVERY);
-                let (to_ns, now) = (now_ns(), waited_us());
-                if let (Some(before), Some(now)) = (before, now)
-                    && now.saturating_sub(before) as f64 * 1e3 > (to_ns - from_ns) as f64 * BUSY
-                {
-                    found.lock().unwrap_or_else(PoisonError::into_inner).push(Slow { from_ns, to_ns });
-                }
-                (from_ns, before) = (to_ns, now);
+        let busy = Arc::new(Mutex::new(Vec::new()));
+        let found = busy.clone();
+        let (mut from_ns, mut before) = (now_ns(), waited_us());
+        let thread = Repeating::start("pressure", move || {
+            thread::sleep(EVERY);
+            let (to_ns, now) = (now_ns(), waited_us());
+            if let (Some(before), Some(now)) = (before, now)
+                && now.saturating_sub(before) as f64 * 1e3 > (to_ns - from_ns) as f64 * BUSY
+            {
+                found.locked().push(Slow { from_ns, to_ns });
             }
+            (from_ns, before) = (to_ns, now);
         })?;
-        Ok(Pressure { ended, busy, thread: Some(thread) })
+        Ok(Pressure { busy, _thread: thread })
     }
 
     /// The times in which the machine was busy.
     pub fn busy(&self) -> Vec<Slow> {
-        self.busy.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-}
-
-impl Drop for Pressure {
-    fn drop(&mut self) {
-        self.ended.store(true, Ordering::Relaxed);
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
+        self.busy.locked().clone()
     }
 }
 

@@ -17,8 +17,8 @@ use crate::timeline;
 use linearizable_assignment::Operation;
 use watch::What;
 
-/// The time between an answer and the next question.
-const PAUSE: Duration = Duration::from_millis(50);
+/// The usual time between an answer and the next question.
+pub const PAUSE: Duration = Duration::from_millis(50);
 
 /// The running clients. They stop when this is dropped. The default has none.
 #[derive(Default)]
@@ -40,12 +40,7 @@ struct Told {
 impl Readers {
     /// Starts a reader and a watcher in each region. They turn to other nodes when the node of their region
     /// is lost.
-    pub fn start(cluster: &Cluster, group: &GroupName) -> anyhow::Result<Readers> {
-        Readers::start_at(PAUSE, cluster, group)
-    }
-
-    /// The same with another time between an answer and the next question.
-    pub fn start_at(pause: Duration, cluster: &Cluster, group: &GroupName) -> anyhow::Result<Readers> {
+    pub fn start(pause: Duration, cluster: &Cluster, group: &GroupName) -> anyhow::Result<Readers> {
         let told = Arc::new(Mutex::new(Told::default()));
         let mut tasks = JoinSet::new();
         for region in 0..cluster.regions() {

@@ -4,41 +4,27 @@
 use std::process::{Command, Stdio};
 
 /// A command line, its exit code, and a part of its output.
-struct Case {
-    line: &'static str,
-    code: i32,
-    says: &'static str,
-}
-
-const CASES: [Case; 15] = [
-    Case { line: "sim --profile small --seed 3", code: 0, says: "recovery of every group was demanded in" },
-    Case { line: "sim --profile small --seed 3 --only none", code: 0, says: "0 faults, 0 violations" },
-    Case { line: "sim --profile small --seed 3 --shrink", code: 0, says: "there is nothing to shrink" },
-    Case {
-        line: "sim --profile small --seed 3 --only 99999",
-        code: 1,
-        says: "this seed has the faults 0 to",
-    },
-    Case { line: "sim --seed 5 --minutes 3", code: 2, says: "cannot be used with" },
-    Case { line: "sim --meta --profile calm", code: 0, says: "calm: 5 seeds twice, the same bytes" },
-    Case { line: "sim --seeds 0..2 --profile failovers", code: 2, says: "there is no profile" },
-    Case { line: "model --minutes 0", code: 2, says: "expected 0.1 to 1440" },
-    Case { line: "model --minutes 9999", code: 2, says: "expected 0.1 to 1440" },
-    Case { line: "model nope", code: 1, says: "there is no configuration nope; there are silence" },
-    Case {
-        line: "wan --topology nowhere.toml",
-        code: 1,
-        says: "cannot read the topology nowhere.toml: No such file",
-    },
-    Case { line: "live --ordinary --event crash", code: 2, says: "expected one of region-lost, switchover" },
-    Case { line: "live --ordinary --actions nowhere.toml", code: 1, says: "cannot read nowhere.toml" },
-    Case { line: "race --only patroni,pgpool", code: 2, says: "invalid value 'pgpool'" },
-    Case { line: "race --trials 0", code: 2, says: "0 is not in 1.." },
+const CASES: [(&str, i32, &str); 15] = [
+    ("sim --profile small --seed 3", 0, "recovery of every group was demanded in"),
+    ("sim --profile small --seed 3 --only none", 0, "0 faults, 0 violations"),
+    ("sim --profile small --seed 3 --shrink", 0, "there is nothing to shrink"),
+    ("sim --profile small --seed 3 --only 99999", 1, "this seed has the faults 0 to"),
+    ("sim --seed 5 --minutes 3", 2, "cannot be used with"),
+    ("sim --meta --profile calm", 0, "calm: 5 seeds twice, the same bytes"),
+    ("sim --seeds 0..2 --profile failovers", 2, "there is no profile"),
+    ("model --minutes 0", 2, "expected 0.1 to 1440"),
+    ("model --minutes 9999", 2, "expected 0.1 to 1440"),
+    ("model nope", 1, "there is no configuration nope; there are silence"),
+    ("wan --topology nowhere.toml", 1, "cannot read the topology nowhere.toml: No such file"),
+    ("live --ordinary --event crash", 2, "expected one of region-lost, switchover"),
+    ("live --ordinary --actions nowhere.toml", 1, "cannot read nowhere.toml"),
+    ("race --only patroni,pgpool", 2, "invalid value 'pgpool'"),
+    ("race --trials 0", 2, "0 is not in 1.."),
 ];
 
 #[test]
 fn commands_say_what_they_do_and_refuse_what_they_cannot() {
-    for Case { line, code, says } in CASES {
+    for (line, code, says) in CASES {
         let mut command = Command::new(env!("CARGO_BIN_EXE_regent-chaos"));
         let ended = command.args(line.split_whitespace()).output().expect("the program runs");
         let said =

@@ -8,11 +8,10 @@ use std::time::Duration;
 use regent_chaos::bench::fleet::{Plan, measure};
 use regent_chaos::cluster::topology::RoundTrips;
 
-#[test]
-fn each_group_of_a_lost_region_gets_a_new_primary() {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_group_of_a_lost_region_gets_a_new_primary() {
     let plan = Plan { groups: 6, with_agents: true, calm: Duration::from_secs(1) };
-    let figures = runtime.block_on(measure(RoundTrips::parse("6,8,14").unwrap(), plan)).unwrap();
+    let figures = measure(RoundTrips::parse("6,8,14").unwrap(), plan).await.unwrap();
     let figures = figures.with_agents.unwrap();
     let (calm, loss) = (&figures.calm, &figures.loss);
     let said = serde_json::to_string(&figures).unwrap();

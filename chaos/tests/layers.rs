@@ -39,67 +39,32 @@ fn the_core_depends_on_serde_and_thiserror_alone() {
 
 #[test]
 fn crates_depend_downwards_only() {
+    // Each name is without its `regent-`.
     let allowed: [(&str, &[&str]); 18] = [
-        ("regent-core", &[]),
-        ("regent-proto", &["regent-core"]),
-        ("regent-config", &["regent-core"]),
-        ("regent-coordinator", &["regent-config", "regent-core", "regent-proto", "regent-status"]),
-        ("regent-client", &["regent-core", "regent-proto"]),
-        ("regent-pki", &["regent-core", "regent-proto"]),
-        ("regent-plan", &["regent-config", "regent-core"]),
-        ("regent-status", &["regent-core", "regent-proto"]),
-        (
-            "regent-command",
-            &[
-                "regent-config",
-                "regent-core",
-                "regent-proto",
-                "regent-client",
-                "regent-pki",
-                "regent-plan",
-                "regent-status",
-            ],
-        ),
-        ("regent-gate", &["regent-core"]),
-        ("regent-union", &["regent-core"]),
-        ("regent-union-model", &[]),
-        (
-            "regent-agent",
-            &["regent-config", "regent-core", "regent-proto", "regent-client", "regent-gate", "regent-union"],
-        ),
-        (
-            "regent-fuzz",
-            &[
-                "regent-agent",
-                "regent-coordinator",
-                "regent-core",
-                "regent-gate",
-                "regent-plan",
-                "regent-proto",
-            ],
-        ),
-        ("regent-world", &["regent-core"]),
-        ("regent-model", &["regent-core"]),
-        ("regent-mutants", &["regent-core", "regent-world", "regent-model"]),
-        (
-            "regent-chaos",
-            &[
-                "regent-core",
-                "regent-proto",
-                "regent-coordinator",
-                "regent-agent",
-                "regent-client",
-                "regent-pki",
-                "regent-world",
-                "regent-model",
-            ],
-        ),
+        ("core", &[]),
+        ("proto", &["core"]),
+        ("config", &["core"]),
+        ("coordinator", &["config", "core", "proto", "status"]),
+        ("client", &["core", "proto"]),
+        ("pki", &["core", "proto"]),
+        ("plan", &["config", "core"]),
+        ("status", &["core", "proto"]),
+        ("command", &["config", "core", "proto", "client", "pki", "plan", "status"]),
+        ("gate", &["core"]),
+        ("union", &["core"]),
+        ("union-model", &[]),
+        ("agent", &["config", "core", "proto", "client", "gate", "union"]),
+        ("fuzz", &["agent", "coordinator", "core", "gate", "plan", "proto"]),
+        ("world", &["core"]),
+        ("model", &["core"]),
+        ("mutants", &["core", "world", "model"]),
+        ("chaos", &["core", "proto", "coordinator", "agent", "client", "pki", "world", "model"]),
     ];
     let all = dependencies();
     assert_eq!(all.len(), allowed.len(), "a crate without a layer: {:?}", all.keys());
     for (name, may) in allowed {
-        let ours: Vec<_> = all[name].iter().filter(|d| d.starts_with("regent-")).collect();
-        let bad: Vec<_> = ours.into_iter().filter(|d| !may.contains(&d.as_str())).collect();
+        let ours = all[&format!("regent-{name}")].iter().filter_map(|d| d.strip_prefix("regent-"));
+        let bad: Vec<_> = ours.filter(|d| !may.contains(d)).collect();
         assert!(bad.is_empty(), "{name} must not depend on {bad:?}");
     }
 }

@@ -5,7 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a test ends where it cannot go on")]
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
-use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -63,9 +63,7 @@ fn free_port() -> u16 {
 fn home() -> tempfile::TempDir {
     let home = tempfile::tempdir().unwrap();
     std::fs::set_permissions(home.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
-    if let Some(user) = run_dir::user().unwrap() {
-        chown(home.path(), Some(user.uid), Some(user.gid)).unwrap();
-    }
+    run_dir::give(home.path(), run_dir::user().unwrap().as_ref()).unwrap();
     home
 }
 

@@ -34,16 +34,12 @@ const WARM: usize = 20;
 /// In ms.
 const ROUND_TRIPS: &str = "10,20,30";
 
-#[test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes a few minutes; `deploy/test --long` runs it"]
-fn a_running_cluster_moves_over_to_tls() {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    let moved = runtime.block_on(async {
-        let mut moving = Moving::begin().await?;
-        let moved = moving.by_all_steps().await;
-        moving.cluster.keeping_logs(moved)
-    });
-    moved.unwrap_or_else(|error| panic!("{error:#}"));
+async fn a_running_cluster_moves_over_to_tls() {
+    let mut moving = Moving::begin().await.unwrap();
+    let moved = moving.by_all_steps().await;
+    moving.cluster.keeping_logs(moved).unwrap();
 }
 
 struct Moving {

@@ -8,28 +8,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-struct Case {
-    hidden: &'static str,
-    /// The version of the PostgreSQL that is found there instead, if any.
-    instead: Option<&'static str>,
-    code: i32,
-    says: &'static str,
-}
-
-const CASES: [Case; 3] = [
-    Case { hidden: "/usr/lib/postgresql", instead: None, code: 3, says: "postgresql is missing: the server" },
-    Case {
-        hidden: "/usr/include/postgresql",
-        instead: None,
-        code: 3,
-        says: "the server's headers, to build the gate",
-    },
-    Case {
-        hidden: "/usr/lib/postgresql",
-        instead: Some("11"),
-        code: 1,
-        says: "PostgreSQL 11 is too old: 13 or newer",
-    },
+/// The hidden directory, the version of the PostgreSQL that is there instead, the exit code, and a part of the output.
+const CASES: [(&str, Option<&str>, i32, &str); 3] = [
+    ("/usr/lib/postgresql", None, 3, "postgresql is missing: the server"),
+    ("/usr/include/postgresql", None, 3, "the server's headers, to build the gate"),
+    ("/usr/lib/postgresql", Some("11"), 1, "PostgreSQL 11 is too old: 13 or newer"),
 ];
 
 #[test]
@@ -44,7 +27,7 @@ fn what_is_missing_is_named_with_the_command_that_installs_it() {
     fs::create_dir(dir.path().join("deploy")).unwrap();
     fs::copy(root.join("deploy/setup"), dir.path().join("deploy/setup")).unwrap();
     program(&dir.path().join("bin"), "cargo");
-    for Case { hidden, instead, code, says } in CASES {
+    for (hidden, instead, code, says) in CASES {
         let shown = dir.path().join(format!("instead-{}", instead.unwrap_or("of-all")));
         fs::create_dir_all(&shown).unwrap();
         if let Some(version) = instead {

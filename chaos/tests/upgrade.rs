@@ -18,19 +18,15 @@ use stage::{HOME, Stage};
 /// The directory of the released programs, in a build directory of their own.
 const RELEASED: &str = "REGENT_TEST_RELEASED";
 
-#[test]
-fn the_released_version_is_upgraded_region_by_region() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_released_version_is_upgraded_region_by_region() {
     let Some(programs) = std::env::var_os(RELEASED) else {
         return terminal::skipped(format!("{RELEASED} is not set; `deploy/test upgrade` runs this test"));
     };
     let released = Programs::of_build(programs.into()).unwrap();
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    let upgraded = runtime.block_on(async {
-        let mut stage = Stage::build(released).await?;
-        let upgraded = upgrade_all(&mut stage).await;
-        stage.cluster.keeping_logs(upgraded)
-    });
-    upgraded.unwrap_or_else(|error| panic!("{error:#}"));
+    let mut stage = Stage::build(released).await.unwrap();
+    let upgraded = upgrade_all(&mut stage).await;
+    stage.cluster.keeping_logs(upgraded).unwrap();
 }
 
 async fn upgrade_all(stage: &mut Stage) -> anyhow::Result<()> {

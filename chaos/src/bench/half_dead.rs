@@ -41,18 +41,16 @@ pub struct Figures {
 }
 
 impl Row for Figures {
-    const COLUMNS: &'static [&'static str] = &["fault", "trials", "median ms", "longest ms", "epochs"];
-
-    fn cells(&self) -> Vec<String> {
+    fn cells(&self) -> Vec<(&'static str, String)> {
         let mut sorted = self.writes_ms.clone();
         sorted.sort_by(f64::total_cmp);
         let figure = |ms: Option<&f64>| ms.map_or("-".to_owned(), |ms| format!("{ms:.0}"));
         vec![
-            self.kind.clone(),
-            sorted.len().to_string(),
-            figure(sorted.get(sorted.len() / 2)),
-            figure(sorted.last()),
-            self.epochs.to_string(),
+            ("fault", self.kind.clone()),
+            ("trials", sorted.len().to_string()),
+            ("median ms", figure(sorted.get(sorted.len() / 2))),
+            ("longest ms", figure(sorted.last())),
+            ("epochs", self.epochs.to_string()),
         ]
     }
 }
@@ -120,7 +118,7 @@ impl Bench {
     async fn under_load(&mut self, seconds: u64) -> anyhow::Result<Figures> {
         let before = self.calm_at(FAULTY).await?;
         let progress = Progress::begin(format!("pgbench, {} sessions, for {seconds} s", pgbench::CLIENTS));
-        pgbench::prepare(&self.cluster, FAULTY)?;
+        Server::of(&self.cluster, FAULTY).prepare(pgbench::SCALE)?;
         let said = self.load(pgbench::CLIENTS, seconds).await?;
         progress.done(format!("{:.0} transactions a second", said.tps));
         let kind = format!("none: pgbench at saturation for {seconds} s, {:.0} tps", said.tps);

@@ -41,16 +41,18 @@ pub struct Gaps {
 }
 
 impl Row for Figures {
-    const COLUMNS: &'static [&'static str] =
-        &["region", "losses", "median gap, ms: direct", "behind HAProxy", "difference", "largest difference"];
-
-    fn cells(&self) -> Vec<String> {
+    fn cells(&self) -> Vec<(&'static str, String)> {
         let direct = Spread::of(self.gaps.iter().map(|gaps| gaps.direct_ms));
         let behind = Spread::of(self.gaps.iter().map(|gaps| gaps.behind_haproxy_ms));
         let difference = Spread::of(self.gaps.iter().map(|gaps| gaps.behind_haproxy_ms - gaps.direct_ms));
-        let figures = [direct.median, behind.median, difference.median, difference.worst];
-        let first = [self.region.to_owned(), self.gaps.len().to_string()];
-        first.into_iter().chain(figures.map(|ms| format!("{ms:.0}"))).collect()
+        vec![
+            ("region", self.region.to_owned()),
+            ("losses", self.gaps.len().to_string()),
+            ("median gap, ms: direct", format!("{:.0}", direct.median)),
+            ("behind HAProxy", format!("{:.0}", behind.median)),
+            ("difference", format!("{:.0}", difference.median)),
+            ("largest difference", format!("{:.0}", difference.worst)),
+        ]
     }
 }
 

@@ -27,12 +27,15 @@ pub struct Figures {
 }
 
 impl Row for Figures {
-    const COLUMNS: &'static [&'static str] = &["median", "HTTP off", "scraped and watched", "ratio"];
-
-    fn cells(&self) -> Vec<String> {
+    fn cells(&self) -> Vec<(&'static str, String)> {
         let [without, with] = [&self.without, &self.with].map(|figures| quantile(figures, 0.5));
         let what = "lease renewals in 1 s of the nodes' processor time".to_owned();
-        vec![what, format!("{without:.0}"), format!("{with:.0}"), format!("{:.3}", with / without)]
+        vec![
+            ("median", what),
+            ("HTTP off", format!("{without:.0}")),
+            ("scraped and watched", format!("{with:.0}")),
+            ("ratio", format!("{:.3}", with / without)),
+        ]
     }
 }
 

@@ -29,10 +29,12 @@ pub struct Figures {
 }
 
 impl Row for Figures {
-    const COLUMNS: &'static [&'static str] = &["process", "cpu ms/s", "rss MiB"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![self.process.clone(), format!("{:.1}", self.cpu_ms_per_s), format!("{:.1}", self.rss_mib)]
+    fn cells(&self) -> Vec<(&'static str, String)> {
+        vec![
+            ("process", self.process.clone()),
+            ("cpu ms/s", format!("{:.1}", self.cpu_ms_per_s)),
+            ("rss MiB", format!("{:.1}", self.rss_mib)),
+        ]
     }
 }
 

@@ -58,21 +58,18 @@ pub struct Figures {
 }
 
 impl Row for Figures {
-    const COLUMNS: &'static [&'static str] =
-        &["pgbench", "sessions", "mode", "rounds", "tps", "latency ms", "ratio", "lowest", "highest"];
-
-    fn cells(&self) -> Vec<String> {
+    fn cells(&self) -> Vec<(&'static str, String)> {
         let ratio = |share| format!("{:.3}", quantile(&self.ratio, share));
         vec![
-            self.script.to_owned(),
-            self.sessions.to_string(),
-            self.mode.clone(),
-            self.tps.len().to_string(),
-            format!("{:.0}", quantile(&self.tps, 0.5)),
-            format!("{:.2}", quantile(&self.latency_ms, 0.5)),
-            ratio(0.5),
-            ratio(0.0),
-            ratio(1.0),
+            ("pgbench", self.script.to_owned()),
+            ("sessions", self.sessions.to_string()),
+            ("mode", self.mode.clone()),
+            ("rounds", self.tps.len().to_string()),
+            ("tps", format!("{:.0}", quantile(&self.tps, 0.5))),
+            ("latency ms", format!("{:.2}", quantile(&self.latency_ms, 0.5))),
+            ("ratio", ratio(0.5)),
+            ("lowest", ratio(0.0)),
+            ("highest", ratio(1.0)),
         ]
     }
 }

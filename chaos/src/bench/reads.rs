@@ -42,17 +42,14 @@ pub struct Figures {
 }
 
 impl Row for Figures {
-    const COLUMNS: &'static [&'static str] =
-        &["GetPrimary", "callers", "calls/s", "median ms", "p99 ms", "failed"];
-
-    fn cells(&self) -> Vec<String> {
+    fn cells(&self) -> Vec<(&'static str, String)> {
         vec![
-            self.call.clone(),
-            self.callers.to_string(),
-            format!("{:.0}", self.per_second),
-            format!("{:.2}", self.median_ms),
-            format!("{:.2}", self.p99_ms),
-            self.failed.to_string(),
+            ("GetPrimary", self.call.clone()),
+            ("callers", self.callers.to_string()),
+            ("calls/s", format!("{:.0}", self.per_second)),
+            ("median ms", format!("{:.2}", self.median_ms)),
+            ("p99 ms", format!("{:.2}", self.p99_ms)),
+            ("failed", self.failed.to_string()),
         ]
     }
 }

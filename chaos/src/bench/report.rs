@@ -9,14 +9,15 @@ use serde_json::json;
 use crate::terminal::{bold, dim};
 
 pub trait Row: Serialize {
-    const COLUMNS: &'static [&'static str];
-    /// One cell for each column.
-    fn cells(&self) -> Vec<String>;
+    /// The heading and the text of each column.
+    fn cells(&self) -> Vec<(&'static str, String)>;
 }
 
-pub fn print<R: Row>(rows: &[R]) {
-    let cells: Vec<Vec<String>> = rows.iter().map(Row::cells).collect();
-    let headings: Vec<String> = R::COLUMNS.iter().map(|heading| (*heading).to_string()).collect();
+pub fn print(rows: &[impl Row]) {
+    let headings: Vec<String> =
+        rows.iter().take(1).flat_map(Row::cells).map(|(heading, _)| heading.to_owned()).collect();
+    let cells: Vec<Vec<String>> =
+        rows.iter().map(|row| row.cells().into_iter().map(|(_, text)| text).collect()).collect();
     let width = |column: usize| {
         let all = cells.iter().chain([&headings]);
         all.map(|row| row[column].chars().count()).max().unwrap_or_default()

@@ -88,31 +88,18 @@ impl Figures {
 }
 
 impl Row for Figures {
-    const COLUMNS: &'static [&'static str] = &[
-        "primary's region",
-        "mode",
-        "trials",
-        "promoted",
-        "acknowledged",
-        "lost",
-        "old after new",
-        "sent after new",
-        "old until ms",
-        "new from ms",
-    ];
-
-    fn cells(&self) -> Vec<String> {
+    fn cells(&self) -> Vec<(&'static str, String)> {
         vec![
-            self.what.clone(),
-            self.mode.clone(),
-            self.trials.to_string(),
-            self.promoted.to_string(),
-            self.acknowledged.to_string(),
-            self.lost.to_string(),
-            self.after_successor.to_string(),
-            self.s1_broken.to_string(),
-            format!("{:.0}", self.old_acknowledged_ms),
-            format!("{:.0}", self.written_ms),
+            ("primary's region", self.what.clone()),
+            ("mode", self.mode.clone()),
+            ("trials", self.trials.to_string()),
+            ("promoted", self.promoted.to_string()),
+            ("acknowledged", self.acknowledged.to_string()),
+            ("lost", self.lost.to_string()),
+            ("old after new", self.after_successor.to_string()),
+            ("sent after new", self.s1_broken.to_string()),
+            ("old until ms", format!("{:.0}", self.old_acknowledged_ms)),
+            ("new from ms", format!("{:.0}", self.written_ms)),
         ]
     }
 }

@@ -4,16 +4,15 @@
 use std::time::Duration;
 
 use regent_client::Consistency;
+use regent_core::log::replication::Mode;
 use serde::Serialize;
 
 use super::report::{Row, quantile};
 use super::{fleet, reads};
 use crate::cluster::Options;
 use crate::cluster::topology::RoundTrips;
-use crate::demo;
-use crate::demo::fault::Fault;
+use crate::demo::{Trials, fault::Fault};
 use crate::terminal::bold;
-use regent_core::log::replication::Mode;
 
 const CALLERS: usize = 16;
 /// How often each asks: one of them in each millisecond. Calls that come together cost a node less, because it wakes
@@ -38,15 +37,13 @@ pub struct Figures {
 }
 
 impl Row for Figures {
-    const COLUMNS: &'static [&'static str] = &["median", "without TLS", "with TLS", "ratio"];
-
-    fn cells(&self) -> Vec<String> {
+    fn cells(&self) -> Vec<(&'static str, String)> {
         let [without, with] = [&self.without, &self.with].map(|figures| quantile(figures, 0.5));
         vec![
-            self.what.to_owned(),
-            format!("{without:.0}"),
-            format!("{with:.0}"),
-            if without > 0.0 { format!("{:.2}", with / without) } else { "-".to_owned() },
+            ("median", self.what.to_owned()),
+            ("without TLS", format!("{without:.0}")),
+            ("with TLS", format!("{with:.0}")),
+            ("ratio", if without > 0.0 { format!("{:.2}", with / without) } else { "-".to_owned() }),
         ]
     }
 }
@@ -73,16 +70,9 @@ impl Measured {
                 Consistency::Linearizable => self.linearizable.push(figures.per_cpu_s),
             }
         }
-        let lost = demo::Plan {
-            round_trips,
-            mode: Mode::Async,
-            policy: None,
-            faults: vec![Fault::Region],
-            trials: plan.trials,
-            json: None,
-            stay: false,
-        };
-        for trial in demo::try_in_new_cluster(&lost, tls).await? {
+        let mut trials = Trials::start(round_trips, tls, Mode::Async, None).await?;
+        for _ in 0..plan.trials {
+            let trial = trials.run(Fault::Region).await?;
             self.gaps_ms.push(trial.gap_ms);
             self.connections.push(trial.new_connections as f64);
         }

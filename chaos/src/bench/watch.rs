@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use futures::StreamExt;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use regent_client::{Event, Options};
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -50,13 +51,15 @@ pub struct Figures {
 }
 
 impl Row for Figures {
-    const COLUMNS: &'static [&'static str] =
-        &["decision", "watchers", "node ms", "median ms", "p99 ms", "last ms"];
-
-    fn cells(&self) -> Vec<String> {
-        let figures = [self.node_ms, self.median_ms, self.p99_ms, self.last_ms];
-        let cells = [format!("epoch {}", self.epoch), self.watchers.to_string()];
-        cells.into_iter().chain(figures.map(|ms| format!("{ms:.1}"))).collect()
+    fn cells(&self) -> Vec<(&'static str, String)> {
+        vec![
+            ("decision", format!("epoch {}", self.epoch)),
+            ("watchers", self.watchers.to_string()),
+            ("node ms", format!("{:.1}", self.node_ms)),
+            ("median ms", format!("{:.1}", self.median_ms)),
+            ("p99 ms", format!("{:.1}", self.p99_ms)),
+            ("last ms", format!("{:.1}", self.last_ms)),
+        ]
     }
 }
 
@@ -87,20 +90,13 @@ pub async fn measure(watchers: usize, trials: usize) -> anyhow::Result<Vec<Figur
 /// Each watcher is one open file in the harness and one in the node. The nodes inherit the limit.
 fn allow_connections(watchers: u64) -> anyhow::Result<()> {
     let needed = watchers + 500;
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: the kernel fills in the structure.
-    let read = unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) };
-    ensure!(read == 0, "cannot read the limit of open files: {}", io::Error::last_os_error());
-    let hard = limit.rlim_max;
+    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).context("cannot read the limit of open files")?;
     ensure!(
         needed <= hard,
         "{watchers} watchers need {needed} open files, allowed are {hard}: see `ulimit -Hn`"
     );
-    limit.rlim_cur = limit.rlim_cur.max(needed);
-    // SAFETY: the kernel copies the structure.
-    let set = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &limit) };
-    ensure!(set == 0, "cannot allow {needed} open files: {}", io::Error::last_os_error());
-    Ok(())
+    let raised = setrlimit(Resource::RLIMIT_NOFILE, soft.max(needed), hard).map_err(io::Error::from);
+    raised.with_context(|| format!("cannot allow {needed} open files"))
 }
 
 /// Starts the watchers. Returns when each of them has received the present state.

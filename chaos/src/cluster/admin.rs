@@ -61,6 +61,11 @@ impl View {
         self.leader.is_some() && self.leased
     }
 
+    /// Whether the instance of a region has a problem with these words.
+    pub fn has_trouble(&self, region: usize, words: &str) -> bool {
+        self.troubles.iter().any(|(place, trouble)| *place == region && trouble.contains(words))
+    }
+
     fn of(status: &Status, standbys: usize) -> View {
         let leader = status.leader.map(|id| id.0 as usize - 1);
         let Some(group) = status.groups.iter().find(|one| one.group.name.as_str() == GROUP) else {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -15,7 +15,7 @@ use super::config::ARCHIVE;
 use super::running::Process;
 use super::superuser::psql;
 use super::topology::REGIONS;
-use crate::cluster::processes;
+use crate::cluster::{processes, run_dir};
 
 const HBA: &str = "local all postgres peer\nlocal all all peer\nhost all all 127.0.0.1/32 scram-sha-256\n\
     local replication all peer\nhost replication all 127.0.0.1/32 scram-sha-256\n";
@@ -83,8 +83,8 @@ impl Cluster {
             command.envs(shim.environment());
         }
         let output = command.output().context("cannot run regent-agent adopt")?;
-        let words = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
-        ensure!(output.status.success(), "adopting the server of {}: {}", REGIONS[region], words.concat());
+        let words = processes::printed(&output);
+        ensure!(output.status.success(), "adopting the server of {}: {words}", REGIONS[region]);
         self.regions[region].awaits_adoption = false;
         self.start_process(region, Process::Agent)
     }
@@ -93,10 +93,7 @@ impl Cluster {
     fn give(&self, path: &Path, text: &str) -> anyhow::Result<()> {
         fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))?;
         fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
-        if let Some(user) = self.run.user() {
-            chown(path, Some(user.uid), Some(user.gid))?;
-        }
-        Ok(())
+        Ok(run_dir::give(path, self.run.user())?)
     }
 }
 

@@ -4,19 +4,19 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::os::unix::fs::chown;
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use regent_client::{Client, Options};
 use regent_core::ids::{GroupName, InstanceName, NodeId, RegionName};
 use regent_pki::{Authority, Names};
+use regent_proto::lock::Lock;
 use regent_proto::transport::{Dialer, Holder, Tls, TlsFiles, TlsMode};
 
 use super::Cluster;
 use super::config::CLUSTER;
-use super::run_dir::{RunDir, User};
+use super::run_dir::{RunDir, User, give};
 use super::running::Process;
 use super::topology::{GROUP, REGIONS, instance};
 
@@ -122,12 +122,10 @@ impl Certificates {
     }
 
     fn give_to_owner(&self) -> anyhow::Result<()> {
-        let Some(user) = &self.owner else { return Ok(()) };
-        let files = std::fs::read_dir(&self.dir)?.map(|entry| Ok(entry?.path()));
-        for path in files.chain([Ok(self.dir.clone())]).collect::<Result<Vec<_>, std::io::Error>>()? {
-            chown(path, Some(user.uid), Some(user.gid))?;
+        for entry in std::fs::read_dir(&self.dir)? {
+            give(&entry?.path(), self.owner.as_ref())?;
         }
-        Ok(())
+        Ok(give(&self.dir, self.owner.as_ref())?)
     }
 
     /// Makes one more certificate, for the agent of another group or instance.
@@ -140,11 +138,8 @@ impl Certificates {
         let made =
             self.authority.issue(Holder::Agent { region, group, instance }, &Names::default(), LASTS)?;
         let files = self.files_of(&made.name, TlsMode::Required);
-        if let Some(user) = &self.owner {
-            for path in [&files.cert, &files.key] {
-                chown(path, Some(user.uid), Some(user.gid))?;
-            }
-        }
+        give(&files.cert, self.owner.as_ref())?;
+        give(&files.key, self.owner.as_ref())?;
         Ok(files)
     }
 
@@ -172,7 +167,7 @@ impl Certificates {
     }
 
     fn show(&self, caller: Caller, mode: TlsMode) -> anyhow::Result<Tls> {
-        let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shown = self.shown.locked();
         if let Some((_, _, tls)) = shown.iter().find(|(who, how, _)| (*who, *how) == (caller, mode)) {
             return Ok(tls.clone());
         }

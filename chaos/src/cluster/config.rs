@@ -1,40 +1,15 @@
 //! The configuration files of `regentd` and `regent-agent`. Only this module knows their keys.
 
 use std::fmt::Write;
+use std::fs;
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
 
 use regent_proto::transport::{TlsFiles, TlsMode};
 
+use super::Cluster;
+use super::certificates::Caller;
 use super::topology::{GROUP, REGIONS, instance};
 use crate::shim;
-
-/// The contents of a region's two files.
-pub struct RegionConfig<'a> {
-    /// Position in [`REGIONS`].
-    pub region: usize,
-    pub dir: &'a Path,
-    /// The directory for durable files: `dir`, or a disk of its own.
-    pub durable: &'a Path,
-    pub lease_dir: &'a Path,
-    pub gate: &'a Path,
-    pub postgres_bin: &'a Path,
-    /// Each node's address, as seen from this region.
-    pub nodes: Vec<SocketAddr>,
-    /// Whether nodes and instances are called by their host names, which the shim resolves.
-    pub by_name: bool,
-    /// Each node's own address. The membership has these addresses, and they are the same on all nodes.
-    pub advertised: Vec<SocketAddr>,
-    /// Each instance's address, as seen from this region.
-    pub postgres: Vec<SocketAddr>,
-    /// The networks from which PostgreSQL accepts connections.
-    pub networks: &'a str,
-    /// Whether PostgreSQL archives its WAL.
-    pub archives: bool,
-    pub max_round_trip_ms: u64,
-    /// The certificates of node and agent. `None`: without TLS.
-    pub tls: [Option<TlsFiles>; 2],
-}
 
 /// Most servers archive their WAL, and stop only when that is done. This archive keeps nothing, of which the status warns
 /// after some failovers.
@@ -43,35 +18,41 @@ pub const ARCHIVE: &str = "archive_mode = 'on'\narchive_command = 'true'\n";
 /// Nodes refuse members of a cluster with another name.
 pub const CLUSTER: &str = "demo";
 
-impl RegionConfig<'_> {
-    /// The address at which this region reaches a node.
-    fn node_address(&self, index: usize) -> String {
-        self.named(self.nodes[index])
+impl Cluster {
+    pub(super) fn write_config(&self, region: usize) -> anyhow::Result<()> {
+        let dir = self.run.region(region);
+        fs::write(dir.join("node.toml"), self.node_config(region))?;
+        if region < self.instances() {
+            fs::write(dir.join("agent.toml"), self.agent_config(region))?;
+        }
+        Ok(())
     }
 
-    fn named(&self, address: SocketAddr) -> String {
+    /// An address in the files of a region. It has a host name where the shim resolves such names.
+    fn named(&self, region: usize, address: SocketAddr) -> String {
+        let has_names = self.regions[region].shim.is_some() && self.network.is_emulated();
         match address.ip() {
-            IpAddr::V4(ip) if self.by_name => format!("{}:{}", shim::host(ip), address.port()),
+            IpAddr::V4(ip) if has_names => format!("{}:{}", shim::host(ip), address.port()),
             _ => address.to_string(),
         }
     }
 
-    /// `regentd`'s file.
-    pub fn node(&self) -> String {
-        let here = self.region;
+    fn node_config(&self, here: usize) -> String {
+        let nodes = &self.regions[here].seen_nodes;
         let mut text = format!(
             "cluster = \"{CLUSTER}\"\nnode = {id}\nregion = \"{region}\"\nlisten = \"{listen}\"\n\
              data_dir = \"{durable}/node\"\naudit = \"{dir}/node.audit\"\nmax_round_trip_ms = {round_trip}\n{tls}",
             id = here + 1,
             region = REGIONS[here],
-            listen = self.nodes[here],
-            dir = self.dir.display(),
-            durable = self.durable.display(),
-            round_trip = self.max_round_trip_ms,
-            tls = tls(self.tls[0].as_ref()),
+            listen = nodes[here],
+            dir = self.run.region(here).display(),
+            durable = self.durable(here).display(),
+            round_trip = self.round_trips.longest_ms().max(1),
+            tls = self.tls_keys(Caller::Node(here), self.regions[here].tls[0]),
         );
-        for (index, own) in self.advertised.iter().enumerate() {
-            let (id, region, address) = (index + 1, REGIONS[index], self.node_address(index));
+        // The membership has each node's own address, which is the same on all nodes.
+        for (index, own) in self.regions.iter().map(|region| region.node).enumerate() {
+            let (id, region, address) = (index + 1, REGIONS[index], self.named(here, nodes[index]));
             let _ = write!(
                 text,
                 "\n[[peers]]\nid = {id}\nregion = \"{region}\"\naddress = \"{address}\"\nadvertise = \"{own}\"\n"
@@ -80,23 +61,22 @@ impl RegionConfig<'_> {
         text
     }
 
-    /// `regent-agent`'s file.
-    pub fn agent(&self) -> String {
-        let here = self.region;
+    fn agent_config(&self, here: usize) -> String {
+        let servers = &self.regions[here].seen_postgres;
         let mut text = format!(
             "cluster = \"{CLUSTER}\"\ngroup = \"{GROUP}\"\ninstance = \"{instance}\"\nregion = \"{region}\"\n\
              state_dir = \"{durable}/agent\"\naudit = \"{dir}/agent.audit\"\n{tls}",
             instance = instance(here),
             region = REGIONS[here],
-            dir = self.dir.display(),
-            durable = self.durable.display(),
-            tls = tls(self.tls[1].as_ref()),
+            dir = self.run.region(here).display(),
+            durable = self.durable(here).display(),
+            tls = self.tls_keys(Caller::Agent(here), self.regions[here].tls[1]),
         );
-        for index in 0..self.nodes.len() {
-            let address = self.node_address(index);
+        for (index, node) in self.regions[here].seen_nodes.iter().enumerate() {
+            let address = self.named(here, *node);
             let _ = write!(text, "\n[[nodes]]\nid = {}\naddress = \"{address}\"\n", index + 1);
         }
-        let own = self.postgres[here];
+        let own = servers[here];
         // PostgreSQL keeps less WAL and fewer empty segments than usual. A rewind copies all of them, and
         // here rewinds are frequent.
         let _ = write!(
@@ -108,30 +88,31 @@ impl RegionConfig<'_> {
              [postgres.parameters]\ndynamic_shared_memory_type = \"mmap\"\nwal_keep_size = \"32MB\"\n\
              min_wal_size = \"32MB\"\n{archive}\n[routes]\n",
             archive = if self.archives { ARCHIVE } else { "" },
-            bin = self.postgres_bin.display(),
-            dir = self.dir.display(),
-            durable = self.durable.display(),
+            bin = self.postgres_bin().display(),
+            dir = self.run.region(here).display(),
+            durable = self.durable(here).display(),
             ip = own.ip(),
             port = own.port(),
-            gate = self.gate.display(),
-            lease = self.lease_dir.display(),
-            networks = self.networks,
+            gate = self.run.gate_of(here).display(),
+            lease = self.run.lease_dir(here).display(),
+            networks = self.network.networks(),
         );
-        for (index, address) in self.postgres.iter().enumerate().filter(|(index, _)| *index != here) {
-            let _ = writeln!(text, "\"{}\" = \"{}\"", instance(index), self.named(*address));
+        for (index, address) in servers.iter().enumerate().filter(|(index, _)| *index != here) {
+            let _ = writeln!(text, "\"{}\" = \"{}\"", instance(index), self.named(here, *address));
         }
         text
     }
-}
 
-fn tls(files: Option<&TlsFiles>) -> String {
-    let Some(TlsFiles { mode, ca, cert, key, revoked }) = files else { return String::new() };
-    let mut text = format!("tls_ca = {ca:?}\ntls_cert = {cert:?}\ntls_key = {key:?}\n");
-    if let Some(revoked) = revoked {
-        let _ = writeln!(text, "tls_revoked = {revoked:?}");
+    fn tls_keys(&self, caller: Caller, mode: Option<TlsMode>) -> String {
+        let Some(mode) = mode else { return String::new() };
+        let TlsFiles { ca, cert, key, revoked, .. } = self.certificates.files(caller, mode);
+        let mut text = format!("tls_ca = {ca:?}\ntls_cert = {cert:?}\ntls_key = {key:?}\n");
+        if let Some(revoked) = revoked {
+            let _ = writeln!(text, "tls_revoked = {revoked:?}");
+        }
+        if mode == TlsMode::Optional {
+            text += "tls = \"optional\"\n";
+        }
+        text
     }
-    if *mode == TlsMode::Optional {
-        text += "tls = \"optional\"\n";
-    }
-    text
 }

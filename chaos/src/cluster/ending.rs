@@ -9,8 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 
 use super::{disk, processes};
 
@@ -33,15 +32,11 @@ pub fn end_all(run: &Path) -> anyhow::Result<usize> {
     let left = servers(run);
     let count = processes::under(run)?.len();
     // First the processes that could start a server again.
-    for pid in processes::under(run)? {
-        if !left.iter().any(|server| works_in(pid, &server.data_dir)) {
-            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
-        }
-    }
+    let others = processes::under(run)?.into_iter();
+    let others = others.filter(|pid| !left.iter().any(|server| works_in(*pid, &server.data_dir)));
+    processes::signal(others, Signal::SIGKILL);
     let running = left.iter().filter(|server| works_in(server.postmaster, &server.data_dir));
-    for server in running {
-        let _ = kill(Pid::from_raw(server.postmaster), Signal::SIGQUIT);
-    }
+    processes::signal(running.map(|server| server.postmaster), Signal::SIGQUIT);
     let start = Instant::now();
     while start.elapsed() < STOPPING && !processes::under(run)?.is_empty() {
         std::thread::sleep(Duration::from_millis(5));

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use regent_core::ids::Lsn;
 
 use crate::invariants::accounted_rows::Tail;
 
@@ -105,7 +106,7 @@ fn part(line: &str) -> Option<(u32, u64)> {
 fn dump(postgres_bin: &Path, wal: &Path, timeline: u32, start: u64, fork: u64) -> anyhow::Result<Tail> {
     let output = Command::new(postgres_bin.join("pg_waldump"))
         .args(["--rmgr=Transaction", "--timeline", &timeline.to_string()])
-        .args(["--start", &format_lsn(start), "--path"])
+        .args(["--start", &Lsn(start).to_string(), "--path"])
         .arg(wal)
         .output()
         .context("cannot run pg_waldump")?;
@@ -135,11 +136,6 @@ fn parse_lsn(text: &str) -> Option<u64> {
     Some(u64::from_str_radix(high, 16).ok()? << 32 | u64::from_str_radix(low, 16).ok()?)
 }
 
-/// In PostgreSQL's own format.
-pub fn format_lsn(lsn: u64) -> String {
-    format!("{:X}/{:X}", lsn >> 32, lsn & 0xffff_ffff)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -155,7 +151,7 @@ mod tests {
         assert_eq!(commit(&line("COMMIT")), Some((735, 0x1_0154_A1F8)));
         assert_eq!(commit(&line("ABORT")), None);
         assert_eq!(commit("rmgr: Heap"), None);
-        assert_eq!(format_lsn(0x1_0154_A1F8), "1/154A1F8");
+        assert_eq!(Lsn(0x1_0154_A1F8).to_string(), "1/154A1F8");
     }
 
     #[test]

@@ -163,14 +163,7 @@ impl Options {
 impl Cluster {
     /// Returns as soon as the processes run, before they are ready.
     pub fn start(options: Options) -> anyhow::Result<Cluster> {
-        let programs = Programs::find()?;
-        let network = match options.network {
-            ChosenNetwork::Relays(round_trips) => Network::Relays(Relays::start()?, round_trips),
-            ChosenNetwork::Emulated(network) => Network::Emulated(network),
-        };
-        let tls = (options.tls && options.older.is_none()).then_some(TlsMode::Required);
-        let mut cluster = Cluster::make(programs, network, options.instances, tls)?;
-        (cluster.ttl, cluster.archives, cluster.serves_http) = (options.ttl, options.archives, options.http);
+        let mut cluster = Cluster::make(&options)?;
         if options.shim {
             cluster.install_shim()?;
         }
@@ -180,7 +173,6 @@ impl Cluster {
         }
         if let Some(wrong_build) = options.wrong_build {
             wrong_build.install(&cluster.programs.bin_dir, &cluster.run.path().join("bin"))?;
-            cluster.wrong_build = Some(wrong_build);
         }
         if options.count_flushes {
             cluster.flush_count = Some(flush_count::library(&cluster.run.path().join("bin"))?);
@@ -199,12 +191,13 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn make(
-        programs: Programs,
-        network: Network,
-        instances: usize,
-        tls: Option<TlsMode>,
-    ) -> anyhow::Result<Cluster> {
+    fn make(options: &Options) -> anyhow::Result<Cluster> {
+        let (programs, instances) = (Programs::find()?, options.instances);
+        let network = match &options.network {
+            ChosenNetwork::Relays(round_trips) => Network::Relays(Relays::start()?, *round_trips),
+            ChosenNetwork::Emulated(network) => Network::Emulated(network.clone()),
+        };
+        let tls = (options.tls && options.older.is_none()).then_some(TlsMode::Required);
         let round_trips = network.round_trips();
         let number = round_trips.regions();
         ensure!(instances <= number, "{instances} instances: expected at most {number}");
@@ -241,14 +234,14 @@ impl Cluster {
             run,
             programs,
             instances,
-            archives: false,
-            serves_http: true,
-            wrong_build: None,
+            archives: options.archives,
+            serves_http: options.http,
+            wrong_build: options.wrong_build,
             certificates,
             tls_of_clients: tls,
             flush_count: None,
             round_trips,
-            ttl: None,
+            ttl: options.ttl,
         })
     }
 
@@ -293,12 +286,18 @@ impl Cluster {
 
     /// How late packets were since the start or the last [`Cluster::forget_lateness`].
     pub fn lateness(&self) -> LatenessReport {
-        self.network.lateness()
+        match &self.network {
+            Network::Relays(relays, _) => relays.lateness(),
+            Network::Emulated(network) => network.wan().lateness(),
+        }
     }
 
     /// Starts this measurement again.
     pub fn forget_lateness(&self) {
-        self.network.forget_lateness();
+        match &self.network {
+            Network::Relays(relays, _) => relays.forget_lateness(),
+            Network::Emulated(network) => network.wan().forget_lateness(),
+        }
     }
 
     pub fn run_dir(&self) -> &RunDir {
@@ -341,7 +340,10 @@ impl Cluster {
     /// The runtime for clients of a region. Over relays it is the present one: there, clients only differ in
     /// the addresses that they know.
     pub fn clients(&self, region: usize) -> Handle {
-        self.network.clients(region)
+        match &self.network {
+            Network::Relays(..) => Handle::current(),
+            Network::Emulated(network) => network.clients(region).clone(),
+        }
     }
 
     /// Writers in a region. They know all instances.

@@ -12,31 +12,20 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
-use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use rand::Rng;
-use tokio::runtime::Handle;
 
 use super::emulated_network::EmulatedNetwork;
 use super::run_dir::User;
 use super::topology::{REGIONS, RoundTrips, address, instance};
 use super::ways::Ways;
+use crate::wan::NETWORKS;
 use crate::wan::relays::{LinkSpec, Relays};
-use crate::wan::terms::Change;
-use crate::wan::{LatenessReport, NETWORKS};
 
 /// Ports are below the kernel's range for outgoing connections. So a killed server finds its port free when
 /// it restarts.
 const PORTS: std::ops::Range<u16> = 15_000..31_000;
-
-#[derive(Debug, thiserror::Error)]
-#[error("{fault}: needs a cluster on an emulated network; this one uses relays, which {why}")]
-pub struct NotOverRelays {
-    pub fault: String,
-    /// What relays do instead.
-    pub why: &'static str,
-}
 
 pub(super) enum Network {
     Relays(Relays, RoundTrips),
@@ -83,7 +72,16 @@ impl Network {
     pub fn link(&self, from: usize, to: usize, target: SocketAddr) -> anyhow::Result<SocketAddr> {
         match self {
             Network::Relays(relays, round_trips) if from != to && round_trips.longest_ms() > 0 => {
-                open(relays, round_trips.between(from, to), [from, to], target)
+                let (listen, round_trip) = (address(from), round_trips.between(from, to));
+                let spec = LinkSpec {
+                    from: REGIONS[from].into(),
+                    to: REGIONS[to].into(),
+                    listen,
+                    target,
+                    round_trip,
+                };
+                let link = relays.link(spec);
+                link.with_context(|| format!("cannot open a link to {} from {listen}", instance(to)))
             }
             Network::Relays(..) | Network::Emulated(_) => Ok(target),
         }
@@ -107,57 +105,6 @@ impl Network {
         })
     }
 
-    /// A task on this runtime is a client in the region.
-    pub fn clients(&self, region: usize) -> Handle {
-        match self {
-            Network::Relays(..) => Handle::current(),
-            Network::Emulated(network) => network.clients(region).clone(),
-        }
-    }
-
-    pub fn cut(&self, ways: &Ways) -> anyhow::Result<()> {
-        match self {
-            Network::Relays(relays, _) => relays.cut(REGIONS[whole_region(ways)?]),
-            Network::Emulated(network) => network.cut(ways)?,
-        }
-        Ok(())
-    }
-
-    pub fn heal(&self, ways: &Ways) -> anyhow::Result<()> {
-        match self {
-            Network::Relays(relays, _) => relays.heal(REGIONS[whole_region(ways)?]),
-            Network::Emulated(network) => network.heal(ways)?,
-        }
-        Ok(())
-    }
-
-    pub fn change(&self, ways: &Ways, change: Change) -> anyhow::Result<()> {
-        match self {
-            Network::Relays(..) => {
-                let fault = format!("{change:?} of {ways:?}");
-                Err(NotOverRelays { fault, why: "keep the delay that they began with" }.into())
-            }
-            Network::Emulated(network) => Ok(network.change(ways, change)?),
-        }
-    }
-
-    /// Resets every connection between a region and the others at both ends, as far as the resets arrive.
-    pub fn reset(&self, region: usize) -> anyhow::Result<()> {
-        let Network::Emulated(network) = self else {
-            let fault = format!("resetting the connections of {}", REGIONS[region]);
-            return Err(NotOverRelays { fault, why: "have connections of their own between" }.into());
-        };
-        for peer in (0..network.round_trips().regions()).filter(|peer| *peer != region) {
-            let address = network.address(peer).to_string();
-            let said = network
-                .region(region)
-                .inside(|| Command::new("ss").args(["-K", "-H", "-t", "-a", "dst", &address]).output())?;
-            let said = said.context("cannot run ss, to reset connections")?;
-            ensure!(said.status.success(), "ss -K: {}", String::from_utf8_lossy(&said.stderr).trim());
-        }
-        Ok(())
-    }
-
     /// Heals a region after all its processes were killed. Data from before the cut is not delivered.
     pub fn restore(&self, region: usize) -> anyhow::Result<()> {
         match self {
@@ -176,43 +123,6 @@ impl Network {
             }
         }
     }
-
-    pub fn lateness(&self) -> LatenessReport {
-        match self {
-            Network::Relays(relays, _) => relays.lateness(),
-            Network::Emulated(network) => network.wan().lateness(),
-        }
-    }
-
-    pub fn forget_lateness(&self) {
-        match self {
-            Network::Relays(relays, _) => relays.forget_lateness(),
-            Network::Emulated(network) => network.wan().forget_lateness(),
-        }
-    }
-}
-
-fn whole_region(ways: &Ways) -> Result<usize, NotOverRelays> {
-    match ways {
-        Ways::Around(region) => Ok(*region),
-        other => Err(NotOverRelays {
-            fault: format!("cutting {other:?}"),
-            why: "cut off a region and nothing smaller",
-        }),
-    }
-}
-
-fn open(
-    relays: &Relays,
-    round_trip: Duration,
-    [from, to]: [usize; 2],
-    target: SocketAddr,
-) -> anyhow::Result<SocketAddr> {
-    let (from_region, to_region) = (REGIONS[from].to_string(), REGIONS[to].to_string());
-    let spec = LinkSpec { from: from_region, to: to_region, listen: address(from), target, round_trip };
-    relays
-        .link(spec)
-        .with_context(|| format!("cannot open a link to {} from {}", instance(to), address(from)))
 }
 
 pub(crate) fn free_port(here: IpAddr, taken: &mut BTreeSet<u16>) -> anyhow::Result<SocketAddr> {

@@ -11,7 +11,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -38,6 +38,11 @@ pub fn output(command: &mut Command, what: &str) -> anyhow::Result<String> {
         command.output().with_context(|| format!("cannot run {}", command.get_program().display()))?;
     ensure!(output.status.success(), "{what}: {}", String::from_utf8_lossy(&output.stderr).trim());
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// The standard output of a program, followed by its standard error.
+pub fn printed(output: &Output) -> String {
+    [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes)).concat()
 }
 
 /// Starts `program` in `dir`, in its own process group. Its output is appended to `log`.
@@ -102,6 +107,21 @@ pub fn under(dir: &Path) -> io::Result<BTreeSet<i32>> {
     Ok(found)
 }
 
+/// Id of the postmaster of a data directory, if it runs.
+pub fn postmaster(data_dir: &Path) -> io::Result<Option<i32>> {
+    let Ok(text) = fs::read_to_string(data_dir.join("postmaster.pid")) else { return Ok(None) };
+    let pid = text.lines().next().and_then(|line| line.trim().parse().ok());
+    let running = under(data_dir)?;
+    Ok(pid.filter(|pid| running.contains(pid)))
+}
+
+/// Sends a signal to processes, which may have ended already.
+pub fn signal(pids: impl IntoIterator<Item = i32>, signal: Signal) {
+    for pid in pids {
+        let _ = kill(Pid::from_raw(pid), signal);
+    }
+}
+
 /// Sends SIGKILL to every process under `dir` until there is none. Returns how many processes there were.
 pub fn kill_all_under(dir: &Path) -> anyhow::Result<usize> {
     let start = Instant::now();
@@ -112,10 +132,7 @@ pub fn kill_all_under(dir: &Path) -> anyhow::Result<usize> {
             return Ok(killed.len());
         }
         ensure!(start.elapsed() < DYING, "{living:?} under {} survive SIGKILL", dir.display());
-        for pid in &living {
-            // It may have ended already.
-            let _ = kill(Pid::from_raw(*pid), Signal::SIGKILL);
-        }
+        signal(living.iter().copied(), Signal::SIGKILL);
         killed.extend(living);
         std::thread::sleep(Duration::from_millis(1));
     }
@@ -130,10 +147,7 @@ pub fn signal_all_under(dir: &Path, signal: Signal) -> anyhow::Result<usize> {
         if untold.is_empty() {
             return Ok(told.len());
         }
-        for pid in &untold {
-            // It may have ended already.
-            let _ = kill(Pid::from_raw(*pid), signal);
-        }
+        self::signal(untold.iter().copied(), signal);
         told.extend(untold);
     }
 }

@@ -230,10 +230,7 @@ impl RunDir {
     /// Creates a directory that belongs to the account of the processes.
     pub fn make(&self, dir: &Path) -> anyhow::Result<()> {
         fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-        if let Some(user) = &self.user {
-            chown(dir, Some(user.uid), Some(user.gid))?;
-        }
-        Ok(())
+        Ok(give(dir, self.user())?)
     }
 }
 
@@ -248,6 +245,11 @@ impl Drop for RunDir {
         }
         let _ = self.cleanup.wait();
     }
+}
+
+/// Makes `owner` the owner of a file. Without one, the file stays with the present user.
+pub fn give(path: &Path, owner: Option<&User>) -> std::io::Result<()> {
+    owner.map_or(Ok(()), |user| chown(path, Some(user.uid), Some(user.gid)))
 }
 
 /// The account for the processes. `None` means the present one, unless this is root.

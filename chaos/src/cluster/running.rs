@@ -1,4 +1,4 @@
-//! A region's node and agent: their configuration, their start, and whether they run.
+//! A region's node and agent: their start, and whether they run.
 
 use std::fs::{self, File};
 use std::io::PipeWriter;
@@ -8,8 +8,6 @@ use std::process::{Child, Command};
 
 use anyhow::bail;
 
-use super::certificates::Caller;
-use super::config::RegionConfig;
 use super::topology::REGIONS;
 use super::{Cluster, processes};
 
@@ -152,42 +150,7 @@ impl Cluster {
 
     /// Id of a region's postmaster, if it runs.
     pub fn postmaster(&self, region: usize) -> anyhow::Result<Option<i32>> {
-        let Ok(text) = fs::read_to_string(self.data_dir(region).join("postmaster.pid")) else {
-            return Ok(None);
-        };
-        let pid = text.lines().next().and_then(|line| line.trim().parse().ok());
-        let running = processes::under(&self.data_dir(region))?;
-        Ok(pid.filter(|pid| running.contains(pid)))
-    }
-
-    pub(super) fn write_config(&self, region: usize) -> anyhow::Result<()> {
-        let here = &self.regions[region];
-        let (dir, lease_dir) = (self.run.region(region), self.run.lease_dir(region));
-        let gate = self.run.gate_of(region);
-        let durable = self.durable(region);
-        let [node, agent] = here.tls;
-        let tls = [(Caller::Node(region), node), (Caller::Agent(region), agent)];
-        let config = RegionConfig {
-            archives: self.archives,
-            region,
-            dir: &dir,
-            durable: &durable,
-            lease_dir: &lease_dir,
-            gate: &gate,
-            postgres_bin: &self.programs.postgres_bin,
-            nodes: here.seen_nodes.clone(),
-            by_name: here.shim.is_some() && self.network.is_emulated(),
-            advertised: self.regions.iter().map(|region| region.node).collect(),
-            postgres: here.seen_postgres.clone(),
-            networks: self.network.networks(),
-            max_round_trip_ms: self.round_trips.longest_ms().max(1),
-            tls: tls.map(|(caller, mode)| Some(self.certificates.files(caller, mode?))),
-        };
-        fs::write(dir.join("node.toml"), config.node())?;
-        if self.processes_of(region).contains(&Process::Agent) {
-            fs::write(dir.join("agent.toml"), config.agent())?;
-        }
-        Ok(())
+        Ok(processes::postmaster(&self.data_dir(region))?)
     }
 }
 

@@ -11,11 +11,10 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 
-use crate::cluster::Options;
 use crate::cluster::topology::RoundTrips;
 use fault::Fault;
 use regent_core::log::replication::{Mode, Policy};
-use trial::Trials;
+pub use trial::Trials;
 
 pub struct Plan {
     pub round_trips: RoundTrips,
@@ -34,9 +33,7 @@ pub struct Plan {
 /// Returns whether every trial was good.
 pub async fn run(plan: Plan) -> anyhow::Result<bool> {
     report::title(&plan);
-    let (cluster, account) = setup::start(plan.round_trips).await?;
-    setup::set_mode_and_policy(&cluster, plan.mode, plan.policy).await?;
-    let mut trials = Trials::new(cluster, account, &plan)?;
+    let mut trials = Trials::start(plan.round_trips, true, plan.mode, plan.policy).await?;
     let outcome = run_trials(&plan, &mut trials).await;
     if !matches!(outcome, Ok(true)) {
         // The logs show the reason.
@@ -44,25 +41,10 @@ pub async fn run(plan: Plan) -> anyhow::Result<bool> {
         println!("logs are kept in {}", trials.cluster.run_dir().path().display());
     }
     if plan.stay && outcome.is_ok() {
-        report::how_to_try(&trials.cluster, trials.account());
+        report::how_to_try(&trials.cluster, &trials.account);
         lost_regions::follow(&mut trials.cluster).await?;
     }
     outcome
-}
-
-/// Makes the trials of a plan in a new cluster, with TLS or without it.
-pub async fn try_in_new_cluster(plan: &Plan, tls: bool) -> anyhow::Result<Vec<figures::Trial>> {
-    let options = Options { tls, ..Options::over_relays(plan.round_trips) };
-    let (cluster, account) = setup::start_with(options).await?;
-    setup::set_mode_and_policy(&cluster, plan.mode, plan.policy).await?;
-    let mut trials = Trials::new(cluster, account, plan)?;
-    let mut done = Vec::new();
-    for fault in &plan.faults {
-        for _ in 0..plan.trials {
-            done.push(trials.run(*fault).await?);
-        }
-    }
-    Ok(done)
 }
 
 async fn run_trials(plan: &Plan, trials: &mut Trials) -> anyhow::Result<bool> {

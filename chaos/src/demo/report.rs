@@ -213,15 +213,8 @@ pub fn how_to_try(cluster: &Cluster, account: &Account) {
     );
     for region in 0..cluster.instances() {
         let dir = cluster.run_dir().region(region);
-        println!(
-            "  {}",
-            dim(format!(
-                "{:<18} {:<22} files in {}",
-                instance(region),
-                cluster.postgres(region),
-                dir.display()
-            ))
-        );
+        let (name, address) = (instance(region), cluster.postgres(region));
+        println!("  {}", dim(format!("{name:<18} {address:<22} files in {}", dir.display())));
     }
     println!("\n{}", bold("To lose a region with every process in its directory, and to bring it back:"));
     for region in cluster.names() {

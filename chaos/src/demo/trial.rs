@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
-use super::Plan;
 use super::fault::{Fault, HOME, arrange};
 use super::figures::{ClientGap, Trial, longest_silence};
 use super::report::counted;
+use super::setup;
 use crate::clock::ms_between;
 use crate::cluster::admin::View;
 use crate::cluster::faults::Kind;
 use crate::cluster::topology::{REGIONS, RoundTrips, instance};
-use crate::cluster::{Cluster, Loss, hold_up, lost_wal};
+use crate::cluster::{Cluster, Loss, Options, hold_up, lost_wal};
 use crate::history::{History, Outcome, Write};
 use crate::invariants::accounted_rows::{self, Tail};
 use crate::invariants::{lost_within, one_writable_primary};
@@ -22,7 +22,7 @@ use crate::terminal::Progress;
 use crate::timeline::{self, Step, Track};
 use crate::wait::Wait;
 use crate::workload::{Account, Table, Workload};
-use regent_core::log::replication::Mode;
+use regent_core::log::replication::{Mode, Policy};
 
 /// Rows for each region's clients to write before the fault. A trial with idle clients shows nothing.
 const WARM: usize = 50;
@@ -40,25 +40,28 @@ const WINDOW_NS: u64 = 1_000_000_000;
 /// The cluster, and the findings of earlier trials.
 pub struct Trials {
     pub cluster: Cluster,
-    account: Account,
+    pub account: Account,
     history: History,
     tails: Vec<Tail>,
     lost: BTreeSet<u64>,
     mode: Mode,
-    round_trips: RoundTrips,
     done: usize,
 }
 
 impl Trials {
-    pub fn new(cluster: Cluster, account: Account, plan: &Plan) -> anyhow::Result<Trials> {
-        let (mode, round_trips) = (plan.mode, plan.round_trips);
+    /// Starts a cluster in this mode, with TLS or without it.
+    pub async fn start(
+        round_trips: RoundTrips,
+        tls: bool,
+        mode: Mode,
+        policy: Option<Policy>,
+    ) -> anyhow::Result<Trials> {
+        let options = Options { tls, ..Options::over_relays(round_trips) };
+        let (cluster, account) = setup::start_with(options).await?;
+        setup::set_mode_and_policy(&cluster, mode, policy).await?;
         let history = cluster.new_history()?;
         let (tails, lost) = (Vec::new(), BTreeSet::new());
-        Ok(Trials { cluster, account, history, tails, lost, mode, round_trips, done: 0 })
-    }
-
-    pub fn account(&self) -> &Account {
-        &self.account
+        Ok(Trials { cluster, account, history, tails, lost, mode, done: 0 })
     }
 
     /// Makes one fault, waits until the cluster is whole again, and checks everything that was ever written.
@@ -84,13 +87,7 @@ impl Trials {
         }
         let lateness = self.cluster.lateness();
         let end_ns = crate::clock::now_ns();
-        let again = match first {
-            Ok(again) => again,
-            Err(error) => {
-                timeline::print(&self.timeline(loss, None, end_ns));
-                return Err(error);
-            }
-        };
+        let again = first.inspect_err(|_| timeline::print(&self.timeline(loss, None, end_ns)))?;
         drop(report);
         let region = REGIONS[fault.region(heir)];
         let how = if fault.kind() == Kind::FreezeRegion { "stopped" } else { "killed" };
@@ -257,7 +254,7 @@ impl Trials {
     fn lost_within(&self, writes: &[Write], before: &BTreeSet<u64>, timeline: u32) -> lost_within::Report {
         let travels = |client: &str| {
             let region = REGIONS.iter().position(|region| *region == client).filter(|region| *region != HOME);
-            region.map_or(Duration::ZERO, |region| self.round_trips.between(HOME, region) / 2)
+            region.map_or(Duration::ZERO, |region| self.cluster.round_trips.between(HOME, region) / 2)
         };
         let slack = self.mode.waits_for_standbys().then(|| self.mode.slack());
         let lost = self.lost.difference(before).copied().collect();

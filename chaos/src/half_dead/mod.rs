@@ -3,10 +3,7 @@
 
 pub mod disk;
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -20,6 +17,7 @@ use crate::cluster::disk::Disk;
 use crate::cluster::faults::NothingThere;
 use crate::cluster::topology::REGIONS;
 use crate::cluster::{Cluster, processes};
+use crate::repeating::Repeating;
 
 /// How often a crash loop looks for a postmaster to kill.
 const LOOP: Duration = Duration::from_millis(20);
@@ -67,7 +65,7 @@ pub struct Injected {
     pub at_ns: u64,
     data_dir: PathBuf,
     stopped: Vec<i32>,
-    crashing: Option<Crashing>,
+    crashing: Option<Repeating>,
     disk: Option<Disk>,
 }
 
@@ -94,7 +92,7 @@ pub fn inject(kind: Kind, cluster: &Cluster, region: usize, disk: Option<Disk>) 
             stopped?;
         }
         Kind::Mute => fault.stopped = processes::under(&fault.data_dir)?.into_iter().collect(),
-        Kind::CrashLoop => fault.crashing = Some(Crashing::begin(fault.data_dir.clone())),
+        Kind::CrashLoop => fault.crashing = Some(crash_loop(fault.data_dir.clone())?),
         Kind::DiskFrozen | Kind::AllFrozen => its_disk()?.freeze()?,
         Kind::DiskFull => its_disk()?.fill()?,
     }
@@ -115,48 +113,15 @@ impl Injected {
 
     fn signal(&self, signal: Signal) -> anyhow::Result<()> {
         let living = processes::under(&self.data_dir)?;
-        for pid in self.stopped.iter().filter(|pid| living.contains(pid)) {
-            // It may have ended already.
-            let _ = kill(Pid::from_raw(*pid), signal);
-        }
+        processes::signal(self.stopped.iter().copied().filter(|pid| living.contains(pid)), signal);
         Ok(())
     }
 }
 
-struct Crashing {
-    over: Arc<AtomicBool>,
-    killer: Option<JoinHandle<()>>,
-}
-
-impl Crashing {
-    fn begin(data_dir: PathBuf) -> Crashing {
-        let over = Arc::new(AtomicBool::new(false));
-        let told = over.clone();
-        let killer = std::thread::spawn(move || {
-            while !told.load(Ordering::Relaxed) {
-                crash(&data_dir);
-                std::thread::sleep(LOOP);
-            }
-        });
-        Crashing { over, killer: Some(killer) }
-    }
-}
-
-impl Drop for Crashing {
-    fn drop(&mut self) {
-        self.over.store(true, Ordering::Relaxed);
-        if let Some(killer) = self.killer.take() {
-            let _ = killer.join();
-        }
-    }
-}
-
-/// Kills the postmaster, if there is one.
-fn crash(data_dir: &Path) {
-    let text = std::fs::read_to_string(data_dir.join("postmaster.pid")).unwrap_or_default();
-    let pid = text.lines().next().and_then(|line| line.trim().parse::<i32>().ok());
-    let living = processes::under(data_dir).unwrap_or_default();
-    if let Some(pid) = pid.filter(|pid| living.contains(pid)) {
-        let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
-    }
+/// Kills the postmaster whenever there is one.
+fn crash_loop(data_dir: PathBuf) -> std::io::Result<Repeating> {
+    Repeating::start("crash-loop", move || {
+        processes::signal(processes::postmaster(&data_dir).unwrap_or_default(), Signal::SIGKILL);
+        std::thread::sleep(LOOP);
+    })
 }

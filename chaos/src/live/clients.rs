@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use anyhow::Context;
 use futures::TryStreamExt;
 use tokio::task::JoinSet;
-use tokio_postgres::{Config, NoTls};
+use tokio_postgres::NoTls;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::Cluster;
@@ -81,10 +81,7 @@ async fn never_reads(server: SocketAddr, account: Account, stop: CancellationTok
 }
 
 async fn hold_unread(server: SocketAddr, account: &Account) -> anyhow::Result<()> {
-    let mut config = Config::new();
-    config.host(server.ip().to_string()).port(server.port());
-    config.user(&account.user).password(&account.password).dbname(&account.database);
-    let (client, mut connection) = config.connect(NoTls).await?;
+    let (client, mut connection) = account.login(server).connect(NoTls).await?;
     let first = async {
         let rows = client.simple_query_raw(LARGE_RESULT).await?;
         futures::pin_mut!(rows);

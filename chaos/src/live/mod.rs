@@ -199,7 +199,7 @@ impl Session {
                 let whole = verdict.findings.iter().all(check::Finding::holds);
                 let well = whole && matches!(verdict.outcome, Outcome::Holds | Outcome::Safe);
                 self.results.end(&dir, well)?;
-                report::verdict(&verdict, self.results.kept(&dir));
+                report::verdict(&verdict, dir.exists().then_some(dir.as_path()));
                 self.tally.count(run, &verdict);
                 if !whole {
                     testbed.cluster.keep_files();
@@ -210,7 +210,6 @@ impl Session {
             }
             Err(error) => {
                 testbed.cluster.keep_files();
-                self.results.end(&dir, false)?;
                 report::failed(run, &error, Some(&dir));
                 self.tally.fail(run, &format!("{error:#}"));
                 // The next testbed uses the same network.

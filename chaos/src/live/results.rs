@@ -42,11 +42,6 @@ impl Results {
         }
         Ok(())
     }
-
-    /// The directory, if it still exists.
-    pub fn kept<'a>(&self, dir: &'a Path) -> Option<&'a Path> {
-        dir.exists().then_some(dir)
-    }
 }
 
 impl Drop for Results {

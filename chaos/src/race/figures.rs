@@ -16,7 +16,7 @@ use crate::wan::LatenessReport;
 const SILENT_NS: u64 = 5_000_000_000;
 
 /// One trial, as the JSON file has it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Trial {
     /// The longest time without an acknowledgement to any client in the regions without the fault. `None` if
     /// it had no end.

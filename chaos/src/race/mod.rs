@@ -99,13 +99,9 @@ struct Race {
 impl Race {
     /// All faults for one contestant.
     async fn run(&mut self, kind: Kind, round: usize) -> anyhow::Result<()> {
-        let faults = if self.args.fault.is_empty() {
-            Fault::value_variants().to_vec()
-        } else {
-            self.args.fault.clone()
-        };
+        let faults = if self.args.fault.is_empty() { Fault::value_variants() } else { &self.args.fault };
         let mut running = None;
-        for fault in faults {
+        for &fault in faults {
             println!("\n{} {}", bold(kind.words()), dim(format!("round {round}: {}", fault.words())));
             match self.trial(kind, fault, &mut running).await {
                 Ok(trial) => {
@@ -113,8 +109,8 @@ impl Race {
                     self.results.trials.push(Entry { contestant: kind, fault, round, trial });
                 }
                 Err(error) => {
-                    let files =
-                        running.as_mut().map(|running| format!("; files in {}", running.keep_files()));
+                    let dir = running.as_mut().map(|running| running.contestant.keep_files());
+                    let files = dir.map(|dir| format!("; files in {}", dir.display()));
                     println!("  no result: {error:#}{}", files.unwrap_or_default());
                     self.results.failed.push(Failed { contestant: kind, fault, why: format!("{error:#}") });
                     // The next fault must not begin in an unknown state.
@@ -133,7 +129,7 @@ impl Race {
         fault: Fault,
         running: &mut Option<RunningContestant>,
     ) -> anyhow::Result<figures::Trial> {
-        if running.as_ref().is_none_or(|running| !running.fits(fault)) {
+        if running.as_ref().is_none_or(|running| !running.contestant.fits(fault)) {
             // The old one ends first, because both have the same addresses.
             *running = None;
             let contestant = kind.start(&self.network, self.peers.as_ref(), fault).await?;

@@ -59,7 +59,9 @@ impl Site {
         let site = Site { children: Vec::new(), run, network: network.clone(), peers };
         let programs = [site.peers.patroni(), site.peers.pg_autoctl()];
         for program in programs {
-            let said = site.here(&program, &["--version"])?.output()?;
+            let mut command = processes::command(&program, site.run.user());
+            site.environment(&mut command, COMMAND_REGION);
+            let said = command.arg("--version").current_dir(site.run.path()).output()?;
             let why = String::from_utf8_lossy(&said.stderr);
             ensure!(said.status.success(), "{} cannot be run by another user: {why}", program.display());
         }
@@ -95,15 +97,10 @@ impl Site {
         self.run.make(&dir)?;
         let mut command = self.in_region(region, program)?;
         command.args(args);
-        let log = self.dir(region).join(format!("{name}.log"));
+        let log = processes::append(&self.dir(region).join(format!("{name}.log")))?;
         // Removes children that were killed meanwhile.
         self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
-        self.children.push(processes::spawn_command(
-            command,
-            &dir,
-            processes::append(&log)?,
-            self.run.user(),
-        )?);
+        self.children.push(processes::spawn_command(command, &dir, log, self.run.user())?);
         Ok(())
     }
 
@@ -182,14 +179,6 @@ impl Site {
         let ids = self.run.user().map(|user| (user.uid, user.gid));
         let mut command = self.network.region(region).daemon(program, ids)?;
         self.environment(&mut command, region);
-        Ok(command)
-    }
-
-    /// A program that needs no network.
-    fn here(&self, program: &Path, args: &[&str]) -> anyhow::Result<Command> {
-        let mut command = processes::command(program, self.run.user());
-        command.args(args).current_dir(self.run.path());
-        self.environment(&mut command, COMMAND_REGION);
         Ok(command)
     }
 

@@ -7,6 +7,7 @@ use clap::ValueEnum;
 use super::contestant::Kind;
 use super::fault::Fault;
 use super::results::Entry;
+use crate::demo::figures::Spread;
 
 /// Summarises the trials of one fault and one contestant.
 type Cell = fn(&[&Entry]) -> String;
@@ -50,20 +51,14 @@ fn table(title: &str, kinds: &[Kind], entries: &[Entry], cell: Cell) -> String {
 }
 
 fn gap(of: &[&Entry]) -> String {
-    let mut gaps: Vec<f64> =
-        of.iter().map(|one| one.trial.gap_ms.map_or(f64::INFINITY, |ms| ms / 1e3)).collect();
-    gaps.sort_by(f64::total_cmp);
-    let [least, middle, most] = [gaps[0], median(&gaps), gaps[gaps.len() - 1]].map(seconds);
-    match (least == most, of.len()) {
-        (true, _) | (_, 1) => middle,
-        _ => format!("{middle} ({least} to {most})"),
-    }
+    let gaps = of.iter().map(|one| one.trial.gap_ms.map_or(f64::INFINITY, |ms| ms / 1e3));
+    let Spread { median, worst } = Spread::of(gaps.clone());
+    let [least, middle, most] = [gaps.fold(f64::INFINITY, f64::min), median, worst].map(seconds);
+    if least == most { middle } else { format!("{middle} ({least} to {most})") }
 }
 
 fn back(of: &[&Entry]) -> String {
-    let mut times: Vec<f64> = of.iter().map(|one| one.trial.back_s.unwrap_or(f64::INFINITY)).collect();
-    times.sort_by(f64::total_cmp);
-    seconds(median(&times))
+    seconds(Spread::of(of.iter().map(|one| one.trial.back_s.unwrap_or(f64::INFINITY))).median)
 }
 
 /// All figures, or one of them if they are equal: `0`, or `37, 41, 41`.
@@ -74,14 +69,6 @@ fn each(of: &[&Entry], figure: impl Fn(&Entry) -> usize) -> String {
         figures.truncate(1);
     }
     figures.iter().map(usize::to_string).collect::<Vec<_>>().join(", ")
-}
-
-fn median(sorted: &[f64]) -> f64 {
-    let middle = sorted.len() / 2;
-    match sorted.len() % 2 {
-        1 => sorted[middle],
-        _ => (sorted[middle - 1] + sorted[middle]) / 2.0,
-    }
 }
 
 fn seconds(s: f64) -> String {
@@ -98,16 +85,7 @@ mod tests {
     use super::*;
 
     fn entry(contestant: Kind, fault: Fault, gap_ms: Option<f64>, lost: usize) -> Entry {
-        let trial = Trial {
-            gap_ms,
-            new_primary: None,
-            lost,
-            by_two: 0,
-            shared: 0,
-            two_for_ms: 0.0,
-            back_s: Some(2.0),
-            valid: true,
-        };
+        let trial = Trial { gap_ms, lost, back_s: Some(2.0), valid: true, ..Trial::default() };
         Entry { contestant, fault, round: 1, trial }
     }
 

@@ -16,7 +16,7 @@ use crate::cluster::topology::REGIONS;
 use crate::history::History;
 use crate::terminal::Progress;
 use crate::wait::Wait;
-use crate::workload::stubborn::{Known, Stubborn};
+use crate::workload::stubborn::Known;
 use crate::workload::{Account, Clients, Table, Workload};
 
 /// The time until all is well, after a start or after the last fault.
@@ -36,7 +36,7 @@ const POLL: Duration = Duration::from_millis(100);
 
 /// A contestant since its start: its rows, and the findings about them.
 pub struct RunningContestant {
-    contestant: Box<dyn Contestant>,
+    pub contestant: Box<dyn Contestant>,
     network: Arc<EmulatedNetwork>,
     account: Account,
     history: History,
@@ -63,20 +63,10 @@ impl RunningContestant {
         Ok(running)
     }
 
-    /// Whether the contestant runs as this fault needs it.
-    pub fn fits(&self, fault: Fault) -> bool {
-        self.contestant.fits(fault)
-    }
-
-    /// Keeps the contestant's files, and returns their directory.
-    pub fn keep_files(&mut self) -> String {
-        self.contestant.keep_files().display().to_string()
-    }
-
     /// Makes one fault, and waits until all is well again, if the contestant recovers by itself.
     pub async fn run(&mut self, fault: Fault, limit: Duration) -> anyhow::Result<Trial> {
         self.calm(fault).await?;
-        let writers = self.start_writers().await?;
+        let (following, stubborn) = self.start_writers().await?;
         let old = self.history.newest_timeline();
         self.network.wan().forget_lateness();
         let fault_ns = now_ns();
@@ -90,7 +80,8 @@ impl RunningContestant {
             self.contestant.undo(fault)?;
         }
         let back = self.back().await;
-        writers.stop().await;
+        following.stop().await;
+        stubborn.stop().await;
         let rows = self.rows().await?;
         let seen = Seen { fault_ns, end_ns, old_timeline: old, back_s: back, lateness };
         let (trial, verdict) = judge(&seen, &self.history.writes(), &rows, &self.lost, &self.twice);
@@ -110,10 +101,7 @@ impl RunningContestant {
                     progress.done("");
                     return Ok(());
                 }
-                Ok(state) => match self.arrange(fault, &state) {
-                    Ok(how) => how,
-                    Err(error) => format!("{error:#}"),
-                },
+                Ok(state) => self.arrange(fault, &state).unwrap_or_else(|error| format!("{error:#}")),
                 Err(error) => format!("{error:#}"),
             };
             progress.tell(&last);
@@ -132,7 +120,7 @@ impl RunningContestant {
 
     /// Starts writers that follow the primary in the regions without the fault. At home it starts sessions
     /// that only know the server there.
-    async fn start_writers(&self) -> anyhow::Result<Writers> {
+    async fn start_writers(&self) -> anyhow::Result<(Workload, Workload)> {
         let instances = self.contestant.postgres();
         let at_home = Known {
             region: REGIONS[HOME],
@@ -147,16 +135,14 @@ impl RunningContestant {
         };
         let clients = (0..NUMBER).filter(|region| *region != HOME).map(there).collect();
         let before = self.history.acknowledged();
-        let writers = Writers {
-            following: Workload::start(clients, &self.account, &self.history),
-            stubborn: Stubborn::start(at_home, &self.account, &self.history),
-        };
+        let following = Workload::start(clients, &self.account, &self.history);
+        let stubborn = Workload::start_stubborn(at_home, &self.account, &self.history);
         let wait = Wait::up_to(WARMING).every_ms(100);
         if wait.repeat(async || self.history.acknowledged() - before, |rows| *rows >= WARM).await < WARM {
             let last = self.history.writes().pop().map(|write| write.outcome);
             bail!("clients wrote too little in {WARMING:?}; the last: {last:?}");
         }
-        Ok(writers)
+        Ok((following, stubborn))
     }
 
     /// Waits until a new primary has written for a while, or until the limit, or until it is clear that no
@@ -219,17 +205,5 @@ impl RunningContestant {
         let state = self.contestant.state()?;
         let primary = state.primary.with_context(|| format!("no primary at the end: {state:?}"))?;
         Table::rows(self.contestant.postgres()[primary], &self.account).await
-    }
-}
-
-struct Writers {
-    following: Workload,
-    stubborn: Stubborn,
-}
-
-impl Writers {
-    async fn stop(self) {
-        self.following.stop().await;
-        self.stubborn.stop().await;
     }
 }

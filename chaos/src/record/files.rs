@@ -21,39 +21,27 @@ const END: &str = "end.json";
 const HISTORY: &str = "history.jsonl";
 const TOLD: &str = "told.jsonl";
 
-/// Why a directory is not the record of a run.
+/// Why a directory is not the record of a run. Lines count from 1.
 #[derive(Debug, thiserror::Error)]
 pub enum Unreadable {
     #[error("cannot read {}: expected a directory that `regent-chaos live --keep` left", path.display())]
     Missing { path: PathBuf, source: io::Error },
     /// A line does not have the expected form.
     #[error("{}, line {line}: expected {expected}", path.display())]
-    Text {
-        path: PathBuf,
-        /// Counts from 1.
-        line: usize,
-        expected: &'static str,
-        source: serde_json::Error,
-    },
+    Text { path: PathBuf, line: usize, expected: &'static str, source: serde_json::Error },
     /// A line refers to something that does not exist.
     #[error("{}, line {line}: expected {expected}, got {got}", path.display())]
-    Strange {
-        path: PathBuf,
-        /// Counts from 1.
-        line: usize,
-        expected: &'static str,
-        got: String,
-    },
+    Strange { path: PathBuf, line: usize, expected: &'static str, got: String },
 }
 
 /// One line of `told.jsonl`.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "f", rename_all = "snake_case")]
 enum Told {
-    Read { t: u64, begun: u64, epoch: Option<u64>, primary: Option<InstanceName> },
-    Begun { t: u64, watcher: usize, from: Option<u64> },
-    Present { t: u64, watcher: usize, epoch: u64, primary: Option<InstanceName> },
-    Changed { t: u64, watcher: usize, epoch: u64, primary: InstanceName, jumped: Vec<u64> },
+    Read { t: u64, begun: u64, epoch: Option<Epoch>, primary: Option<InstanceName> },
+    Begun { t: u64, watcher: usize, from: Option<Epoch> },
+    Present { t: u64, watcher: usize, epoch: Epoch, primary: Option<InstanceName> },
+    Changed { t: u64, watcher: usize, epoch: Epoch, primary: InstanceName, jumped: Vec<Epoch> },
     Compacted { t: u64, watcher: usize },
 }
 
@@ -85,18 +73,15 @@ pub fn write_told(dir: &Path, reads: &[Operation], watched: &[Vec<watch::Event>]
 fn answered(operation: &Operation) -> Option<Told> {
     let Operation::Read { begun, at, answer } = operation else { return None };
     let (epoch, primary) = answer.clone().unzip();
-    Some(Told::Read { t: *at, begun: *begun, epoch: epoch.map(|epoch: Epoch| epoch.0), primary })
+    Some(Told::Read { t: *at, begun: *begun, epoch, primary })
 }
 
 fn seen(watcher: usize, event: &watch::Event) -> Told {
     let t = event.at;
     match event.what.clone() {
-        What::Begun { from } => Told::Begun { t, watcher, from: from.map(|epoch| epoch.0) },
-        What::Present { epoch, primary } => Told::Present { t, watcher, epoch: epoch.0, primary },
-        What::Changed { epoch, primary, jumped } => {
-            let jumped = jumped.into_iter().map(|epoch| epoch.0).collect();
-            Told::Changed { t, watcher, epoch: epoch.0, primary, jumped }
-        }
+        What::Begun { from } => Told::Begun { t, watcher, from },
+        What::Present { epoch, primary } => Told::Present { t, watcher, epoch, primary },
+        What::Changed { epoch, primary, jumped } => Told::Changed { t, watcher, epoch, primary, jumped },
         What::Compacted => Told::Compacted { t, watcher },
     }
 }
@@ -146,15 +131,12 @@ fn read_told(path: &Path) -> Result<(Vec<Operation>, Watched), Unreadable> {
     for line in read_lines::<Told>(path, "what a reader or a watcher was told")? {
         match line {
             Told::Read { t, begun, epoch, primary } => {
-                reads.push(Operation::Read { begun, at: t, answer: epoch.map(Epoch).zip(primary) });
+                reads.push(Operation::Read { begun, at: t, answer: epoch.zip(primary) });
             }
-            Told::Begun { t, watcher, from } => saw(watcher, t, What::Begun { from: from.map(Epoch) }),
-            Told::Present { t, watcher, epoch, primary } => {
-                saw(watcher, t, What::Present { epoch: Epoch(epoch), primary });
-            }
+            Told::Begun { t, watcher, from } => saw(watcher, t, What::Begun { from }),
+            Told::Present { t, watcher, epoch, primary } => saw(watcher, t, What::Present { epoch, primary }),
             Told::Changed { t, watcher, epoch, primary, jumped } => {
-                let jumped = jumped.into_iter().map(Epoch).collect();
-                saw(watcher, t, What::Changed { epoch: Epoch(epoch), primary, jumped });
+                saw(watcher, t, What::Changed { epoch, primary, jumped });
             }
             Told::Compacted { t, watcher } => saw(watcher, t, What::Compacted),
         }
@@ -226,9 +208,9 @@ mod tests {
         let ids: Vec<u64> = (0..4).map(|_| history.invoke("writer", REGIONS[1], 2)).collect();
         assert_eq!(ids, [41, 42, 43, 44]);
         let receipt = Receipt { at_ns: 7, timeline: 3, lsn: 99, xid: 5 };
-        history.complete("writer", 41, 7, Outcome::Acknowledged(receipt));
-        history.complete("writer", 42, 8, Outcome::Failed("25006".into()));
-        history.complete("writer", 43, 9, Outcome::Unknown("gone".into()));
+        history.complete("writer", 41, Outcome::Acknowledged(receipt));
+        history.complete("writer", 42, Outcome::Failed("25006".into()));
+        history.complete("writer", 43, Outcome::Unknown("gone".into()));
         history.flush().unwrap();
         let read = read_history(&path).unwrap();
         assert_eq!(format!("{read:?}"), format!("{:?}", history.writes()));

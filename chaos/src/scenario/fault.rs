@@ -66,12 +66,12 @@ pub struct Row {
 
 const fn row(class: Class, kind: Kind, name: &'static str, words: &'static str) -> Row {
     let (wants, needs, silences) = (Wants::Nothing, Needs::Nothing, Silences::Nothing);
-    Row { kind, name, class, words, wants, lasts: false, needs, silences }
+    Row { kind, name, class, words, wants, lasts: true, needs, silences }
 }
 
 impl Row {
-    const fn lasting(self) -> Row {
-        Row { lasts: true, ..self }
+    const fn at_once(self) -> Row {
+        Row { lasts: false, ..self }
     }
 
     const fn wanting(self, wants: Wants) -> Row {
@@ -91,120 +91,96 @@ pub const TABLE: &[Row] = {
     use Class::{Clock, Coordinator, Disk, Interface, Network, Postgres, Process, Resources};
     &[
         row(Process, Kind::KillRegion, "kill-region", "region lost: links cut, all processes killed")
-            .lasting()
             .silencing(Silences::Both),
-        row(Process, Kind::KillPostgres, "kill-postgres", "PostgreSQL killed"),
-        row(Process, Kind::KillPostmaster, "kill-postmaster", "postmaster killed"),
-        row(Process, Kind::KillBackend, "kill-backend", "one backend killed"),
-        row(Process, Kind::KillAgent, "kill-agent", "agent killed").lasting().silencing(Silences::Agent),
-        row(Process, Kind::KillNode, "kill-node", "node killed").lasting().silencing(Silences::Node),
+        row(Process, Kind::KillPostgres, "kill-postgres", "PostgreSQL killed").at_once(),
+        row(Process, Kind::KillPostmaster, "kill-postmaster", "postmaster killed").at_once(),
+        row(Process, Kind::KillBackend, "kill-backend", "one backend killed").at_once(),
+        row(Process, Kind::KillAgent, "kill-agent", "agent killed").silencing(Silences::Agent),
+        row(Process, Kind::KillNode, "kill-node", "node killed").silencing(Silences::Node),
         row(Process, Kind::KillNodeAtFlush, "kill-node-at-flush", "node killed after its next flush")
-            .lasting()
             .silencing(Silences::Node)
             .needing(Needs::Shim),
         row(Process, Kind::KillAgentAtFlush, "kill-agent-at-flush", "agent killed after its next flush")
-            .lasting()
             .silencing(Silences::Agent)
             .needing(Needs::Shim),
-        row(Process, Kind::FreezeRegion, "freeze-region", "all processes stopped")
-            .lasting()
-            .silencing(Silences::Both),
-        row(Process, Kind::FreezePostmaster, "freeze-postmaster", "postmaster stopped").lasting(),
-        row(Process, Kind::FreezeBackend, "freeze-backend", "one backend stopped").lasting(),
-        row(Process, Kind::FreezeBackends, "freeze-backends", "all backends stopped").lasting(),
-        row(Process, Kind::FreezeAgent, "freeze-agent", "agent stopped").lasting().silencing(Silences::Agent),
-        row(Process, Kind::FreezeNode, "freeze-node", "node stopped").lasting().silencing(Silences::Node),
-        row(Process, Kind::Restart, "restart", "node and agent restarted"),
+        row(Process, Kind::FreezeRegion, "freeze-region", "all processes stopped").silencing(Silences::Both),
+        row(Process, Kind::FreezePostmaster, "freeze-postmaster", "postmaster stopped"),
+        row(Process, Kind::FreezeBackend, "freeze-backend", "one backend stopped"),
+        row(Process, Kind::FreezeBackends, "freeze-backends", "all backends stopped"),
+        row(Process, Kind::FreezeAgent, "freeze-agent", "agent stopped").silencing(Silences::Agent),
+        row(Process, Kind::FreezeNode, "freeze-node", "node stopped").silencing(Silences::Node),
+        row(Process, Kind::Restart, "restart", "node and agent restarted").at_once(),
         row(Clock, Kind::ClockAhead, "clock-ahead", "wall clock ahead by")
             .wanting(Wants::By)
-            .lasting()
             .needing(Needs::Shim),
         row(Clock, Kind::ClockBehind, "clock-behind", "wall clock behind by")
             .wanting(Wants::By)
-            .lasting()
             .needing(Needs::Shim),
         row(Clock, Kind::ClocksStop, "clocks-stop", "all clocks stand still")
-            .lasting()
             .silencing(Silences::Both)
             .needing(Needs::Shim),
-        row(Network, Kind::Cut, "cut", "links cut").lasting(),
-        row(Network, Kind::Link, "link", "links").wanting(Wants::Link).lasting(),
-        row(Network, Kind::Flap, "flap", "links cut or healed every").wanting(Wants::By).lasting(),
-        row(Network, Kind::Reset, "reset", "all connections with other regions reset"),
-        row(Network, Kind::NamesSilent, "names-silent", "names of nodes not resolved")
-            .lasting()
-            .needing(Needs::Shim),
+        row(Network, Kind::Cut, "cut", "links cut"),
+        row(Network, Kind::Link, "link", "links").wanting(Wants::Link),
+        row(Network, Kind::Flap, "flap", "links cut or healed every").wanting(Wants::By),
+        row(Network, Kind::Reset, "reset", "all connections with other regions reset").at_once(),
+        row(Network, Kind::NamesSilent, "names-silent", "names of nodes not resolved").needing(Needs::Shim),
         row(Network, Kind::NamesLie, "names-lie", "names of all nodes lead to the local node")
-            .lasting()
             .needing(Needs::Shim),
         row(Disk, Kind::PowerCut, "power-cut", "power lost, with all unflushed data")
-            .lasting()
             .silencing(Silences::Both)
             .needing(Needs::Disk),
-        row(Disk, Kind::FreezeDisk, "freeze-disk", "disk accepts no write").lasting().needing(Needs::Disk),
-        row(Disk, Kind::FillDisk, "fill-disk", "disk full").lasting().needing(Needs::Disk),
-        row(Disk, Kind::FailDisk, "fail-disk", "flushes fail once for each file")
-            .lasting()
-            .needing(Needs::Disk),
+        row(Disk, Kind::FreezeDisk, "freeze-disk", "disk accepts no write").needing(Needs::Disk),
+        row(Disk, Kind::FillDisk, "fill-disk", "disk full").needing(Needs::Disk),
+        row(Disk, Kind::FailDisk, "fail-disk", "flushes fail once for each file").needing(Needs::Disk),
         row(Disk, Kind::SlowDisk, "slow-disk", "flushes of PostgreSQL slower by")
             .wanting(Wants::By)
-            .lasting()
             .needing(Needs::Shim),
-        row(Disk, Kind::WipeNode, "wipe-node", "node restarted without its files").lasting(),
-        row(Disk, Kind::FlipBit, "flip-bit", "node restarted with a flipped bit in its files").lasting(),
-        row(Disk, Kind::TearTail, "tear-tail", "node restarted without the last 4 KiB of its files")
-            .lasting(),
+        row(Disk, Kind::WipeNode, "wipe-node", "node restarted without its files"),
+        row(Disk, Kind::FlipBit, "flip-bit", "node restarted with a flipped bit in its files"),
+        row(Disk, Kind::TearTail, "tear-tail", "node restarted without the last 4 KiB of its files"),
         row(
             Postgres,
             Kind::FreezePostgres,
             "freeze-postgres",
             "PostgreSQL accepts connections, but never answers",
-        )
-        .lasting(),
-        row(Postgres, Kind::CrashLoop, "crash-loop", "PostgreSQL killed whenever it starts").lasting(),
-        row(Postgres, Kind::PauseReplay, "pause-replay", "replay paused").lasting(),
-        row(Postgres, Kind::Report, "report", "replay held up by a report").lasting(),
+        ),
+        row(Postgres, Kind::CrashLoop, "crash-loop", "PostgreSQL killed whenever it starts"),
+        row(Postgres, Kind::PauseReplay, "pause-replay", "replay paused"),
+        row(Postgres, Kind::Report, "report", "replay held up by a report"),
         row(
             Postgres,
             Kind::FreezeStartup,
             "freeze-startup",
             "startup process stopped: replay and promotion never end",
-        )
-        .lasting(),
-        row(Postgres, Kind::LoseWal, "lose-wal", "PostgreSQL restarted without its WAL"),
+        ),
+        row(Postgres, Kind::LoseWal, "lose-wal", "PostgreSQL restarted without its WAL").at_once(),
         row(
             Postgres,
             Kind::ExchangeDatabase,
             "exchange-database",
             "data replaced by those of another database",
-        )
-        .lasting(),
-        row(Coordinator, Kind::TransferLeader, "transfer-leader", "Raft leadership moved"),
-        row(Coordinator, Kind::Switchover, "switchover", "switchover"),
-        row(Coordinator, Kind::Electorate, "electorate", "electorate changed"),
+        ),
+        row(Coordinator, Kind::TransferLeader, "transfer-leader", "Raft leadership moved").at_once(),
+        row(Coordinator, Kind::Switchover, "switchover", "switchover").at_once(),
+        row(Coordinator, Kind::Electorate, "electorate", "electorate changed").at_once(),
         row(Resources, Kind::Starve, "starve", "% of one processor for all processes")
             .wanting(Wants::Count)
-            .lasting()
             .needing(Needs::Groups),
         row(Resources, Kind::LimitMemory, "limit-memory", "MiB more memory at most for all processes")
             .wanting(Wants::Count)
-            .lasting()
             .needing(Needs::Groups),
-        row(Resources, Kind::NoDescriptors, "no-descriptors", "node and agent cannot open files").lasting(),
-        row(Resources, Kind::BlockLogs, "block-logs", "logs of node and agent blocked").lasting(),
+        row(Resources, Kind::NoDescriptors, "no-descriptors", "node and agent cannot open files"),
+        row(Resources, Kind::BlockLogs, "block-logs", "logs of node and agent blocked"),
         row(Interface, Kind::Watchers, "watchers", "watchers reconnect at once, again and again")
-            .wanting(Wants::Count)
-            .lasting(),
+            .wanting(Wants::Count),
         row(Interface, Kind::SilentWatchers, "silent-watchers", "watchers that never read")
-            .wanting(Wants::Count)
-            .lasting(),
+            .wanting(Wants::Count),
         row(Interface, Kind::SlowSenders, "slow-senders", "callers that send one byte at a time")
-            .wanting(Wants::Count)
-            .lasting(),
-        row(Interface, Kind::Garbage, "garbage", "bytes that belong to no protocol").lasting(),
-        row(Interface, Kind::Malformed, "malformed", "messages with wrong fields").lasting(),
-        row(Interface, Kind::Oversized, "oversized", "messages that are too large").lasting(),
-        row(Interface, Kind::Replay, "replay", "votes of old epochs, sent again").lasting(),
+            .wanting(Wants::Count),
+        row(Interface, Kind::Garbage, "garbage", "bytes that belong to no protocol"),
+        row(Interface, Kind::Malformed, "malformed", "messages with wrong fields"),
+        row(Interface, Kind::Oversized, "oversized", "messages that are too large"),
+        row(Interface, Kind::Replay, "replay", "votes of old epochs, sent again"),
     ]
 };
 

@@ -160,18 +160,8 @@ impl Entry {
         let needs = |what: Needs| rows().any(|row| row.needs == what);
         let (shim, disks) = (needs(Needs::Shim), needs(Needs::Disk));
         let ttl = self.ttl.as_deref().map(duration).transpose().map_err(|wrong| ("ttl", wrong))?;
-        Ok(Setting {
-            instances,
-            round_trips,
-            ttl,
-            mode,
-            policy,
-            links: self.links,
-            shim,
-            disks,
-            adopted: false,
-            archives: false,
-        })
+        let links = self.links;
+        Ok(Setting { instances, round_trips, ttl, mode, policy, links, shim, disks, ..Setting::default() })
     }
 }
 

@@ -1,19 +1,7 @@
 //! Errors in scenario files: the place of the error, what was expected, and what was there.
 
 use super::Class;
-
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("expected {expected}, got `{got}`")]
-pub struct Wrong {
-    expected: String,
-    got: String,
-}
-
-impl Wrong {
-    pub(super) fn new(expected: impl Into<String>, got: impl Into<String>) -> Wrong {
-        Wrong { expected: expected.into(), got: got.into() }
-    }
-}
+pub use crate::wan::terms::Wrong;
 
 /// Why a file of scenarios cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -118,10 +118,6 @@ impl Wan {
         &self.regions
     }
 
-    pub fn region(&self, name: &str) -> Result<&Region, NoRegion> {
-        self.topology.place(name).map(|place| &self.regions[place])
-    }
-
     /// Namespaces that killed runs had left, and that were removed.
     pub fn removed(&self) -> &[String] {
         &self.removed

@@ -24,28 +24,18 @@ const CONGESTION_CONTROL: &str = "/proc/sys/net/ipv4/tcp_congestion_control";
 /// Why a region cannot be made.
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
-    /// The namespace cannot be made.
     #[error("cannot make the network namespace {name}")]
     Namespace {
         /// As `ip netns` shows it.
         name: String,
         source: io::Error,
     },
-    /// The device cannot be made.
     #[error(
         "cannot make a TUN device: expected {DEVICE}, for this user to read and write (the kernel's module tun)"
     )]
-    Tun {
-        /// The kernel's reason.
-        source: io::Error,
-    },
-    /// The kernel refuses the region's addresses.
+    Tun { source: io::Error },
     #[error("cannot give region {region} its addresses")]
-    Addresses {
-        region: String,
-        /// The kernel's reason.
-        source: io::Error,
-    },
+    Addresses { region: String, source: io::Error },
 }
 
 /// A region of a [`super::Wan`]. It ends with the network, and so does every process in it.

@@ -17,13 +17,13 @@ const LARGEST_QUEUE: u64 = 1 << 30;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected {expected}, got `{got}`")]
 pub struct Wrong {
-    expected: &'static str,
+    expected: String,
     got: String,
 }
 
 impl Wrong {
-    pub(super) fn new(expected: &'static str, got: &str) -> Wrong {
-        Wrong { expected, got: got.to_owned() }
+    pub(crate) fn new(expected: impl Into<String>, got: impl Into<String>) -> Wrong {
+        Wrong { expected: expected.into(), got: got.into() }
     }
 }
 

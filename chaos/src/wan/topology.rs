@@ -49,63 +49,32 @@ pub struct Topology {
     links: BTreeMap<Way, Terms>,
 }
 
-/// Why a topology is not valid.
+/// Why a topology is not valid. The numbers of links count from 1, in the order of the file.
 #[derive(Debug, thiserror::Error)]
 pub enum Wrong {
-    /// The file cannot be read.
     #[error("cannot read the topology {}", path.display())]
-    Unreadable {
-        /// The topology's file.
-        path: PathBuf,
-        source: io::Error,
-    },
+    Unreadable { path: PathBuf, source: io::Error },
     /// It is not TOML, or has unknown fields.
     #[error("the topology: {0}")]
     Text(#[from] toml::de::Error),
-    /// Too few or too many regions.
     #[error("the topology has {got} regions: expected 2 to {MOST_REGIONS}")]
-    Number {
-        /// The number of regions in the file.
-        got: usize,
-    },
+    Number { got: usize },
     /// A name is not valid. It becomes part of a namespace's name.
     #[error(
         "region `{got}`: expected 1 to {LONGEST_NAME} of a-z, 0-9 and -, beginning with a letter, and not the word both"
     )]
-    Name {
-        /// As written.
-        got: String,
-    },
-    /// A region's name is there twice.
+    Name { got: String },
     #[error("region `{name}` is there twice: expected each once")]
-    Twice {
-        /// The repeated name.
-        name: String,
-    },
-    /// A link names a region that does not exist.
+    Twice { name: String },
     #[error(transparent)]
     NoRegion(#[from] NoRegion),
     /// The ends of a link describe neither one way nor both.
     #[error("link {number}: expected `between = [A, B]` for both ways, or `from = A` and `to = B` for one")]
-    Ends {
-        /// Counts from 1, in the order of the file.
-        number: usize,
-    },
-    /// A region has no link to itself.
+    Ends { number: usize },
     #[error("link {number} is from `{name}` to itself: expected two regions")]
-    Itself {
-        /// Counts from 1, in the order of the file.
-        number: usize,
-        name: String,
-    },
-    /// Two links describe the same way.
+    Itself { number: usize, name: String },
     #[error("link {number} describes the way from `{from}` to `{to}` again: expected each way once")]
-    Again {
-        /// Counts from 1, in the order of the file.
-        number: usize,
-        from: String,
-        to: String,
-    },
+    Again { number: usize, from: String, to: String },
 }
 
 /// There is no such region.
@@ -151,9 +120,8 @@ impl Topology {
 
     pub fn parse(text: &str) -> Result<Topology, Wrong> {
         let file: File = toml::from_str(text)?;
-        check_names(&file.regions)?;
         let terms = file.default.of(Terms::default());
-        let mut topology = Topology { links: every_way(file.regions.len(), terms), regions: file.regions };
+        let mut topology = Topology::of(file.regions, |_| terms)?;
         let mut described = BTreeMap::new();
         for (entry, number) in file.link.iter().zip(1..) {
             for way in topology.ways(entry, number)? {
@@ -170,8 +138,8 @@ impl Topology {
     /// A topology of these regions. `terms` returns the terms of each way.
     pub fn of(regions: Vec<String>, terms: impl Fn(Way) -> Terms) -> Result<Topology, Wrong> {
         check_names(&regions)?;
-        let mut links = every_way(regions.len(), Terms::default());
-        links.iter_mut().for_each(|(way, of_way)| *of_way = terms(*way));
+        let pairs = (0..regions.len()).flat_map(|from| (0..regions.len()).map(move |to| Way { from, to }));
+        let links = pairs.filter(|way| way.from != way.to).map(|way| (way, terms(way))).collect();
         Ok(Topology { regions, links })
     }
 
@@ -217,11 +185,6 @@ impl Entry {
         let Entry { delay, jitter, reorder, loss, duplicate, rate, queue, .. } = *self;
         Change { delay, jitter, reorder, loss, duplicate, rate, queue }
     }
-}
-
-fn every_way(regions: usize, terms: Terms) -> BTreeMap<Way, Terms> {
-    let pairs = (0..regions).flat_map(|from| (0..regions).map(move |to| Way { from, to }));
-    pairs.filter(|way| way.from != way.to).map(|way| (way, terms)).collect()
 }
 
 fn check_names(names: &[String]) -> Result<(), Wrong> {

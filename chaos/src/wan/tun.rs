@@ -22,36 +22,11 @@ const WAITING_PACKETS: i32 = 10_000;
 /// Larger than any packet: those of the device have at most 1500 bytes.
 const LARGEST_PACKET: usize = 2048;
 
-nix::ioctl_write_ptr_bad!(
-    /// Makes this descriptor a device.
-    set_interface,
-    libc::TUNSETIFF,
-    libc::ifreq
-);
-nix::ioctl_write_ptr_bad!(
-    /// Gives an interface its address.
-    set_address,
-    libc::SIOCSIFADDR,
-    libc::ifreq
-);
-nix::ioctl_write_ptr_bad!(
-    /// Sets which addresses an interface reaches.
-    set_mask,
-    libc::SIOCSIFNETMASK,
-    libc::ifreq
-);
-nix::ioctl_write_ptr_bad!(
-    /// Switches an interface on.
-    set_flags,
-    libc::SIOCSIFFLAGS,
-    libc::ifreq
-);
-nix::ioctl_write_ptr_bad!(
-    /// Sets how many packets may wait in an interface.
-    set_queue,
-    libc::SIOCSIFTXQLEN,
-    libc::ifreq
-);
+nix::ioctl_write_ptr_bad!(set_interface, libc::TUNSETIFF, libc::ifreq);
+nix::ioctl_write_ptr_bad!(set_address, libc::SIOCSIFADDR, libc::ifreq);
+nix::ioctl_write_ptr_bad!(set_mask, libc::SIOCSIFNETMASK, libc::ifreq);
+nix::ioctl_write_ptr_bad!(set_flags, libc::SIOCSIFFLAGS, libc::ifreq);
+nix::ioctl_write_ptr_bad!(set_queue, libc::SIOCSIFTXQLEN, libc::ifreq);
 
 /// This process's end of the device.
 pub(super) struct Tun {

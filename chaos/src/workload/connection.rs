@@ -8,6 +8,7 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
+use tokio_postgres::error::Severity;
 use tokio_postgres::{AsyncMessage, Client, Config, NoTls, SimpleQueryMessage, SimpleQueryRow};
 
 /// The time for handshake, startup and password over the longest link, and some more.
@@ -19,6 +20,15 @@ pub struct Account {
     pub user: String,
     pub password: String,
     pub database: String,
+}
+
+impl Account {
+    pub fn login(&self, address: SocketAddr) -> Config {
+        let mut config = Config::new();
+        config.host(address.ip().to_string()).port(address.port());
+        config.user(&self.user).password(&self.password).dbname(&self.database);
+        config
+    }
 }
 
 /// Why a statement gave no result, by what is known of its effect.
@@ -47,10 +57,7 @@ struct Open {
 
 impl Connection {
     pub fn new(address: SocketAddr, account: &Account) -> Connection {
-        let mut config = Config::new();
-        config.host(address.ip().to_string()).port(address.port());
-        config.user(&account.user).password(&account.password).dbname(&account.database);
-        Connection { config, open: Mutex::new(None) }
+        Connection { config: account.login(address), open: Mutex::new(None) }
     }
 
     /// Connects, unless there is a connection.
@@ -107,11 +114,8 @@ fn rows(messages: Vec<SimpleQueryMessage>) -> Vec<SimpleQueryRow> {
 
 /// An ERROR aborts the transaction. A FATAL may come after the commit, and a broken connection shows nothing.
 fn sorted(error: tokio_postgres::Error) -> NoAnswer {
-    use tokio_postgres::error::Severity;
     match error.as_db_error() {
-        Some(db) if db.parsed_severity() == Some(Severity::Error) => {
-            NoAnswer::Refused(format!("{} {}", db.code().code(), db.message()))
-        }
+        Some(db) if db.parsed_severity() == Some(Severity::Error) => NoAnswer::Refused(words(&error)),
         _ => NoAnswer::Unknown(words(&error)),
     }
 }
@@ -129,7 +133,6 @@ where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
     T: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
 {
-    use tokio_postgres::error::Severity;
     while let Some(Ok(message)) = std::future::poll_fn(|cx| connection.poll_message(cx)).await {
         if let AsyncMessage::Notice(notice) = message
             && notice.parsed_severity() == Some(Severity::Warning)

@@ -10,7 +10,6 @@ use tokio_util::sync::CancellationToken;
 use super::Account;
 use super::connection::{Connection, NoAnswer};
 use super::session::{insert, outcome};
-use crate::clock::now_ns;
 use crate::history::{History, Outcome};
 
 const PACE: Duration = Duration::from_millis(50);
@@ -51,11 +50,7 @@ impl OpenSession {
                 }
                 None => (Outcome::Unknown("the session stopped".into()), true),
             };
-            let at_ns = match &outcome {
-                Outcome::Acknowledged(receipt) => receipt.at_ns,
-                _ => now_ns(),
-            };
-            history.complete(&name, id, at_ns, outcome);
+            history.complete(&name, id, outcome);
             if over {
                 return;
             }

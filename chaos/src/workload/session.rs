@@ -65,11 +65,7 @@ impl Session {
             () = changed => (Outcome::Unknown("the primary changed".into()), true),
             _ = self.stop.cancelled() => (Outcome::Unknown("the writer stopped".into()), true),
         };
-        let at_ns = match &outcome {
-            Outcome::Acknowledged(receipt) => receipt.at_ns,
-            _ => now_ns(),
-        };
-        self.history.complete(&self.name, id, at_ns, outcome);
+        self.history.complete(&self.name, id, outcome);
         if given_up {
             connection.abandon().await;
         }

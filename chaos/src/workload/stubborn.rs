@@ -12,8 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::connection::{Account, Connection};
 use super::session::{RETRY_PAUSE, insert, outcome};
-use super::{PACE, SESSIONS};
-use crate::clock::now_ns;
+use super::{PACE, SESSIONS, Workload};
 use crate::history::{History, Outcome};
 
 /// Longer than any run.
@@ -28,14 +27,8 @@ pub struct Known {
     pub runtime: Handle,
 }
 
-/// Running sessions. They stop when this is dropped.
-pub struct Stubborn {
-    stop: CancellationToken,
-    tasks: JoinSet<()>,
-}
-
-impl Stubborn {
-    pub fn start(known: Known, account: &Account, history: &History) -> Stubborn {
+impl Workload {
+    pub fn start_stubborn(known: Known, account: &Account, history: &History) -> Workload {
         let stop = CancellationToken::new();
         let mut tasks = JoinSet::new();
         for number in 0..SESSIONS {
@@ -49,19 +42,7 @@ impl Stubborn {
             };
             tasks.spawn_on(session.run(), &known.runtime);
         }
-        Stubborn { stop, tasks }
-    }
-
-    /// Stops the sessions. Writes without an answer by then are unknown.
-    pub async fn stop(mut self) {
-        self.stop.cancel();
-        while self.tasks.join_next().await.is_some() {}
-    }
-}
-
-impl Drop for Stubborn {
-    fn drop(&mut self) {
-        self.stop.cancel();
+        Workload { stop, tasks }
     }
 }
 
@@ -89,11 +70,7 @@ impl Session {
         let sql = insert(id, self.region, self.instance);
         let answer = self.stop.run_until_cancelled(self.connection.ask(&sql, AS_LONG_AS_IT_TAKES)).await;
         let outcome = answer.map_or_else(|| Outcome::Unknown("the writer stopped".into()), outcome);
-        let at_ns = match &outcome {
-            Outcome::Acknowledged(receipt) => receipt.at_ns,
-            _ => now_ns(),
-        };
-        self.history.complete(&self.name, id, at_ns, outcome);
+        self.history.complete(&self.name, id, outcome);
         PACE
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use regent_chaos::cluster::processes;
-use regent_chaos::cluster::run_dir::{Programs, RunDir, User};
+use regent_chaos::cluster::run_dir::{Programs, RunDir, give};
 use regent_chaos::cluster::topology::{REGIONS, address, instance};
 use regent_chaos::wait::Wait;
 
@@ -101,10 +101,6 @@ impl Bench {
         }
     }
 
-    fn user(&self) -> Option<&User> {
-        self.run.user()
-    }
-
     fn dir(&self, region: usize) -> PathBuf {
         self.run.region(region)
     }
@@ -123,7 +119,7 @@ impl Bench {
 
     fn spawn(&self, region: usize, program: &Path, args: &[&str], log: &str) -> Child {
         let dir = self.dir(region);
-        processes::spawn(program, args, &dir, &dir.join(log), self.user()).unwrap()
+        processes::spawn(program, args, &dir, &dir.join(log), self.run.user()).unwrap()
     }
 
     /// Makes a directory that belongs to PostgreSQL's user.
@@ -132,7 +128,7 @@ impl Bench {
     }
 
     fn command(&self, program: &Path) -> Command {
-        let mut command = processes::command(program, self.user());
+        let mut command = processes::command(program, self.run.user());
         command.current_dir("/").env("LC_ALL", "C");
         command
     }
@@ -151,9 +147,7 @@ impl Bench {
     /// Writes a file that belongs to PostgreSQL's user.
     pub fn write(&self, path: &Path, text: &str) {
         fs::write(path, text).unwrap();
-        if let Some(user) = self.user() {
-            chown(path, Some(user.uid), Some(user.gid)).unwrap();
-        }
+        give(path, self.run.user()).unwrap();
     }
 
     /// Starts a primary with one row and a configuration outside of its data directory.
@@ -374,6 +368,5 @@ pub fn text(path: &Path) -> &str {
 
 fn ended(command: &mut Command) -> (Option<i32>, String) {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    (output.status.code(), text(&output.stdout) + &text(&output.stderr))
+    (output.status.code(), processes::printed(&output))
 }

@@ -89,16 +89,16 @@ async fn links(stage: &mut Stage) -> anyhow::Result<()> {
 
 async fn disk(stage: &mut Stage) -> anyhow::Result<()> {
     let file = stage.cluster.disk(HERE)?.path().join("file");
-    stage.cluster.fill_disk(HERE)?;
+    stage.cluster.disk(HERE)?.fill()?;
     let full = fs::write(&file, [1; 1 << 16]).err().map(|error| error.kind());
     ensure!(full == Some(ErrorKind::StorageFull), "expected a full disk, got {full:?}");
     stage.cluster.free_disk(HERE)?;
     // The kernel discards the removed file's blocks in the background, and gives them to others afterwards.
     stage.seen("there is room again", || fs::write(&file, [1; 1 << 16]).ok()).await?;
-    stage.cluster.freeze_disk(HERE)?;
+    stage.cluster.disk(HERE)?.freeze()?;
     let mut waits = tokio::task::spawn_blocking(move || fs::write(file, "late"));
     let early = tokio::time::timeout(Duration::from_millis(300), &mut waits).await;
-    stage.cluster.thaw_disk(HERE)?;
+    stage.cluster.disk(HERE)?.thaw();
     ensure!(early.is_err(), "a frozen disk takes what is written");
     waits.await??;
     stage.whole().await.map(drop)
@@ -106,7 +106,7 @@ async fn disk(stage: &mut Stage) -> anyhow::Result<()> {
 
 fn clock(stage: &mut Stage) -> anyhow::Result<()> {
     for hours in [1, -1, 0] {
-        stage.cluster.set_wall_clock(HERE, hours * 3_600_000)?;
+        stage.cluster.shim(HERE)?.shift_wall_clock(hours * 3_600_000)?;
         let shown: f64 =
             as_superuser(&stage.cluster, HERE, "SELECT extract(epoch FROM clock_timestamp())")?.parse()?;
         let ahead = shown - SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs_f64();

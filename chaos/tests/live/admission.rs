@@ -26,10 +26,7 @@ fn a_directory_of_another_database_is_refused_and_left_untouched() {
 
         stage.cluster.start_processes(STANDBY)?;
         let words = "holds another database";
-        let troubled = |troubles: &[(usize, String)]| {
-            troubles.iter().any(|(region, trouble)| *region == STANDBY && trouble.contains(words))
-        };
-        stage.until("the trouble is shown", |view| troubled(&view.troubles)).await?;
+        stage.until("the trouble is shown", |view| view.has_trouble(STANDBY, words)).await?;
         let said = stage.regent_ends(1, &["status", GROUP])?;
         ensure!(said.contains(words) && said.contains(&instance(STANDBY)), "regent status says: {said}");
         ensure!(contents(&data_dir)? == untouched, "the directory was touched");
@@ -112,12 +109,9 @@ fn an_agent_of_an_unknown_group_says_so_and_joins_when_the_group_is_created() {
 
 async fn join(stage: &mut Stage, group: &str, log: &Path, agent: &mut Option<Child>) -> anyhow::Result<()> {
     let advice = format!("create it with `regent group create {group}`");
-    let nodes: Vec<_> = stage
-        .cluster
-        .names()
-        .iter()
-        .map(|region| stage.cluster.run_dir().path().join(region).join("node.log"))
-        .collect();
+    let run = stage.cluster.run_dir();
+    let nodes: Vec<_> =
+        (0..stage.cluster.regions()).map(|region| run.region(region).join("node.log")).collect();
     let said = |node: &PathBuf| fs::read_to_string(node).is_ok_and(|text| text.contains(&advice));
     stage.seen("the nodes say what is wrong", || nodes.iter().all(said).then_some(())).await?;
     stage.regent_ends(3, &["primary", group])?;

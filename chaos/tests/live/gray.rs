@@ -109,9 +109,10 @@ fn reason(kind: Kind) -> &'static str {
 fn load_alone_moves_nothing() {
     play(async |stage| {
         let before = stage.whole().await?;
-        pgbench::prepare(&stage.cluster, HOME)?;
-        let tps = pgbench::saturate(&stage.cluster, HOME, 10)?;
-        pgbench::clear(&stage.cluster, HOME)?;
+        let server = pgbench::Server::of(&stage.cluster, HOME);
+        server.prepare(pgbench::SCALE)?;
+        let tps = server.load("tpcb-like", pgbench::CLIENTS, 10)?.tps;
+        server.clear()?;
         let after = stage.whole().await?;
         ensure!((after.epoch, after.primary) == (before.epoch, before.primary), "{before:?}, then {after:?}");
         ensure!(tps > 0.0, "nothing was written");

@@ -8,9 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use regent_chaos::cluster::Process;
-use regent_chaos::cluster::run_dir;
 use regent_chaos::cluster::topology::{GROUP, instance};
+use regent_chaos::cluster::{Process, processes, run_dir};
 use regent_chaos::demo::fault::bring_home;
 use regent_chaos::terminal;
 
@@ -30,10 +29,8 @@ fn a_primary_whose_agent_stands_still_is_silent_and_a_standby_is_open_again() {
         concat!(module_path!(), "::a_primary_whose_agent_stands_still_is_silent_and_a_standby_is_open_again");
     // The path begins with the name of this program, and a test's name does not.
     let name = NAME.split_once("::").map_or(NAME, |(_, name)| name);
-    match alone(|| run_inside(name)) {
-        Ok(()) => {}
-        Err(Outside::Unavailable(why)) => terminal::skipped(why),
-        Err(Outside::Failed(why)) => panic!("{why}"),
+    if let Err(missing) = alone(|| run_inside(name)) {
+        terminal::skipped(format!("the kernel fence's live test needs {missing}"));
     }
 }
 
@@ -89,31 +86,24 @@ async fn is_armed(stage: &mut Stage, primary: usize) -> anyhow::Result<()> {
         .await
 }
 
-enum Outside {
-    Unavailable(String),
-    Failed(String),
-}
-
-/// Runs that test again, in a network namespace of its own.
-fn run_inside(test: &str) -> Result<(), Outside> {
-    let missing = |what: &str| Outside::Unavailable(format!("the kernel fence's live test needs {what}"));
-    let user = run_dir::user().ok().flatten().ok_or_else(|| missing("root, and a user postgres"))?;
+/// Runs that test again, in a network namespace of its own. The error names what this machine lacks for it.
+fn run_inside(test: &str) -> Result<(), &'static str> {
+    let user = run_dir::user().ok().flatten().ok_or("root, and a user postgres")?;
     for program in ["unshare", "ip", "nft", "setpriv"] {
-        Command::new(program).arg("-V").output().map_err(|_| missing(program))?;
+        Command::new(program).arg("-V").output().map_err(|_| program)?;
     }
     let allowed = Command::new("unshare").args(["--net", "true"]).output();
-    allowed.ok().filter(|tried| tried.status.success()).ok_or_else(|| missing("network namespaces"))?;
-    let own = std::env::current_exe().map_err(|error| Outside::Failed(error.to_string()))?;
+    allowed.ok().filter(|tried| tried.status.success()).ok_or("network namespaces")?;
+    let own = std::env::current_exe().unwrap();
     let net = "+net_admin";
     let mut command = Command::new("unshare");
     command.args(["--net", "sh", "-c", "ip link set lo up && exec \"$@\"", "sh", "setpriv"]);
     command.args(["--reuid", &user.uid.to_string(), "--regid", &user.gid.to_string(), "--clear-groups"]);
     command.args(["--inh-caps", net, "--ambient-caps", net]).arg(own);
     command.args(["--exact", test, "--nocapture"]).env(INSIDE, "yes").env("HOME", "/tmp");
-    let output = command.output().map_err(|error| Outside::Failed(error.to_string()))?;
-    let said =
-        [output.stdout, output.stderr].map(|said| String::from_utf8_lossy(&said).into_owned()).concat();
+    let output = command.output().unwrap();
+    let said = processes::printed(&output);
     // With a wrong name no test runs, and that counts as a success.
-    let passed = output.status.success() && said.contains("1 passed");
-    passed.then_some(()).ok_or(Outside::Failed(said))
+    assert!(output.status.success() && said.contains("1 passed"), "{said}");
+    Ok(())
 }

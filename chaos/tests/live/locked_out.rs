@@ -69,11 +69,7 @@ async fn goes_on(stage: &mut Stage, region: usize, refusal: Refusal) -> anyhow::
     }
     stage.cluster.start_process(region, Process::Agent)?;
     tokio::time::sleep(STALE).await;
-    let told = |view: &View| {
-        let says =
-            |(at, words): &(usize, String)| *at == region && words.contains("refuses the agent's login");
-        view.troubles.iter().any(says)
-    };
+    let told = |view: &View| view.has_trouble(region, "refuses the agent's login");
     let after = stage.until("the new agent says so", |view| view.epoch > before.epoch || told(view)).await?;
     ensure!(after.epoch == before.epoch, "{refusal:?}: {before:?}, then {after:?}");
     ensure!(after.leased && after.primary == before.primary, "{refusal:?}: {before:?}, then {after:?}");

@@ -71,10 +71,7 @@ fn a_rewind_that_fails_halts_or_is_followed_by_a_clone_as_configured() {
         ensure!(before.contains(&key), "the agent's configuration has no {key}");
         stage.cluster.restore_region(HOME)?;
         let words = "halted, as on_rewind_failure says";
-        let halted = |troubles: &[(usize, String)]| {
-            troubles.iter().any(|(region, trouble)| *region == HOME && trouble.contains(words))
-        };
-        stage.until("it halts and says why", |view| halted(&view.troubles)).await?;
+        stage.until("it halts and says why", |view| view.has_trouble(HOME, words)).await?;
         let earlier = replaced(stage)?;
         stage.reconfigure(HOME, |_| before.replace(&key, &format!("bin_dir = \"{}\"\n", bin.display())))?;
         stage.judge(writing).await?;

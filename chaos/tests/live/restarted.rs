@@ -12,6 +12,7 @@ use regent_chaos::pgbench::Server;
 use regent_chaos::timeline::Event;
 
 use super::stage::{HOME, play};
+use super::stopping::shut_down;
 
 const STANDBY: usize = 2;
 /// For this long, nodes may still take the last report of an ended agent for fresh.
@@ -101,10 +102,7 @@ fn a_primary_hands_over_before_its_machine_shuts_down() {
         stage.whole().await?;
         let writing = stage.start_writing().await?;
         let begun = now_ns();
-        stage.cluster.run_dir().set_system_state(HOME, "stopping")?;
-        let status = stage.cluster.terminate_process(HOME, Process::Agent);
-        stage.cluster.run_dir().set_system_state(HOME, "running")?;
-        ensure!(status?.success(), "regent-agent ended with an error");
+        shut_down(stage)?;
         ensure!(stage.cluster.postmaster(HOME)?.is_none(), "PostgreSQL still runs");
         let moved = |view: &View| view.leased && view.primary.is_some_and(|primary| primary != HOME);
         stage.until("another instance is primary", moved).await?;

@@ -15,7 +15,7 @@ fn a_switchover_needs_no_rights_of_public_and_no_english() {
         if let Err(error) = set(stage, heir, "SET lc_messages = 'de_DE.UTF-8'") {
             println!("not seen: a server that speaks German: {error:#}");
         }
-        there_and_back(stage, heir).await?;
+        stage.there_and_back(heir).await?;
         set(stage, heir, "RESET lc_messages")?;
         as_superuser(&stage.cluster, HOME, "GRANT CONNECT ON DATABASE postgres TO PUBLIC").map(drop)
     });
@@ -44,7 +44,7 @@ fn a_new_password_is_carried_out_when_every_agent_has_it() {
             }
             stream_anew(stage).await?;
             let heir = stage.whole().await?.heir.context("a whole group has an heir")?;
-            there_and_back(stage, heir).await?;
+            stage.there_and_back(heir).await?;
         }
         Ok(())
     });
@@ -72,14 +72,6 @@ fn set(stage: &Stage, heir: usize, change: &str) -> anyhow::Result<()> {
     for region in [HOME, heir] {
         as_superuser(&stage.cluster, region, &format!("ALTER SYSTEM {change}"))?;
         as_superuser(&stage.cluster, region, "SELECT pg_reload_conf()")?;
-    }
-    Ok(())
-}
-
-async fn there_and_back(stage: &mut Stage, heir: usize) -> anyhow::Result<()> {
-    for to in [heir, HOME] {
-        stage.switch_to(to).await?;
-        stage.whole().await?;
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use regent_chaos::cluster::topology::GROUP;
 
-use super::stage::{HOME, Stage, play};
+use super::stage::{Stage, play};
 
 const USUAL: &str = "demo";
 const SECRET: &str = "xyzzy-7 it's";
@@ -39,10 +39,7 @@ fn no_log_no_answer_and_no_command_line_has_a_secret() {
         stage.seen("the standbys use the new password", has_it).await?;
         stage.is_well("the role has the new password").await?;
         let heir = stage.whole().await?.heir.context("a whole group has an heir")?;
-        for to in [heir, HOME] {
-            stage.switch_to(to).await?;
-            stage.whole().await?;
-        }
+        stage.there_and_back(heir).await?;
         let answers = refused_and_copied(stage, standby).await?;
 
         for region in (0..stage.cluster.instances()).rev() {

@@ -11,15 +11,16 @@ use anyhow::{Context, ensure};
 use regent_chaos::clock::now_ns;
 use regent_chaos::cluster::admin::{self, Admin, View};
 use regent_chaos::cluster::topology::{GROUP, RoundTrips, instance};
-use regent_chaos::cluster::{Cluster, Process, lost_wal};
+use regent_chaos::cluster::{Cluster, Process, lost_wal, processes};
 use regent_chaos::demo::{fault::bring_home, setup};
 use regent_chaos::history::{History, Outcome, Write};
 use regent_chaos::invariants::accounted_rows::{self, Tail};
 use regent_chaos::invariants::one_writable_primary;
-use regent_chaos::readers::Readers;
+use regent_chaos::readers::{self, Readers};
 use regent_chaos::timeline::{self, Event};
 use regent_chaos::wait::Wait;
 use regent_chaos::workload::{Account, Clients, Table, Workload};
+use regent_core::ids::Lsn;
 
 /// The region of the primary and the Raft leader when a test begins.
 pub const HOME: usize = 0;
@@ -87,18 +88,14 @@ pub fn play(scenario: impl AsyncFnOnce(&mut Stage) -> anyhow::Result<()>) {
             Some(stage) => stage,
             None => Stage::build().await?,
         };
-        match stage.played(scenario).await {
-            Ok(()) => Ok(stage),
-            Err(error) => {
-                stage.cluster.keep_files();
-                Err(error.context(format!("its files are kept in {}", stage.run_dir().display())))
-            }
+        if let Err(error) = stage.played(scenario).await {
+            stage.cluster.keep_files();
+            let dir = stage.cluster.run_dir().path().display();
+            return Err(error.context(format!("its files are kept in {dir}")));
         }
+        Ok(stage)
     });
-    match played {
-        Ok(stage) => *shared = Some(stage),
-        Err(error) => panic!("{error:#}"),
-    }
+    *shared = Some(played.unwrap_or_else(|error| panic!("{error:#}")));
 }
 
 /// Does something that needs the machine for itself. The next test builds the stage anew.
@@ -134,12 +131,8 @@ impl Stage {
     ) -> anyhow::Result<()> {
         self.at_home().await?;
         // These clients live on the scenario's runtime, and end with it.
-        self.readers = Readers::start(&self.cluster, &admin::group()?)?;
+        self.readers = Readers::start(readers::PAUSE, &self.cluster, &admin::group()?)?;
         scenario(self).await
-    }
-
-    fn run_dir(&self) -> &Path {
-        self.cluster.run_dir().path()
     }
 
     /// Waits until the state that the nodes report satisfies `done`. Fails when a process ends that the test
@@ -272,7 +265,7 @@ impl Stage {
     /// Copies the newest WAL of a server, before its agent rewinds it.
     pub fn keep_log(&mut self, region: usize) -> anyhow::Result<PathBuf> {
         self.copies += 1;
-        let copy = self.run_dir().join(format!("lost-wal-{}", self.copies));
+        let copy = self.cluster.run_dir().path().join(format!("lost-wal-{}", self.copies));
         lost_wal::copy_newest(&self.cluster.data_dir(region), &copy)?;
         Ok(copy)
     }
@@ -305,10 +298,10 @@ impl Stage {
         });
         let kept = kept.await?;
         ensure!(
-            kept["commits"] == tail.commits.len() && kept["from"] == lost_wal::format_lsn(tail.fork),
+            kept["commits"] == tail.commits.len() && kept["from"] == Lsn(tail.fork).to_string(),
             "the files of the old server show {} commits from {}, the history {kept}",
             tail.commits.len(),
-            lost_wal::format_lsn(tail.fork)
+            Lsn(tail.fork)
         );
         let (command, commits) = lost_wal::follow_note(Path::new(kept["kept"].as_str().unwrap_or_default()))?;
         ensure!(
@@ -402,6 +395,15 @@ impl Stage {
         self.carried_out(&["switchover", GROUP, "--to", &instance(to), "--yes"]).await
     }
 
+    /// Moves the primary to a region, and back to `HOME`.
+    pub async fn there_and_back(&mut self, region: usize) -> anyhow::Result<()> {
+        for to in [region, HOME] {
+            self.switch_to(to).await?;
+            self.whole().await?;
+        }
+        Ok(())
+    }
+
     /// Repeats a request until it is carried out. Returns all that `regent` said. On a busy machine an agent
     /// may report late, and then the nodes refuse what they accept a moment later. Or a switchover or restart
     /// is called off, because commits would wait for too long.
@@ -442,7 +444,6 @@ impl Stage {
 
     fn regent_says(&self, args: &[&str]) -> anyhow::Result<(ExitStatus, String)> {
         let output = self.regent(args)?;
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        Ok((output.status, text(&output.stdout) + &text(&output.stderr)))
+        Ok((output.status, processes::printed(&output)))
     }
 }

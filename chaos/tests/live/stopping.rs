@@ -1,16 +1,15 @@
 //! The PostgreSQL of a primary takes long to stop. Its heir has everything soon, and waits for nothing else.
 
-use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use anyhow::{Context, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use regent_chaos::clock::now_ns;
-use regent_chaos::cluster::Process;
 use regent_chaos::cluster::admin::View;
 use regent_chaos::cluster::superuser::as_superuser;
 use regent_chaos::cluster::topology::GROUP;
+use regent_chaos::cluster::{Process, processes};
 use regent_chaos::timeline::Event;
 use regent_core::agent::NEW_PRIMARY;
 
@@ -37,14 +36,11 @@ impl Frozen {
             dir.display()
         );
         let to = dir.join(format!("received-{}", now_ns()));
-        let mut command = Command::new(cluster.postgres_bin().join("pg_receivewal"));
+        let program = cluster.postgres_bin().join("pg_receivewal");
+        let mut command = processes::command(program, cluster.run_dir().user());
         command.args(["--no-loop", "--no-sync", "-d", &from, "-D"]).arg(&to).current_dir(&dir);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        std::fs::create_dir(&to)?;
-        if let Some(account) = cluster.run_dir().user() {
-            std::os::unix::fs::chown(&to, Some(account.uid), Some(account.gid))?;
-            command.uid(account.uid).gid(account.gid);
-        }
+        cluster.run_dir().make(&to)?;
         let receiver = Frozen(command.spawn().context("cannot run pg_receivewal")?);
         let streams = || as_superuser(cluster, HOME, STREAMS).ok().filter(|count| count == "1");
         stage.seen("a receiver streams", streams).await?;
@@ -143,7 +139,7 @@ fn stop_postgres(stage: &Stage, signal: Signal) -> anyhow::Result<()> {
 }
 
 /// Ends the agent of the primary as the shutdown of its machine does.
-fn shut_down(stage: &mut Stage) -> anyhow::Result<()> {
+pub fn shut_down(stage: &mut Stage) -> anyhow::Result<()> {
     stage.cluster.run_dir().set_system_state(HOME, "stopping")?;
     let status = stage.cluster.terminate_process(HOME, Process::Agent);
     stage.cluster.run_dir().set_system_state(HOME, "running")?;

@@ -8,7 +8,7 @@ use regent_chaos::cluster::Process;
 use regent_chaos::cluster::haproxy::HaProxy;
 use regent_chaos::wait;
 use regent_chaos::workload::Account;
-use tokio_postgres::{Client, Config, NoTls};
+use tokio_postgres::{Client, NoTls};
 
 use super::{HOME, LONG, cluster};
 
@@ -18,11 +18,8 @@ const AWAY: Duration = Duration::from_secs(1);
 
 /// Waits for a session on a server with that role.
 async fn session(address: SocketAddr, account: &Account, is_standby: bool) -> anyhow::Result<Client> {
-    let mut config = Config::new();
-    config.hostaddr(address.ip()).port(address.port());
-    config.user(&account.user).password(&account.password).dbname(&account.database);
     wait::until("a session through HAProxy", LONG, async || {
-        let (client, connection) = config.connect(NoTls).await?;
+        let (client, connection) = account.login(address).connect(NoTls).await?;
         tokio::spawn(connection);
         let recovers: bool = client.query_one("SELECT pg_is_in_recovery()", &[]).await?.get(0);
         ensure!(recovers == is_standby, "HAProxy has chosen a server with the other role");

@@ -54,37 +54,22 @@ pub struct Calm {
 }
 
 impl Row for Figures {
-    const COLUMNS: &'static [&'static str] = &[
-        "with agents",
-        "renewed in time",
-        "region lost with",
-        "median ms",
-        "last ms",
-        "never",
-        "others broken",
-        "longest ms",
-        "cpu ms/s: nodes",
-        "agents",
-        "links",
-        "links late, ms",
-    ];
-
-    fn cells(&self) -> Vec<String> {
+    fn cells(&self) -> Vec<(&'static str, String)> {
         let Figures { groups, calm, loss } = self;
         let sum = |figures: &[f64]| format!("{:.0}", figures.iter().sum::<f64>());
         vec![
-            format!("{groups} groups"),
-            format!("{:.2} %", calm.renewed_in_time_percent),
-            format!("{} primaries", loss.replaced_ms.len() + loss.waiting),
-            format!("{:.0}", quantile(&loss.replaced_ms, 0.5)),
-            format!("{:.0}", quantile(&loss.replaced_ms, 1.0)),
-            loss.waiting.to_string(),
-            format!("{} of {}", loss.broken, loss.others),
-            format!("{:.0}", loss.longest_break_ms),
-            sum(&calm.nodes_cpu_ms_per_s),
-            sum(&calm.agents_cpu_ms_per_s),
-            format!("{:.0}", calm.links_cpu_ms_per_s),
-            format!("{:.1}", calm.links_late_ms),
+            ("with agents", format!("{groups} groups")),
+            ("renewed in time", format!("{:.2} %", calm.renewed_in_time_percent)),
+            ("region lost with", format!("{} primaries", loss.replaced_ms.len() + loss.waiting)),
+            ("median ms", format!("{:.0}", quantile(&loss.replaced_ms, 0.5))),
+            ("last ms", format!("{:.0}", quantile(&loss.replaced_ms, 1.0))),
+            ("never", loss.waiting.to_string()),
+            ("others broken", format!("{} of {}", loss.broken, loss.others)),
+            ("longest ms", format!("{:.0}", loss.longest_break_ms)),
+            ("cpu ms/s: nodes", sum(&calm.nodes_cpu_ms_per_s)),
+            ("agents", sum(&calm.agents_cpu_ms_per_s)),
+            ("links", format!("{:.0}", calm.links_cpu_ms_per_s)),
+            ("links late, ms", format!("{:.1}", calm.links_late_ms)),
         ]
     }
 }

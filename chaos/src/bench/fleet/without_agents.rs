@@ -40,26 +40,16 @@ pub struct Figures {
 }
 
 impl Row for Figures {
-    const COLUMNS: &'static [&'static str] = &[
-        "without agents",
-        "created/s",
-        "status of one, ms",
-        "of all, ms",
-        "idle node, cpu ms/s",
-        "flushes/s",
-        "flushes/group",
-    ];
-
-    fn cells(&self) -> Vec<String> {
+    fn cells(&self) -> Vec<(&'static str, String)> {
         let busiest = |nodes: &[f64]| format!("{:.1}", nodes.iter().copied().fold(0.0, f64::max));
         vec![
-            format!("{} groups", self.groups),
-            format!("{:.0}", self.created_per_s),
-            format!("{:.0}", self.status_of_one_ms),
-            format!("{:.0}", self.status_of_all_ms),
-            busiest(&self.idle_cpu_ms_per_s),
-            busiest(&self.idle_flushes_per_s),
-            busiest(&self.flushes_per_group),
+            ("without agents", format!("{} groups", self.groups)),
+            ("created/s", format!("{:.0}", self.created_per_s)),
+            ("status of one, ms", format!("{:.0}", self.status_of_one_ms)),
+            ("of all, ms", format!("{:.0}", self.status_of_all_ms)),
+            ("idle node, cpu ms/s", busiest(&self.idle_cpu_ms_per_s)),
+            ("flushes/s", busiest(&self.idle_flushes_per_s)),
+            ("flushes/group", busiest(&self.flushes_per_group)),
         ]
     }
 }

@@ -10,7 +10,6 @@ use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -25,7 +24,8 @@ use nix::unistd::syncfs;
 use mounts::{is_mounted, remove, thaw};
 pub use mounts::{remove_all_under, thaw_all_under};
 
-use super::run_dir::User;
+use super::processes;
+use super::run_dir::{User, give};
 
 /// Room for a small database, the WAL that PostgreSQL keeps by itself, and a copy of this WAL. Blocks that
 /// were never written take no memory.
@@ -44,28 +44,11 @@ const BUSY: Duration = Duration::from_secs(20);
 /// EXT4_GOING_FLAGS_NOLOGFLUSH: the journal is not written either.
 const WITHOUT_LOG: u32 = 2;
 
+/// The kernel's FIFREEZE, FITHAW and EXT4_IOC_SHUTDOWN.
 mod ioctl {
-    nix::ioctl_readwrite!(
-        /// FIFREEZE
-        freeze,
-        b'X',
-        119,
-        libc::c_int
-    );
-    nix::ioctl_readwrite!(
-        /// FITHAW
-        thaw,
-        b'X',
-        120,
-        libc::c_int
-    );
-    nix::ioctl_read!(
-        /// EXT4_IOC_SHUTDOWN
-        shutdown,
-        b'X',
-        125,
-        u32
-    );
+    nix::ioctl_readwrite!(freeze, b'X', 119, libc::c_int);
+    nix::ioctl_readwrite!(thaw, b'X', 120, libc::c_int);
+    nix::ioctl_read!(shutdown, b'X', 125, u32);
 }
 
 /// Dropping it ends every fault of the disk, and removes the disk with all its files.
@@ -78,11 +61,8 @@ pub struct Disk {
 impl Disk {
     /// Returns the reason if this machine cannot have such disks.
     pub fn unavailable() -> Option<String> {
-        let tried = tempfile::tempdir().map_err(anyhow::Error::from).and_then(|dir| {
-            let disk = Disk::make(&dir.path().join("tried"), 32 << 20, None)?;
-            drop(disk);
-            Ok(())
-        });
+        let dir = tempfile::tempdir().map_err(anyhow::Error::from);
+        let tried = dir.and_then(|dir| Disk::make(&dir.path().join("tried"), 32 << 20, None).map(drop));
         tried.err().map(|error| format!("no disk of its own can be mounted: {error:#}"))
     }
 
@@ -103,9 +83,7 @@ impl Disk {
         run("mkfs.ext4", own.split(' ').map(OsStr::new).chain([disk.image().as_ref()]))?;
         fallocate(&image, FallocateFlags::empty(), 0, OWN)?;
         disk.plug_in()?;
-        if let Some(user) = owner {
-            chown(&disk.mount, Some(user.uid), Some(user.gid))?;
-        }
+        give(&disk.mount, owner)?;
         Ok(disk)
     }
 
@@ -260,11 +238,7 @@ impl Drop for Disk {
 }
 
 fn run<'a>(program: &str, args: impl IntoIterator<Item = &'a OsStr>) -> anyhow::Result<()> {
-    let output =
-        Command::new(program).args(args).output().with_context(|| format!("cannot run {program}"))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{program}: {}", said.trim());
-    Ok(())
+    processes::output(Command::new(program).args(args), program).map(drop)
 }
 
 #[cfg(test)]

@@ -1,26 +1,26 @@
 //! What a disk keeps, loses and refuses.
 
-use std::io::{Read, Seek, Write};
+use std::io::Write;
 
 use super::mounts::mounted_under;
 use super::*;
 
 const SMALL: u64 = 32 << 20;
 
-fn disk(dir: &tempfile::TempDir) -> Option<Disk> {
-    match Disk::unavailable() {
-        Some(why) => {
-            crate::terminal::skipped(why);
-            None
-        }
-        None => Some(Disk::make(&dir.path().join("disk"), SMALL, None).unwrap()),
+/// A disk, with the directory that it is mounted in.
+fn disk() -> Option<(tempfile::TempDir, Disk)> {
+    if let Some(why) = Disk::unavailable() {
+        crate::terminal::skipped(why);
+        return None;
     }
+    let dir = tempfile::tempdir().unwrap();
+    let disk = Disk::make(&dir.path().join("disk"), SMALL, None).unwrap();
+    Some((dir, disk))
 }
 
 #[test]
 fn what_was_flushed_survives_a_power_cut_and_what_was_not_is_gone() {
-    let dir = tempfile::tempdir().unwrap();
-    let Some(disk) = disk(&dir) else { return };
+    let Some((_dir, disk)) = disk() else { return };
     let mut file = File::create(disk.path().join("log")).unwrap();
     file.write_all(b"flushed").unwrap();
     file.sync_all().unwrap();
@@ -37,8 +37,7 @@ fn what_was_flushed_survives_a_power_cut_and_what_was_not_is_gone() {
 
 #[test]
 fn what_was_settled_survives_and_nothing_else_does_because_time_has_passed() {
-    let dir = tempfile::tempdir().unwrap();
-    let Some(disk) = disk(&dir) else { return };
+    let Some((_dir, disk)) = disk() else { return };
     fs::write(disk.path().join("before"), "long ago").unwrap();
     disk.settle().unwrap();
     fs::write(disk.path().join("after"), "never flushed").unwrap();
@@ -53,8 +52,7 @@ fn what_was_settled_survives_and_nothing_else_does_because_time_has_passed() {
 
 #[test]
 fn a_flush_fails_once_and_the_next_one_does_not() {
-    let dir = tempfile::tempdir().unwrap();
-    let Some(disk) = disk(&dir) else { return };
+    let Some((_dir, disk)) = disk() else { return };
     let mut file =
         OpenOptions::new().create_new(true).read(true).write(true).open(disk.path().join("log")).unwrap();
     disk.fail().unwrap();
@@ -70,8 +68,7 @@ fn a_flush_fails_once_and_the_next_one_does_not() {
 
 #[test]
 fn a_full_disk_takes_nothing_until_room_is_made() {
-    let dir = tempfile::tempdir().unwrap();
-    let Some(disk) = disk(&dir) else { return };
+    let Some((_dir, disk)) = disk() else { return };
     disk.fill().unwrap();
     let full = fs::write(disk.path().join("more"), vec![1; 1 << 16]).unwrap_err();
     assert_eq!(full.kind(), io::ErrorKind::StorageFull);
@@ -87,17 +84,13 @@ fn a_full_disk_takes_nothing_until_room_is_made() {
 
 #[test]
 fn a_disk_is_removed_with_its_directory() {
-    let dir = tempfile::tempdir().unwrap();
-    let Some(disk) = disk(&dir) else { return };
+    let Some((dir, disk)) = disk() else { return };
     disk.freeze().unwrap();
     std::mem::forget(disk);
     let home = dir.path().canonicalize().unwrap();
     assert_eq!(mounted_under(&home).len(), 2);
     remove_all_under(&home);
     assert!(mounted_under(&home).is_empty());
-    let mut text = String::new();
-    let mut devices = File::open("/proc/mounts").unwrap();
-    devices.rewind().unwrap();
-    devices.read_to_string(&mut text).unwrap();
+    let text = fs::read_to_string("/proc/mounts").unwrap();
     assert!(!text.contains(home.to_str().unwrap()));
 }

@@ -36,24 +36,10 @@ impl Cluster {
         let loss = self.kill_region(region)?;
         if self.network.is_emulated() {
             // Otherwise the kernel would still send data of the killed processes.
-            self.network.reset(region)?;
+            self.reset_connections(region)?;
         }
         self.disk(region)?.cut_power()?;
         Ok(loss)
-    }
-
-    /// Makes every write to a region's disk wait.
-    pub fn freeze_disk(&self, region: usize) -> anyhow::Result<()> {
-        self.disk(region)?.freeze()
-    }
-
-    pub fn thaw_disk(&self, region: usize) -> anyhow::Result<()> {
-        self.disk(region)?.thaw();
-        Ok(())
-    }
-
-    pub fn fill_disk(&self, region: usize) -> anyhow::Result<()> {
-        self.disk(region)?.fill()
     }
 
     /// Frees the disk's space. Starts processes again that ended because the disk was full.

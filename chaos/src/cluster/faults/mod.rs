@@ -1,8 +1,8 @@
-//! Faults of a cluster and their ends, as methods of [`super::Cluster`]. Each module has one kind.
+//! Faults of a cluster and their ends, as methods of [`super::Cluster`]. Each module has one kind. The simplest
+//! faults are methods of a region's disk or shim.
 //!
 //! Each fault does what its name says, or returns why it cannot. No fault waits for Regent's reaction.
 
-pub mod clock;
 mod database;
 pub mod disk;
 mod kind;

@@ -1,34 +1,68 @@
 //! Cuts links between regions, heals them, and makes them worse.
 
 use std::net::{IpAddr, SocketAddr};
+use std::process::Command;
 
-use anyhow::bail;
+use anyhow::{Context, bail, ensure};
 
 use crate::cluster::Cluster;
+use crate::cluster::network::Network;
+use crate::cluster::topology::REGIONS;
 use crate::cluster::ways::Ways;
 use crate::shim::Names;
 use crate::wan::terms::Change;
+
+const NOT_OVER_RELAYS: &str = "needs a cluster on an emulated network; this one uses relays";
+
+fn whole_region(ways: &Ways) -> anyhow::Result<&'static str> {
+    match ways {
+        Ways::Around(region) => Ok(REGIONS[*region]),
+        _ => bail!("cutting {ways:?}: {NOT_OVER_RELAYS}, which cut off a region and nothing smaller"),
+    }
+}
 
 impl Cluster {
     /// Returns when no packet passes these ways any more. Relays can only cut off a whole region, and hold
     /// data that is on its way. With network namespaces, such data is lost.
     pub fn cut(&self, ways: &Ways) -> anyhow::Result<()> {
-        self.network.cut(ways)
+        match &self.network {
+            Network::Relays(relays, _) => relays.cut(whole_region(ways)?),
+            Network::Emulated(network) => network.cut(ways)?,
+        }
+        Ok(())
     }
 
     /// Undoes every cut of these ways, also cuts by other faults.
     pub fn heal(&self, ways: &Ways) -> anyhow::Result<()> {
-        self.network.heal(ways)
+        match &self.network {
+            Network::Relays(relays, _) => relays.heal(whole_region(ways)?),
+            Network::Emulated(network) => network.heal(ways)?,
+        }
+        Ok(())
     }
 
     /// Changes the terms of later packets: delay, jitter, loss, rate and so on. Relays cannot do this.
     pub fn change(&self, ways: &Ways, change: Change) -> anyhow::Result<()> {
-        self.network.change(ways, change)
+        let Network::Emulated(network) = &self.network else {
+            bail!("{change:?} of {ways:?}: {NOT_OVER_RELAYS}, which keep the delay that they began with");
+        };
+        Ok(network.change(ways, change)?)
     }
 
-    /// Resets every connection between a region and the others. Relays cannot do this.
+    /// Resets every connection between a region and the others at both ends, as far as the resets arrive.
     pub fn reset_connections(&self, region: usize) -> anyhow::Result<()> {
-        self.network.reset(region)
+        let Network::Emulated(network) = &self.network else {
+            let fault = format!("resetting the connections of {}", REGIONS[region]);
+            bail!("{fault}: {NOT_OVER_RELAYS}, which have connections of their own between");
+        };
+        for peer in (0..self.regions()).filter(|peer| *peer != region) {
+            let mut command = Command::new("ss");
+            command.args(["-K", "-H", "-t", "-a", "dst", &network.address(peer).to_string()]);
+            let output = network.region(region).inside(|| command.output())?;
+            let output = output.context("cannot run ss, to reset connections")?;
+            ensure!(output.status.success(), "ss -K: {}", String::from_utf8_lossy(&output.stderr).trim());
+        }
+        Ok(())
     }
 
     /// Leaves every lookup of a name in a region without an answer. Open connections stay. The cluster

@@ -30,7 +30,7 @@ impl Cluster {
     /// Loses a region: first cuts all its links, then kills every process in it with SIGKILL.
     pub fn kill_region(&mut self, region: usize) -> anyhow::Result<Loss> {
         let at_ns = now_ns();
-        self.network.cut(&Ways::Around(region))?;
+        self.cut(&Ways::Around(region))?;
         let processes = processes::kill_all_under(&self.run.region(region))?;
         self.regions[region].processes.iter_mut().for_each(processes::end);
         self.regions[region].lost = true;

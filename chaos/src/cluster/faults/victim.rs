@@ -1,8 +1,7 @@
 //! Kills, restarts, freezes and thaws the processes of a region.
 
 use anyhow::Context;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 
 use super::process::Loss;
 use super::{Kind, NothingThere};
@@ -123,10 +122,7 @@ impl Cluster {
         if pids.is_empty() {
             return Err(NothingThere { what: format!("{victim:?}"), region: REGIONS[region] }.into());
         }
-        for pid in &pids {
-            // The process may have ended by now.
-            let _ = kill(Pid::from_raw(*pid), signal);
-        }
+        processes::signal(pids.iter().copied(), signal);
         Ok(Loss { at_ns, processes: pids.len() })
     }
 

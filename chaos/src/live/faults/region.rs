@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::bail;
 
 use crate::cluster::admin::Admin;
+use crate::cluster::disk::Disk;
 use crate::cluster::faults::NothingThere;
 use crate::cluster::superuser::as_superuser;
 use crate::cluster::topology::REGIONS;
@@ -39,8 +40,8 @@ pub async fn inject(cluster: &mut Cluster, fault: &Fault, region: usize) -> anyh
                 cluster.start_process(region, process)?;
             }
         }
-        Kind::ClockAhead => cluster.set_wall_clock(region, by_ms)?,
-        Kind::ClockBehind => cluster.set_wall_clock(region, -by_ms)?,
+        Kind::ClockAhead => cluster.shim(region)?.shift_wall_clock(by_ms)?,
+        Kind::ClockBehind => cluster.shim(region)?.shift_wall_clock(-by_ms)?,
         Kind::ClocksStop => drop(cluster.shim(region)?.stop_clocks()?),
         Kind::Reset => cluster.reset_connections(region)?,
         Kind::NamesSilent => cluster.silence_names(region)?,
@@ -77,8 +78,8 @@ fn inject_disk_or_resource_fault(cluster: &mut Cluster, fault: &Fault, region: u
     let count = u64::from(fault.count);
     match fault.kind {
         Kind::PowerCut => drop(cluster.cut_power(region)?),
-        Kind::FreezeDisk => cluster.freeze_disk(region)?,
-        Kind::FillDisk => cluster.fill_disk(region)?,
+        Kind::FreezeDisk => cluster.disk(region)?.freeze()?,
+        Kind::FillDisk => cluster.disk(region)?.fill()?,
         Kind::FailDisk => {
             cluster.fail_disk(region)?;
             // A checkpoint would come by itself within minutes. It finds that new data cannot be flushed.
@@ -113,13 +114,13 @@ pub fn ends_or_stops(kind: Kind) -> bool {
 /// Ends a fault in a region: killed processes start again, stopped ones continue.
 pub fn undo(cluster: &mut Cluster, kind: Kind, region: usize) -> anyhow::Result<()> {
     match kind {
-        Kind::ClockAhead | Kind::ClockBehind => cluster.set_wall_clock(region, 0),
+        Kind::ClockAhead | Kind::ClockBehind => cluster.shim(region)?.shift_wall_clock(0),
         Kind::ClocksStop => cluster.shim(region)?.start_clocks(),
         Kind::NamesSilent | Kind::NamesLie => cluster.correct_names(region),
         Kind::KillNodeAtFlush => cluster.spare_at_flush(region, Process::Node),
         Kind::KillAgentAtFlush => cluster.spare_at_flush(region, Process::Agent),
         Kind::PowerCut => cluster.restore_region(region),
-        Kind::FreezeDisk => cluster.thaw_disk(region),
+        Kind::FreezeDisk => cluster.disk(region).map(Disk::thaw),
         Kind::FillDisk => cluster.free_disk(region),
         Kind::FailDisk => cluster.mend_disk(region),
         Kind::SlowDisk => cluster.slow_disk(region, Duration::ZERO),

@@ -20,7 +20,7 @@ use crate::flushes::Flushes;
 use crate::history::{History, Outcome, Write};
 use crate::invariants::idle_clients::WARM;
 use crate::pressure::Pressure;
-use crate::readers::Readers;
+use crate::readers::{self, Readers};
 use crate::record::{self, FaultRecord, Ids, Start};
 use crate::terminal::Progress;
 use crate::timeline;
@@ -51,10 +51,8 @@ pub async fn run_scenario(testbed: &mut Testbed, run: &Run, dir: &Path) -> anyho
     let (active, faults) = (Vec::new(), Vec::new());
     let mut live =
         ScenarioRun { run, testbed, history, view: calm, start: start.epoch, begun_ns, active, faults };
-    let readers = match scenario.day {
-        Some(_) => Readers::start_at(READS_OF_A_DAY, &live.testbed.cluster, &group()?)?,
-        None => Readers::start(&live.testbed.cluster, &group()?)?,
-    };
+    let pause = if scenario.day.is_some() { READS_OF_A_DAY } else { readers::PAUSE };
+    let readers = Readers::start(pause, &live.testbed.cluster, &group()?)?;
     let clients = live.start_clients().await?;
 
     let mut progress = Progress::begin(scenario.name.clone());

@@ -42,11 +42,7 @@ pub fn keeper(speed: Speed) -> &'static [(&'static str, &'static str)] {
 
 /// Settings of a server: those that all contestants have.
 pub fn server() -> String {
-    let mut text = String::new();
-    for (name, value) in settings() {
-        let _ = writeln!(text, "{name} = '{value}'");
-    }
-    text
+    settings().map(|(name, value)| format!("{name} = '{value}'\n")).collect()
 }
 
 /// Appends to a server's own settings, and lets in every client of the network.

@@ -41,10 +41,8 @@ impl AutoFailover {
     ) -> anyhow::Result<AutoFailover> {
         let monitor = place_of_monitor(fault);
         let mut all = AutoFailover { site: Site::new(network, peers)?, monitor, speed };
-        match all.set_up().await {
-            Ok(()) => Ok(all),
-            Err(error) => Err(all.site.not_started(error)),
-        }
+        all.set_up().await.map_err(|error| all.site.not_started(error))?;
+        Ok(all)
     }
 
     async fn set_up(&mut self) -> anyhow::Result<()> {

@@ -3,7 +3,6 @@
 use anyhow::Context;
 use serde::Deserialize;
 
-use super::text;
 use crate::cluster::topology::REGIONS;
 use crate::race::site::{NUMBER, Site};
 
@@ -22,7 +21,7 @@ pub fn start(site: &mut Site, region: usize) -> anyhow::Result<()> {
         (0..NUMBER).map(|of| format!("{}={}", REGIONS[of], url(site, of, MEMBERS))).collect();
     let args = [
         ("--name", REGIONS[region].to_owned()),
-        ("--data-dir", text(&site.dir(region).join("etcd/data"))),
+        ("--data-dir", site.dir(region).join("etcd/data").display().to_string()),
         ("--listen-client-urls", clients.clone()),
         ("--advertise-client-urls", clients),
         ("--listen-peer-urls", members.clone()),

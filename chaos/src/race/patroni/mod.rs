@@ -6,7 +6,7 @@ mod etcd;
 
 use std::fs;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -34,10 +34,8 @@ impl Patroni {
         synchronous: bool,
     ) -> anyhow::Result<Patroni> {
         let mut all = Patroni { site: Site::new(network, peers)?, synchronous, is_new: true };
-        match all.set_up(speed).await {
-            Ok(()) => Ok(all),
-            Err(error) => Err(all.site.not_started(error)),
-        }
+        all.set_up(speed).await.map_err(|error| all.site.not_started(error))?;
+        Ok(all)
     }
 
     async fn set_up(&mut self, speed: Speed) -> anyhow::Result<()> {
@@ -167,8 +165,4 @@ impl Contestant for Patroni {
     fn keep_files(&mut self) -> PathBuf {
         self.site.keep_files()
     }
-}
-
-fn text(path: &Path) -> String {
-    path.display().to_string()
 }

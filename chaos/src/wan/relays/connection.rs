@@ -21,11 +21,11 @@ const WINDOW: usize = 4 * 1024 * 1024;
 /// The way from one region to one server, as its connections see it.
 #[derive(Clone)]
 pub(super) struct Path {
-    target: SocketAddr,
-    one_way: Duration,
-    link: watch::Receiver<LinkState>,
-    life: u64,
-    lateness: Arc<Lateness>,
+    pub target: SocketAddr,
+    pub one_way: Duration,
+    pub link: watch::Receiver<LinkState>,
+    pub life: u64,
+    pub lateness: Arc<Lateness>,
 }
 
 /// The connection did not end by a normal close: it was reset, or lost with its region.
@@ -47,15 +47,6 @@ enum Item {
 }
 
 impl Path {
-    pub fn new(
-        target: SocketAddr,
-        one_way: Duration,
-        link: watch::Receiver<LinkState>,
-        lateness: Arc<Lateness>,
-    ) -> Path {
-        Path { target, one_way, link, life: 0, lateness }
-    }
-
     /// Waits until the link carries bytes. Returns whether it had to wait.
     async fn carries(&mut self) -> Result<bool, Broken> {
         let mut waited = false;

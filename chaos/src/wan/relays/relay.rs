@@ -81,7 +81,8 @@ impl Relay {
         let address = listener.local_addr()?;
         let cut = self.cut.contains(&spec.from) || self.cut.contains(&spec.to);
         let (state, watched) = watch::channel(LinkState { cut, life: 0 });
-        let path = Path::new(spec.target, spec.round_trip / 2, watched, self.lateness.clone());
+        let (one_way, lateness) = (spec.round_trip / 2, self.lateness.clone());
+        let path = Path { target: spec.target, one_way, link: watched, life: 0, lateness };
         tokio::spawn(connection::accept(listener, path));
         self.links.push(Link { from: spec.from, to: spec.to, listen: address, cut: false, state });
         Ok(address)
