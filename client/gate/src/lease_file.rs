@@ -42,7 +42,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
@@ -108,16 +108,10 @@ pub enum GateError {
         "there is no room for the lease file {path}, which needs 4 KiB: make room on that file system, or \
          set postgres.run_dir to a directory on another tmpfs"
     )]
-    NoRoom {
-        /// The lease file.
-        path: PathBuf,
-    },
+    NoRoom { path: PathBuf },
     /// Another process has the file open for writing. One PostgreSQL has one agent.
     #[error("another process uses the lease file {path}: stop the other agent of this PostgreSQL")]
-    Held {
-        /// The lease file.
-        path: PathBuf,
-    },
+    Held { path: PathBuf },
 }
 
 /// The contents of the lease file.
@@ -384,10 +378,6 @@ fn fnv1a(name: &str) -> u64 {
 }
 
 fn first_word(file: &File) -> u64 {
-    use std::os::unix::fs::FileExt;
     let mut word = [0; 8];
-    match file.read_at(&mut word, 0) {
-        Ok(_) => u64::from_ne_bytes(word),
-        Err(_) => 0,
-    }
+    file.read_at(&mut word, 0).map_or(0, |_| u64::from_ne_bytes(word))
 }

@@ -162,8 +162,7 @@ async fn a_bound_is_taken_away_and_given_without_a_restart() {
     let client = pair.primary.connect().await;
     sql(&client, INSERT).await.unwrap();
     pair.lease.set_rpo(None);
-    let backend = pid(&client).await;
-    let second = spawn(client, INSERT);
+    let (backend, second) = spawn_with_pid(client, INSERT).await;
     eventually("Postgres waits", async || waits_for_a_standby(&pair.watcher, backend).await).await;
     pair.insert("synchronous_commit=local").await;
     // When the bound is back, everything that was acknowledged without it counts as old, waived or not.

@@ -5,8 +5,7 @@ use super::*;
 
 #[tokio::test]
 async fn a_commit_within_a_lease_passes() {
-    let server = Server::start().await;
-    let client = server.connect().await;
+    let (server, client) = Server::with_client("").await;
     server.lease().open_until(3, until(LONG));
     sql(&client, INSERT).await.unwrap();
     client.execute("INSERT INTO t VALUES ($1)", &[&2]).await.unwrap();
@@ -19,8 +18,7 @@ async fn a_commit_within_a_lease_passes() {
 
 #[tokio::test]
 async fn a_commit_past_the_deadline_waits_and_is_refused() {
-    let server = Server::start().await;
-    let client = server.connect().await;
+    let (server, client) = Server::with_client("").await;
     // The lease has ended by the clock: no process has closed the gate.
     server.lease().open_until(3, boottime_ns());
     let began = Instant::now();
@@ -70,8 +68,7 @@ async fn a_session_that_ends_behind_a_closed_gate_leaves_its_temporary_tables() 
 
 #[tokio::test]
 async fn every_kind_of_write_is_gated() {
-    let server = Server::start_with(Build::Real, "regent.commit_wait = 20ms").await;
-    let client = server.connect().await;
+    let (server, client) = Server::with_client("regent.commit_wait = 20ms").await;
     let lease = server.lease();
     lease.open_until(1, until(LONG));
     sql(
@@ -153,8 +150,7 @@ async fn a_procedure_is_stopped_at_the_commit_that_comes_too_late() {
 
 #[tokio::test]
 async fn two_phase_commit_is_gated_at_both_phases_and_rollback_is_free() {
-    let server = Server::start_with(Build::Real, "regent.commit_wait = 20ms").await;
-    let client = server.connect().await;
+    let (server, client) = Server::with_client("regent.commit_wait = 20ms").await;
     let lease = server.lease();
     let prepared = "SELECT count(*) FROM pg_prepared_xacts";
 
@@ -178,8 +174,7 @@ async fn two_phase_commit_is_gated_at_both_phases_and_rollback_is_free() {
 
 #[tokio::test]
 async fn what_writes_nothing_passes_a_closed_gate() {
-    let server = Server::start().await;
-    let client = server.connect().await;
+    let (_server, client) = Server::with_client("").await;
     let parallel = format!("{}; SELECT count(*) FROM t", force_parallel(&client).await);
     for free in [
         "SELECT count(*) FROM t",
@@ -207,8 +202,7 @@ pub(super) async fn force_parallel(client: &Client) -> &'static str {
 
 #[tokio::test]
 async fn a_waiting_commit_can_be_cancelled_and_terminated() {
-    let server = Server::start_with(Build::Real, "regent.commit_wait = 600s").await;
-    let watcher = server.connect().await;
+    let (server, watcher) = Server::with_client("regent.commit_wait = 600s").await;
     let ways =
         [("pg_cancel_backend", SqlState::QUERY_CANCELED), ("pg_terminate_backend", SqlState::ADMIN_SHUTDOWN)];
     for (n, (how, code)) in (1..).zip(ways) {

@@ -177,8 +177,7 @@ fn holder_of_a_lease() {
 
 #[tokio::test]
 async fn a_killed_agent_leaves_a_gate_that_closes_on_time() {
-    let server = Server::start_with(Build::Real, "regent.commit_wait = 0").await;
-    let mut client = server.connect().await;
+    let (server, mut client) = Server::with_client("regent.commit_wait = 0").await;
     let mut holder = Command::new(std::env::current_exe().unwrap());
     holder
         .args(["--exact", "lease_file::holder_of_a_lease", "--ignored"])

@@ -110,26 +110,20 @@ enum Build {
     CountsOldReports,
 }
 
-fn library(build: Build) -> PathBuf {
-    static REAL: OnceLock<PathBuf> = OnceLock::new();
-    static ONE_CHECK: OnceLock<PathBuf> = OnceLock::new();
-    static TELLS_AT_ONCE: OnceLock<PathBuf> = OnceLock::new();
-    static COUNTS_OLD_REPORTS: OnceLock<PathBuf> = OnceLock::new();
-    let (cell, name, flags) = match build {
-        Build::Real => (&REAL, "gate", "-Werror"),
-        Build::OneCheck => (&ONE_CHECK, "gate-one-check", "-DREGENT_GATE_MUTANT_ONE_CHECK"),
-        Build::TellsAtOnce => (&TELLS_AT_ONCE, "gate-tells-at-once", "-DREGENT_GATE_MUTANT_SUBSCRIPTION"),
-        Build::CountsOldReports => {
-            (&COUNTS_OLD_REPORTS, "gate-counts-old-reports", "-DREGENT_GATE_MUTANT_OLD_REPORTS")
-        }
+fn library(build: Build) -> &'static Path {
+    static LIBRARIES: [OnceLock<PathBuf>; 4] = [const { OnceLock::new() }; 4];
+    let (name, flags) = match build {
+        Build::Real => ("gate", "-Werror"),
+        Build::OneCheck => ("gate-one-check", "-DREGENT_GATE_MUTANT_ONE_CHECK"),
+        Build::TellsAtOnce => ("gate-tells-at-once", "-DREGENT_GATE_MUTANT_SUBSCRIPTION"),
+        Build::CountsOldReports => ("gate-counts-old-reports", "-DREGENT_GATE_MUTANT_OLD_REPORTS"),
     };
-    cell.get_or_init(|| {
+    LIBRARIES[build as usize].get_or_init(|| {
         let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/build-gate");
         run(Command::new(script).arg(&dir).env("GATE_CFLAGS", flags));
         dir.join("regent_gate.so")
     })
-    .clone()
 }
 
 /// A data directory to copy, because `initdb` takes longer than most tests.
@@ -199,6 +193,12 @@ impl Server {
     /// A server with a table `t (v int)` and a closed gate.
     async fn start() -> Server {
         Server::start_with(Build::Real, "").await
+    }
+
+    async fn with_client(settings: &str) -> (Server, Client) {
+        let server = Server::start_with(Build::Real, settings).await;
+        let client = server.connect().await;
+        (server, client)
     }
 
     async fn start_with(build: Build, settings: &str) -> Server {

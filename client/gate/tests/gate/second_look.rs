@@ -60,8 +60,7 @@ pub(super) const BETWEEN: [(&str, &str); 4] = [
 
 #[tokio::test]
 async fn a_backend_stopped_between_the_looks_never_acknowledges_late() {
-    let server = Server::start().await;
-    let bystander = server.connect().await;
+    let (server, bystander) = Server::with_client("").await;
     for (n, (what, statements)) in (1..).zip(BETWEEN) {
         assert_silent(stopped_between_the_looks(&server, statements).await, what);
         assert_eq!(counters(&bystander).await, counted(n, 0, n), "{what}");
@@ -109,8 +108,7 @@ async fn a_severed_session_sends_nothing_that_was_buffered() {
 
 #[tokio::test]
 async fn a_procedure_is_severed_at_its_commit_and_goes_no_further() {
-    let server = Server::start_with(Build::Real, "regent.commit_wait = 20ms").await;
-    let watcher = server.connect().await;
+    let (server, watcher) = Server::with_client("regent.commit_wait = 20ms").await;
     server.lease().open_until(2, until(LONG));
     let body = "BEGIN INSERT INTO t VALUES (1); COMMIT; INSERT INTO t VALUES (2); COMMIT; END";
     sql(&watcher, &format!("CREATE PROCEDURE p() LANGUAGE plpgsql AS $$ {body} $$")).await.unwrap();
@@ -133,8 +131,7 @@ async fn waiting_in_the_second_look(server: &Server, watcher: &Client) -> (i32, 
 
 #[tokio::test]
 async fn a_lease_that_comes_back_acknowledges_what_is_durable() {
-    let server = Server::start_with(Build::Real, "regent.commit_wait = 600s").await;
-    let watcher = server.connect().await;
+    let (server, watcher) = Server::with_client("regent.commit_wait = 600s").await;
     let (backend, commit) = waiting_in_the_second_look(&server, &watcher).await;
     // A cancel cannot undo the commit, and must not look as if it had.
     number(&watcher, &format!("SELECT pg_cancel_backend({backend})::int::bigint")).await;
@@ -145,8 +142,7 @@ async fn a_lease_that_comes_back_acknowledges_what_is_durable() {
 
 #[tokio::test]
 async fn a_termination_in_the_second_look_is_silent_and_prompt() {
-    let server = Server::start_with(Build::Real, "regent.commit_wait = 600s").await;
-    let watcher = server.connect().await;
+    let (server, watcher) = Server::with_client("regent.commit_wait = 600s").await;
     let (backend, commit) = waiting_in_the_second_look(&server, &watcher).await;
     number(&watcher, &format!("SELECT pg_terminate_backend({backend})::int::bigint")).await;
     let result = tokio::time::timeout(PATIENCE, commit).await.expect("prompt").unwrap();

@@ -7,8 +7,7 @@ use super::*;
 /// not.
 #[tokio::test]
 async fn a_cancelled_wait_for_standbys_is_not_acknowledged() {
-    let server = Server::start().await;
-    let watcher = server.connect().await;
+    let (server, watcher) = Server::with_client("").await;
     let cancelled = async |places: u64, statements: &str| {
         server.lease().set_confirm(Words([places, 0]));
         let (backend, commit) = durable_but_not_acknowledged(&server, &watcher, statements).await;
@@ -58,8 +57,7 @@ impl Drop for Receiver {
 /// PostgreSQL's own list of standbys does not matter, nor the order in it. Here it is empty.
 #[tokio::test]
 async fn the_gate_knows_standbys_by_name_and_counts_them() {
-    let server = Server::start().await;
-    let watcher = server.connect().await;
+    let (server, watcher) = Server::with_client("").await;
     let lease = server.lease();
     lease.name_places(["b", "c", "d"]);
     lease.open_until(2, until(LONG));
