@@ -36,12 +36,11 @@ pub struct HooksConfig {
 
 impl Default for HooksConfig {
     fn default() -> Self {
-        let none = || None;
         HooksConfig {
-            before_promote: none(),
+            before_promote: None,
             before_promote_ms: 500,
-            after_role_change: none(),
-            on_fence: none(),
+            after_role_change: None,
+            on_fence: None,
             timeout_ms: 30_000,
         }
     }
@@ -50,11 +49,7 @@ impl Default for HooksConfig {
 #[derive(Debug, thiserror::Error)]
 pub enum HookError {
     #[error("the hook {name} could not be run: {source}")]
-    Run {
-        name: &'static str,
-        /// Why it could not be started, or not be waited for.
-        source: io::Error,
-    },
+    Run { name: &'static str, source: io::Error },
     #[error("the hook {name} refused ({status}); its output is in the agent's log")]
     Failed {
         name: &'static str,
@@ -62,11 +57,7 @@ pub enum HookError {
         status: String,
     },
     #[error("the hook {name} did not end within {ms} ms and was killed")]
-    Late {
-        name: &'static str,
-        /// The time limit that it exceeded, in milliseconds.
-        ms: u128,
-    },
+    Late { name: &'static str, ms: u128 },
 }
 
 /// What a hook is told in addition to the instance's own data.

@@ -62,6 +62,7 @@ fn ends_container(own: u32, parent: u32, init: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::postgres::support::script;
 
     #[test]
     fn a_container_ends_with_its_first_process_and_with_the_one_that_an_init_has_started() {
@@ -86,12 +87,7 @@ mod tests {
             ("offline", 1, None),
             ("", 1, None),
         ] {
-            let script = format!("#!/bin/sh\n[ \"$1\" = is-system-running ] && echo {says}\nexit {code}\n");
-            // A shell writes it. A program that another test starts at this moment inherits what this process
-            // has open, and no file can be run while it is open for writing.
-            let mut shell = Command::new("sh");
-            shell.args(["-c", "printf %s \"$1\" > \"$0\" && chmod 755 \"$0\""]).arg(&systemctl).arg(script);
-            assert!(shell.status().await.unwrap().success());
+            script(&systemctl, &format!("[ \"$1\" = is-system-running ] && echo {says}\nexit {code}"));
             assert_eq!(reason(systemctl.to_str().unwrap()).await, expected, "{says:?}");
         }
         assert_eq!(reason("/no/systemctl").await, None);

@@ -99,20 +99,12 @@ pub enum AgentError {
         "{path} is damaged ({what}), so the agent does not know what this instance has promised. Move the \
          file away only if this instance is not the primary and will not become it"
     )]
-    Damaged {
-        path: PathBuf,
-        /// How the record is damaged.
-        what: String,
-    },
+    Damaged { path: PathBuf, what: String },
     #[error(
         "{path} is damaged ({what}), so the agent does not know where this instance's own configuration is: \
          restore the file"
     )]
-    DamagedAdoption {
-        path: PathBuf,
-        /// How the record of the adoption is damaged.
-        what: String,
-    },
+    DamagedAdoption { path: PathBuf, what: String },
     #[error("another agent uses {path}: each instance needs one agent, and a state_dir of its own")]
     InUse {
         /// The `state_dir`.
@@ -192,12 +184,8 @@ fn with_causes(error: &dyn std::error::Error) -> String {
 /// look.
 fn fenced(config: &Config) -> Result<Option<Fence>, AgentError> {
     let (place, mark) = (config.fence_place(), config.state_dir.join("kernel-fence"));
-    let cannot = |action| {
-        let path = mark.clone();
-        move |source| AgentError::Store { action, path, source }
-    };
     if config.fence.kernel {
-        std::fs::write(&mark, &place.table).map_err(cannot("write"))?;
+        std::fs::write(&mark, &place.table).map_err(|source| store::failed("write", &mark, source))?;
         return Ok(Some(Fence::new(place)));
     }
     let marked = mark.exists();
@@ -210,7 +198,7 @@ fn fenced(config: &Config) -> Result<Option<Fence>, AgentError> {
         _ => {}
     }
     if marked {
-        std::fs::remove_file(&mark).map_err(cannot("remove"))?;
+        std::fs::remove_file(&mark).map_err(|source| store::failed("remove", &mark, source))?;
     }
     Ok(None)
 }

@@ -1,6 +1,7 @@
 //! The agent's durable record: one small file, replaced as a whole.
 
 use crate::AgentError;
+use crate::postgres::if_found;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::statvfs::statvfs;
@@ -65,11 +66,7 @@ impl Store {
     /// The same without opening the store, which another agent may have open.
     pub fn read(dir: &Path, owner: &str) -> Result<Option<Durable>, AgentError> {
         let path = dir.join(RECORD);
-        let text = match fs::read(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(source) => return Err(failed("read", &path, source)),
-        };
+        let Some(text) = read_if_there(&path)? else { return Ok(None) };
         let record: Record = serde_json::from_slice(&text)
             .map_err(|error| AgentError::Damaged { path: path.clone(), what: error.to_string() })?;
         if record.version != VERSION {
@@ -84,11 +81,7 @@ impl Store {
 
     /// Removes the record, if there is one.
     pub fn forget(&self) -> Result<(), AgentError> {
-        let path = self.path();
-        match fs::remove_file(&path) {
-            Err(source) if source.kind() != io::ErrorKind::NotFound => Err(failed("remove", &path, source)),
-            _ => Ok(()),
-        }
+        remove_if_there(&self.path())
     }
 
     /// Why the record could not be replaced now, if that is so. This writes nothing: on a frozen disk, the agent
@@ -112,26 +105,31 @@ impl Store {
         let (dir, path) = (self.dir.clone(), self.path());
         let text =
             serde_json::to_vec(&record).map_err(|error| failed("write", &path, io::Error::other(error)))?;
-        let shown = path.clone();
         let written = tokio::task::spawn_blocking(move || replace(&dir, &path, &text)).await;
-        written
-            .map_err(io::Error::other)
-            .and_then(|result| result)
-            .map_err(|source| failed("make durable", &shown, source))
+        let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
+        written.map_err(|source| failed("make durable", &self.path(), source))
     }
+}
+
+pub(super) fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, AgentError> {
+    if_found(fs::read(path)).map_err(|source| failed("read", path, source))
+}
+
+pub(super) fn remove_if_there(path: &Path) -> Result<(), AgentError> {
+    if_found(fs::remove_file(path)).map(drop).map_err(|source| failed("remove", path, source))
 }
 
 /// Replaces a file as a whole, durably.
 pub(super) fn replace(dir: &Path, path: &Path, text: &[u8]) -> io::Result<()> {
     let new = path.with_extension("json.new");
-    let mut file = OpenOptions::new().create(true).write(true).truncate(true).open(&new)?;
+    let mut file = File::create(&new)?;
     file.write_all(text)?;
     file.sync_all()?;
     fs::rename(&new, path)?;
     File::open(dir)?.sync_all()
 }
 
-fn failed(action: &'static str, path: &Path, source: io::Error) -> AgentError {
+pub(super) fn failed(action: &'static str, path: &Path, source: io::Error) -> AgentError {
     AgentError::Store { action, path: path.to_owned(), source }
 }
 

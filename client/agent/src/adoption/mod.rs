@@ -58,11 +58,11 @@ impl From<PostgresError> for AdoptionError {
 /// When the plan has refusals, another agent uses `state_dir`, a file cannot be written, or PostgreSQL does
 /// not start.
 pub async fn adopt(config: &Config, plan: &Plan, tell: &mut dyn FnMut(&str)) -> Result<(), AdoptionError> {
-    let (Some(survey), []) = (plan.survey(), plan.refusals()) else {
+    let (Some(survey), []) = (&plan.survey, plan.refusals()) else {
         return Err(AdoptionError::Refused(plan.refusals().join("; ")));
     };
     let store = alone(config)?;
-    if plan.group_is_new() {
+    if plan.group_is_new {
         store.forget()?;
     }
     // The lease file is made before PostgreSQL maps it. The agent then uses the same file: a file that

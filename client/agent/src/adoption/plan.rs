@@ -9,11 +9,12 @@ use std::fmt;
 use std::path::Path;
 
 /// What was found, what would change, and what prevents the adoption.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Plan {
-    survey: Option<Survey>,
-    /// Whether the group never had a primary.
-    group_is_new: bool,
+    pub(super) survey: Option<Survey>,
+    /// Whether the group never had a primary. Then what an agent of this instance remembers is about another
+    /// group of that name, perhaps with higher epochs. It would keep the instance from taking over.
+    pub(super) group_is_new: bool,
     found: Vec<(&'static str, String)>,
     changes: Vec<Change>,
     steps: Vec<String>,
@@ -38,15 +39,8 @@ impl Plan {
     /// the server are refusals.
     pub async fn make(config: &Config, postgresql_conf: Option<&Path>) -> Result<Plan, AgentError> {
         let settings = config.server()?;
-        let mut plan = Plan {
-            survey: None,
-            group_is_new: false,
-            found: vec![("instance", config.full_name()), ("data", settings.data_dir.display().to_string())],
-            changes: Vec::new(),
-            steps: Vec::new(),
-            notes: Vec::new(),
-            refusals: Vec::new(),
-        };
+        let found = vec![("instance", config.full_name()), ("data", settings.data_dir.display().to_string())];
+        let mut plan = Plan { found, ..Plan::default() };
         if Record::load(&config.state_dir)?.is_some() {
             plan.refuse(
                 "it is adopted already: start the agent, or run `regent-agent release` to give it back",
@@ -300,16 +294,6 @@ impl Plan {
     /// Why the adoption would be refused; empty if it is possible.
     pub fn refusals(&self) -> &[String] {
         &self.refusals
-    }
-
-    /// Whether the group never had a primary. Then what an agent of this instance remembers is about another
-    /// group of that name, perhaps with higher epochs. It would keep the instance from taking over.
-    pub(super) fn group_is_new(&self) -> bool {
-        self.group_is_new
-    }
-
-    pub(super) fn survey(&self) -> Option<&Survey> {
-        self.survey.as_ref()
     }
 }
 

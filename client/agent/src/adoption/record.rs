@@ -4,7 +4,6 @@
 use super::super::{AgentError, store};
 use crate::postgres::{Own, Survey};
 use serde::{Deserialize, Serialize};
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -37,11 +36,7 @@ impl Record {
     /// `None` for an instance that is not adopted.
     pub fn load(state_dir: &Path) -> Result<Option<Record>, AgentError> {
         let path = file(state_dir);
-        let text = match fs::read(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(source) => return Err(AgentError::Store { action: "read", path, source }),
-        };
+        let Some(text) = store::read_if_there(&path)? else { return Ok(None) };
         let damaged = |what: String| AgentError::DamagedAdoption { path: path.clone(), what };
         let record: Record = serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
         if record.version != VERSION {
@@ -59,13 +54,7 @@ impl Record {
     }
 
     pub fn remove(state_dir: &Path) -> Result<(), AgentError> {
-        let path = file(state_dir);
-        match fs::remove_file(&path) {
-            Err(source) if source.kind() != io::ErrorKind::NotFound => {
-                Err(AgentError::Store { action: "remove", path, source })
-            }
-            _ => Ok(()),
-        }
+        store::remove_if_there(&file(state_dir))
     }
 }
 
@@ -85,7 +74,7 @@ mod tests {
         let record = Record { version: VERSION, own: Own::default(), was_primary: true, taken };
         record.save(dir.path()).unwrap();
         assert_eq!(Record::load(dir.path()).unwrap(), Some(record));
-        fs::write(file(dir.path()), "{").unwrap();
+        std::fs::write(file(dir.path()), "{").unwrap();
         assert!(Record::load(dir.path()).unwrap_err().to_string().contains("adopted.json is damaged"));
         Record::remove(dir.path()).unwrap();
         assert_eq!(Record::load(dir.path()).unwrap(), None);

@@ -540,6 +540,12 @@ port = 5432
         read(&GOOD.replacen(from, to, 1)).unwrap()
     }
 
+    fn assert_refused(from: &str, to: &str, expected: &str) {
+        assert!(GOOD.contains(from), "{from}");
+        let error = read(&GOOD.replacen(from, to, 1)).unwrap_err().to_string();
+        assert!(error.contains(expected), "{expected:?} is not in {error:?}");
+    }
+
     #[test]
     fn a_small_file_is_enough() {
         let config = read(GOOD).unwrap();
@@ -596,7 +602,7 @@ port = 5432
 
     #[test]
     fn what_is_wrong_is_said_with_its_line() {
-        let second = "[[nodes]]\nid = 1\naddress = \"127.0.0.1:7002\"\n[postgres]";
+        let second = "[[nodes]]\nid = 1\naddress = \"127.0.0.1:7002\"";
         for (from, to, expected) in [
             ("cluster = \"demo\"", "cluster = \"\"", "agent.toml:2: cluster: expected a name"),
             (
@@ -605,49 +611,34 @@ port = 5432
                 "agent.toml:4: instance: instance name \"Orders East\" is not valid",
             ),
             ("127.0.0.1:7001", "127.0.0.1", "expected host:port, like 10.1.0.10:7400, got \"127.0.0.1\""),
-            (
-                "[postgres]",
-                second,
-                "agent.toml:11: nodes.id: two nodes with id 1 (127.0.0.1:7001 and 127.0.0.1:7002)",
-            ),
             ("port = 5432", "port = 99999", "expected a whole number from 0 to 65535, like 5432, got 99999"),
-            (
-                "port = 5432",
-                "port = 5432\nprot = 1",
-                "postgres.prot: there is no such key: did you mean port?",
-            ),
-            ("port = 5432", "port = 5432\nprobe_timeout_ms = 500", "expected 1000 to 60000"),
-            ("port = 5432", "port = 5432\nprobe_timeout_ms = 90000", "got 90000"),
-            (
-                "[postgres]",
-                "[tags]\nreplicate_from = \"orders-east\"\n[postgres]",
-                "another instance of the group",
-            ),
-            ("[postgres]", "[tags]\nno_promotion = true\n[postgres]", "did you mean no_promote?"),
-            ("[postgres]", "[fence]\nkernal = true\n[postgres]", "did you mean kernel?"),
-            ("[postgres]", "[clone]\ncommand = []\n[postgres]", "clone.command: expected a program"),
-            ("[postgres]", "[clone]\ncommand = [\"x\"]\ntimeout_s = 0\n[postgres]", "clone.timeout_s"),
-            (
-                "[postgres]",
-                "[clone]\ntimeout_s = 9\n[postgres]",
-                "clone.command: missing. Add it, like command = [",
-            ),
             ("state_dir", "state_dri", "state_dri: there is no such key: did you mean state_dir?"),
+        ] {
+            assert_refused(from, to, expected);
+        }
+        for (section, expected) in [
+            (second, "agent.toml:11: nodes.id: two nodes with id 1 (127.0.0.1:7001 and 127.0.0.1:7002)"),
+            ("[tags]\nreplicate_from = \"orders-east\"", "another instance of the group"),
+            ("[tags]\nno_promotion = true", "did you mean no_promote?"),
+            ("[fence]\nkernal = true", "did you mean kernel?"),
+            ("[clone]\ncommand = []", "clone.command: expected a program"),
+            ("[clone]\ncommand = [\"x\"]\ntimeout_s = 0", "clone.timeout_s"),
+            ("[clone]\ntimeout_s = 9", "clone.command: missing. Add it, like command = ["),
+        ] {
+            assert_refused("[postgres]", &format!("{section}\n[postgres]"), expected);
+        }
+        for (line, expected) in [
+            ("prot = 1", "postgres.prot: there is no such key: did you mean port?"),
+            ("probe_timeout_ms = 500", "expected 1000 to 60000"),
+            ("probe_timeout_ms = 90000", "got 90000"),
+            ("networks = [\"10.0.0.0/33\"]", "agent.toml:14: postgres.networks: expected"),
             (
-                "port = 5432",
-                "port = 5432\nnetworks = [\"10.0.0.0/33\"]",
-                "agent.toml:14: postgres.networks: expected",
-            ),
-            (
-                "port = 5432",
-                "port = 5432\nparameters = { fsync = false }",
+                "parameters = { fsync = false }",
                 "agent.toml:14: postgres.parameters.fsync: parameter fsync is set by the agent itself",
             ),
-            ("port = 5432", "port = 5432\nparameters = { port = 1 }", "set `postgres.port`"),
+            ("parameters = { port = 1 }", "set `postgres.port`"),
         ] {
-            assert!(GOOD.contains(from), "{from}");
-            let error = read(&GOOD.replacen(from, to, 1)).unwrap_err().to_string();
-            assert!(error.contains(expected), "{expected:?} is not in {error:?}");
+            assert_refused("port = 5432", &format!("port = 5432\n{line}"), expected);
         }
         let missing = Config::load(Path::new("/nowhere/agent.toml")).unwrap_err().to_string();
         assert!(missing.contains("/nowhere/agent.toml"), "{missing}");

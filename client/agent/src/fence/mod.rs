@@ -39,10 +39,11 @@ use nix::errno::Errno;
 use regent_core::agent::Event;
 use regent_core::message::{KernelFence, Role};
 use regent_core::time::Time;
+use regent_proto::lock::Lock;
 use std::io::{self, Write};
 use std::net::IpAddr;
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -129,7 +130,7 @@ impl Fence {
     }
 
     pub fn standing(&self) -> KernelFence {
-        self.standing.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.standing.locked().clone()
     }
 }
 
@@ -262,7 +263,7 @@ impl TableThread {
 
     fn stands(&self, result: Result<KernelFence, String>) {
         let fence = result.unwrap_or_else(KernelFence::NotArmed);
-        let mut standing = self.standing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut standing = self.standing.locked();
         if *standing != fence {
             match &fence {
                 KernelFence::NotArmed(why) => tracing::warn!("the kernel fence is not armed: {why}"),

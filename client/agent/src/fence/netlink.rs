@@ -42,7 +42,6 @@ pub(super) enum Change {
     Close,
     /// The port is open for this time. `Close` must come first.
     OpenFor {
-        /// In milliseconds.
         ms: u64,
     },
     Remove,

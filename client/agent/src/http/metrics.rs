@@ -32,25 +32,16 @@ pub(super) async fn scrape(config: &Config, readings: &Readings, disk: &Arc<Sema
     scrape.durations(&readings.flushes);
     if let Ok(counts) = gate_counts(&config.lease_path()) {
         scrape.counter("regent_gate_waits_total", "The commits that had to wait at the gate.", counts.waits);
-        scrape.counter(
-            "regent_gate_refusals_total",
-            "The transactions that the gate refused.",
-            counts.refused,
-        );
+        let help = "The transactions that the gate refused.";
+        scrape.counter("regent_gate_refusals_total", help, counts.refused);
         let help = "The sessions that the gate ended, because a commit could not be acknowledged.";
         scrape.counter("regent_gate_severed_total", help, counts.severed);
     }
     if let Some(archive) = values.archive {
-        scrape.gauge(
-            "regent_agent_archive_waiting_files",
-            "The WAL files that wait for the archive.",
-            f64::from(archive.waiting),
-        );
-        scrape.flag(
-            "regent_agent_archive_fails",
-            "Whether archive_command failed the last time.",
-            archive.fails,
-        );
+        let help = "The WAL files that wait for the archive.";
+        scrape.gauge("regent_agent_archive_waiting_files", help, f64::from(archive.waiting));
+        let help = "Whether archive_command failed the last time.";
+        scrape.flag("regent_agent_archive_fails", help, archive.fails);
     }
     scrape.gauge("regent_agent_lost_wal_bytes", "The lost WAL that the agent keeps.", lost_wal);
     scrape.gauge("regent_agent_state_free_bytes", "The free space on the disk of state_dir.", free);
@@ -60,12 +51,8 @@ pub(super) async fn scrape(config: &Config, readings: &Readings, disk: &Arc<Sema
         let about = problem.instance.as_ref().map(ToString::to_string).unwrap_or_default();
         ([problem.kind.word().to_owned(), about], 1.0)
     });
-    scrape.gauges(
-        "regent_agent_group_problems",
-        "The problems of the group, as a node tells them.",
-        ["kind", "about"],
-        problems,
-    );
+    let help = "The problems of the group, as a node tells them.";
+    scrape.gauges("regent_agent_group_problems", help, ["kind", "about"], problems);
     scrape.answer()
 }
 
@@ -76,37 +63,23 @@ fn of_role(scrape: &mut Scrape, values: &Values, now: Time) {
     let roles = [Role::Preparing, Role::Stopped, Role::Standby, Role::Primary, Role::Refused];
     let roles = roles.map(|role| ([role.to_string()], f64::from(role == health.role)));
     scrape.gauges("regent_agent_role", "1 for the role of PostgreSQL.", ["role"], roles);
-    scrape.gauge(
-        "regent_agent_epoch",
-        "The highest decided epoch that the agent knows.",
-        health.epoch.0 as f64,
-    );
+    let help = "The highest decided epoch that the agent knows.";
+    scrape.gauge("regent_agent_epoch", help, health.epoch.0 as f64);
     scrape.flag("regent_agent_streaming", "Whether the standby receives WAL.", health.is_streaming);
     let lags = health.lag.iter().flat_map(|lag| [("flushed", lag.flushed), ("replayed", lag.replayed)]);
     let lags = lags.map(|(stage, bytes)| ([stage.to_owned()], bytes as f64));
-    scrape.gauges(
-        "regent_agent_lag_bytes",
-        "The WAL of the primary that the standby lacks.",
-        ["stage"],
-        lags,
-    );
+    let help = "The WAL of the primary that the standby lacks.";
+    scrape.gauges("regent_agent_lag_bytes", help, ["stage"], lags);
 }
 
 fn of_lease(scrape: &mut Scrape, values: &Values, now: Time) {
     let remaining = now.until(values.health.gate_until).as_secs_f64();
     scrape.gauge("regent_agent_lease_remaining_seconds", "The time until the gate closes.", remaining);
-    scrape.counter(
-        "regent_agent_lease_lapses_total",
-        "The renewals that came after the end of the lease.",
-        values.lapses,
-    );
+    let help = "The renewals that came after the end of the lease.";
+    scrape.counter("regent_agent_lease_lapses_total", help, values.lapses);
     let round_trips = values.round_trips.iter().map(|(node, time)| ([node.to_string()], time.as_secs_f64()));
-    scrape.gauges(
-        "regent_agent_round_trip_seconds",
-        "The last round trip of a report to a node.",
-        ["node"],
-        round_trips,
-    );
+    let help = "The last round trip of a report to a node.";
+    scrape.gauges("regent_agent_round_trip_seconds", help, ["node"], round_trips);
 }
 
 /// The bytes of lost WAL, and the free ones. `None` while the disk does not answer.

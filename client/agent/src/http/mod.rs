@@ -12,10 +12,11 @@ use crate::{Config, now};
 use regent_config::HttpListen;
 use regent_core::agent::Health;
 use regent_proto::http::{Access, Answer, Request, Site, Tokens};
+use regent_proto::lock::Lock;
 use regent_proto::rights::Server;
 use regent_proto::transport::{HttpPort, warn_rarely};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Semaphore, watch};
@@ -66,7 +67,7 @@ impl Http {
 
     /// Leaves the ports to a stand-in, for as long as the restart of this agent may take.
     pub async fn hand_over(&self, health: Health, postmaster: Option<i32>) {
-        let (ports, config) = (self.site.ports().clone(), self.site.configs.borrow().clone());
+        let (ports, config) = (self.site.ports.locked().clone(), self.site.configs.borrow().clone());
         if !ports.is_empty()
             && let Err(error) = stand_in::start(&config, &ports, health, postmaster).await
         {
@@ -90,10 +91,6 @@ impl Drop for Http {
 }
 
 impl AgentSite {
-    fn ports(&self) -> MutexGuard<'_, Vec<Arc<HttpPort>>> {
-        self.ports.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits until this agent knows as much as the one before it.
     async fn until_settled(&self) {
         let deadline = now() + SETTLING;
@@ -129,7 +126,7 @@ async fn listen(site: Arc<AgentSite>, config: Arc<Config>) {
     // The stand-in answers until its connection is dropped.
     let (inherited, stand_in) = stand_in::take_ports(&config).await.unzip();
     let inherited: Vec<Arc<HttpPort>> = inherited.into_iter().flatten().map(Arc::new).collect();
-    site.ports().clone_from(&inherited);
+    site.ports.locked().clone_from(&inherited);
     let present: Vec<SocketAddr> = inherited.iter().filter_map(|port| port.address().ok()).collect();
     let addresses = if present.is_empty() {
         addresses(&config).await
@@ -140,20 +137,20 @@ async fn listen(site: Arc<AgentSite>, config: Arc<Config>) {
     if stand_in.is_some() {
         site.until_settled().await;
     }
-    site.ports().retain(|port| port.address().is_ok_and(|address| addresses.contains(&address)));
+    site.ports.locked().retain(|port| port.address().is_ok_and(|address| addresses.contains(&address)));
     for address in addresses {
         site.tasks.spawn(answer_at(site.clone(), address, access.clone()));
     }
 }
 
 async fn answer_at(site: Arc<AgentSite>, address: SocketAddr, access: Access) {
-    let inherited = site.ports().iter().find(|port| port.address().ok() == Some(address)).cloned();
+    let inherited = site.ports.locked().iter().find(|port| port.address().ok() == Some(address)).cloned();
     let port = match inherited {
         Some(port) => port,
         None => {
             let Some(port) = site.end.run_until_cancelled(HttpPort::open(address)).await else { return };
             let port = Arc::new(port);
-            site.ports().push(port.clone());
+            site.ports.locked().push(port.clone());
             port
         }
     };

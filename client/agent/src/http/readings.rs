@@ -7,8 +7,9 @@ use regent_core::postgres::archive::Archive;
 use regent_core::status::Problem;
 use regent_core::time::Time;
 use regent_proto::http::metrics::Durations;
+use regent_proto::lock::Lock;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 pub(crate) struct Readings {
@@ -41,14 +42,11 @@ impl Readings {
             problems: None,
         };
         let margin = "What was left of the lease at each renewal.";
+        let flush = "The time of a flush of the agent's record.";
         Readings {
             values: Mutex::new(values),
             margins: Durations::new("regent_agent_lease_margin_seconds", margin, &[]),
-            flushes: Durations::new(
-                "regent_agent_flush_seconds",
-                "The time of a flush of the agent's record.",
-                &[],
-            ),
+            flushes: Durations::new("regent_agent_flush_seconds", flush, &[]),
         }
     }
 
@@ -92,6 +90,6 @@ impl Readings {
     }
 
     pub(super) fn values(&self) -> MutexGuard<'_, Values> {
-        self.values.lock().unwrap_or_else(PoisonError::into_inner)
+        self.values.locked()
     }
 }

@@ -10,15 +10,8 @@ use super::settings::Upstream;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PostgresError {
-    /// A setting cannot be used.
     #[error("setting {setting}: expected {expected}, got {got:?}")]
-    Setting {
-        setting: String,
-        /// The accepted values.
-        expected: &'static str,
-        got: String,
-    },
-    /// The operator set a parameter that the agent has to decide.
+    Setting { setting: String, expected: &'static str, got: String },
     #[error("parameter {name} is set by the agent itself: take it out of `parameters`{}", instead(.name))]
     OwnedParameter {
         /// As the operator wrote it.
@@ -32,30 +25,14 @@ pub enum PostgresError {
         line: usize,
         what: String,
     },
-    /// A program is not there.
     #[error("looked for {binary} in {}: not found. Install PostgreSQL 13 or newer, server and client tools, \
              or set bin_dir", list(.looked_in))]
-    MissingBinary {
-        binary: String,
-        /// The searched directories.
-        looked_in: Vec<PathBuf>,
-    },
-    /// The binaries are too old.
+    MissingBinary { binary: String, looked_in: Vec<PathBuf> },
     #[error("{} says {got:?}: expected PostgreSQL {expected} or newer. Set bin_dir to a newer one", .binary.display())]
-    TooOld {
-        binary: PathBuf,
-        /// The oldest accepted version.
-        expected: u32,
-        /// The output of the program.
-        got: String,
-    },
+    TooOld { binary: PathBuf, expected: u32, got: String },
     /// A program could not be started at all.
     #[error("could not run {}", .program.display())]
-    Spawn {
-        program: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Spawn { program: PathBuf, source: io::Error },
     /// A program ran and failed.
     #[error("{program} failed ({status}): {output}")]
     Tool {
@@ -67,28 +44,12 @@ pub enum PostgresError {
     /// A rewind is not possible, or `pg_rewind` has failed.
     #[error("{0}")]
     NotRewound(String),
-    /// A program did not end in time and was killed.
     #[error("{program} did not end within {seconds} s and was killed")]
-    ToolTimeout {
-        program: String,
-        /// The time limit.
-        seconds: u64,
-    },
-    /// A file operation failed.
+    ToolTimeout { program: String, seconds: u64 },
     #[error("could not {what} {}", .path.display())]
-    File {
-        /// The failed operation.
-        what: &'static str,
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
-    /// The operator's clone command did not make a copy of the group's database.
+    File { what: &'static str, path: PathBuf, source: io::Error },
     #[error("the clone command made no copy of the group's database: {what}; nothing was replaced")]
-    NotTheCopy {
-        /// The expected and the actual result.
-        what: String,
-    },
+    NotTheCopy { what: String },
     #[error("{} is not empty, and is left as it is: move it away, or set another data_dir", .0.display())]
     NotEmpty(PathBuf),
     #[error("{} holds no usable cluster: {what}", .path.display())]
@@ -101,30 +62,16 @@ pub enum PostgresError {
     #[error("{} is a mount point, so no copy could take its place: set data_dir to a directory below it, \
              and move what is there into that directory", .0.display())]
     MountPoint(PathBuf),
-    /// There cannot be a copy beside the directory.
     #[error("{} is made and replaced beside its place, but this user may not write into {}: change that, \
              or set another data_dir", .path.display(), .parent.display())]
-    NoCopyBeside {
-        path: PathBuf,
-        /// The directory that the copy would be in.
-        parent: PathBuf,
-    },
+    NoCopyBeside { path: PathBuf, parent: PathBuf },
     /// A place outside of the data directory cannot be used.
     #[error("{} is needed for a tablespace or for pg_wal: make it, and let PostgreSQL's user write there",
             .path.display())]
-    Elsewhere {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
-    /// The directory belongs to another instance.
+    Elsewhere { path: PathBuf, source: io::Error },
     #[error("{} belongs to {owner}: set another data_dir. If that instance is gone for good, remove \
              postmaster.opts there, and start this agent again", .path.display())]
-    OtherInstance {
-        path: PathBuf,
-        /// A name for the other instance.
-        owner: String,
-    },
+    OtherInstance { path: PathBuf, owner: String },
     /// The directory has a server of the operator.
     #[error("{} has a PostgreSQL that no agent has made or adopted, so it is left untouched. To give it to this agent, \
              stop the agent and run `regent-agent adopt`. Otherwise set another data_dir, or move it aside", .0.display())]
@@ -144,28 +91,15 @@ pub enum PostgresError {
     /// The cluster belongs to another major version.
     #[error("{} was made by PostgreSQL {directory}, but the binaries are {binaries}: set bin_dir to those of \
              {directory}", .path.display())]
-    VersionMismatch {
-        path: PathBuf,
-        /// The major version that made it.
-        directory: u32,
-        /// The major version of the programs.
-        binaries: u32,
-    },
+    VersionMismatch { path: PathBuf, directory: u32, binaries: u32 },
     /// A standby does not become a primary by being started as one.
     #[error("{} was a standby ({state}): started as a primary it would stay on its timeline. Start it as a \
              standby and promote it", .path.display())]
-    WasStandby {
-        path: PathBuf,
-        /// The state in its control file.
-        state: ControlState,
-    },
-    /// A server runs on the directory.
+    WasStandby { path: PathBuf, state: ControlState },
     #[error("PostgreSQL (process {pid}) is running on {}: stop it, or adopt it", .path.display())]
     Running { pid: i32, path: PathBuf },
-    /// No server runs on the directory.
     #[error("PostgreSQL is not running on {}", .0.display())]
     NotRunning(PathBuf),
-    /// Another process listens there.
     #[error("{address} port {port} is in use by another process: end it, or choose another port")]
     PortInUse {
         /// As in `listen_addresses`.
@@ -180,7 +114,6 @@ pub enum PostgresError {
         /// The lines of this start in the log.
         tail: String,
     },
-    /// The server ended instead of becoming a primary.
     #[error("PostgreSQL ended while it was promoted. The end of its log {}: {tail}", .log.display())]
     PromotionFailed {
         log: PathBuf,
@@ -190,21 +123,13 @@ pub enum PostgresError {
     /// The postmaster neither listens nor ends.
     #[error("PostgreSQL (process {pid}) accepts no connections {seconds} s after its start. It goes on \
              running: see its log {}", .log.display())]
-    StartTimeout {
-        pid: i32,
-        /// The time limit.
-        seconds: u64,
-        log: PathBuf,
-    },
+    StartTimeout { pid: i32, seconds: u64, log: PathBuf },
     /// Processes survive SIGKILL: they hang in the kernel, usually on a disk.
     #[error(
         "processes {pids:?} of PostgreSQL do not end, even after SIGKILL: a disk may hang. Nothing is \
          started on this data directory before they have ended"
     )]
-    Unkillable {
-        /// The processes that still exist.
-        pids: Vec<i32>,
-    },
+    Unkillable { pids: Vec<i32> },
     /// The local connection failed.
     #[error("connection to PostgreSQL over {}: {what}", .socket.display())]
     Sql {
@@ -251,11 +176,7 @@ pub enum PostgresError {
     },
     /// The upstream is unsuitable for this operation.
     #[error("upstream {upstream}: {what}")]
-    Upstream {
-        upstream: Upstream,
-        /// The expected and the actual state.
-        what: String,
-    },
+    Upstream { upstream: Upstream, what: String },
 }
 
 impl PostgresError {

@@ -3,11 +3,10 @@
 //! These functions block for as long as the disk does, so they are called in `off_thread`.
 
 use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::Write;
+use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use nix::errno::Errno;
 use nix::sys::statvfs::statvfs;
 
 use crate::tasks::work::Work;
@@ -37,12 +36,8 @@ pub(crate) async fn off_thread<T: Send + 'static>(
 
 /// The free bytes on the file system of this file or directory.
 pub(crate) fn room_in(path: &Path) -> Result<u64, PostgresError> {
-    let failed = |errno: Errno| PostgresError::File {
-        what: "see the room in",
-        path: path.to_owned(),
-        source: errno.into(),
-    };
-    let there = statvfs(path).map_err(failed)?;
+    let there =
+        statvfs(path).map_err(io::Error::from).map_err(PostgresError::file("see the room in", path))?;
     Ok(there.blocks_available().saturating_mul(there.fragment_size()))
 }
 
@@ -78,15 +73,18 @@ pub(crate) fn change_to(path: &Path, text: &str, owner: Option<RunAs>) -> Result
     }
 }
 
+/// The result of a file operation, or `None` if there is no such file.
+pub(crate) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
 /// Removes a file, if it exists.
 pub(crate) fn remove_if_there(path: &Path) -> Result<(), PostgresError> {
-    match fs::remove_file(path) {
-        Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
-            Err(PostgresError::File { what: "remove", path: path.to_owned(), source })
-        }
-        Err(_) => Ok(()),
-        Ok(()) => sync_parent(path),
-    }
+    let removed = if_found(fs::remove_file(path)).map_err(PostgresError::file("remove", path))?;
+    if removed.is_some() { sync_parent(path) } else { Ok(()) }
 }
 
 /// Makes a directory with mode 0700 for PostgreSQL, if it does not exist.

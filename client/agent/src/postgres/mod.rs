@@ -32,9 +32,10 @@ mod wal;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use regent_core::ids::{InstanceName, Life};
+use regent_proto::lock::Lock;
 use tokio::sync::{Mutex, watch};
 
 use crate::configuration::replaceable::Replaceable;
@@ -58,9 +59,9 @@ pub use conf::Setting;
 pub use configuration::defaults::all as defaults;
 pub(crate) use conninfo::first_value;
 pub use directory::{Cluster, ControlState, Directory};
-pub(crate) use environment::withheld as withheld_variables;
+pub(crate) use environment::withhold as withhold_variables;
 pub use error::PostgresError;
-pub(crate) use files::make_directory;
+pub(crate) use files::{if_found, make_directory};
 pub(crate) use lineage::{parse as parse_history, segment as segment_name};
 pub use lsn::{Lsn, NotAnLsn};
 pub use names::StreamNames;
@@ -178,7 +179,7 @@ impl Server {
             ..settings.clone()
         });
         if other_password {
-            *self.former_password.lock().unwrap_or_else(PoisonError::into_inner) = former;
+            *self.former_password.locked() = former;
         }
         if self.running().is_none() {
             self.settle_failover_slots();
@@ -314,7 +315,15 @@ impl Server {
         Tool::new(&self.binaries.path(binary), self.settings.run_as)
     }
 
+    fn pg_wal(&self) -> PathBuf {
+        self.data_dir().join("pg_wal")
+    }
+
     fn data_dir(&self) -> &Path {
         &self.settings.data_dir
     }
 }
+
+#[cfg(test)]
+#[path = "../../tests/postgres/fixture/support.rs"]
+pub(crate) mod support;

@@ -219,9 +219,7 @@ impl Settings {
             below => self.library_dir.as_ref()?.join(below.unwrap_or(name)),
         };
         // PostgreSQL adds the ending if there is no file without it.
-        let mut whole = file.clone().into_os_string();
-        whole.push(".so");
-        let whole = PathBuf::from(whole);
+        let whole = sibling(&file, "so");
         let missing = !file.exists() && !whole.exists();
         missing.then(|| if file.extension().is_some_and(|ending| ending == "so") { file } else { whole })
     }
@@ -263,12 +261,8 @@ impl Settings {
             wrong.push(("link_password".to_owned(), invalid("link_password", "one line", "several")));
         }
         if self.link_parameters.0.contains_key("password") {
-            let error = invalid(
-                "link_parameters",
-                "the password in link_password, which keeps it out of the database",
-                "password",
-            );
-            wrong.push(("link_parameters".to_owned(), error));
+            let expected = "the password in link_password, which keeps it out of the database";
+            wrong.push(("link_parameters".to_owned(), invalid("link_parameters", expected, "password")));
         }
         for name in self.slots.iter().filter(|name| !slots::is_outside_name(name)) {
             let expected = "1 to 63 of a-z 0-9 _, and not regent_ at the beginning";

@@ -1,8 +1,9 @@
 //! Keeps connections with a login to one instance, for the moment when it becomes the primary.
 
 use super::libpq::{Answer, Connection, Library};
+use regent_proto::lock::Lock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// The time between two looks whether the connections are still open.
@@ -45,13 +46,13 @@ impl Keeper {
                     // The instance is the primary by now, or soon not wanted any more.
                     std::thread::sleep(AFTER_USE);
                 }
-                locked(&kept).retain_mut(Pair::is_open);
+                kept.locked().retain_mut(Pair::is_open);
                 let mut pause = LOOK;
-                while locked(&kept).len() < pairs {
+                while kept.locked().len() < pairs {
                     // Not under the lock: the agent wants an answer at once.
                     match Pair::open(&library, &target) {
                         Ok(opened) => {
-                            locked(&kept).push(opened);
+                            kept.locked().push(opened);
                             failed = false;
                         }
                         Err(why) => {
@@ -73,13 +74,13 @@ impl Keeper {
     }
 
     pub(super) fn is_ready(&self) -> bool {
-        !locked(&self.kept).is_empty()
+        !self.kept.locked().is_empty()
     }
 
     /// Hands the connections over, if they are ready. Others take their place later.
     pub(super) fn take(&self) -> Vec<Pair> {
         self.taken.store(true, Ordering::Relaxed);
-        std::mem::take(&mut *locked(&self.kept))
+        std::mem::take(&mut *self.kept.locked())
     }
 }
 
@@ -98,8 +99,4 @@ impl Pair {
     fn is_open(&mut self) -> bool {
         self.wal.is_open() && self.questions.is_open()
     }
-}
-
-fn locked(kept: &Mutex<Vec<Pair>>) -> MutexGuard<'_, Vec<Pair>> {
-    kept.lock().unwrap_or_else(PoisonError::into_inner)
 }

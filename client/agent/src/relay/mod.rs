@@ -219,9 +219,7 @@ impl Relay {
             command.arg("--json-log");
         }
         // PostgreSQL's own WAL receiver does not have these variables either.
-        for name in crate::postgres::withheld_variables() {
-            command.env_remove(name);
-        }
+        crate::postgres::withhold_variables(&mut command);
         if let Some(libraries) = &self.libraries {
             command.arg("--libraries").arg(libraries);
         }

@@ -17,11 +17,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 /// Serves the agent until that ends, and then the streams that are left. `libraries` is PostgreSQL's directory
 /// for extensions.
 pub fn run(libraries: Option<&Path>) {
-    let mut relay = Process {
-        library: Library::find(libraries),
-        keepers: BTreeMap::new(),
-        streams: Arc::new(RwLock::new(())),
-    };
+    let mut relay =
+        Process { library: Library::find(libraries), keepers: BTreeMap::new(), streams: Arc::default() };
     for line in stdin().lock().lines().map_while(Result::ok) {
         let request = serde_json::from_str(&line);
         let answer = request.map_err(|error| error.to_string()).and_then(|request| relay.answer(request));

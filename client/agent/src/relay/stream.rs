@@ -393,13 +393,6 @@ mod tests {
 
     #[test]
     fn a_standby_that_is_beyond_the_end_of_its_timeline_is_noticed() {
-        let report = |kind: u8, positions: [u64; 3]| {
-            [kind]
-                .into_iter()
-                .chain(positions.into_iter().flat_map(u64::to_be_bytes))
-                .chain([0; 9])
-                .collect::<Vec<u8>>()
-        };
         // What it has written does not count.
         for (kind, positions, follows) in [
             (b'r', [300, 100, 100], true),
@@ -407,7 +400,8 @@ mod tests {
             (b'r', [300, 100, 101], false),
             (b'h', [300, 300, 300], true),
         ] {
-            assert_eq!(expect_within(&report(kind, positions), 100).is_ok(), follows, "{positions:?}");
+            let report = [&[kind][..], positions.map(u64::to_be_bytes).as_flattened(), &[0; 9]].concat();
+            assert_eq!(expect_within(&report, 100).is_ok(), follows, "{positions:?}");
         }
     }
 

@@ -21,11 +21,12 @@ use crate::{Config, with_causes};
 use regent_core::agent::{Event, Spares, Task, Upstream};
 use regent_core::ids::{Epoch, InstanceName, Lsn};
 use regent_core::log::tail::Tail;
+use regent_proto::lock::Lock;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::Future;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
@@ -244,13 +245,13 @@ impl Runner {
             Task::Initialise => self.server.initialise().await,
             Task::Clone(from) => {
                 self.clone_from(from, known.database).await?;
-                *self.copied_from() = Some(self.route(from)?);
+                *self.copied_from.locked() = Some(self.route(from)?);
                 Ok(())
             }
             Task::Keep { from, epoch } => self.keep_lost_wal(from, *epoch).await,
             Task::Rewind(from) => {
                 self.rewind(from).await?;
-                *self.copied_from() = Some(self.route(from)?);
+                *self.copied_from.locked() = Some(self.route(from)?);
                 Ok(())
             }
             Task::StartPrimary => self.start(Role::Primary).await,
@@ -413,9 +414,7 @@ impl Runner {
                     from.instance
                 );
             }
-            Rewind::Failed { reason } => {
-                return Err(PostgresError::NotRewound(reason));
-            }
+            Rewind::Failed { reason } => return Err(PostgresError::NotRewound(reason)),
         }
         Ok(())
     }
@@ -445,7 +444,7 @@ impl Runner {
         let Some(at) = followed.as_ref().map(|followed| followed.at.clone()) else {
             return self.start(Role::Standby { upstream: None }).await;
         };
-        let known = self.copied_from().as_ref() == Some(&at);
+        let known = self.copied_from.locked().as_ref() == Some(&at);
         if !known && let Err(lacks) = self.server.expect_reachable(&at).await {
             // The server may run since an earlier attempt, and wait without end.
             self.stop_in(Mode::Immediate, HARD_STOP).await?;
@@ -462,7 +461,7 @@ impl Runner {
                     return Err(error);
                 }
                 self.monitor.set_upstream(followed);
-                *self.copied_from() = None;
+                *self.copied_from.locked() = None;
                 self.fetch_histories(&at);
                 return Ok(());
             }
@@ -471,10 +470,6 @@ impl Runner {
         // The core may know another upstream by now.
         self.stop_in(Mode::Immediate, HARD_STOP).await?;
         Err(in_vain)
-    }
-
-    fn copied_from(&self) -> MutexGuard<'_, Option<postgres::Upstream>> {
-        self.copied_from.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Replaces the task for an earlier upstream.
@@ -488,8 +483,7 @@ impl Runner {
                 );
             }
         });
-        let mut fetching = self.fetching.lock().unwrap_or_else(PoisonError::into_inner);
-        *fetching = Some(AbortOnDropHandle::new(fetches));
+        *self.fetching.locked() = Some(AbortOnDropHandle::new(fetches));
     }
 
     /// Replaces the task for an earlier upstream.
@@ -501,8 +495,7 @@ impl Runner {
                 tracing::warn!("this standby may wait for its archive before it streams: {why}");
             }
         });
-        let mut preferring = self.preferring.lock().unwrap_or_else(PoisonError::into_inner);
-        *preferring = Some(AbortOnDropHandle::new(prefers));
+        *self.preferring.locked() = Some(AbortOnDropHandle::new(prefers));
     }
 
     /// Ends sessions that hold up the replay, until this standby streams. Before that it confirms no commit.
@@ -526,8 +519,7 @@ impl Runner {
                 never = server.free_replay() => match never {},
             }
         };
-        let mut freeing = self.freeing.lock().unwrap_or_else(PoisonError::into_inner);
-        *freeing = Some(AbortOnDropHandle::new(tokio::spawn(streams)));
+        *self.freeing.locked() = Some(AbortOnDropHandle::new(tokio::spawn(streams)));
     }
 
     async fn promote(&self, onto: Option<u32>) -> Result<(), PostgresError> {
@@ -546,7 +538,7 @@ impl Runner {
             other => other,
         })?;
         self.monitor.set_upstream(None);
-        *self.preferring.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.preferring.locked() = None;
         // Other instances can be rewound to this one only after a checkpoint on the new timeline.
         let server = self.server.clone();
         tokio::spawn(async move {

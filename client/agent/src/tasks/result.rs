@@ -4,7 +4,6 @@
 use crate::tasks::work::Work;
 use std::future::Future;
 use std::time::Duration;
-use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
 
 /// How long work that is given up may take to notice it.
@@ -35,7 +34,7 @@ pub(crate) async fn task_result(
     match ended {
         Ok(result) => result,
         Err(error) if error.is_cancelled() => Err(given_up(patience)),
-        Err(error) => Err(defect(error)),
+        Err(_) => Err(defect()),
     }
 }
 
@@ -44,10 +43,7 @@ fn given_up(patience: Duration) -> String {
 }
 
 /// The log already has the place and the text of the panic. Developers need them, operators do not.
-fn defect(error: JoinError) -> String {
-    if error.is_cancelled() {
-        return "it ended with the agent".to_owned();
-    }
+fn defect() -> String {
     tracing::error!("the defect above has ended a task on PostgreSQL; the agent tries the task again");
     "ended by a defect of regent-agent: please report the line of its log that names the defect".to_owned()
 }

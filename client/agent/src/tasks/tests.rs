@@ -2,16 +2,15 @@
 
 use super::*;
 use crate::observe::monitor;
-use crate::postgres::{RunAs, Secret, Settings};
+use crate::postgres::Settings;
+use crate::postgres::support::{at, connect, ordinary_user, script, settings_in};
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, Uid, User};
+use nix::unistd::Pid;
 use regent_config::Document;
 use regent_core::agent::Observation;
 use std::fs;
-use std::net::TcpListener;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
-use std::sync::atomic::{AtomicU16, Ordering};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpStream, UnixListener};
 
@@ -19,12 +18,6 @@ use tokio::net::{TcpStream, UnixListener};
 const HANGS: Duration = Duration::from_secs(3);
 /// How long PostgreSQL itself lets a session hold up the replay.
 const HELD_UP: Duration = Duration::from_secs(30);
-
-/// A program that is a line of sh.
-fn script(path: &Path, line: &str) {
-    fs::write(path, format!("#!/bin/sh\n{line}\n")).unwrap();
-    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
-}
 
 /// PostgreSQL's programs, one of them replaced by a line of sh.
 fn programs(dir: &Path, replaced: &str, line: &str) -> PathBuf {
@@ -39,14 +32,6 @@ fn programs(dir: &Path, replaced: &str, line: &str) -> PathBuf {
     stubs
 }
 
-fn ordinary_user() -> Option<RunAs> {
-    let user = Uid::effective().is_root().then(|| {
-        let found = ["postgres", "nobody"].into_iter().find_map(|name| User::from_name(name).unwrap());
-        found.expect("as root, these tests need a user postgres or nobody to run servers as")
-    });
-    user.map(|user| RunAs { uid: user.uid.as_raw(), gid: user.gid.as_raw() })
-}
-
 fn config(dir: &Path) -> Config {
     let text = format!(
         "cluster = \"demo\"\ngroup = \"orders\"\ninstance = \"a\"\nregion = \"east\"\nstate_dir = \"{0}\"\n\
@@ -54,32 +39,6 @@ fn config(dir: &Path) -> Config {
         dir.display()
     );
     Document::parse("agent.toml", text.as_bytes(), &[]).unwrap().read().unwrap()
-}
-
-/// A port that no other test gets. A server binds its port only later, so the port is below those that the
-/// kernel gives to connections, and to listeners that take any.
-fn free_port() -> u16 {
-    static GIVEN: AtomicU16 = AtomicU16::new(0);
-    // Tests in another process begin elsewhere.
-    let first = 10_000 + (std::process::id() % 20) as u16 * 1_000;
-    loop {
-        let port = first + GIVEN.fetch_add(1, Ordering::Relaxed) % 1_000;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-}
-
-/// The settings of a server with PostgreSQL's own programs. Their time limits are for a busy machine.
-fn settings(dir: &Path, name: &str) -> Settings {
-    let mut settings = Settings::new(name, dir.join(name));
-    settings.port = free_port();
-    settings.replication_password = Some(Secret("secret".into()));
-    settings.networks = vec!["127.0.0.0/8".into()];
-    settings.run_as = ordinary_user();
-    settings.sql_timeout = Duration::from_secs(10);
-    settings.upstream_parameters.0.insert("connect_timeout".into(), "60".into());
-    settings
 }
 
 /// Kills the server when the test ends, in whatever way.
@@ -108,25 +67,23 @@ impl Fixture {
         // PostgreSQL runs as another user when the test runs as root.
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o777)).unwrap();
         let bin_dir = Some(programs(dir.path(), replaced, line));
-        let server = Arc::new(Server::new(Settings { bin_dir, ..settings(dir.path(), "a") }).unwrap());
+        let server = Arc::new(Server::new(Settings { bin_dir, ..settings_in(dir.path(), "a") }).unwrap());
         let (events, inbox) = mpsc::channel(1_024);
         let monitor = monitor::start(server.clone(), dir.path().to_owned(), events.clone());
         let config = config(dir.path());
         let mut tasks = Tasks::new(server, &config, Hooks::new(&config), events, monitor);
         // Only the replaced program hangs. A real copy shows few signs while it is flushed to a busy disk.
         let runner = Arc::get_mut(&mut tasks.runner).unwrap();
-        if replaced == "pg_rewind" {
-            runner.patience = |task| match task {
-                Task::Rewind(_) => HANGS,
-                _ => patience(task),
-            };
-        } else {
-            runner.patience = |task| match task {
-                Task::Clone(_) => HANGS,
-                _ => patience(task),
-            };
-        }
+        runner.patience = match replaced {
+            "pg_rewind" => |task| if matches!(task, Task::Rewind(_)) { HANGS } else { patience(task) },
+            _ => |task| if matches!(task, Task::Clone(_)) { HANGS } else { patience(task) },
+        };
         Fixture { dir, tasks, events: inbox, seen: None }
+    }
+
+    /// The server of this instance, and that of `b`.
+    fn servers(&self) -> (Arc<Server>, Server) {
+        (self.tasks.runner.server.clone(), Server::new(settings_in(self.dir.path(), "b")).unwrap())
     }
 
     /// Starts a primary, and copies it. Returns how this instance reaches it.
@@ -225,10 +182,8 @@ async fn a_server_of_another_version_is_not_copied() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rewind_that_hangs_is_ended_and_what_it_leaves_is_replaced_by_a_copy() {
     let mut fixture = Fixture::new("pg_rewind", "exec sleep 1000");
-    let a = fixture.tasks.runner.server.clone();
-    let b = Server::new(settings(fixture.dir.path(), "b")).unwrap();
+    let (a, b) = fixture.servers();
     let _gone = (KillOnDrop(&a), KillOnDrop(&b));
-    let at = |server: &Server| postgres::Upstream { host: "127.0.0.1".into(), port: server.settings().port };
     let b_upstream = Upstream { address: format!("127.0.0.1:{}", b.settings().port), ..upstream() };
     assert_eq!(fixture.done(Task::Initialise).await, Ok(()));
     assert_eq!(fixture.done(Task::StartPrimary).await, Ok(()));
@@ -288,8 +243,7 @@ async fn a_start_succeeds_if_an_operator_was_faster() {
 async fn a_standby_that_starts_after_the_time_limit_has_yet_to_follow_its_upstream() {
     let mut fixture = Fixture::new("pg_rewind", "exit 1");
     Arc::get_mut(&mut fixture.tasks.runner).unwrap().start_limit = Duration::ZERO;
-    let a = fixture.tasks.runner.server.clone();
-    let b = Server::new(settings(fixture.dir.path(), "b")).unwrap();
+    let (a, b) = fixture.servers();
     let _gone = (KillOnDrop(&a), KillOnDrop(&b));
     let b_upstream = fixture.copy(&b).await;
     // The recovery of a copy reads this file first. As a pipe, it holds the start up until the test closes it.
@@ -315,16 +269,6 @@ async fn a_standby_that_starts_after_the_time_limit_has_yet_to_follow_its_upstre
     until(async || b.observe().await.standbys.is_empty()).await;
 }
 
-/// A connection on which a report or a change can run.
-async fn connect(server: &Server) -> tokio_postgres::Client {
-    let settings = server.settings();
-    let mut config = tokio_postgres::Config::new();
-    config.host_path(&settings.socket_dir).port(settings.port).user(&settings.superuser).dbname("postgres");
-    let (client, connection) = config.connect(tokio_postgres::NoTls).await.unwrap();
-    tokio::spawn(connection);
-    client
-}
-
 /// Begins a report that holds up the replay of a standby.
 async fn begin_report(standby: &Server, primary: &Server) -> tokio_postgres::Client {
     let writer = connect(primary).await;
@@ -344,8 +288,7 @@ async fn begin_report(standby: &Server, primary: &Server) -> tokio_postgres::Cli
 #[tokio::test(flavor = "multi_thread")]
 async fn a_report_does_not_hold_up_a_promotion() {
     let mut fixture = Fixture::new("pg_rewind", "exit 1");
-    let a = fixture.tasks.runner.server.clone();
-    let b = Server::new(settings(fixture.dir.path(), "b")).unwrap();
+    let (a, b) = fixture.servers();
     let _gone = (KillOnDrop(&a), KillOnDrop(&b));
     let b_upstream = fixture.copy(&b).await;
     assert_eq!(fixture.done(Task::StartStandby(Some(b_upstream))).await, Ok(()));
@@ -361,8 +304,7 @@ async fn a_report_does_not_hold_up_a_promotion() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_report_does_not_keep_a_standby_from_confirming_to_a_new_primary() {
     let mut fixture = Fixture::new("pg_rewind", "exit 1");
-    let a = fixture.tasks.runner.server.clone();
-    let b = Server::new(settings(fixture.dir.path(), "b")).unwrap();
+    let (a, b) = fixture.servers();
     let _gone = (KillOnDrop(&a), KillOnDrop(&b));
     let b_upstream = fixture.copy(&b).await;
     assert_eq!(fixture.done(Task::StartStandby(Some(b_upstream.clone()))).await, Ok(()));
@@ -400,8 +342,7 @@ async fn a_standby_follows_through_the_relay() {
     script(&program, r#"while read -r request; do echo '{"Ok":["b"]}'; done"#);
     let relay = Relay::new(directory.clone(), ordinary_user(), None).with_program(program);
     Arc::get_mut(&mut fixture.tasks.runner).unwrap().relay = Some(relay);
-    let a = fixture.tasks.runner.server.clone();
-    let b = Server::new(settings(fixture.dir.path(), "b")).unwrap();
+    let (a, b) = fixture.servers();
     let _gone = (KillOnDrop(&a), KillOnDrop(&b));
     let b_upstream = fixture.copy(&b).await;
     assert_eq!(fixture.done(Task::StartStandby(Some(b_upstream.clone()))).await, Ok(()));

@@ -4,8 +4,9 @@
 //! Programs and file operations report both by themselves, wherever in a piece of work they are. Nothing is
 //! decided here: the caller decides how long a silence may be.
 
+use regent_proto::lock::Lock;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -45,12 +46,12 @@ impl Work {
 
     /// The time since the last sign of progress.
     pub(crate) fn silent(&self) -> Duration {
-        self.sign.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
+        self.sign.locked().elapsed()
     }
 
     /// Gives a sign of progress.
     pub(crate) fn goes_on(&self) {
-        *self.sign.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.sign.locked() = Instant::now();
     }
 
     /// As long as this token is kept, the work counts as under way, even after it was given up.

@@ -2,8 +2,7 @@
 //! also keeps its lease file in place. Here a whole agent runs, with a node that gives the answers of the
 //! test.
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use regent_agent::postgres::Server;
 use regent_gate::LeaseFile;
 use regent_proto::v1;
@@ -36,7 +35,7 @@ impl Agent {
 
     /// Has the agent read its configuration again.
     pub fn reload(&self) {
-        kill(Pid::from_raw(self.0.id() as i32), Signal::SIGHUP).unwrap();
+        send_signal(self.0.id() as i32, Signal::SIGHUP);
     }
 
     /// The agent's program with these arguments, and its configuration.
@@ -119,8 +118,7 @@ pub async fn knows(node: &Node, status: v1::Status) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_agent_keeps_wal_for_the_instances_in_the_newest_answer() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     sql(&a, "select pg_create_physical_replication_slot('mine')").await;
     let memory = in_memory();
     let node = Node::start(Inner { status: status(5, &["a", "b", "c"]), ..Inner::default() }).await;
@@ -166,8 +164,7 @@ async fn an_agent_makes_a_removed_run_directory_anew() {
 /// Without a lease, the adopted server would acknowledge no commits.
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_adopted_into_a_group_that_does_not_take_it() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     let elsewhere = v1::Status { cluster: "other".into(), ..status(5, &["a", "b"]) };
     let mut removed = status(5, &["b"]);
     removed.groups[0].group.as_mut().unwrap().removed.push("a".into());

@@ -1,6 +1,5 @@
 //! An archive that a group has written can be restored with PostgreSQL's own defaults, across promotions.
 
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -19,9 +18,7 @@ const LOST: &str = "1\t0/3000000\tlost\n";
 
 /// A directory that PostgreSQL can write to.
 pub fn archive_in(bench: &Bench) -> PathBuf {
-    let archive = bench.path("archive");
-    std::fs::create_dir(&archive).unwrap();
-    give_to_postgres(&archive);
+    let archive = directory(bench, "archive");
     give_to_postgres(&bench.path(""));
     archive
 }
@@ -68,15 +65,6 @@ pub async fn archived(server: &Server, row: u32) {
     .await;
 }
 
-fn as_ordinary_user(server: &Server, program: &str) -> Command {
-    let mut command = Command::new(self::program(server, program));
-    if let Some(RunAs { uid, gid }) = ordinary_user() {
-        command.uid(uid).gid(gid);
-    }
-    command.current_dir("/");
-    command
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_with_the_defaults_has_every_archived_row() {
     let bench = Bench::new();
@@ -111,7 +99,7 @@ async fn a_restore_with_the_defaults_has_every_archived_row() {
 /// A backup of the running server.
 fn backed_up(bench: &Bench, server: &Server) -> PathBuf {
     let backup = bench.path("backup");
-    let copied = as_ordinary_user(server, "pg_basebackup")
+    let copied = as_ordinary_user(program(server, "pg_basebackup"))
         .env("PGPASSWORD", "it's \\ secret")
         .args(["-h", "127.0.0.1", "-U", "regent_replication", "-c", "fast", "-D"])
         .arg(&backup)
@@ -125,7 +113,7 @@ fn backed_up(bench: &Bench, server: &Server) -> PathBuf {
 /// The rows in a backup of the stopped server `of` after a restore with PostgreSQL's defaults.
 async fn restored_rows(of: &Server, backup: &Path, restore_command: &str) -> i64 {
     std::fs::write(backup.join("recovery.signal"), "").unwrap();
-    let mut restored = as_ordinary_user(of, "postgres")
+    let mut restored = as_ordinary_user(program(of, "postgres"))
         .arg("-D")
         .arg(backup)
         .arg("-c")

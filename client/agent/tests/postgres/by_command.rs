@@ -27,11 +27,9 @@ fn restores() -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_command_restores_becomes_a_standby_that_can_follow() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     let id = cluster(&a).await.system_id;
-    let b = bench.server("b");
-    b.initialise().await.unwrap();
+    let b = bench.initialised("b").await;
     let mut said = Vec::new();
     let cloned =
         b.clone_by(&by(&restores()), &at(&a), id, &mut |line| said.push(line.to_owned())).await.unwrap();
@@ -48,11 +46,9 @@ async fn what_a_command_restores_becomes_a_standby_that_can_follow() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_no_copy_of_the_group_replaces_nothing() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     let id = cluster(&a).await.system_id;
-    let b = bench.server("b");
-    b.initialise().await.unwrap();
+    let b = bench.initialised("b").await;
     let before = cluster(&b).await;
     let other = format!("expected system identifier {}, got {id}", id + 1);
     let dir = "\"$REGENT_DATA_DIR\"";
@@ -86,7 +82,7 @@ async fn a_command_that_takes_too_long_is_ended_with_what_it_started() {
     let bench = Bench::new();
     let b = bench.server("b");
     let line = "sleep 1000 & echo $! > \"$REGENT_DATA_DIR/../pid\"; wait";
-    std::fs::set_permissions(bench.path("."), std::os::unix::fs::PermissionsExt::from_mode(0o777)).unwrap();
+    set_mode(bench.path("."), 0o777);
     let slow = CloneCommand { timeout: Duration::from_secs(2), ..by(line) };
     let unreachable = Upstream { host: "127.0.0.1".into(), port: 1 };
     let error = b.clone_by(&slow, &unreachable, 1, &mut |_| ()).await.unwrap_err().to_string();

@@ -1,9 +1,6 @@
 //! Instances that log in at each other with certificates, and servers that show theirs.
 
-use std::os::unix::fs::PermissionsExt;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 
 use regent_agent::postgres::*;
@@ -11,9 +8,15 @@ use regent_pki::{Authority, Names};
 use regent_proto::transport::Identity;
 
 use super::fixture::*;
-use super::rejoin::diverged;
+use super::rejoin::diverged_on;
 
 const ADDRESS: &str = "127.0.0.1";
+
+pub fn authority(dir: &Path) -> Authority {
+    let authority = Authority::init(dir, "shop").unwrap();
+    set_mode(dir, 0o755);
+    authority
+}
 
 /// Makes a certificate that PostgreSQL's user can read.
 pub fn issue(authority: &Authority, holder: &str, host: Option<&str>) -> (PathBuf, PathBuf) {
@@ -55,12 +58,9 @@ fn ask(server: &Server, parameters: &str) -> Result<String, String> {
     let port = server.settings().port;
     let place = format!("host={ADDRESS} port={port} user=regent_replication dbname=postgres {parameters}");
     let question = "select ssl from pg_stat_ssl where pid = pg_backend_pid()";
-    let mut psql = Command::new(program(server, "psql"));
+    let mut psql = as_ordinary_user(program(server, "psql")); // the owner of the keys
     psql.args(["--no-psqlrc", "--no-password", "--no-align", "--tuples-only", "--command", question, &place]);
-    psql.env("PGPASSWORD", "it's \\ secret").env("HOME", "/nonexistent").current_dir("/");
-    if let Some(user) = ordinary_user() {
-        psql.uid(user.uid).gid(user.gid); // the owner of the keys
-    }
+    psql.env("PGPASSWORD", "it's \\ secret").env("HOME", "/nonexistent");
     let said = psql.output().unwrap();
     let words = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     if said.status.success() { Ok(words(&said.stdout)) } else { Err(words(&said.stderr)) }
@@ -69,12 +69,11 @@ fn ask(server: &Server, parameters: &str) -> Result<String, String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn instances_with_certificates_need_no_password() {
     let pki = tempfile::tempdir().unwrap();
-    let authority = Arc::new(Authority::init(pki.path(), "shop").unwrap());
-    std::fs::set_permissions(pki.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
+    let authority = Arc::new(authority(pki.path()));
     let same = authority.clone();
     let bench = Bench::with(move |settings| secured(&same, settings));
     // Copying, streaming, asking and rewinding: everything that one instance does at another one.
-    let (a, b) = diverged(&bench).await;
+    let (a, b) = diverged_on(&bench).await;
     assert!(matches!(a.rewind_from(&at(&b)).await.unwrap(), Rewind::Rewound { .. }));
     start_standby(&a, &b).await;
     let encrypted = "select bool_and(ssl) from pg_stat_replication join pg_stat_ssl using (pid)";

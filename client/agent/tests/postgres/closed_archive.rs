@@ -16,8 +16,7 @@ fn hangs(bench: &Bench, name: &str, archive: &Path) -> (Settings, PathBuf) {
 
 /// A standby of the primary that streams.
 async fn standby_with(settings: Settings, primary: &Server) -> Server {
-    let standby = Server::new(settings).unwrap();
-    standby.clone_from(&at(primary), &mut |_| ()).await.unwrap();
+    let standby = new_copy(settings, primary).await;
     standby.close_archive().await.unwrap();
     start_copy(&standby, primary).await;
     standby
@@ -30,8 +29,7 @@ fn open_archive(server: &Server) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failover_does_not_wait_for_an_archive_that_does_not_answer() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     let archive = archive_in(&bench);
     let (heir, heir_asked) = hangs(&bench, "b", &archive);
     let (other, other_asked) = hangs(&bench, "c", &archive);

@@ -27,8 +27,7 @@ async fn a_standby_streams_with_its_life_and_leaves_it_to_no_copy() {
     b.set_names(StreamNames::new([(InstanceName::new("b").unwrap(), Life(0xab))].into()));
     b.follow(&at(&a)).await.unwrap();
     streams_as(&a, NAME).await;
-    let c = bench.server("c");
-    c.clone_from(&at(&b), &mut |_| ()).await.unwrap();
+    let c = new_copy(bench.settings("c"), &b).await;
     let found = Command::new("grep").args(["-rl", NAME]).arg(&c.settings().data_dir).output().unwrap();
     assert_eq!(found.status.code(), Some(1), "{}", String::from_utf8_lossy(&found.stdout));
     assert_eq!(files_with_life(&data_dir), [""; 0], "it was started without the life");

@@ -8,14 +8,6 @@ use regent_agent::postgres::*;
 
 use super::fixture::*;
 
-/// An empty directory of PostgreSQL's user.
-fn directory(bench: &Bench, name: &str) -> PathBuf {
-    let path = bench.path(name);
-    fs::create_dir(&path).unwrap();
-    give_to_postgres(&path);
-    path
-}
-
 /// Copies the primary, and waits until the copy streams. Returns the directory that was replaced.
 async fn copied(server: &Server, primary: &Server) -> Option<PathBuf> {
     let replaced = server.clone_from(&at(primary), &mut |_| ()).await.unwrap().replaced;
@@ -27,8 +19,7 @@ async fn copied(server: &Server, primary: &Server) -> Option<PathBuf> {
 /// Both servers are on one machine, so the tablespace of the primary is in the way of a plain copy.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_copy_stays_where_the_last_one_was() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     let [tablespace, disk, wal] = ["tablespace", "disk", "wal"].map(|name| directory(&bench, name));
     sql(&a, &format!("create tablespace fast location '{}'", tablespace.display())).await;
     sql(&a, "create table far tablespace fast as select 1").await;

@@ -4,8 +4,7 @@
 //! The tests need root, `nft` and `ip`, and say so when one is missing.
 
 use nix::sched::{CloneFlags, unshare};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use regent_agent::fence::{Fence, Place};
 use regent_core::message::{KernelFence, Role};
 use regent_core::time::Time;
@@ -19,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-use super::fixture::{Bench, PATIENCE, connect, sql};
+use super::fixture::{PATIENCE, connect, lone_primary, send_signal, sql};
 
 mod left;
 
@@ -61,19 +60,25 @@ fn lease() -> Option<Time> {
     Some(Time(boottime_ns()) + LEASE)
 }
 
-/// A server that answers, in the place of PostgreSQL.
-fn echo() -> u16 {
+/// Serves each connection on a thread of its own. Returns the port.
+fn listen(serve: impl FnOnce(TcpStream) + Clone + Send + 'static) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            std::thread::spawn(move || {
-                let mut byte = [0];
-                while stream.read_exact(&mut byte).is_ok() && stream.write_all(&byte).is_ok() {}
-            });
+        for stream in listener.incoming().flatten() {
+            let serve = serve.clone();
+            std::thread::spawn(move || serve(stream));
         }
     });
     port
+}
+
+/// A server that answers, in the place of PostgreSQL.
+fn echo() -> u16 {
+    listen(|mut stream| {
+        let mut byte = [0];
+        while stream.read_exact(&mut byte).is_ok() && stream.write_all(&byte).is_ok() {}
+    })
 }
 
 fn connected(port: u16) -> TcpStream {
@@ -101,6 +106,10 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
         assert!(Instant::now() < deadline, "waited in vain until {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
+}
+
+fn succeeds(program: &str, arguments: &[&str]) -> bool {
+    Command::new(program).args(arguments).output().is_ok_and(|output| output.status.success())
 }
 
 fn table_is_there() -> bool {
@@ -137,7 +146,7 @@ impl StandIn {
     }
 
     fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.0.id() as i32), signal).unwrap();
+        send_signal(self.0.id() as i32, signal);
     }
 }
 
@@ -226,8 +235,7 @@ fn without_a_gate_no_session_hears_of_a_write_after_the_lease_of_a_killed_agent(
 }
 
 async fn writes_after_the_lease() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
+    let (_bench, server) = lone_primary().await;
     sql(&server, "create role app login password 'app'; grant insert on t to app").await;
     let port = server.settings().port;
     let agent = StandIn::of(port);
@@ -298,27 +306,14 @@ fn a_user_without_the_right_to_change_the_kernels_tables_is_told_so() {
         assert!(why.contains("CAP_NET_ADMIN"), "{why}");
         return;
     }
-    // Root in a user namespace of its own has no power over the network outside of it.
-    let stranger = || {
-        let mut command = Command::new("unshare");
-        command.arg("--user");
-        command
-    };
-    let has = |mut command: Command| command.output().is_ok_and(|output| output.status.success());
-    let (mut nft, mut nothing) = (Command::new("nft"), stranger());
-    nft.arg("-v");
-    nothing.arg("true");
-    if !has(nft) || !has(nothing) {
+    if !succeeds("nft", &["-v"]) || !succeeds("unshare", &["--user", "true"]) {
         return skipped("it needs nft and user namespaces");
     }
-    let mut inside = stranger();
-    inside.arg(std::env::current_exe().unwrap()).env(INSIDE, "yes");
-    inside.args([
-        "--exact",
-        "fence::a_user_without_the_right_to_change_the_kernels_tables_is_told_so",
-        "--nocapture",
-    ]);
-    let output = inside.output().unwrap();
+    // Root in a user namespace of its own has no power over the network outside of it.
+    let mut inside = Command::new("unshare");
+    inside.arg("--user").arg(std::env::current_exe().unwrap()).env(INSIDE, "yes");
+    let test = "fence::a_user_without_the_right_to_change_the_kernels_tables_is_told_so";
+    let output = inside.args(["--exact", test, "--nocapture"]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
@@ -364,19 +359,12 @@ const TRIALS: usize = 100;
 
 /// Notes when the last received message was sent, because the message may be read late.
 fn clock() -> (u16, Arc<AtomicU64>) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = listener.local_addr().unwrap().port();
     let heard = Arc::new(AtomicU64::new(0));
     let noted = heard.clone();
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            let noted = noted.clone();
-            std::thread::spawn(move || {
-                let mut bytes = [0; 8];
-                while stream.read_exact(&mut bytes).is_ok() {
-                    noted.fetch_max(u64::from_ne_bytes(bytes), Ordering::SeqCst);
-                }
-            });
+    let port = listen(move |mut stream| {
+        let mut bytes = [0; 8];
+        while stream.read_exact(&mut bytes).is_ok() {
+            noted.fetch_max(u64::from_ne_bytes(bytes), Ordering::SeqCst);
         }
     });
     (port, heard)

@@ -2,18 +2,20 @@
 //! way.
 
 use std::future::Future;
-use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, Uid, User};
+use nix::unistd::Pid;
 use regent_agent::postgres::*;
-use tokio_postgres::Client;
 use tokio_postgres::types::FromSqlOwned;
+
+mod support;
+
+pub use support::*;
 
 /// Longer than any condition in these tests should take.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -37,7 +39,7 @@ impl Bench {
     pub fn with(change: impl Fn(Settings) -> Settings + Send + Sync + 'static) -> Self {
         let dir = tempfile::Builder::new().prefix("rg").tempdir().unwrap();
         // PostgreSQL runs as another user when the test runs as root.
-        std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
+        set_mode(dir.path(), 0o755);
         Bench { dir, change: Box::new(change) }
     }
 
@@ -46,15 +48,8 @@ impl Bench {
     }
 
     pub fn settings(&self, name: &str) -> Settings {
-        let mut settings = Settings::new(name, self.path(name));
+        let mut settings = settings_in(self.dir.path(), name);
         settings.bin_dir = std::env::var_os("REGENT_PG_BIN").map(PathBuf::from);
-        settings.port = free_port();
-        settings.replication_password = Some(Secret("it's \\ secret".into()));
-        settings.networks = vec!["127.0.0.0/8".into()];
-        settings.run_as = ordinary_user();
-        // The time limits are for a machine that runs many tests at once.
-        settings.sql_timeout = Duration::from_secs(10);
-        settings.upstream_parameters.0.insert("connect_timeout".into(), "60".into());
         settings.parameters.insert("shared_buffers".into(), "16MB".into());
         // A killed server leaves its other kinds of shared memory behind.
         settings.parameters.insert("dynamic_shared_memory_type".into(), "mmap".into());
@@ -70,14 +65,19 @@ impl Bench {
         Server::new(self.settings(name)).unwrap()
     }
 
+    pub async fn initialised(&self, name: &str) -> Server {
+        let server = self.server(name);
+        server.initialise().await.unwrap();
+        server
+    }
+
     pub async fn primary(&self, name: &str) -> Server {
         new_primary(self.settings(name)).await
     }
 
     /// A running standby that streams.
     pub async fn standby(&self, name: &str, upstream: &Server) -> Server {
-        let server = self.server(name);
-        server.clone_from(&at(upstream), &mut |_| ()).await.unwrap();
+        let server = new_copy(self.settings(name), upstream).await;
         start_copy(&server, upstream).await;
         server
     }
@@ -86,9 +86,7 @@ impl Bench {
 impl Drop for Bench {
     fn drop(&mut self) {
         // Every data directory is below this one, and every process works in its data directory.
-        for pid in processes_below(self.dir.path()) {
-            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
-        }
+        kill_all_below(self.dir.path());
         let deadline = Instant::now() + Duration::from_secs(5);
         while !processes_below(self.dir.path()).is_empty() && Instant::now() < deadline {
             std::thread::yield_now();
@@ -125,18 +123,29 @@ pub async fn with_gate(bench: &Bench) -> Server {
     start_new(Settings { gate: Some(gate), ..bench.settings("a") }).await
 }
 
-/// A standby that streams, but still under the name of a copy.
-pub async fn new_standby(settings: Settings, upstream: &Server) -> Server {
+pub async fn new_copy(settings: Settings, upstream: &Server) -> Server {
     let server = Server::new(settings).unwrap();
     server.clone_from(&at(upstream), &mut |_| ()).await.unwrap();
+    server
+}
+
+/// A standby that streams, but still under the name of a copy.
+pub async fn new_standby(settings: Settings, upstream: &Server) -> Server {
+    let server = new_copy(settings, upstream).await;
     start_standby(&server, upstream).await;
     server
 }
 
-/// The primary `a` and its standby `b`. They end with the bench.
-pub async fn primary_and_standby() -> (Bench, Server, Server) {
+/// The primary `a`. It ends with the bench.
+pub async fn lone_primary() -> (Bench, Server) {
     let bench = Bench::new();
     let a = bench.primary("a").await;
+    (bench, a)
+}
+
+/// The primary `a` and its standby `b`. They end with the bench.
+pub async fn primary_and_standby() -> (Bench, Server, Server) {
+    let (bench, a) = lone_primary().await;
     let b = bench.standby("b", &a).await;
     (bench, a, b)
 }
@@ -169,9 +178,21 @@ pub async fn kill_server(server: &Server) {
     server.wait_exit().await;
 }
 
+/// An empty directory of PostgreSQL's user.
+pub fn directory(bench: &Bench, name: &str) -> PathBuf {
+    let path = bench.path(name);
+    std::fs::create_dir(&path).unwrap();
+    give_to_postgres(&path);
+    path
+}
+
 /// A directory on tmpfs, as a lease file needs it.
 pub fn in_memory() -> tempfile::TempDir {
     tempfile::Builder::new().prefix("rg").tempdir_in("/dev/shm").unwrap()
+}
+
+pub fn set_mode(path: impl AsRef<Path>, mode: u32) {
+    std::fs::set_permissions(path, PermissionsExt::from_mode(mode)).unwrap();
 }
 
 pub fn give_to_postgres(path: &Path) {
@@ -191,31 +212,13 @@ pub fn processes_below(dir: &Path) -> Vec<i32> {
         .collect()
 }
 
-pub fn ordinary_user() -> Option<RunAs> {
-    let user = User::from_name(ordinary_user_name()?).unwrap().unwrap();
-    Some(RunAs { uid: user.uid.as_raw(), gid: user.gid.as_raw() })
-}
-
-pub fn ordinary_user_name() -> Option<&'static str> {
-    if !Uid::effective().is_root() {
-        return None;
+pub fn as_ordinary_user(program: impl AsRef<Path>) -> Command {
+    let mut command = Command::new(program.as_ref());
+    if let Some(RunAs { uid, gid }) = ordinary_user() {
+        command.uid(uid).gid(gid);
     }
-    let user = ["postgres", "nobody"].into_iter().find(|name| User::from_name(name).unwrap().is_some());
-    Some(user.expect("as root, these tests need a user postgres or nobody to run servers as"))
-}
-
-/// A port that no other test gets. A server binds its port only later, and again after each stop. So the port
-/// is below those that the kernel gives to connections, and to listeners that take any.
-fn free_port() -> u16 {
-    static GIVEN: AtomicU16 = AtomicU16::new(0);
-    // Tests in another process begin elsewhere.
-    let first = 10_000 + (std::process::id() % 20) as u16 * 1_000;
-    loop {
-        let port = first + GIVEN.fetch_add(1, Ordering::Relaxed) % 1_000;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
+    command.current_dir("/");
+    command
 }
 
 /// The path of one of PostgreSQL's programs.
@@ -225,10 +228,6 @@ pub fn program(of: &Server, name: &str) -> PathBuf {
         PathBuf::from(String::from_utf8(said.stdout).unwrap().trim())
     };
     of.settings().bin_dir.clone().unwrap_or_else(bin_dir).join(name)
-}
-
-pub fn at(server: &Server) -> Upstream {
-    Upstream { host: "127.0.0.1".into(), port: server.settings().port }
 }
 
 /// Polls for a value, so that no sleep can be too short.
@@ -277,20 +276,6 @@ pub async fn streams_from(server: &Server, upstream: &Server) {
     .await;
 }
 
-/// A connection for the test, as the superuser over the socket.
-pub async fn connect_to(server: &Server, database: &str) -> Result<Client, tokio_postgres::Error> {
-    let settings = server.settings();
-    let mut config = tokio_postgres::Config::new();
-    config.host_path(&settings.socket_dir).port(settings.port).user(&settings.superuser).dbname(database);
-    let (client, connection) = config.connect(tokio_postgres::NoTls).await?;
-    tokio::spawn(connection);
-    Ok(client)
-}
-
-pub async fn connect(server: &Server) -> Client {
-    connect_to(server, "postgres").await.unwrap()
-}
-
 pub async fn sql(server: &Server, statement: &str) {
     connect(server).await.batch_execute(statement).await.unwrap();
 }
@@ -325,16 +310,16 @@ pub async fn cluster(server: &Server) -> Cluster {
     }
 }
 
-pub fn kill_now(pid: i32) {
-    kill(Pid::from_raw(pid), Signal::SIGKILL).unwrap();
+pub fn send_signal(pid: i32, signal: Signal) {
+    kill(Pid::from_raw(pid), signal).unwrap();
 }
 
-/// An executable that prints one line.
-///
-/// A shell writes it. A program that another test starts at this moment inherits what this process has open,
-/// and no file can be run while it is open for writing.
-pub fn fake_program(path: &Path, prints: &str) {
-    let mut shell = Command::new("sh");
-    shell.args(["-c", "printf %s \"$1\" > \"$0\" && chmod 755 \"$0\""]).arg(path);
-    assert!(shell.arg(format!("#!/bin/sh\necho '{prints}'\n")).status().unwrap().success());
+pub fn kill_now(pid: i32) {
+    send_signal(pid, Signal::SIGKILL);
+}
+
+pub fn kill_all_below(dir: &Path) {
+    for pid in processes_below(dir) {
+        let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+    }
 }

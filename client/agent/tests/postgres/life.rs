@@ -1,11 +1,10 @@
 //! A single server: made, started, killed, adopted, stopped.
 
 use std::collections::BTreeSet;
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
 use regent_agent::postgres::*;
 
 use super::fixture::*;
@@ -43,8 +42,7 @@ async fn a_new_cluster_starts_as_a_primary_and_says_what_it_is() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_has_all_groups_of_its_user_and_sessions_without_its_protection() {
     let bench = Bench::new();
-    let server = bench.server("a");
-    server.initialise().await.unwrap();
+    let server = bench.initialised("a").await;
     let pid = server.start(&Role::Primary).await.unwrap();
     let numbers =
         |text: &str| text.split_whitespace().filter_map(|id| id.parse().ok()).collect::<BTreeSet<u32>>();
@@ -61,8 +59,7 @@ async fn a_server_has_all_groups_of_its_user_and_sessions_without_its_protection
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_postmaster_is_noticed_at_once_and_leaves_nothing_behind() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
+    let (_bench, server) = lone_primary().await;
     let busy = connect(&server).await;
     // A backend that is busy for a long time.
     let work =
@@ -93,7 +90,7 @@ async fn a_killed_postmaster_is_noticed_at_once_and_leaves_nothing_behind() {
         assert_eq!(server.observe().await, Observation::default());
 
         // A start on what was left behind works at once, and with permissions that PostgreSQL refuses.
-        std::fs::set_permissions(&server.settings().data_dir, Permissions::from_mode(0o755)).unwrap();
+        set_mode(&server.settings().data_dir, 0o755);
         pid = server.start(&Role::Primary).await.unwrap();
         accepts(&server).await;
         if noticed < Duration::from_millis(500) {
@@ -129,8 +126,7 @@ async fn the_wal_of_a_killed_server_ends_where_its_replay_will_end() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crashed_backend_ends_the_server_instead_of_restarting_it_silently() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
+    let (_bench, server) = lone_primary().await;
     let victim = connect(&server).await;
     let pid: i32 = victim.query_one("select pg_backend_pid()", &[]).await.unwrap().get(0);
     kill_now(pid);
@@ -140,8 +136,7 @@ async fn a_crashed_backend_ends_the_server_instead_of_restarting_it_silently() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_time_limit_for_statements_ends_no_checkpoint() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
+    let (_bench, server) = lone_primary().await;
     sql(&server, "create table big as select generate_series(1, 100000) as x").await;
     sql(&server, "alter role postgres set statement_timeout = '1ms'").await;
     server.checkpoint().await.unwrap();
@@ -202,7 +197,7 @@ async fn a_new_agent_that_is_locked_out_learns_from_files_what_it_needs() {
     for server in [&standby, &primary] {
         let pid = server.observe().await.pid.unwrap();
         std::fs::write(server.settings().data_dir.join("pg_hba.conf"), "local all all reject\n").unwrap();
-        nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGHUP).unwrap();
+        send_signal(pid, Signal::SIGHUP);
         let seen = until_some("a new agent is locked out", async || {
             let new = Server::new(server.settings().clone()).unwrap();
             new.adopt().await.unwrap();
@@ -224,8 +219,7 @@ async fn started_at(server: &Server) -> String {
 /// start.
 #[tokio::test(flavor = "multi_thread")]
 async fn lock_files_whose_number_belongs_to_no_server_stop_no_start() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
+    let (_bench, server) = lone_primary().await;
     let settings = server.settings();
     let socket_lock = settings.socket_dir.join(format!(".s.PGSQL.{}.lock", settings.port));
     let locks = [settings.data_dir.join("postmaster.pid"), socket_lock];
@@ -235,13 +229,7 @@ async fn lock_files_whose_number_belongs_to_no_server_stop_no_start() {
         server.wait_exit().await;
 
         // Another process of the same user has the number. Once it has ended, it still waits to be reaped.
-        let mut command = std::process::Command::new("sleep");
-        command.arg("600");
-        if let Some(RunAs { uid, gid }) = ordinary_user() {
-            std::os::unix::process::CommandExt::uid(&mut command, uid);
-            std::os::unix::process::CommandExt::gid(&mut command, gid);
-        }
-        let mut other = command.spawn().unwrap();
+        let mut other = as_ordinary_user("sleep").arg("600").spawn().unwrap();
         for lock in &locks {
             let text = std::fs::read_to_string(lock).unwrap();
             std::fs::write(lock, text.replacen(&pid.to_string(), &other.id().to_string(), 1)).unwrap();
@@ -263,11 +251,10 @@ async fn lock_files_whose_number_belongs_to_no_server_stop_no_start() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stopping_gets_harder_until_it_helps() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
+    let (_bench, server) = lone_primary().await;
     let pid = server.observe().await.pid.unwrap();
     // A stopped process reacts to no signal but SIGKILL. After that, too, it has only this long to end.
-    nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGSTOP).unwrap();
+    send_signal(pid, Signal::SIGSTOP);
     let stopped = server.stop(Mode::Fast, Duration::from_secs(1)).await.unwrap();
     assert_eq!(stopped, Stopped::By(Mode::Killed));
     // A process that is ending has no program any more, which is what counts. It keeps its directory for a
@@ -286,8 +273,7 @@ async fn stopping_gets_harder_until_it_helps() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn synchronous_names_are_soon_in_force_and_what_beats_them_is_said() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
+    let (_bench, server) = lone_primary().await;
     let names = Synchronous::First { count: 1, names: vec!["b".into(), "c".into()] };
     server.set_synchronous_names(&names).await.unwrap();
     // A commit learns from the checkpointer that it has to wait. The checkpointer reads the file when it gets
@@ -317,8 +303,7 @@ async fn the_gate_is_armed_whatever_alter_system_says() {
 
     sql(&server, "alter system set shared_preload_libraries = ''").await;
     sql(&server, "alter system set regent.lease_file = '/elsewhere'").await;
-    sql(&server, "alter system set max_wal_senders = 3").await;
-    sql(&server, "select pg_reload_conf()").await;
+    reconfigure(&server, "max_wal_senders = 3").await;
     until("the change waits", || async { server.observe().await.pending_restart == ["max_wal_senders"] })
         .await;
     server.stop(Mode::Fast, PATIENCE).await.unwrap();

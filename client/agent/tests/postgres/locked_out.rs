@@ -4,8 +4,7 @@ use std::fs;
 use std::os::unix::net::UnixListener;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use regent_agent::postgres::*;
 use regent_core::agent::Answer;
 use tokio_postgres::Client;
@@ -42,13 +41,12 @@ async fn is_locked_out(server: &Server, reason: &str, is_standby: bool) {
 
 fn write_rules(server: &Server, rules: &str) {
     fs::write(server.settings().data_dir.join("pg_hba.conf"), rules).unwrap();
-    kill(Pid::from_raw(server.postmaster_pid().unwrap()), Signal::SIGHUP).unwrap();
+    send_signal(server.postmaster_pid().unwrap(), Signal::SIGHUP);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cause_of_a_refused_login_is_named() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
+    let (_bench, server) = lone_primary().await;
     let operator = operator(&server).await;
     let missing = "set session_preload_libraries = missing";
     for (act, remedy, reason) in [
@@ -101,8 +99,7 @@ async fn the_cause_of_a_refused_login_is_named() {
 /// The agent does not write the rules of an adopted server.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_adopted_server_that_starts_with_a_wrong_line_is_known_to_run() {
-    let bench = Bench::new();
-    let made = bench.primary("a").await;
+    let (_bench, made) = lone_primary().await;
     write_rules(&made, "local all all scram-sha-256\n");
     made.stop(Mode::Fast, PATIENCE).await.unwrap();
     let server = Server::new(Settings { own: Some(Own::default()), ..made.settings().clone() }).unwrap();
@@ -113,8 +110,7 @@ async fn an_adopted_server_that_starts_with_a_wrong_line_is_known_to_run() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_locked_catalogue_keeps_only_the_agent_out_and_takes_no_connections() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
+    let (_bench, server) = lone_primary().await;
     let (holder, watcher) = (connect(&server).await, operator(&server).await);
     holder.batch_execute("begin; lock table pg_class").await.unwrap();
     let agent = new_agent(&server, Duration::from_millis(300)).await;

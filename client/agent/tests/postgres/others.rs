@@ -54,8 +54,7 @@ async fn the_slot_of_a_backup_server_is_on_a_standby_and_never_ahead() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_was_not_given_to_an_agent_stays_as_it_is() {
-    let bench = Bench::new();
-    let plain = bench.primary("a").await;
+    let (_bench, plain) = lone_primary().await;
     plain.stop(Mode::Fast, PATIENCE).await.unwrap();
     plain.give_files_back(Back { primary: true, auto: Vec::new() }).await.unwrap();
     let pid = plain.start_as_own().await.unwrap();
@@ -78,11 +77,9 @@ async fn a_server_that_was_not_given_to_an_agent_stays_as_it_is() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_has_to_end_before_a_promotion_and_its_target_stops_no_standby() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     for (name, file) in [("b", "postgresql.auto.conf"), ("c", "postgresql.conf")] {
-        let standby = bench.server(name);
-        standby.clone_from(&at(&a), &mut |_| ()).await.unwrap();
+        let standby = new_copy(bench.settings(name), &a).await;
         let (path, signal) = (bench.path(name).join(file), bench.path(name).join("recovery.signal"));
         let target = "recovery_target_time = '2001-01-01 00:00:00+00'\n";
         fs::write(&path, fs::read_to_string(&path).unwrap() + target).unwrap();
@@ -99,8 +96,7 @@ async fn a_restore_has_to_end_before_a_promotion_and_its_target_stops_no_standby
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_released_standby_keeps_the_limits_of_its_primary() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     let b = new_standby(bench.settings_with("b", &[("max_wal_senders", "4")]), &a).await;
     b.stop(Mode::Fast, PATIENCE).await.unwrap();
     let auto = vec![("primary_conninfo".to_owned(), b.filed_upstream().unwrap().unwrap())];

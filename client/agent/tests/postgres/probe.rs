@@ -14,6 +14,12 @@ use super::fixture::*;
 /// Long compared to a commit. The tests do not show that a server hangs for ever.
 const A_WHILE: Duration = Duration::from_millis(300);
 
+async fn kept_session(server: &Server) -> ProbeSessions {
+    let mut kept = ProbeSessions::default();
+    server.keep_session(&mut kept).await;
+    kept
+}
+
 /// One check of a server that answers, and the result of its test commit.
 async fn look(server: &Server, kept: &mut ProbeSessions) -> (Answer, Option<Probe>) {
     let answer = server.answers(kept).await;
@@ -45,10 +51,8 @@ fn signal(pids: &[i32], signal: Signal) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_postmaster_does_not_answer_nor_do_stopped_backends() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
-    let mut kept = ProbeSessions::default();
-    server.keep_session(&mut kept).await;
+    let (_bench, server) = lone_primary().await;
+    let mut kept = kept_session(&server).await;
     becomes_well(&server, &mut kept).await;
     let flushed = server.observe().await.flushed;
     becomes_well(&server, &mut kept).await;
@@ -80,11 +84,9 @@ async fn backends_that_are_stopped_during_a_test_commit_do_not_answer() {
     const SLOW: &str = "create function public.pg_logical_emit_message(boolean, text, text) returns void
       language sql as 'select pg_sleep(1000)';
     alter role postgres set search_path = public, pg_catalog";
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
+    let (_bench, server) = lone_primary().await;
     sql(&server, SLOW).await;
-    let mut kept = ProbeSessions::default();
-    server.keep_session(&mut kept).await;
+    let mut kept = kept_session(&server).await;
     let deadline = Instant::now() + PATIENCE;
     while server.answers(&mut kept).await != Answer::Answered {
         assert!(Instant::now() < deadline, "it never answers");
@@ -100,10 +102,8 @@ async fn backends_that_are_stopped_during_a_test_commit_do_not_answer() {
 /// The stopped postmaster holds the new connection of a probe up, so that this connection is younger than the fault.
 #[tokio::test(flavor = "multi_thread")]
 async fn backends_that_are_stopped_during_a_probe_do_not_answer() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
-    let mut kept = ProbeSessions::default();
-    server.keep_session(&mut kept).await;
+    let (_bench, server) = lone_primary().await;
+    let mut kept = kept_session(&server).await;
     becomes_well(&server, &mut kept).await;
     let postmaster = server.postmaster_pid().unwrap();
     signal(&[postmaster], Signal::SIGSTOP);
@@ -120,10 +120,8 @@ async fn backends_that_are_stopped_during_a_probe_do_not_answer() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_is_well_although_the_sessions_of_its_agent_are_stopped() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
-    let mut kept = ProbeSessions::default();
-    server.keep_session(&mut kept).await;
+    let (_bench, server) = lone_primary().await;
+    let mut kept = kept_session(&server).await;
     becomes_well(&server, &mut kept).await;
     let mut sessions = processes_below(&server.settings().data_dir);
     sessions.retain(|pid| {
@@ -139,8 +137,7 @@ async fn a_server_is_well_although_the_sessions_of_its_agent_are_stopped() {
 /// A look that misses a stop costs the list of the standbys that could take over.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_looks_at_once_both_see_a_stop() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
+    let (_bench, server) = lone_primary().await;
     let _session = connect(&server).await; // a smart stop waits for it
     signal(&[server.postmaster_pid().unwrap()], Signal::SIGTERM);
     until("both see it", || async {
@@ -162,31 +159,25 @@ const OPEN: &str = "begin read write; alter table tests disable trigger refuse; 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_probe_does_not_mind_clients_that_took_every_place_nor_one_that_ended_its_session() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
+    let (_bench, server) = lone_primary().await;
     sql(&server, SHUT).await;
-    sql(&server, "alter system set default_transaction_read_only = on").await;
-    sql(&server, "select pg_reload_conf()").await;
-    let mut kept = ProbeSessions::default();
-    server.keep_session(&mut kept).await;
+    reconfigure(&server, "default_transaction_read_only = on").await;
+    let mut kept = kept_session(&server).await;
 
     let mut guests = Vec::new();
-    let settings = server.settings();
-    let mut config = tokio_postgres::Config::new();
-    config.host_path(&settings.socket_dir).port(settings.port).user(&settings.superuser).dbname("postgres");
-    while let Ok((guest, connection)) = config.connect(tokio_postgres::NoTls).await {
-        guests.push((guest, tokio::spawn(connection)));
+    while let Ok(guest) = connect_to(&server, "postgres").await {
+        guests.push(guest);
     }
     // The next test commit needs the session of the refused one: there is no other.
     assert_eq!(look(&server, &mut kept).await, (Answer::Answered, Some(Probe::Barred)));
-    guests[0].0.batch_execute(OPEN).await.unwrap();
+    guests[0].batch_execute(OPEN).await.unwrap();
     becomes_well(&server, &mut kept).await;
     // Without a connection of its own, an agent cannot tell whether the server commits.
     let locked_out = server.answers(&mut ProbeSessions::default()).await;
     assert!(matches!(locked_out, Answer::LockedOut(_)), "{locked_out:?}");
 
     let end_all = "select pg_terminate_backend(pid) from pg_stat_activity where pid <> pg_backend_pid()";
-    guests[0].0.batch_execute(end_all).await.unwrap();
+    guests[0].batch_execute(end_all).await.unwrap();
     let kept = tokio::sync::Mutex::new(kept);
     let commits =
         || async { matches!(look(&server, &mut *kept.lock().await).await, (_, Some(Probe::Committed(_)))) };
@@ -196,17 +187,11 @@ async fn a_probe_does_not_mind_clients_that_took_every_place_nor_one_that_ended_
 /// `DROP DATABASE` locks out new sessions for five seconds, while it waits for the others to end.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_locked_database_is_no_dead_server() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
-    let mut kept = ProbeSessions::default();
-    server.keep_session(&mut kept).await;
+    let (_bench, server) = lone_primary().await;
+    let mut kept = kept_session(&server).await;
     becomes_well(&server, &mut kept).await;
-    let settings = server.settings();
-    let mut config = tokio_postgres::Config::new();
-    config.host_path(&settings.socket_dir).port(settings.port).user(&settings.superuser).dbname("template1");
     let watcher = connect(&server).await;
-    let (guest, connection) = config.connect(tokio_postgres::NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let guest = connect_to(&server, "template1").await.unwrap();
     let drops = tokio::spawn(async move { guest.batch_execute("drop database postgres").await });
     let waits = "select exists (select from pg_stat_activity where query like 'drop %' and state = 'active')";
     until("it waits", || async { watcher.query_one(waits, &[]).await.unwrap().get(0) }).await;
@@ -235,8 +220,7 @@ create function files.generate_series(int, int) returns void language sql as 'se
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_test_counts_only_if_the_commits_of_clients_would_fail_too() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
+    let (_bench, server) = lone_primary().await;
     let operator = connect(&server).await;
     operator.batch_execute(FAILING).await.unwrap();
     let fails = |schema: &str, code: &str| {
@@ -285,8 +269,7 @@ async fn settled(server: &Server) -> (Answer, Probe) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_test_commit_is_made_although_idle_sessions_are_ended() {
-    let bench = Bench::new();
-    let server = bench.primary("a").await;
+    let (_bench, server) = lone_primary().await;
     let (operator, mut kept) = (connect(&server).await, ProbeSessions::default());
     let end = "select count(pg_terminate_backend(pid)) from pg_stat_activity where application_name = 'regent-agent'";
     for _ in 0..3 {

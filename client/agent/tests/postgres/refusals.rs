@@ -19,7 +19,7 @@ fn missing_programs_are_named_with_where_they_were_looked_for() {
     settings.bin_dir = Some(bin.clone());
     let error = refusal(settings.clone());
     assert!(error.contains("looked for postgres in") && error.contains(bin.to_str().unwrap()), "{error}");
-    fake_program(&bin.join("postgres"), "postgres (PostgreSQL) 15.3");
+    script(&bin.join("postgres"), "echo 'postgres (PostgreSQL) 15.3'");
     let error = refusal(settings);
     assert!(error.contains("looked for initdb in") && error.contains("bin_dir"), "{error}");
 }
@@ -33,7 +33,7 @@ fn a_version_that_is_too_old_is_refused() {
     for program in
         ["postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_waldump", "pg_controldata", "psql"]
     {
-        fake_program(&bench.path("bin").join(program), "postgres (PostgreSQL) 12.3");
+        script(&bench.path("bin").join(program), "echo 'postgres (PostgreSQL) 12.3'");
     }
     let error = refusal(settings);
     assert!(error.contains("postgres (PostgreSQL) 12.3") && error.contains("PostgreSQL 13"), "{error}");
@@ -42,8 +42,7 @@ fn a_version_that_is_too_old_is_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_port_in_use_is_named() {
     let bench = Bench::new();
-    let server = bench.server("a");
-    server.initialise().await.unwrap();
+    let server = bench.initialised("a").await;
     let port = server.settings().port;
     let taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
     let error = server.start(&Role::Primary).await.unwrap_err();
@@ -86,9 +85,7 @@ async fn directories_are_told_apart_and_never_overwritten() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_initialisation_leaves_nothing() {
     let bench = Bench::new();
-    let mut settings = bench.settings("a");
-    settings.locale = "tlh_KX.UTF-8".into();
-    let server = Server::new(settings).unwrap();
+    let server = Server::new(Settings { locale: "tlh_KX.UTF-8".into(), ..bench.settings("a") }).unwrap();
     let error = server.initialise().await.unwrap_err().to_string();
     assert!(error.contains("initdb") && error.contains("tlh_KX"), "{error}");
     assert_eq!(server.directory().await.unwrap(), Directory::Missing);

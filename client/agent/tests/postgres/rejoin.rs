@@ -1,6 +1,6 @@
 //! An old primary, or a server with another database, becomes a standby.
 
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::MetadataExt;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -9,7 +9,13 @@ use regent_agent::postgres::*;
 use super::fixture::*;
 
 /// Two instances. `a` was killed with a row that `b` never received. `b` was promoted since.
-pub async fn diverged(bench: &Bench) -> (Server, Server) {
+pub async fn diverged() -> (Bench, Server, Server) {
+    let bench = Bench::new();
+    let (a, b) = diverged_on(&bench).await;
+    (bench, a, b)
+}
+
+pub async fn diverged_on(bench: &Bench) -> (Server, Server) {
     let a = bench.primary("a").await;
     let b = bench.standby("b", &a).await;
     b.detach().await.unwrap();
@@ -23,8 +29,7 @@ pub async fn diverged(bench: &Bench) -> (Server, Server) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_primary_with_more_log_is_rewound() {
-    let bench = Bench::new();
-    let (a, b) = diverged(&bench).await;
+    let (_bench, a, b) = diverged().await;
     // The checkpoint is not awaited first, because a rewind must wait for it by itself.
     let new = at(&b);
     let (rewound, checkpointed) = tokio::join!(a.rewind_from(&new), b.checkpoint());
@@ -43,8 +48,7 @@ async fn an_old_primary_with_more_log_is_rewound() {
 async fn an_instance_keeps_its_configuration_in_a_rewind_and_in_a_new_copy() {
     const NAMES: [&str; 5] =
         ["postgresql.auto.conf", "conf.d/machine.conf", "pg_hba.conf", "postgresql.conf", "keys/own.key"];
-    let bench = Bench::new();
-    let (a, b) = diverged(&bench).await;
+    let (_bench, a, b) = diverged().await;
     b.checkpoint().await.unwrap();
     for (server, name) in [(&a, "a"), (&b, "b")] {
         let (dir, like) = (&server.settings().data_dir, server.settings().data_dir.metadata().unwrap());
@@ -77,8 +81,7 @@ async fn an_instance_keeps_its_configuration_in_a_rewind_and_in_a_new_copy() {
 /// As if `b` had been copied after the fork. Only the archive has the first file of its timeline.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rewound_server_has_no_wal_of_its_own_to_fall_back_on() {
-    let bench = Bench::new();
-    let (a, b) = diverged(&bench).await;
+    let (bench, a, b) = diverged().await;
     sql(&b, "select pg_switch_wal()").await;
     b.checkpoint().await.unwrap();
     let names = std::fs::read_dir(bench.path("b/pg_wal")).unwrap().map(|entry| entry.unwrap().file_name());
@@ -100,8 +103,7 @@ async fn a_rewound_server_has_no_wal_of_its_own_to_fall_back_on() {
 /// As on Debian. The old primary was killed, so it has to recover with its configuration before the rewind.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_primary_with_its_configuration_elsewhere_is_rewound() {
-    let bench = Bench::new();
-    let (a, b) = diverged(&bench).await;
+    let (bench, a, b) = diverged().await;
     b.checkpoint().await.unwrap();
     std::fs::create_dir(bench.path("etc")).unwrap();
     let config_file = bench.path("etc/postgresql.conf");
@@ -120,9 +122,8 @@ async fn an_old_primary_with_its_configuration_elsewhere_is_rewound() {
 
 /// Two instances. The standby `c` has one row more than `b`, which was promoted since. The primary that wrote
 /// the row is gone.
-async fn overtaken(bench: &Bench) -> (Server, Server) {
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+async fn overtaken() -> (Bench, Server, Server) {
+    let (bench, a, b) = primary_and_standby().await;
     let c = bench.standby("c", &a).await;
     b.detach().await.unwrap();
     until("only c streams", || async { a.observe().await.standbys.len() == 1 }).await;
@@ -131,13 +132,12 @@ async fn overtaken(bench: &Bench) -> (Server, Server) {
     kill_server(&a).await;
     promote(&b).await;
     b.checkpoint().await.unwrap();
-    (b, c)
+    (bench, b, c)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_standby_that_went_too_far_is_rewound() {
-    let bench = Bench::new();
-    let (b, c) = overtaken(&bench).await;
+    let (_bench, b, c) = overtaken().await;
     kill_server(&c).await;
     assert!(matches!(c.rewind_from(&at(&b)).await.unwrap(), Rewind::Rewound { timeline: 1, .. }));
     start_standby(&c, &b).await;
@@ -148,8 +148,7 @@ async fn a_killed_standby_that_went_too_far_is_rewound() {
 /// PostgreSQL would go on from there on the new timeline, as if the WAL there followed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_standby_that_went_too_far_is_not_spliced() {
-    let bench = Bench::new();
-    let (b, c) = overtaken(&bench).await;
+    let (_bench, b, c) = overtaken().await;
     c.follow(&at(&b)).await.unwrap();
     let history = c.settings().data_dir.join("pg_wal/00000002.history");
     until("it has read of the new timeline", || async { history.exists() }).await;
@@ -161,18 +160,17 @@ async fn a_killed_standby_that_went_too_far_is_not_spliced() {
 /// more yet.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_archive_splices_no_standby_either() {
-    let bench = Bench::new();
-    let (b, c) = overtaken(&bench).await;
+    let (bench, b, c) = overtaken().await;
     kill_server(&c).await;
     let archive = bench.path("archive");
     std::fs::create_dir(&archive).unwrap();
     std::fs::copy(b.settings().data_dir.join("pg_wal/00000002.history"), archive.join("00000002.history"))
         .unwrap();
-    std::fs::set_permissions(archive.join("00000002.history"), PermissionsExt::from_mode(0o644)).unwrap();
+    set_mode(archive.join("00000002.history"), 0o644);
     let mut settings = c.settings().clone();
     let asked = archive.join("asked");
     std::fs::write(&asked, "").unwrap();
-    std::fs::set_permissions(&asked, PermissionsExt::from_mode(0o666)).unwrap();
+    set_mode(&asked, 0o666);
     let command = format!(
         "cd \"$PWD\"; echo '%f -> %p 100%%' >> '{}'; cp {}/%f \"%p\"",
         asked.display(),
@@ -206,7 +204,7 @@ async fn a_standby_that_replays_late_is_not_spliced() {
     let written = a.observe().await.flushed;
     until("c has it", || async { c.observe().await.flushed >= written }).await;
     for pid in processes_below(&a.settings().data_dir) {
-        kill(Pid::from_raw(pid), Signal::SIGSTOP).unwrap();
+        send_signal(pid, Signal::SIGSTOP);
     }
     promote(&b).await;
     sql(&b, "create table more as select generate_series(1, 10000)").await;
@@ -246,8 +244,7 @@ async fn turns_in_vain(server: &Server) {
 /// made like may be lost. So the standby starts again, serves reads, and can be promoted.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_that_went_too_far_starts_again() {
-    let bench = Bench::new();
-    let (b, c) = overtaken(&bench).await;
+    let (_bench, b, c) = overtaken().await;
     c.follow(&at(&b)).await.unwrap();
     let history = c.settings().data_dir.join("pg_wal/00000002.history");
     until("it has read of the new timeline", || async { history.exists() }).await;
@@ -262,20 +259,19 @@ async fn a_standby_that_went_too_far_starts_again() {
 
 /// Two standbys that were promoted from the same place, without knowledge of each other. Both call their
 /// timeline 2.
-pub async fn twins(bench: &Bench) -> (Server, Server) {
-    let a = bench.primary("a").await;
-    let (b, c) = (bench.standby("b", &a).await, bench.standby("c", &a).await);
+pub async fn twins() -> (Bench, Server, Server) {
+    let (bench, a, b) = primary_and_standby().await;
+    let c = bench.standby("c", &a).await;
     kill_server(&a).await;
     for twin in [&b, &c] {
         promote(twin).await;
     }
-    (b, c)
+    (bench, b, c)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_twin_of_the_upstreams_timeline_is_not_taken_for_it() {
-    let bench = Bench::new();
-    let (b, c) = twins(&bench).await;
+    let (bench, b, c) = twins().await;
     for twin in [&b, &c] {
         sql(twin, "insert into t values (1)").await;
         twin.checkpoint().await.unwrap();
@@ -294,8 +290,7 @@ async fn a_twin_of_the_upstreams_timeline_is_not_taken_for_it() {
 /// The standby's receiver works all the time, on the part of the old timeline that the new primary has.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_that_went_too_far_never_counts_as_on_the_new_timeline() {
-    let bench = Bench::new();
-    let (b, c) = overtaken(&bench).await;
+    let (_bench, b, c) = overtaken().await;
     c.follow(&at(&b)).await.unwrap();
     turns_in_vain(&c).await;
 }
@@ -303,8 +298,7 @@ async fn a_standby_that_went_too_far_never_counts_as_on_the_new_timeline() {
 /// `a` was rewound to `b`, and `b` is lost before `a` has its last WAL. The next primary never had that WAL.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rewound_server_that_needs_wal_of_a_lost_one_is_to_be_copied_again() {
-    let bench = Bench::new();
-    let (a, b) = diverged(&bench).await;
+    let (bench, a, b) = diverged().await;
     let c = bench.standby("c", &b).await;
     c.detach().await.unwrap();
     until("b is alone", || async { b.observe().await.standbys.is_empty() }).await;
@@ -327,8 +321,7 @@ async fn a_rewound_server_that_needs_wal_of_a_lost_one_is_to_be_copied_again() {
 /// takes the backup for complete. But it still lacks WAL up to the end of the rewind.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rewound_server_is_a_copy_until_it_answers() {
-    let bench = Bench::new();
-    let (a, b) = diverged(&bench).await;
+    let (_bench, a, b) = diverged().await;
     b.checkpoint().await.unwrap();
     assert!(matches!(a.rewind_from(&at(&b)).await.unwrap(), Rewind::Rewound { .. }));
     // `pg_rewind` copies WAL first, so what was written meanwhile is missing.
@@ -374,8 +367,7 @@ async fn what_cannot_be_rewound_is_cloned_and_the_old_directory_kept() {
     let kept = stranger.clone_from(&at(&b), &mut |_| ()).await.unwrap().replaced.unwrap();
     assert_ne!(cluster(&stranger).await.system_id, old);
     assert_eq!(stranger.replaced().unwrap(), std::slice::from_ref(&kept));
-    let mut there = stranger.settings().clone();
-    there.data_dir = kept;
+    let there = Settings { data_dir: kept, ..stranger.settings().clone() };
     assert_eq!(cluster(&Server::new(there).unwrap()).await.system_id, old);
     start_standby(&stranger, &b).await;
 }
@@ -385,15 +377,14 @@ async fn a_clone_that_fails_midway_leaves_the_old_directory_untouched() {
     let bench = Bench::new();
     let b = bench.primary("b").await;
     sql(&b, "insert into t select generate_series(1, 2000000)").await;
-    let a = bench.server("a");
-    a.initialise().await.unwrap();
+    let a = bench.initialised("a").await;
     let before = cluster(&a).await;
     let pid = b.observe().await.pid.unwrap();
     let killed = async {
         until("files come", || async { bench.path("a.unfinished/base").exists() }).await;
         kill_now(pid);
         // A sender outlives its postmaster until it notices, so it is killed as well.
-        processes_below(&b.settings().data_dir).into_iter().for_each(kill_now_if_there);
+        kill_all_below(&b.settings().data_dir);
     };
     let (upstream, mut unheard) = (at(&b), |_: &str| ());
     let (failed, ()) = tokio::join!(a.clone_from(&upstream, &mut unheard), killed);
@@ -436,14 +427,9 @@ async fn a_copy_outlasts_a_stall() {
     copied.unwrap();
 }
 
-fn kill_now_if_there(pid: i32) {
-    let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rewind_that_fails_leaves_a_directory_that_nothing_starts() {
-    let bench = Bench::new();
-    let (a, b) = diverged(&bench).await;
+    let (_bench, a, b) = diverged().await;
     b.checkpoint().await.unwrap();
     // The rewind has to read the WAL since the last checkpoint that both servers have. This WAL is removed.
     let pg_wal = a.settings().data_dir.join("pg_wal");

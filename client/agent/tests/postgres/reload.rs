@@ -11,8 +11,7 @@ use super::fixture::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reload_of_the_agent_reaches_a_running_server_and_a_mistake_changes_nothing() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     let pid = a.postmaster_pid();
     let memory = in_memory();
     let node = Node::start(Inner::default()).await;
@@ -54,8 +53,7 @@ async fn a_reload_of_the_agent_reaches_a_running_server_and_a_mistake_changes_no
 
 #[tokio::test(flavor = "multi_thread")]
 async fn parameters_of_the_group_reach_a_running_server_and_its_own_ones_win() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     let memory = in_memory();
     let known = |revision: u64, parameters: &[(&str, &str)]| {
         let mut status = status(revision, &["a", "b"]);
@@ -98,8 +96,7 @@ async fn parameters_of_the_group_reach_a_running_server_and_its_own_ones_win() {
 /// As configuration management does it each night.
 #[tokio::test(flavor = "multi_thread")]
 async fn lines_that_another_program_removes_are_put_back_while_the_server_runs() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     for adopted in [false, true] {
         let mut b = bench.standby(if adopted { "b" } else { "c" }, &a).await;
         let mut main = b.settings().data_dir.join("postgresql.conf");

@@ -1,33 +1,27 @@
 //! A primary and its standbys: streaming, promotion, following.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use regent_agent::postgres::*;
 use regent_core::ids::InstanceName;
-use regent_pki::Authority;
+use regent_core::postgres::subscriber::SlowSubscribers;
 use regent_proto::transport::Host;
 
-use super::certificates::issue;
+use super::certificates::{authority, issue};
 use super::fixture::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clone_streams_and_both_sides_show_it() {
-    let bench = Bench::new();
-    let primary = bench.primary("a").await;
-    let lines = Mutex::new(Vec::new());
+    let (bench, primary) = lone_primary().await;
+    let mut lines = Vec::new();
     let standby = bench.server("b");
-    let cloned = standby
-        .clone_from(&at(&primary), &mut |line| lines.lock().unwrap().push(line.to_owned()))
-        .await
-        .unwrap();
+    let cloned = standby.clone_from(&at(&primary), &mut |line| lines.push(line.to_owned())).await.unwrap();
     assert_eq!(cloned.replaced, None);
-    assert!(lines.lock().unwrap().iter().any(|line| line.contains('%')), "{lines:?}");
+    assert!(lines.iter().any(|line| line.contains('%')), "{lines:?}");
     let found = cluster(&standby).await;
     assert!(found.standby_signal && found.was_standby());
     assert!(matches!(standby.start(&Role::Primary).await, Err(PostgresError::WasStandby { .. })));
@@ -85,8 +79,7 @@ async fn promote_and_insert(server: &Server) -> Duration {
 /// takes longer than a millisecond.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_agent_does_not_use_the_defaults_for_applications() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     sql(&a, "alter role postgres set statement_timeout = '1ms'").await;
     let settings = bench.settings_with("b", &[("default_transaction_isolation", "serializable")]);
     let b = new_standby(settings, &a).await;
@@ -157,8 +150,7 @@ fn receiver(bench: &Bench, of: &Server, name: &str) -> Child {
 /// In a switchover, commits wait for this stop.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clean_stop_waits_for_no_stream_that_was_ended() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     let mut receivers =
         ["b", "a copy for b", "a program of b", "an archive"].map(|name| receiver(&bench, &a, name));
     let streaming = async || {
@@ -168,7 +160,7 @@ async fn a_clean_stop_waits_for_no_stream_that_was_ended() {
     until("all receive", || async { streaming().await.len() == receivers.len() }).await;
     // These never confirm the last record of the stop.
     for of_b in &receivers[..3] {
-        kill(Pid::from_raw(of_b.id() as i32), Signal::SIGSTOP).unwrap();
+        send_signal(of_b.id() as i32, Signal::SIGSTOP);
     }
     a.end_streams(&[InstanceName::new("b").unwrap()]).await.unwrap();
     until("only the archive receives", || async { streaming().await == ["an archive"] }).await;
@@ -194,22 +186,17 @@ async fn a_standby_has_everything_long_before_a_primary_has_stopped() {
     let streams =
         async || a.observe().await.standbys.into_iter().filter(|one| one.state == "streaming").count();
     until("both receive", || async { streams().await == 2 }).await;
-    kill(Pid::from_raw(frozen.id() as i32), Signal::SIGSTOP).unwrap();
+    send_signal(frozen.id() as i32, Signal::SIGSTOP);
     sql(&a, "select pg_logical_emit_message(false, '', repeat('x', 1000000)) from generate_series(1, 16)")
         .await;
     a.observe().await;
     let mut ended = None;
     let heirs = [InstanceName::new("b").unwrap()];
-    let stopped = a.stop_primary(
-        &heirs,
-        regent_core::postgres::subscriber::SlowSubscribers::Awaited,
-        PATIENCE,
-        async |end| {
-            until("the standby has everything", || async { b.observe().await.flushed >= Some(end) }).await;
-            ended = Some((end, a.postmaster_pid()));
-            std::fs::remove_file(&closed).unwrap();
-        },
-    );
+    let stopped = a.stop_primary(&heirs, SlowSubscribers::Awaited, PATIENCE, async |end| {
+        until("the standby has everything", || async { b.observe().await.flushed >= Some(end) }).await;
+        ended = Some((end, a.postmaster_pid()));
+        std::fs::remove_file(&closed).unwrap();
+    });
     assert_eq!(stopped.await.unwrap(), Stopped::By(Mode::Fast));
     let (end, postmaster) = ended.expect("the last WAL is written");
     assert!(postmaster.is_some(), "it waits for its archive");
@@ -250,13 +237,11 @@ async fn a_copy_of_a_standby_follows_the_primary() {
 /// commits already and reports nothing new.
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_commits_go_on_when_another_standby_confirms_them() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     // Neither side asks for a report by itself.
     reconfigure(&a, "wal_sender_timeout = 0").await;
     let silent = [("wal_receiver_status_interval", "1h"), ("wal_sender_timeout", "0")];
-    let b = Server::new(bench.settings_with("b", &silent)).unwrap();
-    b.clone_from(&at(&a), &mut |_| ()).await.unwrap();
+    let b = new_copy(bench.settings_with("b", &silent), &a).await;
     start_copy(&b, &a).await;
 
     let first = |name: &str| Synchronous::First { count: 1, names: vec![name.into()] };
@@ -275,8 +260,7 @@ async fn waiting_commits_go_on_when_another_standby_confirms_them() {
 async fn a_standby_needs_no_name_server_and_follows_a_name_that_moves() {
     const NAME: &str = "primary.test";
     let pki = tempfile::tempdir().unwrap();
-    let authority = Authority::init(pki.path(), "shop").unwrap();
-    std::fs::set_permissions(pki.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
+    let authority = authority(pki.path());
     let ((cert, key), ca) = (issue(&authority, "agent/east/orders/a", Some(NAME)), authority.ca());
     let bench = Bench::with(move |mut settings| {
         settings.parameters.insert("ssl".into(), "on".into());

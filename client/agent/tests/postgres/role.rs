@@ -17,8 +17,7 @@ const REVOKE: &str = "revoke all on database postgres from public; \
 /// Operators take rights away from `PUBLIC`. The agent has given them to its role as well.
 #[tokio::test(flavor = "multi_thread")]
 async fn instances_need_no_rights_of_public() {
-    let bench = Bench::new();
-    let (a, b) = diverged(&bench).await;
+    let (_bench, a, b) = diverged().await;
     sql(&b, REVOKE).await;
     let lacks = async || b.replication_role().await.unwrap().unwrap().lacks;
     assert_eq!(lacks().await, Vec::<String>::new());

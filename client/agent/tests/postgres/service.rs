@@ -1,20 +1,17 @@
 //! What the clients of a real server get, whether it would start again, and what its stop does about subscribers.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use regent_agent::postgres::*;
 use regent_core::postgres::service::parameter::Concern;
 use regent_core::postgres::service::{Comparison, Difference, Lack, Service, Tls};
 use regent_core::postgres::subscriber::SlowSubscribers;
-use regent_pki::Authority;
 
-use super::certificates::issue;
+use super::certificates::{authority, issue};
 use super::fixture::*;
 use super::setup::seen;
 
@@ -29,9 +26,7 @@ async fn inspected(server: &Server) -> Inspection {
 
 /// Returns when new sessions have the values of the files.
 async fn reload(server: &Server) {
-    let loaded = async || -> std::time::SystemTime {
-        connect(server).await.query_one("select pg_conf_load_time()", &[]).await.unwrap().get(0)
-    };
+    let loaded = async || value::<std::time::SystemTime>(server, "select pg_conf_load_time()").await;
     let before = loaded().await;
     sql(server, "select pg_reload_conf()").await;
     until("it has read its files", || async { loaded().await > before }).await;
@@ -48,9 +43,7 @@ fn names(differences: Vec<Difference>) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn settings_are_compared_as_clients_get_them() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
-    let b = bench.standby("b", &a).await;
+    let (_bench, a, b) = primary_and_standby().await;
     // This hides the value of each machine from the agent's session, as its own options do.
     sql(&a, "alter role postgres set lock_timeout = '1h'").await;
     for (on_primary, on_standby, problems, notes, lacks) in [
@@ -79,13 +72,10 @@ async fn settings_are_compared_as_clients_get_them() {
         assert_eq!(primary.tls, Tls::Off);
         assert!(primary.extensions.contains("plpgsql"));
         assert!(!format!("{primary:?}").contains("\"eu\""), "it may be a secret");
+        let case = format!("{on_primary} and {on_standby}");
         let comparison = Comparison { primary: &primary, standby: &standby, pending: &[] };
-        assert_eq!(
-            names(comparison.differences(Concern::Clients)),
-            problems,
-            "{on_primary} and {on_standby}"
-        );
-        assert_eq!(names(comparison.differences(Concern::Speed)), notes, "{on_primary} and {on_standby}");
+        assert_eq!(names(comparison.differences(Concern::Clients)), problems, "{case}");
+        assert_eq!(names(comparison.differences(Concern::Speed)), notes, "{case}");
         assert_eq!(comparison.lacks(), lacks);
     }
     let log = fs::read_to_string(&a.settings().log_file).unwrap();
@@ -94,8 +84,7 @@ async fn settings_are_compared_as_clients_get_them() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn libraries_that_sessions_or_functions_lack_are_named() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (_bench, a) = lone_primary().await;
     assert!(service_of(&a).await.missing_libraries.is_empty());
     fs::write(a.settings().data_dir.join("there.so"), "").unwrap();
     let needs =
@@ -110,8 +99,7 @@ async fn libraries_that_sessions_or_functions_lack_are_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_that_a_promotion_waits_for_needs_a_time_limit() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (_bench, a) = lone_primary().await;
     for (lines, unlimited) in [
         ("recovery_end_command = 'notify timeout'", &["recovery_end_command"][..]),
         ("recovery_end_command = '/usr/bin/timeout 1 notify'", &[]),
@@ -129,8 +117,7 @@ async fn a_command_that_a_promotion_waits_for_needs_a_time_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_that_do_not_belong_in_a_running_server_are_named() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (_bench, a) = lone_primary().await;
     for (name, since) in [("recovery.conf", 12), ("backup_label", 15)] {
         let file = a.settings().data_dir.join(name);
         fs::write(&file, "").unwrap();
@@ -142,11 +129,10 @@ async fn files_that_do_not_belong_in_a_running_server_are_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_that_the_server_cannot_write_to_is_named() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (_bench, a) = lone_primary().await;
     let wal = a.settings().data_dir.join("pg_wal");
     for (mode, is_named) in [(0o500, true), (0o700, false)] {
-        fs::set_permissions(&wal, fs::Permissions::from_mode(mode)).unwrap();
+        set_mode(&wal, mode);
         let found = a.unwritable_directory().await.unwrap_or_default();
         assert_eq!(found.contains("pg_wal"), is_named, "{found}");
     }
@@ -154,8 +140,7 @@ async fn a_directory_that_the_server_cannot_write_to_is_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_limit_is_named_when_it_stays_filled() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (_bench, a) = lone_primary().await;
     let mut inspector = Inspector::default();
     let filled = &["database postgres"][..];
     for (limit, expected) in
@@ -177,8 +162,7 @@ async fn a_connection_limit_is_named_when_it_stays_filled() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_that_was_sorted_elsewhere_or_lacks_its_locale_is_named() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (_bench, a) = lone_primary().await;
     sql(&a, "create database books").await;
     sql(&a, "update pg_database set datctype = 'xx_XX.UTF-8' where datname = 'books'").await;
     assert_eq!(service_of(&a).await.missing_locales, ["xx_XX.UTF-8".to_owned()].into());
@@ -192,12 +176,6 @@ async fn a_database_that_was_sorted_elsewhere_or_lacks_its_locale_is_named() {
     assert!(service.missorted.is_empty() && service.parameters.contains_key("version of ICU"), "{service:?}");
     sql(&a, "update pg_database set datcollversion = '1.0' where datname = 'shop'").await;
     assert_eq!(Vec::from_iter(service_of(&a).await.missorted.into_keys()), ["shop"]);
-}
-
-fn authority(dir: &Path) -> Authority {
-    let authority = Authority::init(dir, "shop").unwrap();
-    fs::set_permissions(dir, fs::Permissions::from_mode(0o755)).unwrap();
-    authority
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -224,18 +202,16 @@ async fn the_certificate_counts_that_the_server_shows() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_locked_catalogue_costs_one_connection_and_hides_no_wrong_file() {
-    let bench = Bench::with(|mut settings| {
-        settings.parameters.insert("autovacuum".into(), "off".into());
-        Settings { sql_timeout: Duration::from_secs(5), ..settings }
-    });
-    let a = bench.primary("a").await;
+    let bench = Bench::new();
+    let settings = bench.settings_with("a", &[("autovacuum", "off")]);
+    let a = new_primary(Settings { sql_timeout: Duration::from_secs(5), ..settings }).await;
     let holder = connect(&a).await;
     holder.batch_execute("begin; lock pg_collation").await.unwrap();
     let mut inspector = Inspector::default();
     assert_eq!(a.inspect(&mut inspector).await.map(|found| found.service), Some(None));
     // It has waited for as long as the time between two inspections.
     let rules = a.settings().data_dir.join("pg_hba.conf");
-    fs::set_permissions(rules, fs::Permissions::from_mode(0o000)).unwrap();
+    set_mode(rules, 0o000);
     let found = a.inspect(&mut inspector).await.expect("it is due").start_obstacles.concat();
     assert!(found.ends_with("pg_hba.conf (hba_file)"), "{found}");
     let waiting = "select count(*) from pg_locks where not granted";
@@ -250,9 +226,9 @@ async fn what_would_prevent_the_next_start_is_named_while_the_server_runs() {
     let (certificate, key) = issue(&authority, "agent/east/orders/a", None);
     let (_, other_key) = issue(&authority, "agent/east/orders/b", None);
     let (_, open_key) = issue(&authority, "agent/east/orders/c", None);
-    fs::set_permissions(&open_key, fs::Permissions::from_mode(0o644)).unwrap();
+    set_mode(&open_key, 0o644);
     let (_, closed_key) = issue(&authority, "agent/east/orders/d", None);
-    fs::set_permissions(&closed_key, fs::Permissions::from_mode(0o000)).unwrap();
+    set_mode(&closed_key, 0o000);
     let tls = |key: &Path| {
         format!("ssl = on\nssl_cert_file = '{}'\nssl_key_file = '{}'\n", certificate.display(), key.display())
     };
@@ -285,27 +261,23 @@ async fn what_would_prevent_the_next_start_is_named_while_the_server_runs() {
         assert_eq!(a.postmaster_pid().is_some(), expected.is_none(), "{lines}");
         fs::write(&path, before).unwrap();
         if expected.is_some() {
-            a.start(&Role::Primary).await.unwrap();
-            until("it accepts", || async { a.observe().await.accepting }).await;
+            start_primary(&a).await;
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscriber_that_hangs_is_seen_and_holds_up_no_stop_that_may_end_it() {
-    let bench = Bench::with(|mut settings| {
-        settings.parameters.insert("wal_level".into(), "logical".into());
-        settings.parameters.insert("wal_sender_timeout".into(), "0".into());
-        settings
-    });
-    let a = bench.primary("a").await;
+    let bench = Bench::new();
+    let a =
+        new_primary(bench.settings_with("a", &[("wal_level", "logical"), ("wal_sender_timeout", "0")])).await;
     sql(&a, "select pg_create_logical_replication_slot('shop', 'test_decoding')").await;
     let mut consumer = Command::new(program(&a, "pg_recvlogical"));
     consumer.arg("-h").arg(&a.settings().socket_dir).args(["-p", &a.settings().port.to_string()]);
     consumer.args(["-U", "postgres", "-d", "postgres", "--slot=shop", "--start", "--no-loop", "--file=-"]);
     let mut consumer = consumer.current_dir(bench.path("")).stdout(Stdio::null()).spawn().unwrap();
     seen(&a, "it receives", |setup| setup.subscribers.iter().any(|one| one.unsent == 0)).await;
-    kill(Pid::from_raw(consumer.id() as i32), Signal::SIGSTOP).unwrap();
+    send_signal(consumer.id() as i32, Signal::SIGSTOP);
     sql(&a, "insert into t values (1)").await;
     let (end, setup) = (a.observe().await.flushed.unwrap(), seen(&a, "it answers", |_| true).await);
     let subscriber = &setup.subscribers[0];
@@ -314,18 +286,16 @@ async fn a_subscriber_that_hangs_is_seen_and_holds_up_no_stop_that_may_end_it() 
     assert_eq!(stopped.unwrap(), Stopped::By(Mode::Fast));
     consumer.kill().unwrap();
     consumer.wait().unwrap();
-    a.start(&Role::Primary).await.unwrap();
-    until("it accepts", || async { a.observe().await.accepting }).await;
+    start_primary(&a).await;
     let kept =
         "select count(*) from pg_logical_slot_peek_changes('shop', null, null) where data like '%INSERT%'";
-    assert_eq!(connect(&a).await.query_one(kept, &[]).await.unwrap().get::<_, i64>(0), 1);
+    assert_eq!(value::<i64>(&a, kept).await, 1);
 }
 
 /// A server with its configuration elsewhere has no `postgresql.conf` in its data directory.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_and_a_rewind_of_a_server_without_its_configuration_keep_the_defaults_of_clients() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     let main = |server: &Server| server.settings().data_dir.join("postgresql.conf");
     let text = fs::read_to_string(main(&a)).unwrap();
     fs::write(main(&a), format!("{text}timezone = 'Asia/Tokyo'\nsearch_path = '\"it''s\", public'\n"))
@@ -334,13 +304,11 @@ async fn a_copy_and_a_rewind_of_a_server_without_its_configuration_keep_the_defa
     fs::remove_file(main(&a)).unwrap();
     let b = bench.standby("b", &a).await;
     let defaults = "select current_setting('timezone') || current_setting('search_path')";
-    let shown: String = connect(&b).await.query_one(defaults, &[]).await.unwrap().get(0);
-    assert_eq!(shown, "Asia/Tokyo\"it's\", public");
+    assert_eq!(value::<String>(&b, defaults).await, "Asia/Tokyo\"it's\", public");
 
     assert!(!fs::read_to_string(main(&b)).unwrap().contains("lock_timeout"), "ALTER SYSTEM has it");
 
-    b.promote().await.unwrap();
-    until("it is primary", || async { matches!(b.in_recovery().await, Ok(false)) }).await;
+    promote(&b).await;
     sql(&b, "insert into t values (1)").await;
     b.stop(Mode::Fast, PATIENCE).await.unwrap();
     let before = fs::read_to_string(main(&b)).unwrap();

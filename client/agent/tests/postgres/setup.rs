@@ -103,8 +103,7 @@ async fn a_promotion_waits_for_no_session() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_rules_for_clients_are_those_of_the_file() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (_bench, a) = lone_primary().await;
     sql(&a, "create role reports login").await;
     let file = a.settings().data_dir.join("pg_hba.conf");
     let made = std::fs::read_to_string(&file).unwrap();
@@ -138,8 +137,7 @@ async fn the_rules_for_clients_are_those_of_the_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_reports_the_rules_that_it_has_loaded() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (_bench, a) = lone_primary().await;
     let memory = tokio::sync::Mutex::new(SetupMemory::default());
     let rules = async || {
         a.observe().await; // opens the connection
@@ -157,8 +155,7 @@ async fn a_primary_reports_the_rules_that_it_has_loaded() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn another_archive_and_missing_rights_are_seen() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (_bench, a) = lone_primary().await;
     let before = seen(&a, "it answers", |_| true).await;
     assert_eq!(before.missing_rights, Vec::<String>::new());
     sql(&a, "alter system set restore_command = 'cp /archive/%f %p'").await;

@@ -16,8 +16,7 @@ fn commits_listed(kept: &KeptTail) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_only_the_old_primary_had_is_kept_and_can_be_read() {
-    let bench = Bench::new();
-    let (a, b) = diverged(&bench).await;
+    let (bench, a, b) = diverged().await;
     let lost = bench.path("lost");
     make_ready(&a);
     let kept = a.keep_lost_wal(&at(&b), &lost, 2).await.unwrap().expect("a row that b never got");
@@ -49,8 +48,7 @@ fn make_ready(server: &Server) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_twin_of_the_upstreams_timeline_is_kept_whole() {
-    let bench = Bench::new();
-    let (b, c) = twins(&bench).await;
+    let (bench, b, c) = twins().await;
     sql(&b, "insert into t values (1)").await;
     sql(&b, "insert into t values (2)").await;
     b.stop(Mode::Immediate, PATIENCE).await.unwrap();

@@ -41,8 +41,7 @@ fn place(server: &Server, timelines: std::ops::RangeInclusive<u32>) {
 /// copy that is promoted.
 #[tokio::test(flavor = "multi_thread")]
 async fn all_follow_over_leaps() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     let (b, c, d) =
         (bench.standby("b", &a).await, bench.standby("c", &a).await, bench.standby("d", &a).await);
     d.stop(Mode::Fast, PATIENCE).await.unwrap();
@@ -93,8 +92,7 @@ async fn all_follow_over_leaps() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_starts_though_it_has_placeholders_above_its_own_timeline() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     let c = bench.standby("c", &a).await;
     kill_server(&c).await;
     place(&c, 2..=4);
@@ -105,8 +103,7 @@ async fn a_standby_starts_though_it_has_placeholders_above_its_own_timeline() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_that_runs_is_not_led_astray_by_placeholders() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     let (b, c) = (bench.standby("b", &a).await, bench.standby("c", &a).await);
     place(&c, 2..=4);
     a.stop(Mode::Fast, PATIENCE).await.unwrap();
@@ -139,8 +136,7 @@ async fn a_promotion_that_is_not_asked_for_leaves_no_placeholders() {
 /// with a part of it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_comes_back_that_was_stopped_while_it_turned() {
-    let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let (bench, a) = lone_primary().await;
     let (b, c) = (bench.standby("b", &a).await, bench.standby("c", &a).await);
     sql(&a, "insert into t select generate_series(1, 20000)").await;
     for standby in [&b, &c] {

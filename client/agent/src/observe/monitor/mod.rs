@@ -17,9 +17,10 @@ use regent_core::postgres::setup::{Setup, SharedParameters};
 use regent_core::status::ProblemKind;
 use regent_core::time::Time;
 use regent_gate::boottime_ns;
+use regent_proto::lock::Lock;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -150,7 +151,7 @@ impl Monitor {
     /// Requests an observation that also inspects the data directory. Returns the number of the request.
     pub fn request(&self) -> u64 {
         let request = {
-            let mut facts = self.facts();
+            let mut facts = self.facts.locked();
             facts.stale = true;
             facts.requested += 1;
             facts.requested
@@ -166,7 +167,7 @@ impl Monitor {
         loop {
             let mut completed = std::pin::pin!(self.completed.notified());
             completed.as_mut().enable();
-            if self.facts().completed >= request {
+            if self.facts.locked().completed >= request {
                 return;
             }
             completed.await;
@@ -174,58 +175,58 @@ impl Monitor {
     }
 
     fn complete(&self, request: u64) {
-        self.facts().completed = request;
+        self.facts.locked().completed = request;
         self.completed.notify_waiters();
     }
 
     /// Sets the upstream that PostgreSQL was told to follow, if there is one.
     pub fn set_upstream(&self, followed: Option<Followed>) {
-        self.facts().following = followed;
+        self.facts.locked().following = followed;
     }
 
     pub fn set_connected(&self, to: Vec<InstanceName>) {
-        self.facts().connected = to;
+        self.facts.locked().connected = to;
     }
 
     /// The upstream that PostgreSQL was told to follow, if there is one.
     pub fn upstream(&self) -> Option<Followed> {
-        self.facts().following.clone()
+        self.facts.locked().following.clone()
     }
 
     /// Sets the warning about this; empty for none.
     pub fn set_warning(&self, about: About, warning: String) {
-        self.facts().warnings.insert(about, warning);
+        self.facts.locked().warnings.insert(about, warning);
     }
 
     /// `of` is the server that they were found for: its successor has taken them over.
     pub fn set_pending_restart(&self, of: Option<i32>, parameters: Vec<String>) {
-        self.facts().pending_restart = (of, parameters);
+        self.facts.locked().pending_restart = (of, parameters);
     }
 
     /// Notes a stop that another program has begun. Nothing takes such a stop back.
     async fn look_for_stop(&self, server: &Server) {
         let pid = server.postmaster_pid();
         if server.is_told_to_stop().await {
-            self.facts().stops = pid;
+            self.facts.locked().stops = pid;
         } else {
-            self.facts().stops.take_if(|stopped| Some(*stopped) != pid);
+            self.facts.locked().stops.take_if(|stopped| Some(*stopped) != pid);
         }
     }
 
     pub fn set_shared_parameters(&self, shared: SharedParameters) {
-        self.facts().shared = Some(shared);
+        self.facts.locked().shared = Some(shared);
     }
 
     pub fn set_knows_password(&self, knows: Option<bool>) {
-        self.facts().knows_password = knows;
+        self.facts.locked().knows_password = knows;
     }
 
     pub fn set_archive(&self, archive: Option<Archive>) {
-        self.facts().archive = archive;
+        self.facts.locked().archive = archive;
     }
 
     pub fn has_archive(&self) -> bool {
-        self.facts().archive.is_some()
+        self.facts.locked().archive.is_some()
     }
 
     /// Whether PostgreSQL is primary, as far as it is known.
@@ -238,12 +239,8 @@ impl Monitor {
         self.primary.send_if_modified(|was| std::mem::replace(was, primary) != primary);
     }
 
-    fn facts(&self) -> std::sync::MutexGuard<'_, Facts> {
-        self.facts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn take_facts(&self) -> Facts {
-        let mut facts = self.facts();
+        let mut facts = self.facts.locked();
         let taken = facts.clone();
         facts.stale = false;
         taken
@@ -299,7 +296,7 @@ async fn watch_starts(server: Arc<Server>, monitor: Arc<Monitor>) {
 async fn watch_free_space(server: Arc<Server>, monitor: Arc<Monitor>) {
     loop {
         let room = server.room().await;
-        monitor.facts().room = room;
+        monitor.facts.locked().room = room;
         tokio::time::sleep(ROOM_INTERVAL).await;
     }
 }
@@ -311,7 +308,7 @@ async fn watch_writable(server: Arc<Server>, state_dir: PathBuf, monitor: Arc<Mo
         let dir = state_dir.clone();
         if let Ok(found) = tokio::task::spawn_blocking(move || Store::obstacle(&dir)).await {
             let directory = server.unwritable_directory().await;
-            monitor.facts().unwritable = found.or(directory);
+            monitor.facts.locked().unwritable = found.or(directory);
         }
         tokio::time::sleep(RECORD_INTERVAL).await;
     }
@@ -322,7 +319,7 @@ async fn watch_setup(server: Arc<Server>, monitor: Arc<Monitor>) {
     let mut memory = SetupMemory::default();
     loop {
         if let Some((pid, setup)) = server.setup(&mut memory).await {
-            monitor.facts().setup = Some((pid, Box::new(setup)));
+            monitor.facts.locked().setup = Some((pid, Box::new(setup)));
         }
         tokio::time::sleep(SETUP_INTERVAL).await;
     }
@@ -334,7 +331,7 @@ async fn watch_service(server: Arc<Server>, monitor: Arc<Monitor>) {
     loop {
         if let Some(inspection) = server.inspect(&mut inspector).await {
             monitor.set_warning(About::Certificates, inspection.expiring.join("; "));
-            monitor.facts().inspection = Some(Arc::new(inspection));
+            monitor.facts.locked().inspection = Some(Arc::new(inspection));
         }
         tokio::time::sleep(SETUP_INTERVAL).await;
     }
@@ -364,7 +361,7 @@ async fn watch_wal_end(server: Arc<Server>, monitor: Arc<Monitor>) {
         match found {
             Ok(Some((cluster, end))) => {
                 tracing::info!("PostgreSQL is stopped, and its WAL ends at {end}");
-                monitor.facts().wal_end = Some((cluster, end));
+                monitor.facts.locked().wal_end = Some((cluster, end));
                 monitor.request();
             }
             Ok(None) => {}

@@ -177,15 +177,10 @@ mod tests {
         ];
         for (value, states, hang) in table {
             let standby = |state: &&str| postgres::Standby {
-                pid: 0,
                 application_name: "b".to_owned(),
                 state: "streaming".to_owned(),
                 sync_state: (*state).to_owned(),
-                from: String::new(),
-                sent: None,
-                written: None,
-                flushed: None,
-                replayed: None,
+                ..Default::default()
             };
             let seen = postgres::Observation {
                 in_recovery: Some(false),

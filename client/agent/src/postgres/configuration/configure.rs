@@ -11,7 +11,6 @@ use super::config::Streams;
 use super::encoding::read_text;
 use super::error::PostgresError;
 use super::settings::{Settings, Upstream};
-use super::synchronous::Synchronous;
 use super::{Server, config, conninfo, files, hostaddr, own, tail};
 
 /// Writes all configuration that does not depend on the role.
@@ -167,18 +166,8 @@ impl Server {
         files::off_thread(move || write_password(&settings, &dir)).await
     }
 
-    /// Writes the standbys that commits wait for. A running server reads them at its next reload.
-    pub(crate) async fn write_synchronous(&self, synchronous: &Synchronous) -> Result<(), PostgresError> {
-        self.write_config(config::SYNCHRONOUS_FILE, config::synchronous(synchronous)).await
-    }
-
-    /// Writes the slots that no logical subscriber may get ahead of. A running server reads them at its next
-    /// reload.
-    pub(crate) async fn write_synchronized_slots(&self, slots: &[String]) -> Result<(), PostgresError> {
-        self.write_config(config::SLOTS_FILE, config::synchronized_slots(slots)).await
-    }
-
-    async fn write_config(&self, file: &str, text: String) -> Result<(), PostgresError> {
+    /// Writes one of the agent's files. A running server reads it at its next reload.
+    pub(crate) async fn write_config(&self, file: &str, text: String) -> Result<(), PostgresError> {
         let path = self.data_dir().join(file);
         let owner = self.settings.run_as;
         files::off_thread(move || files::write_if_different(&path, &text, owner)).await

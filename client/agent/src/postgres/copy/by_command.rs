@@ -57,10 +57,8 @@ impl Server {
             expected: "a program and its arguments",
             got: String::new(),
         })?;
-        let mut tool = Tool::of_the_operator(program, self.settings.run_as).timeout(by.timeout);
-        for argument in arguments {
-            tool = tool.arg(argument);
-        }
+        let mut tool =
+            Tool::of_the_operator(program, self.settings.run_as).timeout(by.timeout).args(arguments);
         for (name, value) in &by.environment {
             tool = tool.env(name, value);
         }

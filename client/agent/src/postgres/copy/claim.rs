@@ -10,7 +10,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
@@ -18,6 +18,7 @@ use nix::fcntl::{Flock, FlockArg};
 use super::config::FIXED_FILE;
 use super::error::PostgresError;
 use super::{Server, configure, place, survey};
+use regent_proto::lock::Lock;
 
 /// The locks of an agent. `None` for a command that runs while the agent does not.
 pub(crate) type Claim = Mutex<Option<Vec<Flock<File>>>>;
@@ -28,12 +29,12 @@ impl Server {
     ///
     /// From now on each look at the directory renews the claim: it may have been missing, or replaced since.
     pub fn claim(&self) -> Result<(), PostgresError> {
-        *self.locks() = Some(Vec::new());
+        *self.claim.locked() = Some(Vec::new());
         self.renew_claim()
     }
 
     pub(crate) fn renew_claim(&self) -> Result<(), PostgresError> {
-        let mut locks = self.locks();
+        let mut locks = self.claim.locked();
         let Some(held) = locks.as_mut() else { return Ok(()) };
         self.expect_own()?;
         let (mut kept, mut other) = (Vec::new(), None);
@@ -81,12 +82,8 @@ impl Server {
 
     /// The same for an agent. The commands that adopt and release work on such servers.
     pub(crate) fn expect_permission(&self) -> Result<(), PostgresError> {
-        let is_agent = self.locks().is_some();
+        let is_agent = self.claim.locked().is_some();
         if is_agent { self.expect_given() } else { Ok(()) }
-    }
-
-    fn locks(&self) -> MutexGuard<'_, Option<Vec<Flock<File>>>> {
-        self.claim.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

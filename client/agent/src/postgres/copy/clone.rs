@@ -53,17 +53,15 @@ impl Server {
     pub(crate) async fn end_copy(
         &self,
         scratch: PathBuf,
-        copied: Result<(), PostgresError>,
+        mut copied: Result<(), PostgresError>,
         upstream: &Upstream,
     ) -> Result<Cloned, PostgresError> {
-        let copied = match copied {
-            Ok(()) => self.inherit_defaults(upstream, &scratch).await,
-            failed => failed,
-        };
-        let copied = match copied {
-            Ok(()) => self.inherit_histories(upstream, &scratch).await,
-            failed => failed,
-        };
+        if copied.is_ok() {
+            copied = self.inherit_defaults(upstream, &scratch).await;
+        }
+        if copied.is_ok() {
+            copied = self.inherit_histories(upstream, &scratch).await;
+        }
         let (settings, upstream) = (self.settings_for_upstream(), upstream.clone());
         files::off_thread(move || {
             let placed = copied.and_then(|()| settle(&settings, &upstream, &scratch));
@@ -86,17 +84,14 @@ impl Server {
     ) -> Result<(), PostgresError> {
         self.expect_same_version(upstream).await?;
         let tablespaces = self.make_tablespaces(upstream).await?;
-        let mut tool = self
+        let tool = self
             .upstream_tool("pg_basebackup")
             .arg("-D")
             .arg(scratch)
             .arg("-d")
             .arg(hostaddr::add(&conninfo::of_copy(&self.settings, upstream, None)))
             .args(["--wal-method=stream", "--checkpoint=fast", "--progress", "--no-password"]);
-        for tablespace in tablespaces {
-            tool = tool.arg(tablespace);
-        }
-        tool.run_with_progress(progress).await.map(drop)
+        tool.args(tablespaces).run_with_progress(progress).await.map(drop)
     }
 
     /// `pg_basebackup` also copies a server of an older version, which could not be started here.

@@ -156,18 +156,14 @@ pub(crate) async fn inspect(
         Err(other) => return Err(other),
     };
     let newest = newest_timeline(&path.join("pg_wal"));
-    match parse(&said.stdout, version, newest) {
-        Ok(cluster) => {
-            let fresh_copy = path.join("backup_label").exists();
-            Ok(Directory::Cluster(Cluster {
-                standby_signal: path.join("standby.signal").exists(),
-                fresh_copy,
-                consistent: cluster.consistent && !fresh_copy && !files::copy_mark(path).exists(),
-                ..cluster
-            }))
-        }
-        Err(what) => Ok(Directory::Foreign { what }),
-    }
+    let mut cluster = match parse(&said.stdout, version, newest) {
+        Ok(cluster) => cluster,
+        Err(what) => return Ok(Directory::Foreign { what }),
+    };
+    cluster.fresh_copy = path.join("backup_label").exists();
+    cluster.standby_signal = path.join("standby.signal").exists();
+    cluster.consistent = cluster.consistent && !cluster.fresh_copy && !files::copy_mark(path).exists();
+    Ok(Directory::Cluster(cluster))
 }
 
 /// An agent and a running server write some files again after the content of their directory was deleted. A copy
@@ -272,13 +268,8 @@ Data page checksum version:           0
         assert_eq!((cluster.system_id, cluster.timeline), (7412345678901234567, 3));
         assert_eq!((cluster.checkpoint, cluster.redo), (Lsn(0x3000060), Lsn(0x3000028)));
         assert_eq!(cluster.capacity, Capacity([300, 8, 10, 2, 64]));
-        assert!(
-            cluster.rewindable
-                && cluster.consistent
-                && !cluster.checksums
-                && !cluster.was_standby()
-                && !cluster.is_clean()
-        );
+        assert!(cluster.rewindable && cluster.consistent && !cluster.checksums);
+        assert!(!cluster.was_standby() && !cluster.is_clean());
     }
 
     #[test]

@@ -145,12 +145,8 @@ pub(super) fn keep(data_dir: &Path) -> Result<(), PostgresError> {
 pub(super) fn discard(data_dir: &Path) -> Result<(), PostgresError> {
     if fs::symlink_metadata(place::unfinished(data_dir)).is_ok() {
         for path in fs::read_to_string(record(data_dir)).unwrap_or_default().lines() {
-            match fs::remove_dir_all(path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(PostgresError::file("remove the unfinished", path)(error));
-                }
-                _ => {}
-            }
+            files::if_found(fs::remove_dir_all(path))
+                .map_err(PostgresError::file("remove the unfinished", path))?;
         }
     }
     keep(data_dir)

@@ -28,10 +28,7 @@ pub enum Rewind {
     NotNeeded,
     /// It cannot be rewound and has to be cloned. A directory that may be half rewound is `Foreign` from then
     /// on, so that no server is started on it.
-    Failed {
-        /// Why it cannot be rewound.
-        reason: String,
-    },
+    Failed { reason: String },
 }
 
 /// From where a server needs the WAL of its upstream. `fork` is where their histories part. The control file of a

@@ -9,7 +9,7 @@ use super::conf::{self, Found};
 use super::error::PostgresError;
 use super::lockfile::{self, Holder};
 use super::own::{AUTO_FILE, Own};
-use super::settings::Settings;
+use super::settings::{Settings, sibling};
 use super::{Cluster, Server, config, directory, files, log, login, place, role, session, unlogged};
 
 /// Parameters that the agent changes while the server runs. So no other file may win over the agent's for
@@ -47,7 +47,7 @@ pub struct Survey {
 }
 
 /// The state of a running server.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Live {
     pub pid: i32,
     /// The directory of its first socket.
@@ -199,7 +199,7 @@ impl Server {
         let file = survey.own.file(&settings.data_dir);
         let given = config::required(&settings, &settings.kept(&settings.data_dir)?);
         let (data_dir, owner) = (settings.data_dir.clone(), settings.run_as);
-        let scratch = tempdir(&data_dir);
+        let scratch = sibling(&data_dir, &format!("trial-{}", std::process::id()));
         let made = scratch.clone();
         files::off_thread(move || {
             // Only the files that PostgreSQL checks before it loads libraries.
@@ -238,12 +238,6 @@ impl Server {
 /// The parameters that matter for loading libraries.
 const LOADING: [&str; 2] = ["shared_preload_libraries", "regent.lease_file"];
 
-fn tempdir(data_dir: &Path) -> PathBuf {
-    let mut name = data_dir.as_os_str().to_owned();
-    name.push(format!(".trial-{}", std::process::id()));
-    PathBuf::from(name)
-}
-
 async fn ask(client: &tokio_postgres::Client, settings: &Settings) -> Result<Live, tokio_postgres::Error> {
     let values = client.query("select name, current_setting(name) from pg_settings", &[]).await?;
     let row = client
@@ -262,10 +256,6 @@ async fn ask(client: &tokio_postgres::Client, settings: &Settings) -> Result<Liv
         .await?;
     let role = role::ask(client, &settings.replication_user).await?;
     Ok(Live {
-        pid: 0,
-        socket_dir: PathBuf::new(),
-        port: 0,
-        unit: None,
         clients: row.get(0),
         standbys: row.get(1),
         slots: row.get(2),
@@ -274,6 +264,7 @@ async fn ask(client: &tokio_postgres::Client, settings: &Settings) -> Result<Liv
         role: role.is_some(),
         lacks: role.map(|(role, _)| role.lacks).unwrap_or_default(),
         admitted: row.get(4),
+        ..Live::default()
     })
 }
 

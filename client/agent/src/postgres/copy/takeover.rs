@@ -2,7 +2,6 @@
 //! none if the server is stopped. [`Survey`] lists the changes to the files of an adopted server, and a
 //! release undoes them by the same names.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use regent_core::postgres::setup::TooLow;
@@ -56,8 +55,12 @@ impl Server {
         off_thread(move || {
             let (dir, owner) = (&settings.data_dir, settings.run_as);
             own::take_out(dir, &MOVED)?;
-            write_one(dir, config::UPSTREAM_FILE, "primary_conninfo", &upstream, owner)?;
-            write_one(dir, config::SYNCHRONOUS_FILE, "synchronous_standby_names", "", owner)?;
+            for (file, name, value) in [
+                (config::UPSTREAM_FILE, "primary_conninfo", upstream.as_str()),
+                (config::SYNCHRONOUS_FILE, "synchronous_standby_names", ""),
+            ] {
+                files::write_if_different(&dir.join(file), &config::single(name, value), owner)?;
+            }
             configure::write_fixed(&settings, dir)
         })
         .await
@@ -76,11 +79,10 @@ impl Server {
             self.take_files(survey).await?;
             self.launch(self.given(&standby, &cluster).await?).await?;
         }
-        let armed = |seen: &super::Observation| seen.accepting && seen.gate_armed;
         let deadline = Instant::now() + PATIENCE;
         loop {
             let seen = self.observe().await;
-            if armed(&seen) {
+            if seen.accepting && seen.gate_armed {
                 return Ok(());
             }
             if seen.pid.is_none() {
@@ -166,16 +168,6 @@ impl Server {
         let conninfo = conninfo.map(|conninfo| super::hostaddr::remove(&conninfo));
         Ok(conninfo.filter(|conninfo| !conninfo.is_empty()).map(|conninfo| conninfo::direct(&conninfo).0))
     }
-}
-
-fn write_one(
-    dir: &Path,
-    file: &str,
-    name: &str,
-    value: &str,
-    owner: Option<super::RunAs>,
-) -> Result<(), PostgresError> {
-    files::write_if_different(&dir.join(file), &config::single(name, value), owner)
 }
 
 impl Settings {

@@ -122,7 +122,7 @@ fn packaged(parent: &str, prefix: &str) -> Vec<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::PermissionsExt;
+    use crate::postgres::support::script;
 
     #[test]
     fn the_version_of_the_data_directory_comes_before_a_newer_one() {
@@ -132,10 +132,7 @@ mod tests {
             std::fs::create_dir(place).unwrap();
             let version = place.file_name().unwrap().to_string_lossy();
             for program in programs {
-                let path = place.join(program);
-                std::fs::write(&path, format!("#!/bin/sh\necho 'postgres (PostgreSQL) {version}.2'\n"))
-                    .unwrap();
-                std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+                script(&place.join(program), &format!("echo 'postgres (PostgreSQL) {version}.2'"));
             }
         }
         let [links, newest, older] = &places;

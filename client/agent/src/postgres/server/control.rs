@@ -10,7 +10,7 @@ use super::error::PostgresError;
 use super::process::end_receiver;
 use super::settings::{Settings, Upstream};
 use super::synchronous::Synchronous;
-use super::{Server, conninfo, files, hostaddr, login, session};
+use super::{Server, config, conninfo, files, hostaddr, login, session};
 use crate::relay::Shortcut;
 
 /// The parameter with the upstream of a standby.
@@ -141,7 +141,7 @@ impl Server {
     /// that they have to wait at all. So if commits must wait from a certain moment on, the gate has to be
     /// told as well.
     pub async fn set_synchronous_names(&self, synchronous: &Synchronous) -> Result<(), PostgresError> {
-        self.write_synchronous(synchronous).await?;
+        self.write_config(config::SYNCHRONOUS_FILE, config::synchronous(synchronous)).await?;
         if self.running().is_none() {
             return Ok(());
         }
@@ -160,7 +160,7 @@ impl Server {
         if self.running().is_none() || self.shown("synchronized_standby_slots").await?.0 == expected {
             return Ok(());
         }
-        self.write_synchronized_slots(slots).await?;
+        self.write_config(config::SLOTS_FILE, config::synchronized_slots(slots)).await?;
         self.reload("synchronized_standby_slots", &expected).await
     }
 

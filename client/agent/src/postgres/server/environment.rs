@@ -1,7 +1,7 @@
 //! The variables of the agent that its PostgreSQL and its programs do not get. They get all others: `archive_command`
 //! and `restore_command` may need them.
 
-use std::ffi::OsString;
+use std::process::Command;
 
 /// The beginnings of the names that libpq and PostgreSQL's own programs read. They could select another server,
 /// or change the output that the agent parses.
@@ -36,9 +36,11 @@ const OF_POSTGRES: [&str; 28] = [
     "PG_GRANDPARENT_PID",
 ];
 
-/// The names to remove from the environment of a program.
-pub(crate) fn withheld() -> impl Iterator<Item = OsString> {
-    std::env::vars_os().map(|(name, _)| name).filter(|name| is_of_postgres(&name.to_string_lossy()))
+/// Removes them from the environment of a program.
+pub(crate) fn withhold(command: &mut Command) {
+    for (name, _) in std::env::vars_os().filter(|(name, _)| is_of_postgres(&name.to_string_lossy())) {
+        command.env_remove(name);
+    }
 }
 
 fn is_of_postgres(name: &str) -> bool {

@@ -45,12 +45,8 @@ pub(crate) fn read(data_dir: &Path) -> Option<LockFile> {
     let pid = lines.next()?.trim().parse().ok()?;
     let status = lines.nth(6).unwrap_or_default().trim();
     let is_ready = matches!(status, "ready" | "standby");
-    Some(LockFile {
-        pid,
-        listening: is_ready || status == "starting",
-        is_ready,
-        stopping: status == "stopping",
-    })
+    let listening = is_ready || status == "starting";
+    Some(LockFile { pid, listening, is_ready, stopping: status == "stopping" })
 }
 
 /// An address of this machine at which the server listens over TCP. `None` if it does not run: its port may belong to
@@ -74,15 +70,8 @@ pub(crate) fn holder(data_dir: &Path) -> Result<Holder, PostgresError> {
         return Ok(Holder::None);
     }
     let held = match Postmaster::of_pid(pid.abs()) {
-        Ok(held) => held,
         Err(error) if error.raw_os_error() == Some(libc::ESRCH) => return Ok(Holder::None),
-        Err(source) => {
-            return Err(PostgresError::File {
-                what: "hold the process named by",
-                path: lock_path(data_dir),
-                source,
-            });
-        }
+        held => held.map_err(PostgresError::file("hold the process named by", lock_path(data_dir)))?,
     };
     let works = works_in(held.pid, data_dir);
     // The pidfd was opened before the check. So if the process is still alive, it is the one that was
@@ -95,11 +84,7 @@ pub(crate) fn holder(data_dir: &Path) -> Result<Holder, PostgresError> {
         Ok(true) if pid < 0 => Ok(Holder::SingleUser(held.pid)),
         Ok(true) => Ok(Holder::Server(held)),
         Ok(false) => Ok(Holder::Stale(held.pid)),
-        Err(source) => Err(PostgresError::File {
-            what: "look at the process named by",
-            path: lock_path(data_dir),
-            source,
-        }),
+        Err(source) => Err(PostgresError::file("look at the process named by", lock_path(data_dir))(source)),
     }
 }
 

@@ -1,7 +1,6 @@
 //! Observes the running server, by one statement that is cheap enough for every 50 ms.
 
 use std::path::Path;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use serde::Deserialize;
@@ -16,6 +15,7 @@ use super::session::Session;
 use super::settings::Settings;
 use super::streams::{Stream, Streams};
 use super::{Server, config, recovery, restore, session};
+use regent_proto::lock::Lock;
 
 /// The state of the server at one moment.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -74,7 +74,7 @@ pub struct Streaming {
 
 /// One row of `pg_stat_replication`, for a physical stream. Subscribers also have rows there, with any name;
 /// they are left out.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 pub struct Standby {
     /// The process that sends to it.
     #[serde(default)]
@@ -172,10 +172,8 @@ impl Server {
 
     /// Observes the server, within the time limit of a statement. Unknown values are `None`.
     pub async fn observe(&self) -> Observation {
-        let mut seen = match self.running() {
-            None => return Observation::default(),
-            Some(postmaster) => Observation { pid: Some(postmaster.pid), ..Observation::default() },
-        };
+        let Some(pid) = self.postmaster_pid() else { return Observation::default() };
+        let mut seen = Observation { pid: Some(pid), ..Observation::default() };
         let answer = self
             .query(|session| async move {
                 let row = session.client.query_one(&session.observation, &[]).await?;
@@ -224,7 +222,7 @@ impl Server {
             |to: &Standby| Stream { pid: to.pid, name: to.application_name.clone(), flushed: to.flushed };
         let physical = seen.standbys.iter().map(stream).collect();
         let streams = Streams { written: seen.written, physical, logical: row.get("subscribers") };
-        *self.streams.lock().unwrap_or_else(PoisonError::into_inner) = streams;
+        *self.streams.locked() = streams;
         seen.synchronous = Some(row.get("synchronous"));
         seen.gate_armed = gate_armed(&self.settings, &checked);
         // A parameter on the command line can differ from the file for ever: a restart does not change that.
@@ -240,7 +238,7 @@ impl Server {
 
 /// Reads the settings again only after a reload: `pg_settings` costs more than all the rest.
 async fn check_settings(session: &Session, loaded: f64) -> Result<Checked, tokio_postgres::Error> {
-    let kept = session.settings.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let kept = session.settings.locked().clone();
     if let Some((_, checked)) = kept.filter(|(at, _)| *at == loaded) {
         return Ok(checked);
     }
@@ -251,7 +249,7 @@ async fn check_settings(session: &Session, loaded: f64) -> Result<Checked, tokio
         pending_restart: row.get(2),
         restored: row.get(3),
     };
-    *session.settings.lock().unwrap_or_else(PoisonError::into_inner) = Some((loaded, checked.clone()));
+    *session.settings.locked() = Some((loaded, checked.clone()));
     Ok(checked)
 }
 

@@ -182,10 +182,8 @@ impl Server {
         let probe = match (done, next) {
             (Ok(()), Some(next)) => {
                 kept.open = Some(next);
-                Probe::Committed(
-                    kept.filed(write_file(session, self.data_dir().join("base")), Instant::now() + WAITS)
-                        .await,
-                )
+                let file = write_file(session, self.data_dir().join("base"));
+                Probe::Committed(kept.filed(file, Instant::now() + WAITS).await)
             }
             (Ok(()), None) => {
                 kept.open = Some(session);

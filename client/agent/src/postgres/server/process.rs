@@ -6,12 +6,13 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Child, ExitStatus};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use regent_core::postgres::processes::{Process, ProcessState};
+use regent_proto::lock::Lock;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -58,7 +59,7 @@ impl Postmaster {
         // The descriptor becomes readable when the process ends and stays so. Its readiness is never cleared
         // here.
         let _ = self.fd.readable().await;
-        let mut child = self.child.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut child = self.child.locked();
         child.as_mut().and_then(|child| child.try_wait().ok().flatten())
     }
 
@@ -166,16 +167,21 @@ pub(crate) fn states(data_dir: &Path) -> Vec<Process> {
             Some('T' | 't') => ProcessState::Stopped,
             _ => ProcessState::Other,
         };
-        let title = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        let title = title_of(pid);
         let is_checkpointer = title.trim_end_matches(['\0', ' ']).ends_with(": checkpointer");
         processes.push(Process { is_checkpointer, state });
     }
     processes
 }
 
+/// Empty if the process has ended.
+fn title_of(pid: i32) -> String {
+    fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default()
+}
+
 /// What the process does, according to its title, if it is the one that replays WAL.
 fn replays(pid: i32) -> Option<String> {
-    let title = fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
+    let title = title_of(pid);
     let (before, does) = title.split_once("startup ")?;
     before.starts_with("postgres: ").then(|| does.to_owned())
 }
@@ -190,7 +196,7 @@ pub(crate) fn wake_replay(data_dir: &Path) {
 /// Has the archiver look for files that wait.
 pub(crate) fn wake_archiver(data_dir: &Path) {
     let archives = |pid: i32| {
-        let title = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        let title = title_of(pid);
         title.starts_with("postgres: ") && title.contains(": archiver")
             || title.starts_with("postgres: archiver")
     };
@@ -203,11 +209,9 @@ pub(crate) fn wake_archiver(data_dir: &Path) {
 /// it has replayed all WAL it has. The receiver is found by its title, because a server that is not
 /// consistent yet answers no queries.
 pub(crate) async fn end_receiver(settings: &Settings) -> Result<(), PostgresError> {
-    let receives = |pid| {
-        let title = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        is_receiver(&title, &settings.instance)
-    };
-    end(&settings.data_dir, Signal::SIGTERM, receives).await.map(drop)
+    end(&settings.data_dir, Signal::SIGTERM, |pid| is_receiver(&title_of(pid), &settings.instance))
+        .await
+        .map(drop)
 }
 
 /// The title is `postgres: INSTANCE: walreceiver streaming 0/3000000`, perhaps with a life behind the name. The
@@ -244,7 +248,7 @@ pub(crate) fn senders(data_dir: &Path) -> Vec<Sender> {
 }
 
 fn sender(pid: i32) -> Option<Sender> {
-    Sender::by_title(pid, &fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?)
+    Sender::by_title(pid, &title_of(pid))
 }
 
 /// Signals the selected processes in the directory until they are gone, and returns their number.

@@ -7,12 +7,12 @@
 //! No statement has a password in it, but a SCRAM verifier: statements can reach PostgreSQL's log, or tables
 //! that other users read.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use super::error::PostgresError;
 use super::settings::Settings;
 use super::{Secret, Server, conf, config, conninfo, files, login, scram, session};
+use regent_proto::lock::Lock;
 
 /// How long PostgreSQL may take to change the role. The gate refuses a commit without a lease after a second.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -119,13 +119,13 @@ impl Server {
     /// milliseconds.
     async fn has_password(&self, password: &Secret, stored: String) -> Result<bool, PostgresError> {
         let pair = (password.clone(), Secret(stored));
-        let last = self.checked_password.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let last = self.checked_password.locked().clone();
         if let Some((_, known)) = last.filter(|(checked, _)| *checked == pair) {
             return Ok(known);
         }
         let (password, stored) = pair.clone();
         let known = files::off_thread(move || Ok(scram::verifies(&stored.0, &password.0))).await?;
-        *self.checked_password.lock().unwrap_or_else(PoisonError::into_inner) = Some((pair, known));
+        *self.checked_password.locked() = Some((pair, known));
         Ok(known)
     }
 

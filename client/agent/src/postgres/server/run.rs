@@ -36,10 +36,7 @@ pub enum Role {
     /// Writable as soon as it has recovered.
     Primary,
     /// Replays the WAL it has, and streams from the upstream if there is one.
-    Standby {
-        /// Without one it only replays.
-        upstream: Option<Upstream>,
-    },
+    Standby { upstream: Option<Upstream> },
 }
 
 /// How a server is stopped.
@@ -173,10 +170,7 @@ impl Server {
             return Ok(Adopted::NotRunning { leftovers: 0 });
         }
         match lockfile::holder(self.data_dir())? {
-            Holder::Server(postmaster) => {
-                let pid = self.supervise(postmaster).pid;
-                Ok(Adopted::Running { pid })
-            }
+            Holder::Server(postmaster) => Ok(Adopted::Running { pid: self.supervise(postmaster).pid }),
             Holder::SingleUser(pid) => Err(PostgresError::Running { pid, path: self.data_dir().to_owned() }),
             Holder::None | Holder::Stale(_) => {
                 self.postmaster.send_replace(None);
@@ -249,9 +243,7 @@ impl Server {
             }
             postmaster.signal(signal);
             if postmaster.ends_within(patience).await {
-                kill_leftovers(self.data_dir()).await?;
-                self.session.lock().await.take();
-                return Ok(Stopped::By(step));
+                return self.stopped(step).await;
             }
         }
         Err(PostgresError::Unkillable { pids: vec![postmaster.pid] })
@@ -274,13 +266,8 @@ impl Server {
 
     /// Ends the supervision of this postmaster. Returns whether it was supervised.
     fn forget(&self, postmaster: &Arc<Postmaster>) -> bool {
-        self.postmaster.send_if_modified(|current| {
-            let same = current.as_ref().is_some_and(|current| Arc::ptr_eq(current, postmaster));
-            if same {
-                *current = None;
-            }
-            same
-        })
+        self.postmaster
+            .send_if_modified(|current| current.take_if(|one| Arc::ptr_eq(one, postmaster)).is_some())
     }
 
     /// Makes sure that no process works in the directory, and that no lock file claims so.
@@ -396,12 +383,9 @@ pub(crate) fn ports_are_free(settings: &Settings) -> Result<(), PostgresError> {
     let port = settings.port;
     for address in &settings.listen_addresses {
         let host = if address == "*" { "0.0.0.0" } else { address.as_str() };
-        match TcpListener::bind((host, port)) {
-            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
-                return Err(PostgresError::PortInUse { address: address.clone(), port });
-            }
-            // PostgreSQL reports other errors better.
-            _ => {}
+        // PostgreSQL reports other errors better.
+        if TcpListener::bind((host, port)).is_err_and(|error| error.kind() == std::io::ErrorKind::AddrInUse) {
+            return Err(PostgresError::PortInUse { address: address.clone(), port });
         }
     }
     Ok(())
@@ -427,9 +411,7 @@ fn spawn(
     let log = log::open(&settings.log_file, settings.run_as)?;
     let errors = log.try_clone().map_err(PostgresError::file("open", &settings.log_file))?;
     let mut command = Command::new(program);
-    for name in environment::withheld() {
-        command.env_remove(name);
-    }
+    environment::withhold(&mut command);
     // Sessions do not inherit the postmaster's protection from the kernel when memory runs out. If the kernel
     // had to choose the postmaster or the agent, all sessions would end.
     if std::env::var_os(OOM_FILE).is_none() {

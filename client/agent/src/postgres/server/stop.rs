@@ -12,12 +12,12 @@
 use std::fs;
 use std::io::Read;
 use std::path::Path;
-use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use regent_core::ids::InstanceName;
 use regent_core::postgres::subscriber::SlowSubscribers;
+use regent_proto::lock::Lock;
 
 use super::directory::CONTROL_FILE;
 use super::error::PostgresError;
@@ -108,7 +108,7 @@ impl Server {
     }
 
     fn observed_streams(&self) -> Streams {
-        self.streams.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.streams.locked().clone()
     }
 
     /// The streams at the last observation, except to these instances.
@@ -233,7 +233,7 @@ impl Server {
         self.stopped(Mode::Fast).await
     }
 
-    async fn stopped(&self, mode: Mode) -> Result<Stopped, PostgresError> {
+    pub(super) async fn stopped(&self, mode: Mode) -> Result<Stopped, PostgresError> {
         kill_leftovers(self.data_dir()).await?;
         self.session.lock().await.take();
         Ok(Stopped::By(mode))

@@ -1,9 +1,10 @@
 //! Runs one of PostgreSQL's programs to its end.
 
+use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -13,6 +14,7 @@ use tokio::process::Command;
 
 use crate::tasks::program::Running;
 use crate::tasks::work;
+use regent_proto::lock::Lock;
 
 use super::error::PostgresError;
 use super::settings::RunAs;
@@ -43,9 +45,7 @@ impl Tool {
         let mut command = Command::new(program);
         // The agent's environment must not select another server, and its language must not change the output
         // that is parsed here.
-        for name in environment::withheld() {
-            command.env_remove(name);
-        }
+        environment::withhold(command.as_std_mut());
         command.env("LC_ALL", "C");
         Tool::with(command, run_as)
     }
@@ -75,12 +75,12 @@ impl Tool {
         Tool { name, command, input: None, timeout: None, note: None }
     }
 
-    pub(crate) fn arg(mut self, arg: impl AsRef<std::ffi::OsStr>) -> Self {
+    pub(crate) fn arg(mut self, arg: impl AsRef<OsStr>) -> Self {
         self.command.arg(arg);
         self
     }
 
-    pub(crate) fn args(mut self, args: impl IntoIterator<Item = &'static str>) -> Self {
+    pub(crate) fn args(mut self, args: impl IntoIterator<Item: AsRef<OsStr>>) -> Self {
         self.command.args(args);
         self
     }
@@ -117,7 +117,6 @@ impl Tool {
         mut self,
         progress: &mut (dyn FnMut(&str) + Send),
     ) -> Result<Said, PostgresError> {
-        self.command.stdin(if self.input.is_some() { Stdio::piped() } else { Stdio::null() });
         let mut running = self.start()?;
         let stdin = running.child.stdin.take();
         let (stdout, stderr) = (running.child.stdout.take(), running.child.stderr.take());
@@ -152,7 +151,6 @@ impl Tool {
         mut self,
         each: &mut (dyn FnMut(&str) + Send),
     ) -> Result<Option<String>, PostgresError> {
-        self.command.stdin(Stdio::null());
         let mut running = self.start()?;
         let (stdout, stderr) = (running.child.stdout.take(), running.child.stderr.take());
         let mut unheard = |_: &str| ();
@@ -177,12 +175,11 @@ impl Tool {
         mut self,
         each: &mut (dyn FnMut(&str) + Send),
     ) -> Result<(), PostgresError> {
-        self.command.stdin(Stdio::null());
         let mut running = self.start()?;
         let (stdout, stderr) = (running.child.stdout.take(), running.child.stderr.take());
         let each = Mutex::new(each);
         let hear = |line: &str, last: &mut String| {
-            (each.lock().unwrap_or_else(PoisonError::into_inner))(line);
+            each.locked()(line);
             line.clone_into(last);
         };
         let (mut said, mut complained) = (String::new(), String::new());
@@ -201,6 +198,7 @@ impl Tool {
     }
 
     fn start(&mut self) -> Result<Running, PostgresError> {
+        self.command.stdin(if self.input.is_some() { Stdio::piped() } else { Stdio::null() });
         self.command.stdout(Stdio::piped()).stderr(Stdio::piped());
         Running::start(&mut self.command).map_err(|source| self.failed(source))
     }

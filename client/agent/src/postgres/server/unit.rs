@@ -50,7 +50,7 @@ async fn ended(systemctl: &str, unit: &str, noticed: Duration) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::process::Command;
+    use crate::postgres::support::script;
 
     #[tokio::test]
     async fn a_unit_is_waited_for_while_it_ends() {
@@ -65,14 +65,8 @@ mod tests {
             let (left, systemctl) = (dir.path().join("left"), dir.path().join("systemctl"));
             fs::write(&left, says.join("\n") + "\n").unwrap();
             let left = left.display();
-            let script = format!(
-                "#!/bin/sh\nhead -n1 {left}\n[ $(wc -l < {left}) -gt 1 ] && sed -i 1d {left}; true\n"
-            );
-            // A shell writes it. A program that another test starts at this moment inherits what this process
-            // has open, and no file can be run while it is open for writing.
-            let mut shell = Command::new("sh");
-            shell.args(["-c", "printf %s \"$1\" > \"$0\" && chmod 755 \"$0\""]).arg(&systemctl).arg(script);
-            assert!(shell.status().unwrap().success());
+            let lines = format!("head -n1 {left}\n[ $(wc -l < {left}) -gt 1 ] && sed -i 1d {left}; true");
+            script(&systemctl, &lines);
             let asked = ended(systemctl.to_str().unwrap(), "postgresql@15-main.service", noticed);
             assert_eq!(asked.await, expected, "{says:?}");
         }

@@ -209,11 +209,8 @@ mod tests {
             (8, 6 * DAY - 1, None),
             (8, 6 * DAY, Some("expires in 2 days")),
         ] {
-            assert_eq!(
-                Validity { from: 0, until: lasts * DAY }.trouble(now).as_deref(),
-                expected,
-                "{lasts}, {now}"
-            );
+            let validity = Validity { from: 0, until: lasts * DAY };
+            assert_eq!(validity.trouble(now).as_deref(), expected, "{lasts}, {now}");
         }
     }
 }

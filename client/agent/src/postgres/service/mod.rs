@@ -7,11 +7,11 @@ mod spelling;
 mod start;
 mod writable;
 
-use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use regent_core::postgres::service::Service;
 use regent_core::postgres::service::filled::FilledLimits;
+use regent_proto::lock::Lock;
 use tokio::task::JoinHandle;
 
 use super::{Server, Settings, login};
@@ -86,7 +86,7 @@ impl Server {
     /// By the last observation. `None` while the agent has no session.
     async fn loaded(&self) -> Option<Loaded> {
         let session = self.session.lock().await.clone().filter(|session| !session.client.is_closed())?;
-        let when = session.settings.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.0;
+        let when = session.settings.locked().as_ref()?.0;
         Some((self.postmaster_pid()?, when))
     }
 }

@@ -62,13 +62,11 @@ impl Server {
         }
         let settings = self.settings.clone();
         let found = off_thread(move || {
+            let rules = if is_adopted { missing_rules(&files) } else { None };
+            let unwritable = settings.own.as_ref().and_then(|own| own.unwritable(&settings));
             Ok([
-                if is_adopted { missing_rules(&files) } else { None },
-                settings
-                    .own
-                    .as_ref()
-                    .and_then(|own| own.unwritable(&settings))
-                    .map(|error| error.to_string()),
+                rules,
+                unwritable.map(|error| error.to_string()),
                 former_recovery_file(&settings.data_dir),
                 missing_library(&settings, &filed),
                 tls_mistake(&settings, &files, &filed),

@@ -158,7 +158,7 @@ impl Server {
         timeline: u32,
         seen: &mut ArchiveSeen,
     ) -> Result<Histories, PostgresError> {
-        let (pg_wal, owner) = (self.data_dir().join("pg_wal"), self.settings.run_as);
+        let (pg_wal, owner) = (self.pg_wal(), self.settings.run_as);
         let real = files::off_thread(move || {
             let path = path_of(&pg_wal, timeline);
             place(&path, timeline, owner)?;
@@ -215,12 +215,7 @@ impl Server {
     pub(super) async fn runs(&self, command: &str, name: &str, path: &str) -> Result<bool, PostgresError> {
         let script = format!("cd \"$4\" && {{ {}; }}", put_names(command));
         let ran = Tool::of_the_operator("sh", self.settings.run_as)
-            .arg("-c")
-            .arg(script)
-            .arg("sh")
-            .arg(name)
-            .arg(path)
-            .arg(name)
+            .args(["-c", &script, "sh", name, path, name])
             .arg(self.data_dir())
             .timeout(PATIENCE)
             .run()

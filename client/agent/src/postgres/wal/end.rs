@@ -18,11 +18,9 @@ impl Server {
     /// When the control file was last written, which PostgreSQL does at every start.
     pub async fn control_written(&self) -> Option<SystemTime> {
         let path = self.data_dir().join(CONTROL_FILE);
-        let written = move || {
-            let found = fs::metadata(&path).and_then(|found| found.modified());
-            found.map_err(PostgresError::file("look at", &path))
-        };
-        files::off_thread(written).await.ok()
+        files::off_thread(move || Ok(fs::metadata(path).and_then(|found| found.modified()).ok()))
+            .await
+            .ok()?
     }
 
     /// The end of the last complete record that this stopped server has, with the facts of its control file.
@@ -45,7 +43,7 @@ impl Server {
         }
         // The newest timeline may have no complete record yet.
         for part in parts.into_iter().rev() {
-            let pg_wal = self.data_dir().join("pg_wal");
+            let pg_wal = self.pg_wal();
             files::off_thread(move || flush(&pg_wal, &part)).await?;
             let end = self.read(&part).await?.unwrap_or_default().end;
             if end > part.from {

@@ -67,13 +67,12 @@ impl Server {
             return Ok(Histories::Missing);
         }
         // The archiver may store these while the archive is asked for them. A second mark would make it fail.
-        let pg_wal = self.data_dir().join("pg_wal");
+        let pg_wal = self.pg_wal();
         let marked = files::off_thread(move || Ok(marked_files(&pg_wal))).await?;
         let mut missing = Vec::new();
         for timeline in archived + 1..=archive.timeline {
             if timeline < archive.timeline {
-                let (path, owner) =
-                    (path_of(&self.data_dir().join("pg_wal"), timeline), self.settings.run_as);
+                let (path, owner) = (path_of(&self.pg_wal(), timeline), self.settings.run_as);
                 files::off_thread(move || place(&path, timeline, owner)).await?;
             }
             if has(timeline) || self.fetches(archive, &history_name(timeline)).await? {
@@ -112,7 +111,7 @@ impl Server {
     /// The complete WAL files of earlier timelines that the archive lacks, and this server has.
     async fn missing_wal(&self, archive: &Archive) -> Result<Vec<String>, PostgresError> {
         let lineage = parse(archive.timeline, &self.local_history(archive.timeline).await?);
-        let (pg_wal, size) = (self.data_dir().join("pg_wal"), archive.segment);
+        let (pg_wal, size) = (self.pg_wal(), archive.segment);
         let candidates = files::off_thread(move || Ok(before_promotion(&pg_wal, &lineage, size))).await?;
         let (mut missing, mut in_a_row) = (Vec::new(), 0);
         for name in candidates {
@@ -167,7 +166,7 @@ impl Server {
     async fn take_marks_back(&self, archive: &Archive, seen: &mut ArchiveSeen) -> Result<(), PostgresError> {
         let failed = archive.failed.as_deref().and_then(timeline_of_history);
         let Some(timeline) = failed.filter(|failed| *failed < archive.timeline) else { return Ok(()) };
-        let (pg_wal, own) = (self.data_dir().join("pg_wal"), archive.timeline);
+        let (pg_wal, own) = (self.pg_wal(), archive.timeline);
         let taken_back = files::off_thread(move || {
             let names: Vec<String> = (2..own).map(history_name).collect();
             let marked = names.iter().any(|name| is_marked(&pg_wal, name));
@@ -184,7 +183,7 @@ impl Server {
 
     /// Has the archiver store these files.
     async fn mark(&self, names: Vec<String>) -> Result<(), PostgresError> {
-        let (pg_wal, owner) = (self.data_dir().join("pg_wal"), self.settings.run_as);
+        let (pg_wal, owner) = (self.pg_wal(), self.settings.run_as);
         files::off_thread(move || names.iter().try_for_each(|name| mark(&pg_wal, name, owner))).await?;
         self.wake_archiver().await
     }
@@ -233,12 +232,8 @@ fn is_marked(pg_wal: &Path, name: &str) -> bool {
 fn finish(pg_wal: &Path, name: &str) -> Result<(), PostgresError> {
     let status = pg_wal.join("archive_status");
     let ready = status.join(format!("{name}.ready"));
-    match fs::rename(&ready, status.join(format!("{name}.done"))) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(PostgresError::file("rename", ready)(error))
-        }
-        _ => Ok(()),
-    }
+    let renamed = fs::rename(&ready, status.join(format!("{name}.done")));
+    files::if_found(renamed).map(drop).map_err(PostgresError::file("rename", ready))
 }
 
 fn same(one: &Path, other: &Path) -> std::io::Result<bool> {

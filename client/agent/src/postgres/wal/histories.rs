@@ -65,7 +65,7 @@ impl Server {
 
     async fn take_from(&self, upstream: &Upstream) -> Result<(), PostgresError> {
         let said = self.query_upstream(upstream, QUESTION).await?;
-        let (pg_wal, owner) = (self.data_dir().join("pg_wal"), self.settings.run_as);
+        let (pg_wal, owner) = (self.pg_wal(), self.settings.run_as);
         files::off_thread(move || {
             let mut histories: Vec<_> = said.lines().filter_map(read).collect();
             // The newest first: PostgreSQL counts up, and would take the last one before a gap for the

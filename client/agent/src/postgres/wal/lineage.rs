@@ -31,8 +31,7 @@ impl Server {
         facts: &UpstreamFacts,
     ) -> Result<Option<String>, PostgresError> {
         let (here, there) = self.lineages(upstream, cluster, facts).await?;
-        let common = here.iter().zip(&there).take_while(|(a, b)| a == b).last().map(|(at, _)| *at);
-        let Some((timeline, begin)) = common else {
+        let Some(&(timeline, begin)) = here[..shared(&here, &there)].last() else {
             return Ok(Some("it has no timeline in common with its upstream".into()));
         };
         let same_number = cluster.timeline == facts.timeline && cluster.timeline != timeline;
@@ -63,7 +62,10 @@ impl Server {
         upstream: &Upstream,
         timeline: u32,
     ) -> Result<Lineage, PostgresError> {
-        Ok(parse(timeline, &self.history_at(upstream, timeline).await?))
+        let name = history_name(timeline);
+        let question =
+            format!("select convert_from(pg_read_binary_file('pg_wal/{name}', 0, 1000000, true), 'UTF8')");
+        Ok(parse(timeline, &self.query_upstream(upstream, &question).await?))
     }
 
     /// Compares the beginning of a timeline here and on the upstream. `None` if either side no longer has it.
@@ -85,7 +87,7 @@ impl Server {
         let question =
             format!("select encode(pg_read_binary_file('pg_wal/{name}', {offset}, {length}, true), 'hex')");
         let there = self.query_upstream(upstream, &question).await?;
-        let path = self.data_dir().join("pg_wal").join(name);
+        let path = self.pg_wal().join(name);
         let here = files::off_thread(move || {
             let mut bytes = vec![0; length as usize];
             match std::fs::File::open(&path).and_then(|file| file.read_exact_at(&mut bytes, offset)) {
@@ -122,20 +124,13 @@ impl Server {
     }
 
     pub(super) async fn local_history(&self, timeline: u32) -> Result<String, PostgresError> {
-        let path = self.data_dir().join("pg_wal").join(history_name(timeline));
+        let path = self.pg_wal().join(history_name(timeline));
         files::off_thread(move || match std::fs::read_to_string(&path) {
             Ok(text) => Ok(text),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
             Err(source) => Err(PostgresError::File { what: "read", path, source }),
         })
         .await
-    }
-
-    async fn history_at(&self, upstream: &Upstream, timeline: u32) -> Result<String, PostgresError> {
-        let name = history_name(timeline);
-        let question =
-            format!("select convert_from(pg_read_binary_file('pg_wal/{name}', 0, 1000000, true), 'UTF8')");
-        self.query_upstream(upstream, &question).await
     }
 }
 

@@ -92,14 +92,14 @@ impl Server {
 
     /// Opens the archive again after a promotion that was not requested.
     pub(crate) async fn open_archive_after_failure(&self) -> Result<(), PostgresError> {
-        let pg_wal = self.data_dir().join("pg_wal");
+        let pg_wal = self.pg_wal();
         files::off_thread(move || forget_promotion(&pg_wal)).await
     }
 
     /// Opens the archive for the agent's own questions. A promoted server still has the `restore_command` of a
     /// standby, which is the script.
     pub(super) async fn open_archive_of_primary(&self) -> Result<(), PostgresError> {
-        let pg_wal = self.data_dir().join("pg_wal");
+        let pg_wal = self.pg_wal();
         files::off_thread(move || {
             forget_promotion(&pg_wal)?;
             files::remove_if_there(&pg_wal.join(CLOSED))?;
@@ -142,7 +142,7 @@ impl Server {
             let was_open = access.is_open;
             access.decide(call, has);
             if access.is_open && !was_open {
-                let path = self.data_dir().join("pg_wal").join(CLOSED);
+                let path = self.pg_wal().join(CLOSED);
                 files::off_thread(move || files::remove_if_there(&path)).await?;
             } else if was_open && !access.is_open {
                 self.close_archive().await?;
@@ -151,7 +151,7 @@ impl Server {
     }
 
     async fn last_call(&self) -> Result<Option<Call>, PostgresError> {
-        let pg_wal = self.data_dir().join("pg_wal");
+        let pg_wal = self.pg_wal();
         files::off_thread(move || Ok(read_call(&pg_wal))).await
     }
 

@@ -19,6 +19,7 @@ use tokio_postgres::types::PgLsn;
 
 use super::error::PostgresError;
 use super::lsn::Lsn;
+use super::service::digest;
 use super::settings::Upstream;
 use super::{Server, session};
 
@@ -79,10 +80,7 @@ pub fn slot_name(instance: &str) -> String {
     if name.len() <= MOST {
         return name;
     }
-    // FNV-1a.
-    let hash = instance.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
-    });
+    let hash = digest(instance);
     let start: String = instance.replace('-', "_").chars().take(30).collect();
     format!("{PREFIX}__{start}_{hash:016x}")
 }
@@ -229,9 +227,8 @@ impl Server {
         let mut own = self.physical_slots().await?;
         own.retain(|slot| slot.name.starts_with(PREFIX) || (!slot.active && outside.contains(&slot.name)));
         for slot in &own {
-            if let Err(error) = self.take_step(&Step::Drop(slot.name.clone())).await? {
-                return Err(session::failed(&self.settings, &error));
-            }
+            let dropped = self.take_step(&Step::Drop(slot.name.clone())).await?;
+            dropped.map_err(|error| session::failed(&self.settings, &error))?;
         }
         Ok(own.len())
     }
@@ -257,10 +254,9 @@ impl Server {
     /// The inner result is an error of the statement. It must not close the connection, which the
     /// observations use too.
     async fn take_step(&self, step: &Step) -> Result<Result<u64, tokio_postgres::Error>, PostgresError> {
-        let step = step.clone();
         self.query(|session| async move {
             let client = &session.client;
-            Ok(match &step {
+            Ok(match step {
                 Step::Create(name) => {
                     client
                         .execute("select pg_create_physical_replication_slot($1::text::name, true)", &[name])
@@ -316,31 +312,17 @@ mod tests {
     #[test]
     fn every_instance_has_a_slot_of_its_own_with_a_legal_name() {
         let long = "a".repeat(60);
-        let names = [
-            "a",
-            "a-b",
-            "a_b",
-            "a--b",
-            "a-_b",
-            "a_-b",
-            "a__b",
-            "a_mb",
-            "a_",
-            "a-",
-            "am",
-            "0",
-            &long,
-            &format!("{long}-b"),
-            &format!("{long}_b"),
-            &format!("{long}bb"),
-        ]
-        .map(slot_name);
+        let short = ["a", "a-b", "a_b", "a--b", "a-_b", "a_-b", "a__b", "a_mb", "a_", "a-", "am", "0"];
+        let mut names = short.map(slot_name).to_vec();
+        names.extend(["", "-b", "_b", "bb"].map(|end| slot_name(&format!("{long}{end}"))));
         let legal = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
         for name in &names {
             assert!(name.starts_with(PREFIX) && name.len() <= MOST && name.chars().all(legal), "{name}");
         }
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len(), "{names:?}");
         assert_eq!(slot_name("orders-us-east"), "regent_orders_us_east");
+        // Servers keep their slots through an upgrade.
+        assert_eq!(slot_name(&long), format!("regent___{}_895a07966195c431", &long[..30]));
     }
 
     fn owner(instance: &str, flushed: Option<(u32, u64)>) -> Owner {

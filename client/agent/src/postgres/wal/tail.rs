@@ -104,7 +104,7 @@ impl Server {
         let at = format!("{:X}-{:X}", first.from.0 >> 32, first.from.0 & 0xFFFF_FFFF);
         let path = lost.join(format!("epoch-{epoch}-timeline-{timeline}-from-{at}"));
         let kept = KeptTail { timeline, from: first.from, to, commits, path };
-        let (pg_wal, waldump) = (self.data_dir().join("pg_wal"), self.binaries.path("pg_waldump"));
+        let (pg_wal, waldump) = (self.pg_wal(), self.binaries.path("pg_waldump"));
         let whole = kept.clone();
         files::off_thread(move || keep(&pg_wal, &parts, &whole, &waldump)).await?;
         Ok(Some(kept))
@@ -112,7 +112,7 @@ impl Server {
 
     /// Reads one part of the WAL to its end. `None`: `pg_wal` lacks the beginning of this part.
     pub(super) async fn read(&self, part: &Part) -> Result<Option<Found>, PostgresError> {
-        let (pg_wal, of) = (self.data_dir().join("pg_wal"), *part);
+        let (pg_wal, of) = (self.pg_wal(), *part);
         let Some((first, last)) = files::off_thread(move || span(&pg_wal, &of)).await? else {
             return Ok(None);
         };
@@ -120,7 +120,7 @@ impl Server {
         let mut tool = self
             .tool("pg_waldump")
             .arg("--path")
-            .arg(self.data_dir().join("pg_wal"))
+            .arg(self.pg_wal())
             .arg(format!("--start={}", part.from))
             .timeout(PATIENCE);
         if let Some(until) = part.until {

@@ -89,10 +89,6 @@ impl Server {
         let (pg_wal, owner) = (self.pg_wal(), self.settings.run_as);
         files::off_thread(move || files::make_directory(&pg_wal.join(HELD), owner)).await
     }
-
-    fn pg_wal(&self) -> PathBuf {
-        self.data_dir().join("pg_wal")
-    }
 }
 
 /// Prepares the histories for a start: none above the server's own timeline, and none missing below.
@@ -145,10 +141,7 @@ pub(crate) fn leave(data_dir: &Path) -> Result<(), PostgresError> {
 /// Removes the held histories, which a server needs only as a standby.
 pub(super) fn forget_held(pg_wal: &Path) -> Result<(), PostgresError> {
     let held = pg_wal.join(HELD);
-    match fs::remove_dir_all(&held) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(PostgresError::file("remove", held)(error)),
-        _ => Ok(()),
-    }
+    files::if_found(fs::remove_dir_all(&held)).map(drop).map_err(PostgresError::file("remove", held))
 }
 
 /// Adds placeholders for the numbers below `timeline`, and for the held histories. Far below the newest

@@ -2,10 +2,10 @@
 
 pub(crate) mod hostaddr;
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use regent_core::ids::InstanceName;
+use regent_proto::lock::Lock;
 
 use super::error::PostgresError;
 use super::lsn::Lsn;
@@ -99,8 +99,7 @@ impl Server {
             .env("PGOPTIONS", OPTIONS)
             .args(["--no-psqlrc", "--no-align", "--tuples-only", "--no-password", "--dbname"])
             .arg(hostaddr::add(&conninfo::of_program(&self.settings, upstream, Some("postgres"))))
-            .args(["--command"])
-            .arg(question)
+            .args(["--command", question])
             .timeout(Duration::from_secs(10))
             .run()
             .await?;
@@ -126,8 +125,7 @@ impl Server {
             .upstream_tool("psql")
             .args(["--no-psqlrc", "--no-password", "--quiet", "--set=ON_ERROR_STOP=1", "--dbname"])
             .arg(hostaddr::add(&conninfo::of_program(&self.settings, of, Some("postgres"))))
-            .args(["--command", SEND_NOTICES, "--command"])
-            .arg(flushed_query);
+            .args(["--command", SEND_NOTICES, "--command", &flushed_query]);
         tool.run_with_progress(&mut line).await.map(drop)
     }
 
@@ -144,7 +142,7 @@ impl Server {
 
     /// The password that the other instances accept, as far as this one knows.
     fn password_in_use(&self) -> Option<Secret> {
-        let former = self.former_password.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let former = self.former_password.locked().clone();
         former.or_else(|| self.settings.replication_password.clone())
     }
 
@@ -155,7 +153,7 @@ impl Server {
 
     /// Whether the configured password is not in use yet.
     pub fn uses_former_password(&self) -> bool {
-        self.former_password.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.former_password.locked().is_some()
     }
 
     /// The other instances accept the configured password.
@@ -164,7 +162,7 @@ impl Server {
     }
 
     fn replace_former_password(&self, password: Option<Secret>) -> Option<Secret> {
-        std::mem::replace(&mut *self.former_password.lock().unwrap_or_else(PoisonError::into_inner), password)
+        std::mem::replace(&mut *self.former_password.locked(), password)
     }
 }
 

@@ -1,16 +1,11 @@
 //! What the fence of an agent leaves behind when the agent ends, in whatever way, and what the next agent
 //! does with it.
 
-use regent_agent::fence::{Fence, remove_left};
-use regent_core::message::{KernelFence, Role};
-use regent_core::time::Time;
-use regent_gate::boottime_ns;
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use regent_agent::fence::remove_left;
+use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
 
-use super::super::fixture::{Bench, PATIENCE};
+use super::super::fixture::{Bench, in_memory, script};
 use super::*;
 
 /// Leaves what an agent leaves that is killed while its fence is armed. Returns after the end of its lease.
@@ -108,8 +103,7 @@ fn what_a_killed_agent_left_is_taken_over_though_nft_cannot_run() {
     alone(|| {
         let bench = Bench::new();
         let broken = bench.path("nft");
-        fs::write(&broken, "#!/bin/sh\nexit 1\n").unwrap();
-        fs::set_permissions(&broken, Permissions::from_mode(0o755)).unwrap();
+        script(&broken, "exit 1");
         let path = format!("{}:{}", broken.parent().unwrap().display(), std::env::var("PATH").unwrap());
 
         let (port, mut client) = closed_by_killed_agent();
@@ -121,7 +115,7 @@ fn what_a_killed_agent_left_is_taken_over_though_nft_cannot_run() {
 #[test]
 fn an_agent_does_not_start_beside_a_table_that_it_may_not_remove() {
     alone(|| {
-        let dir = tempfile::Builder::new().prefix("rg").tempdir_in("/dev/shm").unwrap();
+        let dir = in_memory();
         let (config, mark) = (dir.path().join("agent.toml"), dir.path().join("kernel-fence"));
         fs::write(&config, without_fence(dir.path())).unwrap();
         fs::write(&mark, TABLE).unwrap();
