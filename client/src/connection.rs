@@ -243,12 +243,7 @@ impl Connection {
 
     /// Prefers the next node, if this one is still preferred.
     pub fn leave(&self, endpoint: &str) {
-        if let Some(index) = self.links.iter().position(|link| link.name == endpoint) {
-            self.move_on(index);
-        }
-    }
-
-    fn move_on(&self, from: usize) {
+        let Some(from) = self.links.iter().position(|link| link.name == endpoint) else { return };
         let next = (from + 1) % self.links.len();
         // If another call has moved on already, its choice stands.
         let _ = self.preferred.compare_exchange(from, next, Ordering::Relaxed, Ordering::Relaxed);

@@ -12,7 +12,6 @@ use regent_core::ids::{Epoch, GroupName, NodeId};
 use regent_core::time::in_words;
 use regent_proto::api::{Assignment, Consistency, PrimaryQuery, Told, WatchQuery};
 use regent_proto::transport::{Dialer, Tls};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::sleep;
 
@@ -148,11 +147,8 @@ impl Client {
         &self,
         groups: impl IntoIterator<Item = GroupName>,
     ) -> BoxStream<'static, Result<Event, Error>> {
-        self.watch_for(WatchQuery {
-            groups: groups.into_iter().collect(),
-            from: BTreeMap::new(),
-            awaits_writes: true,
-        })
+        let groups = groups.into_iter().collect();
+        self.watch_for(WatchQuery { groups, awaits_writes: true, ..WatchQuery::default() })
     }
 
     fn watch_for(&self, query: WatchQuery) -> BoxStream<'static, Result<Event, Error>> {

@@ -1,6 +1,7 @@
 //! Types of values that are typed in several ways, for `#[serde(deserialize_with = "...")]`.
 
 use regent_core::process::address;
+use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -90,12 +91,8 @@ pub fn list<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error>
             Ok(text.split(',').map(bare).filter(|item| !item.is_empty()).collect())
         }
 
-        fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Vec<String>, A::Error> {
-            let mut found = Vec::new();
-            while let Some(item) = items.next_element()? {
-                found.push(item);
-            }
-            Ok(found)
+        fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<Vec<String>, A::Error> {
+            Vec::deserialize(SeqAccessDeserializer::new(items))
         }
     }
 
@@ -127,12 +124,8 @@ pub fn parameters<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String,
             Err(A::Error::custom("expected a text, a number, true or false, got a list: write \"a, b\""))
         }
 
-        fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Parameter, A::Error> {
-            let mut found = BTreeMap::new();
-            while let Some((name, parameter)) = entries.next_entry()? {
-                found.insert(name, parameter);
-            }
-            Ok(Parameter::Of(found))
+        fn visit_map<A: MapAccess<'de>>(self, entries: A) -> Result<Parameter, A::Error> {
+            BTreeMap::deserialize(MapAccessDeserializer::new(entries)).map(Parameter::Of)
         }
     }
 

@@ -233,11 +233,8 @@ fn what_is_wrong_is_said_with_its_place_and_an_example() {
         said.starts_with("environment variable REGENT_POSTGRES__PORT: postgres.port: expected"),
         "{said}"
     );
-    assert!(
-        read(with("us-east", "\u{fffd}"), &[])
-            .unwrap_err()
-            .starts_with("x.toml:1: this value has letters in another encoding")
-    );
+    let said = read(with("us-east", "\u{fffd}"), &[]).unwrap_err();
+    assert!(said.starts_with("x.toml:1: this value has letters in another encoding"));
 }
 
 #[test]

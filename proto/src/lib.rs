@@ -3,6 +3,7 @@
 pub mod api;
 pub mod convert;
 pub mod http;
+pub mod lock;
 pub mod rights;
 pub mod transport;
 

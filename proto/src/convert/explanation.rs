@@ -1,7 +1,7 @@
 //! Conversion of what explains a change of primary. No decision rests on it, so a word of a later release is no error.
 
 use super::MAX_INSTANCES;
-use super::field::{ConvertError, at_most, epoch, micros, name, node, optional_name, real_epoch};
+use super::field::{ConvertError, all, at_most, epoch, micros, name, node, optional_name, real_epoch};
 use super::vote::reason;
 use crate::api::History;
 use crate::v1;
@@ -194,13 +194,10 @@ impl From<History> for v1::GetHistoryResponse {
 impl TryFrom<v1::GetHistoryResponse> for History {
     type Error = ConvertError;
     fn try_from(wire: v1::GetHistoryResponse) -> Result<History, ConvertError> {
-        let explanations = wire.explanations.into_iter().map(Explanation::try_from);
         Ok(History {
             changes: wire.changes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             node: wire.node.map(|id| node("node", id)).transpose()?,
-            explanations: explanations
-                .collect::<Result<_, _>>()
-                .map_err(|error| error.within("explanations"))?,
+            explanations: all("explanations", wire.explanations)?,
         })
     }
 }

@@ -50,6 +50,22 @@ pub(super) fn required<T>(field: &str, value: Option<T>) -> Result<T, ConvertErr
     value.ok_or_else(|| ConvertError::new(field, "a value", "none"))
 }
 
+/// Converts a message inside of another one.
+pub(super) fn nested<T: TryFrom<W, Error = ConvertError>, W>(
+    field: &str,
+    wire: Option<W>,
+) -> Result<Option<T>, ConvertError> {
+    wire.map(T::try_from).transpose().map_err(|error| error.within(field))
+}
+
+/// Converts each entry of a list. The length is limited only by the size of the message.
+pub(super) fn all<T: TryFrom<W, Error = ConvertError>, W>(
+    field: &str,
+    list: Vec<W>,
+) -> Result<Vec<T>, ConvertError> {
+    list.into_iter().map(|one| T::try_from(one).map_err(|error| error.within(field))).collect()
+}
+
 pub fn name<T: TryFrom<String, Error = BadName>>(field: &str, text: String) -> Result<T, ConvertError> {
     T::try_from(text).map_err(|bad| {
         let expected = format!(
@@ -74,9 +90,7 @@ where
     T: TryFrom<String, Error = BadName> + Ord + Clone,
 {
     at_most(field, texts.len(), MAX_INSTANCES)?;
-    let names: Vec<T> = texts.into_iter().map(|text| name(field, text)).collect::<Result<_, _>>()?;
-    distinct(field, names.len(), names.iter().collect::<BTreeSet<_>>().len())?;
-    Ok(names)
+    distinct(field, texts.into_iter().map(|text| name(field, text)).collect::<Result<_, _>>()?)
 }
 
 pub(super) fn at_most(field: &str, length: usize, limit: usize) -> Result<(), ConvertError> {
@@ -86,11 +100,11 @@ pub(super) fn at_most(field: &str, length: usize, limit: usize) -> Result<(), Co
     Err(ConvertError::new(field, format!("at most {limit} entries"), length))
 }
 
-fn distinct(field: &str, length: usize, different: usize) -> Result<(), ConvertError> {
-    if length == different {
-        return Ok(());
+fn distinct<T: Ord>(field: &str, list: Vec<T>) -> Result<Vec<T>, ConvertError> {
+    match list.len() - BTreeSet::from_iter(&list).len() {
+        0 => Ok(list),
+        repeated => Err(ConvertError::new(field, "distinct entries", format!("{repeated} of them repeated"))),
     }
-    Err(ConvertError::new(field, "distinct entries", format!("{} of them repeated", length - different)))
 }
 
 pub(super) fn number(field: &str, got: u64, range: RangeInclusive<u64>) -> Result<u64, ConvertError> {
@@ -130,9 +144,7 @@ pub fn node(field: &str, got: u64) -> Result<NodeId, ConvertError> {
 /// Distinct nodes, in the order of the message.
 pub(super) fn nodes(field: &str, ids: Vec<u64>) -> Result<Vec<NodeId>, ConvertError> {
     at_most(field, ids.len(), MAX_WITNESSES)?;
-    let ids: Vec<NodeId> = ids.into_iter().map(|id| node(field, id)).collect::<Result<_, _>>()?;
-    distinct(field, ids.len(), ids.iter().collect::<BTreeSet<_>>().len())?;
-    Ok(ids)
+    distinct(field, ids.into_iter().map(|id| node(field, id)).collect::<Result<_, _>>()?)
 }
 
 /// The witnesses that govern a group. Empty only where the log knows nothing yet.
@@ -170,11 +182,8 @@ pub(super) fn text(field: &str, text: String) -> Result<String, ConvertError> {
     if text.len() <= MAX_TEXT {
         return Ok(text);
     }
-    Err(ConvertError::new(
-        field,
-        format!("at most {MAX_TEXT} bytes of text"),
-        format!("{} bytes", text.len()),
-    ))
+    let expected = format!("at most {MAX_TEXT} bytes of text");
+    Err(ConvertError::new(field, expected, format!("{} bytes", text.len())))
 }
 
 /// A limited number of such texts.

@@ -2,10 +2,9 @@
 
 use super::MAX_INSTANCES;
 use super::field::{
-    ConvertError, address, at_most, electorate, epoch, name, names, nodes, optional_name, quoted,
-    real_electorate, real_epoch, required, revision, span,
+    ConvertError, address, all, at_most, electorate, epoch, micros, name, names, nested, nodes, number,
+    optional_name, quoted, real_electorate, real_epoch, required, revision, span,
 };
-use super::field::{micros, number};
 use super::status::optional_instance;
 use super::tail::tails;
 use super::vote::{ids, optional_configuration, reason, texts};
@@ -174,8 +173,7 @@ impl TryFrom<v1::Group> for Group {
             let expected = "a primary from epoch 1 on, and none before";
             return Err(ConvertError::new("primary", expected, format!("epoch {}", group.epoch)));
         }
-        let terms =
-            Terms::try_from(required("terms", group.terms)?).map_err(|error| error.within("terms"))?;
+        let terms = required("terms", nested("terms", group.terms)?)?;
         Ok(Group {
             name: name("name", group.name)?,
             revision: revision("revision", group.revision)?,
@@ -204,7 +202,7 @@ impl TryFrom<v1::Group> for Group {
             lives: lives("lives", group.lives)?,
             removed: removed(group.removed)?,
             stopped: names("stopped", group.stopped)?.into_iter().collect(),
-            paused: group.paused.map(Pause::try_from).transpose().map_err(|error| error.within("paused"))?,
+            paused: nested("paused", group.paused)?,
             system_id: group.system_id,
             timeline_base: group.timeline_base,
             history: history(group.history)?,
@@ -220,17 +218,15 @@ fn optional_electorate(field: &str, ids: Vec<u64>) -> Result<Option<Electorate>,
 fn instances(list: Vec<v1::Instance>) -> Result<BTreeMap<InstanceName, Instance>, ConvertError> {
     at_most("instances", list.len(), MAX_INSTANCES)?;
     let count = list.len();
-    let map: BTreeMap<InstanceName, Instance> = list
-        .into_iter()
-        .map(|one| {
-            let at = Instance {
-                region: name("instances.region", one.region)?,
-                address: address("instances.address", one.address)?,
-                tags: tags(one.tags)?,
-            };
-            Ok((name("instances.name", one.name)?, at))
-        })
-        .collect::<Result<_, ConvertError>>()?;
+    let mut map = BTreeMap::new();
+    for one in list {
+        let at = Instance {
+            region: name("instances.region", one.region)?,
+            address: address("instances.address", one.address)?,
+            tags: tags(one.tags)?,
+        };
+        map.insert(name("instances.name", one.name)?, at);
+    }
     if map.len() == count {
         return Ok(map);
     }
@@ -280,6 +276,5 @@ pub(super) fn tags(wire: Option<v1::Tags>) -> Result<Tags, ConvertError> {
 
 fn history(list: Vec<v1::Change>) -> Result<Vec<Change>, ConvertError> {
     at_most("history", list.len(), HISTORY_LENGTH)?;
-    let change = |change| Change::try_from(change).map_err(|error: ConvertError| error.within("history"));
-    list.into_iter().map(change).collect()
+    all("history", list)
 }

@@ -2,8 +2,8 @@
 
 use super::explanation::symptom;
 use super::field::{
-    ConvertError, address, epoch, few, filled, fitting, fitting_micros, micros, name, names, node, number,
-    optional_name, real_epoch, required, revision, span, text,
+    ConvertError, address, epoch, few, filled, fitting, fitting_micros, micros, name, names, nested, node,
+    number, optional_name, real_epoch, required, revision, span, text, texts,
 };
 use super::group::{tags, wire_tags};
 use super::hand_over::{asked_of, hand_over};
@@ -20,9 +20,8 @@ use regent_core::ids::{Life, Lsn, NodeId};
 use regent_core::log::command::Instance;
 use regent_core::log::level::Level;
 use regent_core::log::replication::Offer;
-use regent_core::message::{KernelFence, Progress, Refusal, Release, Report, ToAgent, ToWitness};
+use regent_core::message::{KernelFence, Refusal, Release, Report, ToAgent, ToWitness};
 use regent_core::postgres::archive::Archive;
-use regent_core::postgres::setup::Setup;
 use std::ops::RangeInclusive;
 
 /// The sizes of WAL files that `initdb` accepts.
@@ -176,17 +175,10 @@ impl TryFrom<v1::Report> for Report {
             detached: epoch("detached", report.detached)?,
             rtt_us: report.rtt_us,
             troubles: troubles("trouble", report.troubles, report.trouble)?,
-            hand_over: report
-                .hand_over
-                .map(|progress| Progress::try_from(progress).map_err(|error| error.within("hand_over")))
-                .transpose()?,
+            hand_over: nested("hand_over", report.hand_over)?,
             progress: text("progress", report.progress)?,
             started_in: report.started_in_us.map(|got| span("started_in_us", got)).transpose()?,
-            pending_restart: report
-                .pending_restart
-                .into_iter()
-                .map(|name| text("pending_restart", name))
-                .collect::<Result<_, _>>()?,
+            pending_restart: texts("pending_restart", report.pending_restart, usize::MAX)?,
             through: optional_instance("through", report.through)?,
             warnings: troubles("warning", report.warnings, report.warning)?,
             kernel_fence: kernel_fence(report.kernel_fence)?,
@@ -198,10 +190,7 @@ impl TryFrom<v1::Report> for Report {
             archive: report.archive.map(Archive::try_from).transpose()?,
             knows_password: report.knows_password,
             falters: report.falters,
-            setup: report
-                .setup
-                .map(|got| Setup::try_from(got).map(Box::new).map_err(|error| error.within("setup")))
-                .transpose()?,
+            setup: nested("setup", report.setup)?.map(Box::new),
             level: Level(report.level),
             away: report.away_us.map(|got| span("away_us", got)).transpose()?,
             gate_renewed: report.gate_renewed,
@@ -371,11 +360,10 @@ fn promise(promised: v1::Promised) -> Result<ToAgent, ConvertError> {
 }
 
 fn answer(heard: v1::Heard) -> Result<ToAgent, ConvertError> {
-    let refused = heard.refused.map(Refusal::try_from).transpose();
     Ok(ToAgent::Heard {
         group: name("group", heard.group)?,
         seq: required("seq", heard.seq)?.into(),
-        refused: refused.map_err(|error| error.within("refused"))?,
+        refused: nested("refused", heard.refused)?,
         promoted: epoch("promoted", heard.promoted)?,
         ahead: Lsn(heard.ahead),
     })

@@ -2,7 +2,7 @@
 
 use super::MAX_INSTANCES;
 use super::field::{
-    ConvertError, at_most, electorate, epoch, filled, fitting, fitting_micros, name, names, node,
+    ConvertError, all, at_most, electorate, epoch, filled, fitting, fitting_micros, name, names, node,
     optional_name, real_epoch, required, revision, span, text,
 };
 use super::group::lives;
@@ -120,15 +120,14 @@ impl TryFrom<v1::NodeMessage> for FromNode {
     type Error = ConvertError;
     fn try_from(message: v1::NodeMessage) -> Result<FromNode, ConvertError> {
         match message.message {
-            Some(Said::Several(several)) => {
-                let messages = several.messages.into_iter().map(ToNode::try_from).collect::<Result<_, _>>();
-                let messages = messages.map_err(|error: ConvertError| error.within("several"))?;
-                let protection = several.protection.map(Protection::try_from).transpose()?;
-                let testimonies = several.testimonies.into_iter().map(Testimony::try_from);
+            Some(Said::Several(v1::NodeMessages { messages, protection, testimonies })) => {
                 Ok(FromNode::Several {
-                    messages,
-                    protection,
-                    testimonies: testimonies.collect::<Result<_, _>>()?,
+                    messages: all("several", messages)?,
+                    protection: protection.map(Protection::try_from).transpose()?,
+                    testimonies: testimonies
+                        .into_iter()
+                        .map(Testimony::try_from)
+                        .collect::<Result<_, _>>()?,
                 })
             }
             _ => message.try_into().map(FromNode::One),
@@ -138,25 +137,15 @@ impl TryFrom<v1::NodeMessage> for FromNode {
 
 impl From<Protection> for v1::Protection {
     fn from(protection: Protection) -> v1::Protection {
-        let Protection {
-            tls,
-            certificate_expires_unix_ms,
-            certificate_needs_renewal,
-            plain,
-            expiring_callers,
-        } = protection;
-        let plain = plain.into_iter().take(MAX_PLAIN).map(fitting).collect();
-        let expiring_callers = expiring_callers
-            .into_iter()
-            .take(MOST_EXPIRING)
-            .map(|(name, expires_unix_ms)| v1::ExpiringCaller { name: fitting(name), expires_unix_ms })
-            .collect();
+        let callers = protection.expiring_callers.into_iter().take(MOST_EXPIRING);
         v1::Protection {
-            tls,
-            certificate_expires_unix_ms,
-            certificate_needs_renewal,
-            plain,
-            expiring_callers,
+            tls: protection.tls,
+            certificate_expires_unix_ms: protection.certificate_expires_unix_ms,
+            certificate_needs_renewal: protection.certificate_needs_renewal,
+            plain: protection.plain.into_iter().take(MAX_PLAIN).map(fitting).collect(),
+            expiring_callers: callers
+                .map(|(name, expires_unix_ms)| v1::ExpiringCaller { name: fitting(name), expires_unix_ms })
+                .collect(),
         }
     }
 }

@@ -34,22 +34,12 @@ pub(super) fn troubles(
     if troubles.is_empty() {
         return Ok(Trouble::from_text(words));
     }
-    troubles
-        .into_iter()
-        .map(|trouble| {
-            let kind = ProblemKind::from(trouble.kind.as_str());
-            Ok(Trouble::new(kind, text(field, trouble.detail)?))
-        })
-        .collect()
+    let troubles = troubles.into_iter();
+    troubles.map(|one| Ok(Trouble::new(one.kind.as_str().into(), text(field, one.detail)?))).collect()
 }
 
 pub(super) fn wire_problems(problems: Vec<Problem>) -> Option<v1::Problems> {
     Some(v1::Problems { problems: problems.into_iter().map(Into::into).collect() })
-}
-
-pub(super) fn problems(field: &str, wire: v1::Problems) -> Result<Vec<Problem>, ConvertError> {
-    let problems = wire.problems.into_iter().map(Problem::try_from);
-    problems.map(|problem| problem.map_err(|error| error.within(field))).collect()
 }
 
 impl From<Problem> for v1::Problem {

@@ -155,8 +155,7 @@ impl TryFrom<v1::RestartRequest> for Restart {
 
 /// How long a planned change may take before commits wait for it.
 fn wait(got: Option<u64>) -> Result<Option<Duration>, ConvertError> {
-    let longest = u64::try_from(MOST_WAIT.as_millis()).unwrap_or(u64::MAX);
-    got.map(|got| number("wait_ms", got, 1..=longest).map(Duration::from_millis)).transpose()
+    got.map(|got| number("wait_ms", got, 1..=millis(MOST_WAIT)).map(Duration::from_millis)).transpose()
 }
 
 impl From<Drain> for v1::SetDrainedRequest {

@@ -63,11 +63,7 @@ impl TryFrom<v1::Setup> for Setup {
             replay,
             access: setup.access.map(Access::try_from).transpose()?,
             archive_parameters: values("archive_parameters", &setup.archive_parameters)?,
-            missing_rights: setup
-                .missing_rights
-                .into_iter()
-                .map(|statement| text("missing_rights", statement))
-                .collect::<Result<_, _>>()?,
+            missing_rights: texts("missing_rights", setup.missing_rights, usize::MAX)?,
             shared: setup.shared.map(SharedParameters::try_from).transpose()?,
             service: setup.service.map(TryInto::try_into).transpose()?,
             start_obstacles: texts("start_obstacles", setup.start_obstacles, MAX_REFUSED)?,
@@ -87,12 +83,8 @@ impl TryFrom<v1::Subscriber> for Subscriber {
     type Error = ConvertError;
     fn try_from(wire: v1::Subscriber) -> Result<Subscriber, ConvertError> {
         let v1::Subscriber { slot, unsent, confirmed, has_failover_slot } = wire;
-        Ok(Subscriber {
-            slot: text("subscribers.slot", slot)?,
-            unsent,
-            confirmed: Lsn(confirmed),
-            has_failover_slot,
-        })
+        let slot = text("subscribers.slot", slot)?;
+        Ok(Subscriber { slot, unsent, confirmed: Lsn(confirmed), has_failover_slot })
     }
 }
 

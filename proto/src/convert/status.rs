@@ -1,10 +1,10 @@
 //! Conversion of the status.
 
-use super::field::{ConvertError, epoch, filled, name, node, nodes, required};
+use super::field::{ConvertError, all, epoch, filled, name, nested, node, nodes, required};
 use super::problem::{self, wire_problems};
 use super::vote::role;
 use crate::api::json::millis;
-use crate::api::{Forecast, GroupStatus, InstanceStatus, NodeStatus, RoundTrip, Status, Switching};
+use crate::api::{Forecast, GroupStatus, InstanceStatus, NodeStatus, RoundTrip, Status};
 use crate::v1;
 use regent_core::ids::{InstanceName, NodeId, RegionName};
 use regent_core::log::level::Level;
@@ -32,7 +32,7 @@ impl TryFrom<v1::Status> for Status {
     fn try_from(status: v1::Status) -> Result<Status, ConvertError> {
         let nodes = all("nodes", status.nodes)?;
         let problems = match status.problems {
-            Some(known) => problem::problems("problems", known)?,
+            Some(known) => all("problems", known.problems)?,
             None => problem::of_nodes(&nodes),
         };
         Ok(Status {
@@ -46,11 +46,6 @@ impl TryFrom<v1::Status> for Status {
             problems,
         })
     }
-}
-
-/// Converts each entry of a list. The length is limited only by the size of the message.
-fn all<T: TryFrom<W, Error = ConvertError>, W>(field: &str, list: Vec<W>) -> Result<Vec<T>, ConvertError> {
-    list.into_iter().map(|one| T::try_from(one).map_err(|error| error.within(field))).collect()
 }
 
 pub fn regions(field: &str, list: Vec<String>) -> Result<Vec<RegionName>, ConvertError> {
@@ -122,9 +117,8 @@ impl From<GroupStatus> for v1::GroupStatus {
 impl TryFrom<v1::GroupStatus> for GroupStatus {
     type Error = ConvertError;
     fn try_from(status: v1::GroupStatus) -> Result<GroupStatus, ConvertError> {
-        let group = required("group", status.group)?.try_into();
         let mut converted = GroupStatus {
-            group: group.map_err(|error: ConvertError| error.within("group"))?,
+            group: required("group", nested("group", status.group)?)?,
             epoch: epoch("epoch", status.epoch)?,
             primary: optional_instance("primary", status.primary)?,
             promised_by: nodes("promised_by", status.promised_by)?,
@@ -132,15 +126,12 @@ impl TryFrom<v1::GroupStatus> for GroupStatus {
             instances: all("instances", status.instances)?,
             forecast: status.forecast.map(Forecast::try_from).transpose()?,
             troubles: status.troubles,
-            switching: status
-                .switching
-                .map(|switching| Switching::try_from(switching).map_err(|error| error.within("switching")))
-                .transpose()?,
+            switching: nested("switching", status.switching)?,
             problems: Vec::new(),
             round_trips: status.round_trips.map(|trips| all("round_trips", trips.round_trips)).transpose()?,
         };
         converted.problems = match status.problems {
-            Some(known) => problem::problems("problems", known)?,
+            Some(known) => all("problems", known.problems)?,
             None => problem::of_texts(&converted),
         };
         Ok(converted)

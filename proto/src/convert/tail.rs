@@ -1,6 +1,6 @@
 //! Conversion of lost WAL: WAL that only an old primary had.
 
-use super::field::{ConvertError, at_most, fitting, name, number, real_epoch, required, text};
+use super::field::{ConvertError, all, at_most, fitting, name, number, real_epoch, required, text};
 use crate::v1;
 use regent_core::ids::{GroupName, Lsn};
 use regent_core::log::tail::{TAILS_KEPT, Tail};
@@ -39,7 +39,7 @@ impl TryFrom<v1::Tail> for Tail {
 
 pub(super) fn tails(list: Vec<v1::Tail>) -> Result<Vec<Tail>, ConvertError> {
     at_most("tails", list.len(), TAILS_KEPT)?;
-    list.into_iter().map(|tail| Tail::try_from(tail).map_err(|error| error.within("tails"))).collect()
+    all("tails", list)
 }
 
 pub(super) fn told(group: GroupName, tail: Tail) -> v1::LeftBehind {

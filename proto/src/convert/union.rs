@@ -1,9 +1,9 @@
 //! Conversion of unions, of the requests about them, and of their status.
 
 use super::field::{
-    ConvertError, at_most, filled, fitting, name, names, number, quoted, required, text, texts,
+    ConvertError, all, at_most, filled, fitting, name, names, number, quoted, required, text, texts,
 };
-use super::problem::{problems, wire_problems};
+use super::problem::wire_problems;
 use crate::api::{NewUnion, Sharing, TableOfUnion, UnionStatus};
 use crate::v1;
 use regent_core::ids::Revision;
@@ -205,13 +205,10 @@ impl TryFrom<v1::Comparison> for Comparison {
 
 impl From<UnionStatus> for v1::UnionStatus {
     fn from(status: UnionStatus) -> v1::UnionStatus {
+        let reports = status.reports.into_iter().map(|(group, report)| (group.into(), report.into()));
         v1::UnionStatus {
             union: Some(status.union.into()),
-            reports: status
-                .reports
-                .into_iter()
-                .map(|(group, report)| (group.into(), report.into()))
-                .collect(),
+            reports: reports.collect(),
             problems: wire_problems(status.problems),
         }
     }
@@ -227,7 +224,7 @@ impl TryFrom<v1::UnionStatus> for UnionStatus {
         Ok(UnionStatus {
             union: required("union", status.union)?.try_into()?,
             reports: reports.collect::<Result<_, ConvertError>>()?,
-            problems: problems("problems", required("problems", status.problems)?)?,
+            problems: all("problems", required("problems", status.problems)?.problems)?,
         })
     }
 }
@@ -254,14 +251,8 @@ impl TryFrom<v1::UnionReport> for Report {
         at_most("tables", report.tables.len(), 2 * MAX_TABLES)?;
         let links = report.links.into_iter().map(|link| {
             let v1::LinkReport { region, silent_ms, lag_ms, gap_ms, kept_bytes, room_bytes } = link;
-            Ok(LinkReport {
-                region: region_number("region", region)?,
-                silent_ms,
-                lag_ms,
-                gap_ms,
-                kept_bytes,
-                room_bytes,
-            })
+            let region = region_number("region", region)?;
+            Ok(LinkReport { region, silent_ms, lag_ms, gap_ms, kept_bytes, room_bytes })
         });
         Ok(Report {
             links: links.collect::<Result<_, ConvertError>>()?,
@@ -278,15 +269,8 @@ impl From<TableReport> for v1::TableReport {
         let waiting = waiting.into_iter().map(|Waiting { reason, count, oldest_ms, detail }| {
             v1::WaitingStates { reason: reason.word().to_owned(), count, oldest_ms, detail: fitting(detail) }
         });
-        v1::TableReport {
-            number,
-            joined,
-            conflicts,
-            lost_values,
-            returned_rows,
-            unsent_rows,
-            waiting: waiting.collect(),
-        }
+        let waiting = waiting.collect();
+        v1::TableReport { number, joined, conflicts, lost_values, returned_rows, unsent_rows, waiting }
     }
 }
 
@@ -297,12 +281,8 @@ impl TryFrom<v1::TableReport> for TableReport {
             table;
         at_most("waiting", waiting.len(), MAX_REASONS)?;
         let waiting = waiting.into_iter().map(|v1::WaitingStates { reason, count, oldest_ms, detail }| {
-            Ok(Waiting {
-                reason: WaitReason::named(&reason),
-                count,
-                oldest_ms,
-                detail: text("detail", detail)?,
-            })
+            let reason = WaitReason::named(&reason);
+            Ok(Waiting { reason, count, oldest_ms, detail: text("detail", detail)? })
         });
         let waiting = waiting.collect::<Result<_, ConvertError>>()?;
         Ok(TableReport { number, joined, conflicts, lost_values, returned_rows, unsent_rows, waiting })

@@ -2,7 +2,7 @@
 
 use super::MAX_WITNESSES;
 use super::field::{
-    ConvertError, at_most, epoch, few, micros, name, names, node, number, real_electorate, real_epoch,
+    ConvertError, all, at_most, epoch, few, micros, name, names, node, number, real_electorate, real_epoch,
     revision, span,
 };
 use crate::v1;
@@ -102,7 +102,7 @@ pub(super) fn ids(electorate: Electorate) -> Vec<u64> {
     electorate.into_iter().map(|id| id.0).collect()
 }
 
-pub(super) fn texts<T: Into<String>>(names: Vec<T>) -> Vec<String> {
+pub(super) fn texts<T: Into<String>>(names: impl IntoIterator<Item = T>) -> Vec<String> {
     names.into_iter().map(Into::into).collect()
 }
 
@@ -128,21 +128,16 @@ impl From<Vote> for v1::Vote {
 
 impl From<Configuration> for v1::Configuration {
     fn from(of: Configuration) -> v1::Configuration {
-        v1::Configuration {
-            members: of.members.into_iter().map(Into::into).collect(),
-            count: of.count.into(),
-        }
+        v1::Configuration { members: texts(of.members), count: of.count.into() }
     }
 }
 
 pub(super) fn optional_configuration(
     of: Option<v1::Configuration>,
 ) -> Result<Option<Configuration>, ConvertError> {
-    let convert = |of: v1::Configuration| {
-        let members = names("configuration.members", of.members)?.into_iter().collect();
-        Ok(Configuration { members, count: few("configuration.count", of.count)? })
-    };
-    of.map(convert).transpose()
+    let Some(of) = of else { return Ok(None) };
+    let members = names("configuration.members", of.members)?.into_iter().collect();
+    Ok(Some(Configuration { members, count: few("configuration.count", of.count)? }))
 }
 
 impl TryFrom<v1::Vote> for Vote {
@@ -178,12 +173,7 @@ impl TryFrom<v1::Certificate> for Certificate {
     type Error = ConvertError;
     fn try_from(certificate: v1::Certificate) -> Result<Certificate, ConvertError> {
         at_most("votes", certificate.votes.len(), MAX_WITNESSES)?;
-        let votes: Vec<Vote> = certificate
-            .votes
-            .into_iter()
-            .map(|vote| Vote::try_from(vote).map_err(|error| error.within("votes")))
-            .collect::<Result<_, _>>()?;
-        Certificate::new(votes).map_err(undecided)
+        Certificate::new(all("votes", certificate.votes)?).map_err(undecided)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
-use std::iter::from_fn;
+use std::iter::successors;
 use tonic::{ConnectError, Status};
 
 /// The innermost cause: "connection refused" rather than "transport error".
@@ -33,10 +33,5 @@ pub fn is_unsent(status: &Status) -> bool {
 pub(super) fn causes<'a>(
     error: &'a (dyn Error + 'static),
 ) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
-    let mut next = Some(error);
-    from_fn(move || {
-        let cause = next?;
-        next = cause.source();
-        Some(cause)
-    })
+    successors(Some(error), |&cause| cause.source())
 }

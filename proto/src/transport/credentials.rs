@@ -7,7 +7,7 @@ use super::trust::{OptionalCertificate, Refusal, Trust, identity_of};
 use rustls::client::Resumption;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, TrustAnchor, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -168,10 +168,7 @@ impl TlsFiles {
         })
     }
 
-    fn authorities(
-        &self,
-        contents: &Contents,
-    ) -> Result<Vec<rustls::pki_types::TrustAnchor<'static>>, TlsError> {
+    fn authorities(&self, contents: &Contents) -> Result<Vec<TrustAnchor<'static>>, TlsError> {
         let all = certificates("tls_ca", &self.ca, &contents.ca)?;
         let anchor = |one: &CertificateDer<'_>| anchor_from_trusted_cert(one).map(|anchor| anchor.to_owned());
         let expected = "certificate authority";
@@ -216,12 +213,8 @@ impl TlsFiles {
         chain: Vec<CertificateDer<'static>>,
         contents: &Contents,
     ) -> Result<CertifiedKey, TlsError> {
-        let (file, expected) = (self.key.clone(), "private key");
-        let key = PrivateKeyDer::from_pem_slice(&contents.key).map_err(|_| TlsError::Empty {
-            key: "tls_key",
-            file,
-            expected,
-        })?;
+        let empty = TlsError::Empty { key: "tls_key", file: self.key.clone(), expected: "private key" };
+        let key = PrivateKeyDer::from_pem_slice(&contents.key).map_err(|_| empty)?;
         CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider()).map_err(|error| {
             let problem = match error {
                 rustls::Error::InconsistentKeys(_) => "it belongs to another one. Copy both files again",

@@ -5,10 +5,11 @@
 //! to no runtime, so a lookup that hangs delays neither other work nor the end of the process.
 
 use super::log;
+use crate::lock::Lock;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
@@ -76,7 +77,7 @@ impl Host {
         if let Ok(address) = text.parse() {
             return Host(Kind::Address(address));
         }
-        let mut names = locked(&NAMES);
+        let mut names = NAMES.locked();
         if let Some(name) = names.get(text).and_then(Weak::upgrade) {
             name.was_used.store(true, Ordering::Relaxed);
             return Host(Kind::Name(name));
@@ -162,7 +163,7 @@ impl Host {
 impl Name {
     /// Starts the thread. Returns it if it was running already.
     fn start(self: &Arc<Name>) -> Option<Thread> {
-        let mut running = locked(&self.thread);
+        let mut running = self.thread.locked();
         if running.is_some() {
             return running.clone();
         }
@@ -181,7 +182,7 @@ impl Name {
             thread::sleep(PAUSE);
             thread::park_timeout(REFRESH - PAUSE);
             // Under this lock no further `Host` can get the name.
-            let mut names = locked(&NAMES);
+            let mut names = NAMES.locked();
             if self.was_used.swap(false, Ordering::Relaxed) || Arc::strong_count(&self) > 1 {
                 last_use = Instant::now();
             } else if last_use.elapsed() > LINGER {
@@ -234,8 +235,4 @@ impl fmt::Debug for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -73,19 +73,6 @@ impl Holder {
         }
     }
 
-    /// The first word of the path, and the names after it.
-    fn parts(&self) -> (&'static str, Vec<String>) {
-        match self {
-            Holder::Node { region, id } => ("node", vec![region.to_string(), id.to_string()]),
-            Holder::Agent { region, group, instance } => {
-                ("agent", vec![region.to_string(), group.to_string(), instance.to_string()])
-            }
-            Holder::Reader(name) => ("reader", vec![name.0.clone()]),
-            Holder::Operator(name) => ("operator", vec![name.0.clone()]),
-            Holder::Admin(name) => ("admin", vec![name.0.clone()]),
-        }
-    }
-
     fn read(kind: &str, names: &[&str]) -> Option<Holder> {
         Some(match (kind, names) {
             ("node", [region, id]) => {
@@ -107,8 +94,13 @@ impl Holder {
 
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (kind, names) = self.parts();
-        write!(f, "{kind}/{}", names.join("/"))
+        match self {
+            Holder::Node { region, id } => write!(f, "node/{region}/{id}"),
+            Holder::Agent { region, group, instance } => write!(f, "agent/{region}/{group}/{instance}"),
+            Holder::Reader(name) => write!(f, "reader/{name}"),
+            Holder::Operator(name) => write!(f, "operator/{name}"),
+            Holder::Admin(name) => write!(f, "admin/{name}"),
+        }
     }
 }
 

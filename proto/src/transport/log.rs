@@ -1,8 +1,9 @@
 //! Warnings that a peer can cause again and again. Each is logged once in a while.
 
+use crate::lock::Lock;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// The shortest time between two equal lines.
@@ -17,7 +18,7 @@ static SAID: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
 /// Logs a warning, unless the same one was logged a short time ago.
 pub fn rarely(line: String) {
     let line: String = line.chars().take(LONGEST).collect();
-    let mut said = SAID.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut said = SAID.locked();
     said.retain(|_, at| at.elapsed() < PAUSE);
     let fits = said.len() < MOST || said.contains_key(&line);
     let more = || format!("further warnings are left out: there were {MOST} different ones within a minute");

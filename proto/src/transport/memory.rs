@@ -7,10 +7,11 @@
 use super::credentials::TlsError;
 use super::identity::Process;
 use super::log;
+use crate::lock::Lock;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 
 #[derive(Default)]
 pub(super) struct Memory {
@@ -27,7 +28,7 @@ impl Memory {
     /// # Errors
     /// The file cannot be read. Without its names, any program could pose as one of these peers.
     pub fn recall(&self, file: &Path) -> Result<(), TlsError> {
-        let mut last = self.text.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.text.locked();
         let text = match std::fs::read_to_string(file) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
@@ -35,7 +36,7 @@ impl Memory {
                 return Err(TlsError::Peers { file: file.to_owned(), problem: error.to_string() });
             }
         };
-        self.locked().extend(names(&text));
+        self.known.locked().extend(names(&text));
         *last = text;
         Ok(())
     }
@@ -50,11 +51,11 @@ impl Memory {
     /// Takes over what an operator has removed.
     pub fn read_again(&self) {
         let Some(file) = self.file.get() else { return };
-        let mut last = self.text.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.text.locked();
         match std::fs::read_to_string(file) {
             Ok(text) if text == *last => {}
             Ok(text) => {
-                *self.locked() = names(&text).collect();
+                *self.known.locked() = names(&text).collect();
                 *last = text;
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
@@ -63,19 +64,19 @@ impl Memory {
     }
 
     pub fn has(&self, process: &Process) -> bool {
-        self.locked().contains(&name(process))
+        self.known.locked().contains(&name(process))
     }
 
     /// Returns whether the file has to be written.
     pub fn note(&self, process: &Process) -> bool {
-        self.locked().insert(name(process)) && self.file.get().is_some()
+        self.known.locked().insert(name(process)) && self.file.get().is_some()
     }
 
     /// Writes the file, if anything has changed. Of many peers that come at once, one write notes most.
     pub fn write(&self) {
         let Some(file) = self.file.get() else { return };
-        let mut last = self.text.lock().unwrap_or_else(PoisonError::into_inner);
-        let text: String = self.locked().iter().map(|name| format!("{name}\n")).collect();
+        let mut last = self.text.locked();
+        let text: String = self.known.locked().iter().map(|name| format!("{name}\n")).collect();
         if text == *last {
             return;
         }
@@ -85,10 +86,6 @@ impl Memory {
                 log::rarely(format!("cannot note which peers use TLS in {}: {error}", file.display()));
             }
         }
-    }
-
-    fn locked(&self) -> std::sync::MutexGuard<'_, BTreeSet<String>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,11 +3,12 @@
 use super::memory::replace;
 use super::revocations::{List, newest, to_pem};
 use super::{Dialer, Tls, log};
+use crate::lock::Lock;
 use crate::v1::GetNewerRequest;
 use crate::v1::revocations_client::RevocationsClient;
 use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Code;
@@ -41,18 +42,18 @@ impl PassedOn {
     }
 
     pub fn all(&self) -> Vec<List> {
-        self.locked().clone()
+        self.lists.locked().clone()
     }
 
     /// Adds lists, and forgets those that they replace.
     pub fn add(&self, lists: Vec<List>) {
-        let mut present = self.locked();
+        let mut present = self.lists.locked();
         *present = newest(present.drain(..).chain(lists));
     }
 
     pub fn write(&self) {
         let Some(file) = self.file.get() else { return };
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.locked();
         if let Err(error) = replace(file, to_pem(&self.all()).as_bytes()) {
             log::rarely(format!(
                 "cannot keep the revocation lists from other nodes in {}: {error}. They are in force until this \
@@ -60,10 +61,6 @@ impl PassedOn {
                 file.display()
             ));
         }
-    }
-
-    fn locked(&self) -> MutexGuard<'_, Vec<List>> {
-        self.lists.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,9 +3,10 @@
 //! Some programs connect only for a moment, once an hour. So a peer is remembered for a day after its last connection.
 
 use super::identity::Process;
+use crate::lock::Lock;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 /// How long a peer is remembered after its last connection.
@@ -41,7 +42,7 @@ struct Known {
 impl PlainPeers {
     pub fn add(&self, address: IpAddr) -> Arc<PlainConnection> {
         let connection = Arc::new(PlainConnection { address, process: OnceLock::new() });
-        let mut known = self.locked();
+        let mut known = self.0.locked();
         known.update(Instant::now());
         known.open.push(connection.clone());
         connection
@@ -49,16 +50,11 @@ impl PlainPeers {
 
     /// All peers, each with the time since its last connection. That is zero while it is connected.
     pub fn seen(&self, now: Instant) -> BTreeMap<PlainPeer, Duration> {
-        let mut known = self.locked();
+        let mut known = self.0.locked();
         known.update(now);
         let ended = known.ended.iter().map(|(peer, at)| (peer.clone(), now.saturating_duration_since(*at)));
         let open = known.open.iter().map(|connection| (connection.peer(), Duration::ZERO));
         ended.chain(open).collect()
-    }
-
-    // Code that holds this lock never panics halfway, so a poisoned lock still guards valid data.
-    fn locked(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

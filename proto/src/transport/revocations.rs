@@ -112,13 +112,10 @@ pub(super) fn to_pem(lists: &[List]) -> String {
     let mut text = String::new();
     for list in lists {
         text += "-----BEGIN X509 CRL-----\n";
-        let letters = BASE64_STANDARD.encode(&list.der);
-        let mut rest = letters.as_str();
-        while !rest.is_empty() {
-            let (line, more) = rest.split_at(rest.len().min(64));
-            text += line;
+        // 48 bytes make a line of 64 letters.
+        for line in list.der.chunks(48) {
+            text += &BASE64_STANDARD.encode(line);
             text += "\n";
-            rest = more;
         }
         text += "-----END X509 CRL-----\n";
     }

@@ -144,13 +144,8 @@ impl Connection {
     /// A connection that this process has opened.
     pub(super) fn dialed(stream: TcpStream) -> Connection {
         let caller = Caller { address: stream.peer_addr().ok(), identity: None, tls: None, plain: None };
-        Connection {
-            stream: Stream::Plain { stream, answered: false, ahead: 0 },
-            caller,
-            missing: None,
-            revoked: None,
-            held: None,
-        }
+        let stream = Stream::Plain { stream, answered: false, ahead: 0 };
+        Connection { stream, caller, missing: None, revoked: None, held: None }
     }
 
     /// A connection that another process has opened.
@@ -158,13 +153,8 @@ impl Connection {
         let address = stream.peer_addr().ok();
         let plain = tls.as_ref().zip(address).map(|(tls, address)| tls.note_plain(address.ip()));
         let caller = Caller { address, identity: None, tls, plain };
-        Connection {
-            stream: Stream::Plain { stream, answered: true, ahead: 0 },
-            caller,
-            missing: Some(Missing::all()),
-            revoked: None,
-            held: None,
-        }
+        let stream = Stream::Plain { stream, answered: true, ahead: 0 };
+        Connection { stream, caller, missing: Some(Missing::all()), revoked: None, held: None }
     }
 
     pub(super) fn encrypted(

@@ -14,13 +14,14 @@ use super::passed_on::PassedOn;
 use super::plain::{PlainConnection, PlainPeer, PlainPeers};
 use super::revocations::List;
 use super::trust::Refusal;
+use crate::lock::Lock;
 use crate::v1::RevocationListNumber;
 use regent_core::ids::NodeId;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -193,7 +194,7 @@ impl Tls {
         let known = self.known_lists();
         let newer = |list: &List| list.is_newer_than(&known);
         let newer: Vec<List> = lists.iter().filter_map(|list| List::read(list)).filter(newer).collect();
-        let present = self.present().0.clone();
+        let present = self.0.present.locked().0.clone();
         let accepted = self.0.files.signed(&present, newer);
         if accepted.is_empty() {
             return;
@@ -233,19 +234,19 @@ impl Tls {
     /// Goes on with these files, or else with the present ones, and with the lists that nodes have passed on.
     /// Returns whether anything has changed.
     fn replace(&self, files: Option<Contents>) -> Result<bool, TlsError> {
-        let _replacing = self.0.replacing.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut contents = files.unwrap_or_else(|| self.present().0.clone());
+        let _replacing = self.0.replacing.locked();
+        let mut contents = files.unwrap_or_else(|| self.0.present.locked().0.clone());
         contents.passed_on = self.0.passed_on.all();
-        if self.present().0 == contents {
+        if self.0.present.locked().0 == contents {
             return Ok(false);
         }
         let credentials = Arc::new(self.0.files.parse(&contents)?);
         self.expect_same_process(&credentials.own)?;
-        let is_new = self.present().0.cert != contents.cert;
-        let news = self.present().0.news(&contents, &credentials);
-        *self.present() = (contents, credentials);
+        let is_new = self.0.present.locked().0.cert != contents.cert;
+        let news = self.0.present.locked().0.news(&contents, &credentials);
+        *self.0.present.locked() = (contents, credentials);
         news.iter().for_each(|line| tracing::info!("{line}"));
-        *self.advised() = None;
+        *self.0.advised.locked() = None;
         if is_new {
             self.0.changes.send_replace(());
         }
@@ -278,7 +279,7 @@ impl Tls {
 
     /// Looks at the files from now on, if nothing does yet. The task ends with the last clone.
     pub(super) fn keep_looking(&self) {
-        let mut looking = self.0.looking.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut looking = self.0.looking.locked();
         // A task ends with the runtime that it was started in.
         if looking.as_ref().is_none_or(JoinHandle::is_finished) {
             let shared = Arc::downgrade(&self.0);
@@ -302,7 +303,7 @@ impl Tls {
     }
 
     pub(super) fn credentials(&self) -> Arc<Credentials> {
-        self.present().1.clone()
+        self.0.present.locked().1.clone()
     }
 
     /// Notes a connection that was opened with these credentials, to the node `called` or by the peer.
@@ -322,7 +323,7 @@ impl Tls {
         }
         let peer = Peer { chain, called, end: CancellationToken::new() };
         let end = peer.end.clone();
-        let mut open = self.open();
+        let mut open = self.0.open.locked();
         open.next += 1;
         let number = open.next;
         open.connections.insert(number, peer.clone());
@@ -338,7 +339,7 @@ impl Tls {
     /// Says once a day what the operator has to do about the own certificate and its key.
     fn advise(&self) {
         let Some(advice) = self.advice() else { return };
-        let mut advised = self.advised();
+        let mut advised = self.0.advised.locked();
         if advised.is_none_or(|last| last.elapsed() > DAY) {
             tracing::warn!("{advice}");
             *advised = Some(Instant::now());
@@ -365,16 +366,12 @@ impl Tls {
         }
     }
 
-    fn advised(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.0.advised.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Closes the connections with revoked certificates. If several nodes have got new certificates and the former
     /// ones are revoked together, this process leaves one node after the other.
     fn end_revoked(&self) {
         let now = self.credentials();
         let (callers, called): (Vec<Peer>, Vec<Peer>) =
-            self.open().connections.values().cloned().partition(|peer| peer.called.is_none());
+            self.0.open.locked().connections.values().cloned().partition(|peer| peer.called.is_none());
         callers.iter().for_each(|peer| peer.end_if_revoked(&now));
         let revoked = called.iter().filter(|peer| peer.refusal(&now).is_some());
         let nodes: BTreeSet<NodeId> = revoked.filter_map(|peer| peer.called).collect();
@@ -391,22 +388,14 @@ impl Tls {
     fn leave_revoked(&self, node: NodeId) {
         let now = self.credentials();
         let of_node = |peer: &&Peer| peer.called == Some(node);
-        let peers: Vec<Peer> = self.open().connections.values().filter(of_node).cloned().collect();
+        let peers: Vec<Peer> = self.0.open.locked().connections.values().filter(of_node).cloned().collect();
         peers.iter().for_each(|peer| peer.end_if_revoked(&now));
-    }
-
-    fn present(&self) -> MutexGuard<'_, (Contents, Arc<Credentials>)> {
-        self.0.present.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn open(&self) -> MutexGuard<'_, Open> {
-        self.0.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.tls.open().connections.remove(&self.number);
+        self.tls.0.open.locked().connections.remove(&self.number);
     }
 }
 

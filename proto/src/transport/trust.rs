@@ -98,6 +98,28 @@ impl Trust {
         Ok(Accepted { identity, in_time })
     }
 
+    fn accept(
+        &self,
+        first: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        usage: KeyUsage,
+        now: UnixTime,
+    ) -> Result<(), rustls::Error> {
+        let chain: Vec<CertificateDer<'_>> = std::iter::once(first).chain(others).cloned().collect();
+        match self.judge(&chain, usage, now) {
+            Ok(Accepted { in_time: true, .. }) => Ok(()),
+            Ok(Accepted { identity, in_time: false }) => {
+                let what = "its certificate has expired, or is not valid yet. Renew it, or correct the clock";
+                super::log::rarely(format!("{identity} is accepted, although {what}"));
+                Ok(())
+            }
+            Err(refusal) => {
+                super::log::rarely(format!("a connection is refused: {refusal}"));
+                Err(refusal.into())
+            }
+        }
+    }
+
     /// The first and the last moment at which the first certificate of a chain is valid.
     pub fn validity(&self, chain: &[CertificateDer<'_>]) -> Option<(UnixTime, UnixTime)> {
         let certificate = EndEntityCert::try_from(chain.first()?).ok()?;
@@ -203,30 +225,6 @@ impl From<Refusal> for rustls::Error {
 impl std::fmt::Debug for Trust {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Trust({})", self.cluster)
-    }
-}
-
-impl Trust {
-    fn accept(
-        &self,
-        first: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
-        usage: KeyUsage,
-        now: UnixTime,
-    ) -> Result<(), rustls::Error> {
-        let chain: Vec<CertificateDer<'_>> = std::iter::once(first).chain(others).cloned().collect();
-        match self.judge(&chain, usage, now) {
-            Ok(Accepted { in_time: true, .. }) => Ok(()),
-            Ok(Accepted { identity, in_time: false }) => {
-                let what = "its certificate has expired, or is not valid yet. Renew it, or correct the clock";
-                super::log::rarely(format!("{identity} is accepted, although {what}"));
-                Ok(())
-            }
-            Err(refusal) => {
-                super::log::rarely(format!("a connection is refused: {refusal}"));
-                Err(refusal.into())
-            }
-        }
     }
 }
 
