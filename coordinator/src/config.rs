@@ -28,21 +28,15 @@ pub struct Config {
     #[serde(default = "default_round_trip")]
     pub max_round_trip_ms: u64,
     /// The file to which votes, decisions and changes of the leader are appended, one JSON object per line.
-    #[serde(default)]
     pub audit: Option<PathBuf>,
     #[serde(default)]
     pub log_format: LogFormat,
     /// Whether callers have to use TLS. Default, if there is a certificate: they have to.
-    #[serde(default)]
     pub tls: Option<TlsMode>,
     /// The certificates of the authorities that this cluster trusts.
-    #[serde(default)]
     pub tls_ca: Option<PathBuf>,
-    #[serde(default)]
     pub tls_cert: Option<PathBuf>,
-    #[serde(default)]
     pub tls_key: Option<PathBuf>,
-    #[serde(default)]
     pub tls_revoked: Option<PathBuf>,
     /// A new cluster may use a network without TLS, and a node that has used TLS may go on without it.
     #[serde(default)]
@@ -51,7 +45,6 @@ pub struct Config {
     #[serde(default)]
     pub http_listen: HttpListen,
     /// The tokens with which browsers and scrapers read without a certificate.
-    #[serde(default)]
     pub http_token_file: Option<PathBuf>,
     /// All nodes, including this one.
     pub peers: Vec<Peer>,

@@ -12,8 +12,9 @@ use regent_core::majority::read::{Outcome, decide};
 use regent_core::majority::vote::Certificate;
 use regent_core::message::Standing;
 use regent_proto::api::Assignment;
+use regent_proto::lock::Lock;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -108,7 +109,7 @@ impl Reads {
     async fn round(&self, group: &GroupName) -> Answer {
         let (tell, told) = oneshot::channel();
         let idle = {
-            let mut waiting = self.locked();
+            let mut waiting = self.waiting.locked();
             let idle = !waiting.contains_key(group);
             waiting.entry(group.clone()).or_default().push(tell);
             idle
@@ -132,7 +133,7 @@ impl Reads {
     }
 
     fn next_callers(&self, group: &GroupName) -> Option<Queue> {
-        let mut waiting = self.locked();
+        let mut waiting = self.waiting.locked();
         let callers = std::mem::take(waiting.get_mut(group)?);
         if callers.is_empty() {
             waiting.remove(group);
@@ -169,10 +170,5 @@ impl Reads {
             (knowledge.witness.standing(&group, now), knowledge.witness.decided(&group).cloned())
         };
         self.node.ask(look).await
-    }
-
-    // Code that holds this lock never panics halfway, so a poisoned lock still guards valid data.
-    fn locked(&self) -> MutexGuard<'_, BTreeMap<GroupName, Queue>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,7 +5,7 @@
 
 use crate::config::Config;
 use crate::membership;
-use crate::node::Handle;
+use crate::node::{Handle, Input};
 use crate::raft;
 use crate::rpc::peers::Peers;
 use regent_core::ids::NodeId;
@@ -116,7 +116,7 @@ pub async fn observe(config: Arc<Config>, tls: Option<Tls>, node: Handle, end: C
     let mut last = Protection::default();
     while !end.is_cancelled() {
         let now = protection(&config, tls.as_ref());
-        if now != last && node.protection(now.clone()).await.is_err() {
+        if now != last && node.send(Input::Protection(now.clone())).await.is_err() {
             return;
         }
         last = now;

@@ -11,8 +11,9 @@ use regent_core::union::orders::{Orders, version};
 use regent_core::union::problems::FRESH;
 use regent_core::union::question::{Answer, FromUnionAgent, Question, ToUnionAgent};
 use regent_core::union::report::Report;
+use regent_proto::lock::Lock;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
@@ -38,10 +39,6 @@ struct Agent {
 }
 
 impl UnionAgents {
-    fn agents(&self) -> MutexGuard<'_, BTreeMap<GroupName, BTreeMap<u64, Agent>>> {
-        self.agents.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds the stream of an agent that knows unions.
     pub fn attach(
         &self,
@@ -52,12 +49,12 @@ impl UnionAgents {
     ) {
         let agent =
             Agent { instance, queue, ordered: None, report: None, asked: 0, open_questions: BTreeMap::new() };
-        self.agents().entry(group.clone()).or_default().insert(stream, agent);
+        self.agents.locked().entry(group.clone()).or_default().insert(stream, agent);
         self.attached.notify_one();
     }
 
     pub fn detach(&self, group: &GroupName, stream: u64) {
-        let mut agents = self.agents();
+        let mut agents = self.agents.locked();
         let Some(streams) = agents.get_mut(group) else { return };
         streams.remove(&stream);
         if streams.is_empty() {
@@ -66,7 +63,7 @@ impl UnionAgents {
     }
 
     pub fn hear(&self, group: &GroupName, stream: u64, message: FromUnionAgent) {
-        let mut agents = self.agents();
+        let mut agents = self.agents.locked();
         let Some(agent) = agents.get_mut(group).and_then(|streams| streams.get_mut(&stream)) else { return };
         match message {
             FromUnionAgent::Report(report) => agent.report = Some((clock::now(), Arc::new(report))),
@@ -81,7 +78,7 @@ impl UnionAgents {
 
     /// The last report of an instance, if it is fresh.
     pub fn report(&self, group: &GroupName, instance: &InstanceName, now: Time) -> Option<Arc<Report>> {
-        let agents = self.agents();
+        let agents = self.agents.locked();
         let streams = agents.get(group)?.values().filter(|agent| agent.instance == *instance);
         let (heard, report) =
             streams.filter_map(|agent| agent.report.as_ref()).max_by_key(|(heard, _)| *heard)?;
@@ -97,7 +94,7 @@ impl UnionAgents {
     ) -> Option<Answer> {
         let (caller, answer) = oneshot::channel();
         {
-            let mut agents = self.agents();
+            let mut agents = self.agents.locked();
             let agent = agents.get_mut(group)?.values_mut().rfind(|agent| agent.instance == *instance)?;
             agent.asked += 1;
             agent.queue.try_send(ToUnionAgent::Question(agent.asked, question)).ok()?;
@@ -123,7 +120,7 @@ impl UnionAgents {
     fn order(&self, state: &State) {
         for union in state.unions.values() {
             let present = Some((union.id, version(state, union)));
-            let mut agents = self.agents();
+            let mut agents = self.agents.locked();
             for group in union.members.keys() {
                 let streams = agents.get_mut(group).into_iter().flat_map(BTreeMap::values_mut);
                 for agent in streams.filter(|agent| agent.ordered != present) {

@@ -9,8 +9,9 @@ use regent_core::ids::{Epoch, GroupName, InstanceName, Revision};
 use regent_core::log::state::{Group, Rejected};
 use regent_core::majority::vote::{Certificate, Reason};
 use regent_proto::api::{Assignment, Primary, Told, WatchQuery};
+use regent_proto::lock::Lock;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::broadcast;
 use writable::Writable;
@@ -76,7 +77,7 @@ impl Default for Hub {
 impl Hub {
     /// Takes a group's state from the log or, at the start, from the witness's own record.
     pub fn applied(&self, group: &Group) {
-        let mut groups = self.locked();
+        let mut groups = self.groups.locked();
         if group.deleted {
             // When the log is replayed after a restart, the name may belong to a later group already.
             let is_meant = |known: &Known| known.group.revision <= group.revision;
@@ -107,7 +108,7 @@ impl Hub {
 
     /// Takes a decision that the log may not hold yet.
     pub fn decided(&self, certificate: &Certificate) {
-        let mut groups = self.locked();
+        let mut groups = self.groups.locked();
         let Some(known) = groups.get_mut(certificate.group()) else { return };
         let (epoch, primary) = (certificate.epoch(), certificate.named());
         let event = known.event(epoch, primary, None, certificate.reason());
@@ -122,13 +123,13 @@ impl Hub {
 
     /// The highest decided epoch of a group and its primary, as far as this node knows.
     pub fn present(&self, group: &GroupName) -> Result<Assignment, Rejected> {
-        let groups = self.locked();
+        let groups = self.groups.locked();
         groups.get(group).map(|known| known.present.assignment.clone()).ok_or_else(|| unknown(group, &groups))
     }
 
     /// The assignment for the result of a read. `None` if this node does not know the instance yet.
     pub fn assignment(&self, group: &GroupName, epoch: Epoch, primary: &InstanceName) -> Option<Assignment> {
-        let groups = self.locked();
+        let groups = self.groups.locked();
         let known = groups.get(group)?;
         let revision = known.revision_of(epoch);
         known.event(epoch, primary, revision, Reason::First).map(|told| told.assignment)
@@ -136,7 +137,7 @@ impl Hub {
 
     /// Begins a watch. No event is lost between `first` and `news`.
     pub fn watch(&self, query: &WatchQuery) -> Result<Watch, WatchError> {
-        let groups = self.locked();
+        let groups = self.groups.locked();
         let names = query.groups.iter().chain(query.from.keys());
         if let Some(stranger) = names.into_iter().find(|name| !groups.contains_key(*name)) {
             return Err(unknown(stranger, &groups).into());
@@ -158,11 +159,6 @@ impl Hub {
             }
         }
         Ok(watch)
-    }
-
-    // Code that holds this lock never panics halfway, so a poisoned lock still guards valid data.
-    fn locked(&self) -> MutexGuard<'_, BTreeMap<GroupName, Known>> {
-        self.groups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -298,11 +294,11 @@ pub(crate) mod testing {
     pub fn certificate(state: &State, epoch: u64) -> Certificate {
         let known = state.group(&group()).unwrap();
         let named = InstanceName::new(if epoch.is_multiple_of(2) { "b" } else { "a" }).unwrap();
-        let vote = |witness| Vote {
+        let vote = Vote {
             group: group(),
-            witness: NodeId(witness),
+            witness: NodeId(1),
             floor: Epoch(epoch),
-            named: named.clone(),
+            named,
             since: Epoch(epoch),
             rest: Vec::new(),
             seq: None,
@@ -313,17 +309,13 @@ pub(crate) mod testing {
             configuration: None,
             reason: Reason::Silent,
         };
-        Certificate::new(vec![vote(1)]).unwrap()
-    }
-
-    fn apply(state: &mut State, command: Command) {
-        state.apply(&command).unwrap();
+        Certificate::new(vec![vote]).unwrap()
     }
 
     pub fn record(state: &mut State, epoch: u64) {
         let certificate = certificate(state, epoch);
         let (positions, at_unix_ms) = (BTreeMap::new(), 0);
-        apply(state, Command::Record { certificate, electorate: None, positions, at_unix_ms });
+        state.apply(&Command::Record { certificate, electorate: None, positions, at_unix_ms }).unwrap();
     }
 
     /// A group in epoch 1 with primary `a` and a second instance `b`.
@@ -331,11 +323,11 @@ pub(crate) mod testing {
         let mut state = State::new("c");
         let region = RegionName::new("r").unwrap();
         let node = regent_core::log::command::Node { region: region.clone(), address: "n:1".into() };
-        apply(&mut state, Command::SetNode { id: NodeId(1), node });
+        state.apply(&Command::SetNode { id: NodeId(1), node }).unwrap();
         let electorate = [NodeId(1)].into();
         let create =
             Command::CreateGroup { group: group(), terms: Terms::default(), electorate, first: None };
-        apply(&mut state, create);
+        state.apply(&create).unwrap();
         for name in ["a", "b"] {
             let at = Instance {
                 region: region.clone(),
@@ -343,11 +335,15 @@ pub(crate) mod testing {
                 tags: Default::default(),
             };
             let instance = InstanceName::new(name).unwrap();
-            apply(&mut state, Command::Register { group: group(), instance, at });
+            state.apply(&Command::Register { group: group(), instance, at }).unwrap();
         }
         let primary = InstanceName::new("a").unwrap();
-        apply(&mut state, Command::Begin { group: group(), primary, at_unix_ms: 0 });
+        state.apply(&Command::Begin { group: group(), primary, at_unix_ms: 0 }).unwrap();
         state
+    }
+
+    pub fn epochs(told: &Told) -> (u64, Vec<u64>) {
+        (told.assignment.epoch.0, told.jumped.iter().map(|epoch| epoch.0).collect())
     }
 
     pub fn tell(hub: &Hub, state: &State) {
@@ -357,19 +353,14 @@ pub(crate) mod testing {
 
 #[cfg(test)]
 mod tests {
-    use super::testing::{begun, certificate, group, record, tell};
+    use super::testing::{begun, certificate, epochs, group, record, tell};
     use super::*;
     use regent_core::log::state::State;
 
     /// All events so far, each as its epoch and the epochs that it skips.
     fn heard(watch: &mut Watch) -> Vec<(u64, Vec<u64>)> {
-        let brief =
-            |told: &Told| (told.assignment.epoch.0, told.jumped.iter().map(|epoch| epoch.0).collect());
-        let mut all: Vec<_> = watch.first.drain(..).map(|told| brief(&told)).collect();
-        while let Ok(told) = watch.news.try_recv() {
-            all.push(brief(&told));
-        }
-        all
+        let news = std::iter::from_fn(|| watch.news.try_recv().ok());
+        watch.first.drain(..).chain(news).map(|told| epochs(&told)).collect()
     }
 
     fn from(epoch: u64) -> WatchQuery {

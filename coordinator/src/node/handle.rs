@@ -18,7 +18,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
 /// A message to the main loop.
-pub(super) enum Input {
+pub(crate) enum Input {
     /// Assigns an agent's stream to an instance.
     Attach {
         stream: Arc<AgentStream>,
@@ -76,13 +76,8 @@ impl Handle {
         Handle { inputs, questions }
     }
 
-    pub(super) async fn send(&self, input: Input) -> Result<(), Stopping> {
+    pub(crate) async fn send(&self, input: Input) -> Result<(), Stopping> {
         self.inputs.send(input).await.map_err(|_| Stopping)
-    }
-
-    /// Sets how the connections of this node are protected.
-    pub async fn protection(&self, protection: Protection) -> Result<(), Stopping> {
-        self.send(Input::Protection(protection)).await
     }
 
     /// Assigns a stream to an instance. The inner error says why the state refuses the instance.
@@ -97,33 +92,6 @@ impl Handle {
         let (reply, answer) = oneshot::channel();
         self.send(Input::Attach { stream, group, instance, at, life, reply }).await?;
         answer.await.map_err(|_| Stopping)
-    }
-
-    pub async fn detach(&self, stream: u64) -> Result<(), Stopping> {
-        self.send(Input::Detach(stream)).await
-    }
-
-    pub async fn agent(&self, stream: u64, message: ToWitness) -> Result<(), Stopping> {
-        self.send(Input::Agent(stream, message)).await
-    }
-
-    /// Reports a new stream from another node.
-    pub async fn node_up(&self, id: NodeId, takes_several: bool) -> Result<(), Stopping> {
-        self.send(Input::NodeUp { id, takes_several }).await
-    }
-
-    /// Reports the end of a stream from another node.
-    pub async fn node_down(&self, node: NodeId) -> Result<(), Stopping> {
-        self.send(Input::NodeDown(node)).await
-    }
-
-    pub async fn node(&self, node: NodeId, messages: FromNode) -> Result<(), Stopping> {
-        self.send(Input::Node(node, messages)).await
-    }
-
-    /// Sets the other nodes. Messages for them go into these outboxes.
-    pub async fn set_outboxes(&self, outboxes: BTreeMap<NodeId, Arc<Outbox>>) -> Result<(), Stopping> {
-        self.send(Input::Outboxes(outboxes)).await
     }
 
     /// Requests a switchover. The main loop of the Raft leader checks the request and begins to ask the

@@ -21,6 +21,7 @@ mod sight;
 mod turn;
 
 pub use agents::{AgentQueue, AgentStream, Gone};
+pub(crate) use handle::Input;
 pub use handle::{Handle, Stopping};
 pub use knowledge::Knowledge;
 pub use outbox::Outbox;
@@ -35,7 +36,7 @@ use crate::watch::Hub;
 use crate::{membership, metrics};
 use agents::Agents;
 use granted::Granted;
-use handle::{Input, Question};
+use handle::Question;
 use proposals::Proposals;
 use regent_core::ids::{GroupName, InstanceName, NodeId};
 use regent_core::leader::view::View;

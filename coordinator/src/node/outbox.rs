@@ -9,8 +9,9 @@ use regent_core::ids::GroupName;
 use regent_core::message::{Standing, ToNode};
 use regent_proto::api::Protection;
 use regent_proto::convert::FromNode;
+use regent_proto::lock::Lock;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
@@ -54,7 +55,7 @@ struct Waiting {
 impl Outbox {
     /// Adds a message. This never waits.
     pub fn put(&self, message: &ToNode) {
-        let mut waiting = self.locked();
+        let mut waiting = self.waiting.locked();
         match message {
             ToNode::Vote(vote) => waiting.urgent((0, vote.group.clone()), message.clone()),
             ToNode::Decided(decided) => waiting.urgent((1, decided.group().clone()), message.clone()),
@@ -67,7 +68,7 @@ impl Outbox {
 
     /// Replaces the testimony of a group. It leaves after the votes that wait.
     pub fn testify(&self, testimony: &Testimony) {
-        let mut waiting = self.locked();
+        let mut waiting = self.waiting.locked();
         waiting.testimonies.insert(testimony.group.clone(), testimony.clone());
         waiting.unsent_testimonies.insert(testimony.group.clone());
         drop(waiting);
@@ -76,18 +77,18 @@ impl Outbox {
 
     /// Has the other node hear that this one is alive, also if there is nothing new to tell.
     pub fn show_life(&self) {
-        self.locked().show_life();
+        self.waiting.locked().show_life();
         self.filled.notify_one();
     }
 
     /// Sets whether the other node takes several messages in one.
     pub fn set_takes_several(&self, takes_several: bool) {
-        self.locked().takes_several = takes_several;
+        self.waiting.locked().takes_several = takes_several;
     }
 
     /// Sets how the connections of this node are protected.
     pub fn set_protection(&self, protection: &Protection) {
-        let mut waiting = self.locked();
+        let mut waiting = self.waiting.locked();
         if waiting.protection.0 != *protection {
             waiting.protection = (protection.clone(), true);
         }
@@ -95,7 +96,7 @@ impl Outbox {
 
     /// A stream to the node begins. Messages on an earlier one may be lost, so the node gets everything again.
     pub fn begin(&self) {
-        let mut waiting = self.locked();
+        let mut waiting = self.waiting.locked();
         waiting.protection.1 = true;
         waiting.standings_order = waiting.standings.keys().cloned().collect();
         waiting.unsent_testimonies = waiting.testimonies.keys().cloned().collect();
@@ -106,7 +107,7 @@ impl Outbox {
 
     /// Forgets the standing and the testimony of a deleted group.
     pub fn forget(&self, group: &GroupName) {
-        let mut waiting = self.locked();
+        let mut waiting = self.waiting.locked();
         waiting.standings.remove(group);
         waiting.testimonies.remove(group);
     }
@@ -115,16 +116,11 @@ impl Outbox {
     pub async fn next(&self) -> FromNode {
         loop {
             let filled = self.filled.notified();
-            if let Some(messages) = self.locked().take() {
+            if let Some(messages) = self.waiting.locked().take() {
                 return messages;
             }
             filled.await;
         }
-    }
-
-    // Code that holds this lock never panics halfway, so a poisoned lock still guards valid data.
-    fn locked(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -267,7 +263,7 @@ mod tests {
     }
 
     fn take(outbox: &Outbox) -> Option<FromNode> {
-        outbox.locked().take()
+        outbox.waiting.locked().take()
     }
 
     #[test]

@@ -62,49 +62,19 @@ fn run(first: Epoch, last: Link) -> impl Iterator<Item = Link> {
 mod tests {
     use super::*;
     use crate::raft::MAX_VALUE;
+    use crate::watch::testing;
     use regent_core::ids::{GroupName, InstanceName, NodeId, RegionName, Revision};
-    use regent_core::log::command::{Instance, Terms};
+    use regent_core::log::command::Instance;
     use regent_core::log::replication::Configuration;
     use regent_core::log::state::{Group, MAX_INSTANCES, MAX_PAUSE, MAX_WITNESSES, Pause};
     use regent_core::log::tags::Tags;
     use regent_core::majority::quorum::Electorate;
     use regent_core::majority::vote::{Reason, Vote};
-    use std::collections::{BTreeMap, BTreeSet};
     use std::time::Duration;
 
     fn group() -> Group {
-        Group {
-            name: GroupName::new("g").unwrap(),
-            revision: Revision(1),
-            deleted: false,
-            above: Epoch(0),
-            first_revision: Revision(0),
-            epoch: Epoch(1),
-            primary: None,
-            since: Epoch(1),
-            offered: 0,
-            configuration: None,
-            mode_since: Revision(0),
-            tightened: Revision(0),
-            offered_under: Revision(0),
-            succession: Vec::new(),
-            electorate: [NodeId(1)].into(),
-            former_electorate: None,
-            desired_electorate: None,
-            terms: Terms::default(),
-            former_ttl: Duration::ZERO,
-            parameters: BTreeMap::new(),
-            parameters_since: Revision(0),
-            first: None,
-            instances: BTreeMap::new(),
-            lives: BTreeMap::new(),
-            removed: BTreeSet::new(),
-            stopped: BTreeSet::new(),
-            paused: None,
-            system_id: None,
-            timeline_base: 0,
-            history: Vec::new(),
-        }
+        let state = testing::begun();
+        Group { history: Vec::new(), ..state.groups[&testing::group()].clone() }
     }
 
     fn link(epoch: u64, named: &str, rest: &[&str]) -> Link {

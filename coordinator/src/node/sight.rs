@@ -8,7 +8,7 @@ use regent_core::log::command;
 use regent_core::log::state::{Group, State};
 use regent_core::majority::quorum::is_majority;
 use regent_core::status::{
-    Expiry, FirstSeen, NodeState, Problem, ProblemKind, Sight, caller_renewal, group_problems, millis_until,
+    Expiry, NodeState, Problem, ProblemKind, Sight, caller_renewal, group_problems, millis_until,
     node_problems,
 };
 use regent_core::time::Time;
@@ -17,9 +17,9 @@ use regent_core::union::problems::problems as union_problems;
 use regent_core::union::report::Report;
 use regent_core::witness::LINKING;
 use regent_proto::api::UnionStatus;
+use regent_proto::lock::Lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// A node that was not heard for this long counts as unreachable, even if its streams are open.
@@ -105,7 +105,7 @@ impl Knowledge {
         {
             problems.extend(union_problems(union, &group.name, self.union_report(group, now).as_deref()));
         }
-        self.first_seen().note(Some(&group.name), &mut problems, now_unix_ms);
+        self.first_seen.locked().note(Some(&group.name), &mut problems, now_unix_ms);
         problems
     }
 
@@ -143,17 +143,13 @@ impl Knowledge {
         problems.extend(
             callers.into_iter().map(|(name, at)| caller_renewal(name, millis_until(*at, now_unix_ms))),
         );
-        self.first_seen().note(None, &mut problems, now_unix_ms);
+        self.first_seen.locked().note(None, &mut problems, now_unix_ms);
         problems
     }
 
     /// The number of problems of each kind, as of the last look.
     pub fn count_problems(&self) -> BTreeMap<ProblemKind, usize> {
-        self.first_seen().count()
-    }
-
-    fn first_seen(&self) -> MutexGuard<'_, FirstSeen> {
-        self.first_seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.first_seen.locked().count()
     }
 }
 
@@ -168,7 +164,7 @@ impl Node {
         let after = self.next_look.after.take();
         if after.is_none() {
             knowledge.node_problems(&neighbours);
-            knowledge.first_seen().retain(&state);
+            knowledge.first_seen.locked().retain(&state);
         }
         let rest = state.groups.iter().filter(|(name, _)| after.as_ref().is_none_or(|after| *name > after));
         let mut rest = rest.map(|(_, group)| group).peekable();

@@ -14,6 +14,7 @@ use regent_core::ids::GroupName;
 use regent_core::log::state::{Deleted, Group, State};
 use serde::{Deserialize, Serialize};
 
+use super::engine::sync_parent;
 use super::error::StartError;
 use super::record::BadRecord;
 use super::snapshot::Kept;
@@ -153,8 +154,6 @@ impl ChangesFile {
 fn open(path: &Path, size: u64) -> io::Result<File> {
     let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
     file.set_len(size)?;
-    if let Some(dir) = path.parent() {
-        File::open(dir)?.sync_all()?;
-    }
+    sync_parent(path)?;
     Ok(file)
 }

@@ -24,15 +24,11 @@ const RECORD: u8 = 0x02;
 
 /// The key of a log entry. The index is big-endian, so that the order of keys is the order of the log.
 pub fn entry_key(index: u64) -> Vec<u8> {
-    let mut key = vec![ENTRY];
-    key.extend_from_slice(&index.to_be_bytes());
-    key
+    [&[ENTRY][..], &index.to_be_bytes()].concat()
 }
 
 pub fn record_key(name: &str) -> Vec<u8> {
-    let mut key = vec![RECORD];
-    key.extend_from_slice(name.as_bytes());
-    key
+    [&[RECORD], name.as_bytes()].concat()
 }
 
 #[derive(Debug, Default)]
@@ -85,25 +81,17 @@ impl Contents {
     /// A store that was used before must belong to this node, and must contain the write with the number
     /// `noted`.
     pub fn check_kept(&self, file: &Path, identity: &Identity, noted: u64) -> Result<(), StartError> {
-        match &self.identity {
-            None => {
-                return Err(StartError::lost(file, "expected the record of its creation, got nothing"));
-            }
-            Some(got) if got != identity => {
-                return Err(StartError::Foreign {
-                    file: file.to_owned(),
-                    expected: format!("{identity:?}"),
-                    got: format!("{got:?}"),
-                });
-            }
-            Some(_) => {}
+        let Some(owner) = &self.identity else {
+            return Err(StartError::lost(file, "expected the record of its creation, got nothing"));
+        };
+        if owner != identity {
+            let (expected, got) = (format!("{identity:?}"), format!("{owner:?}"));
+            return Err(StartError::Foreign { file: file.to_owned(), expected, got });
         }
         if self.watermark < noted {
             let got = self.watermark;
-            return Err(StartError::lost(
-                file,
-                format!("expected write {noted} or later, got {got} as the last"),
-            ));
+            let what = format!("expected write {noted} or later, got {got} as the last");
+            return Err(StartError::lost(file, what));
         }
         Ok(())
     }
@@ -116,17 +104,13 @@ impl Contents {
             let expected = last.map_or(0, |id| id.index + 1);
             if key != expected || id.index != expected {
                 let got = id.index;
-                return Err(StartError::corrupt(
-                    file,
-                    format!("expected log entry {expected}, got {got} under key {key}"),
-                ));
+                let what = format!("expected log entry {expected}, got {got} under key {key}");
+                return Err(StartError::corrupt(file, what));
             }
             if let Some(last) = last.filter(|last| last.leader_id > id.leader_id) {
                 let (a, b) = (last.leader_id, id.leader_id);
-                return Err(StartError::corrupt(
-                    file,
-                    format!("log entry {key}: expected a term of at least {a}, got {b}"),
-                ));
+                let what = format!("log entry {key}: expected a term of at least {a}, got {b}");
+                return Err(StartError::corrupt(file, what));
             }
             last = Some(id);
         }
@@ -137,21 +121,14 @@ impl Contents {
     /// snapshot.
     pub fn check_snapshot(&self, file: &Path, snapshot: Option<&LogId>) -> Result<(), StartError> {
         let show = |id: Option<&LogId>| id.map_or("none".to_owned(), |id| id.to_string());
-        if self.purged.as_ref() > snapshot {
-            let what = format!(
-                "expected a snapshot of {} or later, got {}",
-                show(self.purged.as_ref()),
-                show(snapshot)
-            );
+        let (purged, committed) = (self.purged.as_ref(), self.committed.as_ref());
+        if purged > snapshot {
+            let what = format!("expected a snapshot of {} or later, got {}", show(purged), show(snapshot));
             return Err(StartError::lost(file, what));
         }
         let last = self.entries.last_key_value().map(|(_, entry)| &entry.log_id).max(snapshot);
-        if self.committed.as_ref() > last {
-            let what = format!(
-                "expected log or snapshot to reach {}, got {}",
-                show(self.committed.as_ref()),
-                show(last)
-            );
+        if committed > last {
+            let what = format!("expected log or snapshot to reach {}, got {}", show(committed), show(last));
             return Err(StartError::lost(file, what));
         }
         Ok(())

@@ -1,9 +1,10 @@
 //! Records that must survive a restart. They are in the same store as the log, with the same writer.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use regent_core::log::level::Level;
+use regent_proto::lock::Lock;
 use tokio::sync::oneshot;
 
 use super::contents::record_key;
@@ -39,21 +40,21 @@ impl Durable {
 
     /// Stores several records like [`Durable::put`]: all of them or none, with one flush.
     pub async fn put_all(&self, new: Vec<Record>) -> Result<(), PutError> {
-        let durable = self.queue(&mut self.locked(), new)?;
+        let durable = self.queue(&mut self.records.locked(), new)?;
         durable.await.map_err(|_| super::writer::Closed)?;
         Ok(())
     }
 
     /// Queues records whose loss harms nothing.
     pub fn put_without_waiting(&self, new: Vec<Record>) -> Result<(), PutError> {
-        self.queue(&mut self.locked(), new).map(drop)
+        self.queue(&mut self.records.locked(), new).map(drop)
     }
 
     /// Stores a record like [`Durable::put`], unless there is one with that name. Then nothing changes, and
     /// the existing record is returned. Of several concurrent calls, one stores its record.
     pub async fn put_new(&self, name: &str, value: Vec<u8>) -> Result<Option<Vec<u8>>, PutError> {
         let durable = {
-            let mut records = self.locked();
+            let mut records = self.records.locked();
             if let Some(existing) = records.get(name) {
                 return Ok(Some(existing.clone()));
             }
@@ -85,12 +86,12 @@ impl Durable {
 
     /// The last record put under that name, even while it is still on its way to the disk.
     pub fn get(&self, name: &str) -> Option<Vec<u8>> {
-        self.locked().get(name).cloned()
+        self.records.locked().get(name).cloned()
     }
 
     /// All records with names that begin with `prefix`, in the order of their names.
     pub fn scan(&self, prefix: &str) -> Vec<(String, Vec<u8>)> {
-        let records = self.locked();
+        let records = self.records.locked();
         let from = records.range::<str, _>((std::ops::Bound::Included(prefix), std::ops::Bound::Unbounded));
         from.take_while(|(name, _)| name.starts_with(prefix))
             .map(|(name, value)| (name.clone(), value.clone()))
@@ -106,10 +107,5 @@ impl Durable {
         };
         self.writer.write_then(Vec::new(), wait).expect("the store is open");
         guard
-    }
-
-    // Code that holds this lock never panics halfway, so a poisoned lock still guards valid data.
-    fn locked(&self) -> MutexGuard<'_, BTreeMap<String, Vec<u8>>> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -102,10 +102,7 @@ impl Sled {
             }
         }
         File::open(dir)?.sync_all()?;
-        match dir.parent() {
-            Some(parent) => File::open(parent)?.sync_all(),
-            None => Ok(()),
-        }
+        sync_parent(dir)
     }
 }
 
@@ -166,4 +163,9 @@ fn no_panic<T>(what: &str, f: impl FnOnce() -> sled::Result<T>) -> io::Result<T>
         Ok(result) => result.map_err(io::Error::from),
         Err(_) => Err(io::Error::new(io::ErrorKind::InvalidData, format!("the store panicked in {what}"))),
     }
+}
+
+/// Makes the name of a file or directory durable.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
 }

@@ -15,23 +15,19 @@ pub const EXIT_SOFTWARE: i32 = 70;
 /// Ends the process because a file could not be written.
 pub fn end_for_io(file: &Path, error: impl Display) -> ! {
     let file = file.display();
-    end(
-        EXIT_IO,
-        &format!(
-            "cannot write {file}: {error}. The node ends, so that it acknowledges nothing that is not on \
-             disk. Check the disk and its free space, then start the node again"
-        ),
-    )
+    let line = format!(
+        "cannot write {file}: {error}. The node ends, so that it acknowledges nothing that is not on \
+         disk. Check the disk and its free space, then start the node again"
+    );
+    end(EXIT_IO, &line)
 }
 
 /// Ends the process because Raft has stopped without being asked to.
 pub fn end_for_raft(error: impl Display) -> ! {
-    end(
-        EXIT_SOFTWARE,
-        &format!(
-            "Raft has stopped: {error}. The node ends, because it cannot work without Raft. Start it again"
-        ),
-    )
+    let line = format!(
+        "Raft has stopped: {error}. The node ends, because it cannot work without Raft. Start it again"
+    );
+    end(EXIT_SOFTWARE, &line)
 }
 
 fn end(code: i32, line: &str) -> ! {

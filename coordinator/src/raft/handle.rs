@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use openraft::errors::{ClientWriteError, ForwardReason, InitializeError, RaftError};
 use regent_core::log::command::Command;
 use regent_core::log::state::{Applied, Rejected};
+use regent_proto::lock::Lock;
 use regent_proto::transport::Dialer;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -96,28 +97,13 @@ impl Raft {
         let me =
             Address { cluster: cluster_id.clone(), node: node_id, incarnation: disk.identity.incarnation };
         let peers = Peers::new(disk.durable.clone());
-        #[cfg(test)]
-        let cut = super::tests::Cut::default();
-        let network = Network::new(
-            me.clone(),
-            peers.clone(),
-            settings,
-            dialer,
-            members.iter().map(|(id, member)| (*id, member.addr.clone())).collect(),
-            #[cfg(test)]
-            cut.clone(),
-        );
+        let routes = members.iter().map(|(id, member)| (*id, member.addr.clone())).collect();
+        let network = Network::new(me.clone(), peers.clone(), settings, dialer, routes);
         let (machine, replicated) = StateMachine::new(&cluster_id, disk.snapshot, on_change);
         let library = openraft::Raft::new(node_id, Arc::new(library_config), network, disk.log, machine)
             .await
             .map_err(|e| StartError::Raft(e.to_string()))?;
-        let server = Server::new(
-            me,
-            library.clone(),
-            peers,
-            #[cfg(test)]
-            cut.clone(),
-        );
+        let server = Server::new(me, library.clone(), peers.clone());
         Ok(Self {
             leadership: leadership::watch(library.metrics(), settings.election_max),
             library,
@@ -130,7 +116,7 @@ impl Raft {
             writer: disk.writer,
             writer_thread: Arc::new(Mutex::new(Some(disk.thread))),
             #[cfg(test)]
-            cut,
+            cut: peers.cut,
         })
     }
 
@@ -181,11 +167,8 @@ impl Raft {
             let written = tokio::time::timeout_at(deadline, write).await;
             let forward = match written {
                 Err(_) => return Err(ProposeError::Undecided { waited: patience }),
-                Ok(Ok(answer)) => match answer.data {
-                    Some(outcome) => return Ok(outcome),
-                    // A command always has an outcome. Without one, it is unknown what happened.
-                    None => return Err(ProposeError::Undecided { waited: patience }),
-                },
+                // A command always has an outcome. Without one, it is unknown what happened.
+                Ok(Ok(answer)) => return answer.data.ok_or(ProposeError::Undecided { waited: patience }),
                 Ok(Err(RaftError::Fatal(e))) => return Err(ProposeError::Stopped(e.to_string())),
                 Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => forward,
                 Ok(Err(RaftError::APIError(_))) => {
@@ -228,7 +211,7 @@ impl Raft {
             tracing::warn!("Raft did not stop cleanly: {e}");
         }
         self.writer.close();
-        let thread = self.writer_thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let thread = self.writer_thread.locked().take();
         if let Some(thread) = thread {
             let ended = tokio::task::spawn_blocking(move || thread.join()).await;
             if !matches!(ended, Ok(Ok(()))) {

@@ -85,15 +85,14 @@ impl Raft {
                 "node {node_id} is the only voter; add another one first"
             )));
         }
-        if now.voters.contains_key(&node_id) {
-            let remove = self.library.change_membership(ChangeMembers::RemoveVoters([node_id].into()), false);
-            return self.written(node_id, deadline, patience, remove).await;
-        }
-        if now.learners.contains_key(&node_id) {
-            let remove = self.library.change_membership(ChangeMembers::RemoveNodes([node_id].into()), false);
-            return self.written(node_id, deadline, patience, remove).await;
-        }
-        Ok(())
+        let change = if now.voters.contains_key(&node_id) {
+            ChangeMembers::RemoveVoters([node_id].into())
+        } else if now.learners.contains_key(&node_id) {
+            ChangeMembers::RemoveNodes([node_id].into())
+        } else {
+            return Ok(());
+        };
+        self.written(node_id, deadline, patience, self.library.change_membership(change, false)).await
     }
 
     /// Finishes a change that was interrupted halfway, for example because the leader died. Until then the

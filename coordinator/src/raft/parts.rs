@@ -65,9 +65,7 @@ impl<E: LogEngine> Parts<E> {
             return Ok(());
         }
         let mut parts = value.chunks(PART);
-        let mut first = vec![SPLIT];
-        first.extend_from_slice(&further.to_be_bytes());
-        first.extend_from_slice(parts.next().unwrap_or_default());
+        let first = [&[SPLIT][..], &further.to_be_bytes(), parts.next().unwrap_or_default()].concat();
         ops.push(Op::Put(key.clone(), first));
         ops.extend((0..).zip(parts).map(|(number, part)| Op::Put(part_key(&key, number), part.to_vec())));
         self.further.insert(key, further);

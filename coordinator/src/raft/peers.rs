@@ -14,11 +14,17 @@ const PREFIX: &str = "raft/peer/";
 #[derive(Clone)]
 pub struct Peers {
     seen: Durable,
+    #[cfg(test)]
+    pub cut: super::tests::Cut,
 }
 
 impl Peers {
     pub fn new(seen: Durable) -> Self {
-        Self { seen }
+        Self {
+            seen,
+            #[cfg(test)]
+            cut: Default::default(),
+        }
     }
 
     /// The incarnation of a peer, or 0 if it was never seen.
@@ -52,8 +58,7 @@ fn name(node: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::engine::Durability;
-    use crate::raft::open::Disk;
+    use crate::raft::tests::{close, open};
     use std::sync::atomic::{AtomicU64, Ordering};
 
     const PEERS: u64 = 200;
@@ -74,7 +79,7 @@ mod tests {
     #[test]
     fn of_two_first_messages_with_different_incarnations_one_is_admitted() {
         let dir = tempfile::tempdir().unwrap();
-        let disk = Disk::open(dir.path(), "test", 1, Durability::Full).unwrap();
+        let disk = open(dir.path()).unwrap();
         let (peers, arrived) = (Peers::new(disk.durable.clone()), AtomicU64::new(0));
         let (one, other) = std::thread::scope(|scope| {
             let one = scope.spawn(|| admitted(&peers, 1, &arrived));
@@ -82,7 +87,6 @@ mod tests {
             (one.join().unwrap(), other.join().unwrap())
         });
         assert_eq!(one + other, PEERS as usize, "{one} and {other}");
-        disk.writer.close();
-        disk.thread.join().unwrap();
+        close(disk);
     }
 }

@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use super::engine::{Durability, LogEngine, Op, Sled};
+use super::engine::{Durability, LogEngine, Op, Sled, sync_parent};
 use super::parts::Parts;
 
 const NEW: &str = "store.new";
@@ -37,7 +37,7 @@ pub fn rebuild(store: &Path, mut engine: Parts<Sled>) -> io::Result<()> {
     drop((engine, rebuilt));
     sync_all_below(&new)?;
     fs::rename(store, &old)?;
-    sync_names(store)?;
+    sync_parent(store)?;
     finish(store)
 }
 
@@ -47,7 +47,7 @@ pub fn finish(store: &Path) -> io::Result<()> {
     // The old store was moved aside only after the new one was complete.
     if !store.exists() && old.exists() && new.exists() {
         fs::rename(&new, store)?;
-        sync_names(store)?;
+        sync_parent(store)?;
     }
     if store.exists() {
         remove(&new)?;
@@ -73,8 +73,4 @@ fn sync_all_below(dir: &Path) -> io::Result<()> {
         }
     }
     File::open(dir)?.sync_all()
-}
-
-fn sync_names(store: &Path) -> io::Result<()> {
-    store.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
 }

@@ -60,12 +60,8 @@ pub fn seal(payload: &[u8]) -> Vec<u8> {
 /// The same for a payload that a node below this level cannot read. An older release refuses it, and asks
 /// whether the node was downgraded. Otherwise it would drop what it does not know.
 pub fn seal_for(level: Level, payload: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(HEADER + payload.len());
     let format = format_of(level);
-    out.push(format);
-    out.extend_from_slice(&checksum(format, payload).to_be_bytes());
-    out.extend_from_slice(payload);
-    out
+    [&[format][..], &checksum(format, payload).to_be_bytes(), payload].concat()
 }
 
 /// Checks the header and returns the payload.

@@ -180,14 +180,10 @@ mod tests {
         let good = Settings::for_round_trip(ms(150)).unwrap();
         let check = |s: Settings| s.check().unwrap_err();
         assert!(matches!(check(Settings { heartbeat: ms(150), ..good }), SettingsError::Heartbeat { .. }));
-        assert!(matches!(
-            check(Settings { election_min: ms(169), ..good }),
-            SettingsError::ElectionMin { .. }
-        ));
-        assert!(matches!(
-            check(Settings { election_max: ms(341), ..good }),
-            SettingsError::ElectionMax { .. }
-        ));
+        let error = check(Settings { election_min: ms(169), ..good });
+        assert!(matches!(error, SettingsError::ElectionMin { .. }));
+        let error = check(Settings { election_max: ms(341), ..good });
+        assert!(matches!(error, SettingsError::ElectionMax { .. }));
         assert!(matches!(Settings::for_round_trip(Duration::ZERO), Err(SettingsError::RoundTrip(_))));
     }
 }

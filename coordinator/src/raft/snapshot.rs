@@ -7,9 +7,10 @@
 //! when these have grown as large ([`changes`](super::changes)).
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use regent_core::log::state::State;
+use regent_proto::lock::Lock;
 use serde::{Deserialize, Serialize};
 
 use super::changes::{Changes, ChangesFile};
@@ -46,6 +47,7 @@ pub struct Kept {
 #[derive(Clone)]
 pub struct SnapshotFile {
     path: PathBuf,
+    /// A panic while the lock is held leaves the older snapshot, which is still valid.
     newest: Arc<Mutex<Newest>>,
 }
 
@@ -83,12 +85,12 @@ impl SnapshotFile {
     }
 
     pub fn newest(&self) -> Option<Kept> {
-        self.locked().kept.clone()
+        self.newest.locked().kept.clone()
     }
 
     /// The last log entry that the newest snapshot contains.
     pub fn last_log_id(&self) -> Option<LogId> {
-        self.locked().kept.as_ref().and_then(|kept| kept.meta.last_log_id)
+        self.newest.locked().kept.as_ref().and_then(|kept| kept.meta.last_log_id)
     }
 
     /// Makes a snapshot durable, unless a newer one is there already. While this node builds a snapshot, the
@@ -100,7 +102,7 @@ impl SnapshotFile {
 
     fn keep_blocking(&self, kept: Kept) -> std::io::Result<()> {
         // The lock is held while writing: two snapshots must not share the temporary file.
-        let mut newest = self.locked();
+        let mut newest = self.newest.locked();
         let newest = &mut *newest;
         if newest.kept.as_ref().is_some_and(|n| n.meta.last_log_id > kept.meta.last_log_id) {
             return Ok(());
@@ -126,10 +128,5 @@ impl SnapshotFile {
         newest.changes.clear();
         newest.kept = Some(kept);
         Ok(())
-    }
-
-    // A panic while the lock is held leaves the older snapshot, which is still valid.
-    fn locked(&self) -> MutexGuard<'_, Newest> {
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -9,11 +9,12 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::ops::RangeBounds;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use regent_core::log::level::Level;
+use regent_proto::lock::Lock;
 use serde::Serialize;
 
 use super::contents::{self, Contents, entry_key};
@@ -47,11 +48,6 @@ impl LogStore {
         };
         Self { log: Arc::new(Mutex::new(log)), writer }
     }
-
-    // Code that holds this lock never panics halfway, so a poisoned lock still guards a valid log.
-    fn locked(&self) -> MutexGuard<'_, Log> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 fn put(key: impl Into<Vec<u8>>, value: &impl Serialize) -> io::Result<Op> {
@@ -81,11 +77,11 @@ impl RaftLogReader<Types> for LogStore {
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        Ok(self.locked().entries.range(range).map(|(_, entry)| entry.clone()).collect())
+        Ok(self.log.locked().entries.range(range).map(|(_, entry)| entry.clone()).collect())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.locked().vote)
+        Ok(self.log.locked().vote)
     }
 }
 
@@ -93,7 +89,7 @@ impl RaftLogStorage<Types> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, io::Error> {
-        let log = self.locked();
+        let log = self.log.locked();
         let last = log.entries.last_key_value().map(|(_, entry)| entry.log_id);
         Ok(LogState { last_purged_log_id: log.purged, last_log_id: last.or(log.purged) })
     }
@@ -104,20 +100,20 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let op = put(contents::VOTE, vote)?;
-        self.locked().vote = Some(*vote);
+        self.log.locked().vote = Some(*vote);
         self.writer.write(vec![op]).await.map_err(io::Error::other)
     }
 
     // Does not wait for the disk. If the write is lost, an older value remains, which is true as well.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let op = put(contents::COMMITTED, &committed)?;
-        let mut log = self.locked();
+        let mut log = self.log.locked();
         log.committed = committed;
         self.writer.write_lazily(vec![op]).map_err(io::Error::other)
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(self.locked().committed)
+        Ok(self.log.locked().committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> Result<(), io::Error>
@@ -127,7 +123,7 @@ impl RaftLogStorage<Types> for LogStore {
     {
         let mut ops = Vec::new();
         // The lock is held until the change is queued, so that memory and disk have the same order.
-        let mut log = self.locked();
+        let mut log = self.log.locked();
         for entry in entries {
             ops.push(put_for(level_of(&entry), entry_key(entry.log_id.index), &entry)?);
             log.entries.insert(entry.log_id.index, entry);
@@ -138,7 +134,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let from = last.map_or(0, |id| id.index + 1);
         let ops = {
-            let mut log = self.locked();
+            let mut log = self.log.locked();
             log.entries.split_off(&from).into_keys().map(|index| Op::Delete(entry_key(index))).collect()
         };
         self.writer.write(ops).await.map_err(io::Error::other)
@@ -149,7 +145,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
         // In one batch with the deletions, so that the first entry always follows the last purged one.
         let mut ops = vec![put(contents::PURGED, &upto)?];
-        let mut log = self.locked();
+        let mut log = self.log.locked();
         let kept = log.entries.split_off(&(upto.index + 1));
         let gone = std::mem::replace(&mut log.entries, kept);
         ops.extend(gone.into_keys().map(|index| Op::Delete(entry_key(index))));

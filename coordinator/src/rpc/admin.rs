@@ -403,10 +403,7 @@ impl Service {
     async fn all_known(&self, nodes: &Electorate, deadline: Instant) -> Result<(), Status> {
         let mut state = self.raft.state();
         let known = state.wait_for(|now| nodes.iter().all(|id| now.state.nodes.contains_key(id)));
-        match timeout_at(deadline, known).await {
-            Ok(_) => Ok(()),
-            Err(_) => Err(no_leader()),
-        }
+        timeout_at(deadline, known).await.map(drop).map_err(|_| no_leader())
     }
 
     async fn change_mode(&self, wish: NewMode, deadline: Instant) -> Result<Group, Status> {

@@ -6,9 +6,10 @@ use super::guard::Permit;
 use crate::audit::Audit;
 use crate::clock;
 use regent_core::time::Time;
+use regent_proto::lock::Lock;
 use regent_proto::transport::{Caller, warn_rarely};
 use serde_json::json;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -58,7 +59,7 @@ impl Records {
 impl Lines {
     /// Counts a line. Returns whether it may be written.
     fn count(&self, now: Time) -> bool {
-        let mut counted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counted = self.0.locked();
         if now >= counted.0 + Duration::from_secs(1) {
             *counted = (now, 0);
         }

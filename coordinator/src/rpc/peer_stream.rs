@@ -3,7 +3,7 @@
 
 use super::guard::was_removed;
 use super::peers::{MAX_MESSAGE, Peers};
-use crate::node::{Handle, Outbox};
+use crate::node::{Handle, Input, Outbox};
 use crate::peer_channel::PeerChannel;
 use crate::raft::{Raft, Replicated, Settings};
 use rand::Rng;
@@ -140,12 +140,13 @@ pub async fn listen(
         warn_rarely(format!("node {from} cannot read the log of this cluster any more: upgrade it"));
         return Err(outdated(&behind));
     }
-    node.node_up(from, hello.takes_several).await.map_err(super::stopping)?;
+    let opened = Input::NodeUp { id: from, takes_several: hello.takes_several };
+    node.send(opened).await.map_err(super::stopping)?;
     let heard = tokio::select! {
         heard = hear(&mut messages, from, raft.state(), node) => heard,
         () = stop.cancelled() => Err(super::stopping(crate::node::Stopping)),
     };
-    let _ = node.node_down(from).await;
+    let _ = node.send(Input::NodeDown(from)).await;
     heard
 }
 
@@ -174,7 +175,7 @@ async fn hear(
                 "expected messages of node {from} on its own stream, got one of node {sender}"
             )));
         }
-        node.node(from, messages).await.map_err(super::stopping)?;
+        node.send(Input::Node(from, messages)).await.map_err(super::stopping)?;
     }
 }
 

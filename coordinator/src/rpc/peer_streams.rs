@@ -5,7 +5,7 @@ use super::peer_stream::PeerStream;
 use super::peers::Peers;
 use crate::config::Config;
 use crate::membership;
-use crate::node::{Handle, Outbox};
+use crate::node::{Handle, Input, Outbox};
 use crate::raft::{Raft, Settings};
 use regent_core::ids::NodeId;
 use regent_core::log::level::Level;
@@ -70,7 +70,7 @@ impl PeerStreams {
         }
         self.peers.set_peers(others);
         // Sending fails only when the main loop has ended.
-        let _ = self.node.set_outboxes(self.outboxes.clone()).await;
+        let _ = self.node.send(Input::Outboxes(self.outboxes.clone())).await;
     }
 
     fn begin(&mut self, to: NodeId, address: &str, stop: CancellationToken) -> DropGuard {

@@ -7,6 +7,7 @@ use regent_core::ids::{GroupName, NodeId};
 use regent_core::message::Standing;
 use regent_proto::api;
 use regent_proto::convert::StandingQuery;
+use regent_proto::lock::Lock;
 use regent_proto::transport::Dialer;
 use regent_proto::v1::GetStatusRequest;
 use regent_proto::v1::admin_client::AdminClient;
@@ -14,7 +15,7 @@ use regent_proto::v1::unions_client::UnionsClient;
 use regent_proto::v1::witness_client::WitnessClient;
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::transport::Channel;
@@ -71,7 +72,7 @@ impl Peers {
 
     /// Sets the other nodes and their addresses. Connections are opened when they are first needed.
     pub fn set_peers(&self, others: &BTreeMap<NodeId, String>) {
-        let mut calls = self.locked();
+        let mut calls = self.calls.locked();
         calls.retain(|id, (address, _)| others.get(id) == Some(address));
         for (id, address) in others {
             if calls.contains_key(id) {
@@ -91,7 +92,7 @@ impl Peers {
     }
 
     pub fn ids(&self) -> Vec<NodeId> {
-        self.locked().keys().copied().collect()
+        self.calls.locked().keys().copied().collect()
     }
 
     /// How long to wait for the answer of one node.
@@ -100,12 +101,7 @@ impl Peers {
     }
 
     fn peer_channel(&self, peer: NodeId) -> Option<Arc<PeerChannel>> {
-        self.locked().get(&peer).map(|(_, peer_channel)| peer_channel.clone())
-    }
-
-    // Code that holds this lock never panics halfway, so a poisoned lock still guards valid data.
-    fn locked(&self) -> MutexGuard<'_, BTreeMap<NodeId, (String, Arc<PeerChannel>)>> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+        self.calls.locked().get(&peer).map(|(_, peer_channel)| peer_channel.clone())
     }
 
     /// The status from a node that knows a leader, if there is one.

@@ -12,7 +12,7 @@ use std::io;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::runtime::{Handle, Runtime};
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_stream::{Stream, StreamExt};
 use tokio_util::sync::CancellationToken;
@@ -74,11 +74,12 @@ pub async fn serve(
     let incoming = accept(connections(listener), tls, handshakes);
     let (to_processes, of_processes) = unbounded_channel();
     let (to_others, of_others) = unbounded_channel();
+    let [of_processes, of_others] = [of_processes, of_others].map(UnboundedReceiverStream::new);
     let sorting = sort(incoming, places, to_processes, to_others);
     let sorting = tokio::spawn(end.clone().run_until_cancelled_owned(sorting));
-    let others = others.serve_with_incoming_shutdown(stream(of_others), end.clone().cancelled_owned());
+    let others = others.serve_with_incoming_shutdown(of_others, end.clone().cancelled_owned());
     let others = apart.handle().spawn(others);
-    let processes = processes.serve_with_incoming_shutdown(stream(of_processes), end.cancelled_owned());
+    let processes = processes.serve_with_incoming_shutdown(of_processes, end.cancelled_owned());
     // If this server panics, nodes and agents are still served, and leases go on.
     let others = async { others.await.unwrap_or(Ok(())) };
     let ended = try_join(processes, others).await;
@@ -104,10 +105,4 @@ async fn sort(
         // Sending fails only when the server has ended.
         let _ = to.send(Ok(connection));
     }
-}
-
-fn stream(
-    connections: UnboundedReceiver<io::Result<Connection>>,
-) -> UnboundedReceiverStream<io::Result<Connection>> {
-    UnboundedReceiverStream::new(connections)
 }

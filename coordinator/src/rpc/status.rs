@@ -8,7 +8,7 @@ use regent_core::leader::forecast::forecast;
 use regent_core::leader::succession::lag_bytes;
 use regent_core::leader::view::GroupView;
 use regent_core::log::state::{Group, State};
-use regent_core::message::{KernelFence, Standing};
+use regent_core::message::KernelFence;
 use regent_core::status::{millis_until, troubles};
 use regent_core::time::Time;
 use regent_proto::api::{Forecast, GroupStatus, InstanceStatus, NodeStatus, RoundTrip, Status, Switching};
@@ -124,13 +124,9 @@ impl Look<'_> {
 
     fn promised_by(&self) -> Vec<NodeId> {
         let (_, Some(primary)) = self.view().current(self.group) else { return Vec::new() };
-        let promised =
-            |standing: &&Standing| standing.promised.as_ref().is_some_and(|(holder, _)| holder == primary);
-        self.view()
-            .standings(self.group, self.now)
-            .filter(promised)
-            .map(|standing| standing.witness)
-            .collect()
+        let standings = self.view().standings(self.group, self.now);
+        let promised = standings.filter(|one| one.promised.as_ref().is_some_and(|(to, _)| to == primary));
+        promised.map(|standing| standing.witness).collect()
     }
 
     fn leased(&self) -> bool {

@@ -25,15 +25,8 @@ impl Service {
         let Plan { from, wish, lag_bytes, pause, archive, remarks } = plan;
         let remarks = remarks.iter().map(ToString::to_string).collect();
         let archive = archive.map(|archive| archive.to_string()).unwrap_or_default();
-        Ok(SwitchoverPlan {
-            group,
-            from,
-            to: wish.change.target().clone(),
-            lag_bytes,
-            pause,
-            archive,
-            remarks,
-        })
+        let to = wish.change.target().clone();
+        Ok(SwitchoverPlan { group, from, to, lag_bytes, pause, archive, remarks })
     }
 
     pub(super) async fn switch(

@@ -4,8 +4,8 @@
 use super::calls::Call;
 use super::peer_stream::listen;
 use super::peers::Peers;
-use super::stopping;
-use crate::node::{AgentQueue, AgentStream, Gone, Handle, Knowledge};
+use super::{Reply, stopping};
+use crate::node::{AgentQueue, AgentStream, Gone, Handle, Input, Knowledge};
 use crate::raft::Raft;
 use crate::unions::UnionAgents;
 use regent_core::ids::{GroupName, InstanceName, NodeId};
@@ -46,10 +46,7 @@ type Out<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 impl Witness for Service {
     type AttendStream = Out<v1::WitnessMessage>;
 
-    async fn attend(
-        &self,
-        request: Request<Streaming<v1::AgentMessage>>,
-    ) -> Result<Response<Self::AttendStream>, Status> {
+    async fn attend(&self, request: Request<Streaming<v1::AgentMessage>>) -> Reply<Self::AttendStream> {
         let call = Call::of(&request)?;
         let from = call.caller.address.map_or("an unknown address".to_owned(), |from| from.ip().to_string());
         let (stream, queue) = AgentStream::open(from);
@@ -76,7 +73,7 @@ impl Witness for Service {
             if let Some(group) = &attendance.union_group {
                 attendance.union_agents.detach(group, attendance.stream.id());
             }
-            let _ = attendance.node.detach(attendance.stream.id()).await;
+            let _ = attendance.node.send(Input::Detach(attendance.stream.id())).await;
             if let Err(status) = ended {
                 attendance.call.note_refusal(&status);
                 // The sending half of the stream may have ended.
@@ -88,10 +85,7 @@ impl Witness for Service {
 
     type ConferStream = Out<v1::NodeMessage>;
 
-    async fn confer(
-        &self,
-        request: Request<Streaming<v1::NodeMessage>>,
-    ) -> Result<Response<Self::ConferStream>, Status> {
+    async fn confer(&self, request: Request<Streaming<v1::NodeMessage>>) -> Reply<Self::ConferStream> {
         let call = Call::of(&request)?;
         let words = request.into_inner();
         let (node, peers, raft, stop) =
@@ -116,27 +110,17 @@ impl Witness for Service {
         Ok(Response::new(Box::pin(silence)))
     }
 
-    async fn get_standing(
-        &self,
-        request: Request<v1::GetStandingRequest>,
-    ) -> Result<Response<v1::Standing>, Status> {
+    async fn get_standing(&self, request: Request<v1::GetStandingRequest>) -> Reply<v1::Standing> {
         let StandingQuery { cluster, group } = request.into_inner().try_into()?;
-        self.check_cluster(&cluster)?;
+        if cluster != self.cluster {
+            return Err(wrong_cluster(&self.cluster, &cluster));
+        }
         let look = move |knowledge: &Knowledge, now| match knowledge.witness.standing(&group, now) {
             Some(standing) => Ok(standing),
             None => Err(knowledge.unknown(&group)),
         };
         let standing = self.node.ask(look).await.map_err(stopping)?;
         Ok(Response::new(standing.map_err(|unknown| rejection(&unknown))?.into()))
-    }
-}
-
-impl Service {
-    fn check_cluster(&self, got: &str) -> Result<(), Status> {
-        if got == self.cluster {
-            return Ok(());
-        }
-        Err(wrong_cluster(&self.cluster, got))
     }
 }
 
@@ -184,7 +168,7 @@ impl Attendance {
                 message => {
                     self.check(&message)?;
                     self.attach_for_union(&message);
-                    self.node.agent(self.stream.id(), message).await.map_err(stopping)?;
+                    self.node.send(Input::Agent(self.stream.id(), message)).await.map_err(stopping)?;
                 }
             }
         }

@@ -4,6 +4,7 @@ use super::{Hub, JUMPS, Known, WatchError, jumped};
 use regent_core::ids::{Epoch, GroupName};
 use regent_core::majority::vote::Reason;
 use regent_proto::api::Told;
+use regent_proto::lock::Lock;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::broadcast::{self, error::RecvError};
@@ -21,7 +22,7 @@ pub(super) struct Writable {
 impl Hub {
     /// The primary of this epoch has accepted writes.
     pub fn opened(&self, group: &GroupName, epoch: Epoch) {
-        if let Some(known) = self.locked().get_mut(group) {
+        if let Some(known) = self.groups.locked().get_mut(group) {
             known.writable.opened = known.writable.opened.max(epoch);
             known.announce(&self.writable_news);
         }
@@ -32,7 +33,7 @@ impl Hub {
     pub async fn until_writable(&self, group: &GroupName, epoch: Epoch) -> Option<Epoch> {
         let mut news = self.writable_news.subscribe();
         loop {
-            let announced = self.locked().get(group)?.writable.announced;
+            let announced = self.groups.locked().get(group)?.writable.announced;
             if announced >= epoch {
                 return Some(announced);
             }
@@ -101,16 +102,12 @@ impl Known {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::watch::testing::{begun, certificate, group, record, tell};
+    use crate::watch::testing::{begun, certificate, epochs, group, record, tell};
     use regent_proto::api::WatchQuery;
 
     fn query(from: Option<u64>) -> WatchQuery {
         let from = from.map(|epoch| (group(), Epoch(epoch))).into_iter().collect();
         WatchQuery { from, awaits_writes: true, ..WatchQuery::default() }
-    }
-
-    fn epochs(told: &Told) -> (u64, Vec<u64>) {
-        (told.assignment.epoch.0, told.jumped.iter().map(|epoch| epoch.0).collect())
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use regent_core::ids::{NodeId, RegionName};
 use regent_core::log::command::{Command, Node};
 use regent_core::log::state::Applied;
@@ -60,11 +61,11 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
-    /// Nodes 1 to `n`, running, and agreed on a leader.
-    async fn of(n: u64) -> Self {
+    /// Nodes 1 to `n`, running, and the leader that they agree on.
+    async fn of(n: u64) -> (Self, u64) {
         let cluster = Self::apart(n, ROUND_TRIP).await;
-        cluster.agreed().await;
-        cluster
+        let leader = cluster.agreed().await;
+        (cluster, leader)
     }
 
     /// The same with times for another round trip, and without waiting for a leader.
@@ -88,9 +89,7 @@ impl Cluster {
     async fn start_on(&mut self, id: u64, listener: TcpListener) -> Raft {
         let site = self.sites.get_mut(&id).unwrap();
         let running = site.start(listener).await.unwrap();
-        let raft = running.raft.clone();
-        site.running = Some(running);
-        raft
+        site.running.insert(running).raft.clone()
     }
 
     /// Starts a stopped node again, on its old address.
@@ -184,23 +183,16 @@ impl Site {
         let told = self.told.clone();
         told.lock().unwrap().clear();
         let on_change = move |change: Change<'_>| {
-            told.lock().unwrap().push(match change {
-                Change::Applied { index, state, .. } => {
-                    format!("{index} applied, {} nodes", state.nodes.len())
-                }
-                Change::Installed { index, state } => {
-                    format!("{index} installed, {} nodes", state.nodes.len())
-                }
-            });
+            let (index, what, state) = match change {
+                Change::Applied { index, state, .. } => (index, "applied", state),
+                Change::Installed { index, state } => (index, "installed", state),
+            };
+            told.lock().unwrap().push(format!("{index} {what}, {} nodes", state.nodes.len()));
         };
         let raft = Raft::start(self.config.clone(), Box::new(on_change)).await?;
         let (stop, stopped) = oneshot::channel::<()>();
-        let serve = tonic::transport::Server::builder()
-            .add_service(raft.service())
-            .serve_with_incoming_shutdown(
-                TcpListenerStream::new(listener),
-                async move { drop(stopped.await) },
-            );
+        let router = tonic::transport::Server::builder().add_service(raft.service());
+        let serve = router.serve_with_incoming_shutdown(TcpListenerStream::new(listener), stopped.map(drop));
         let server = tokio::spawn(async move { serve.await.unwrap() });
         Ok(Running { raft, stop, server })
     }
@@ -225,17 +217,20 @@ async fn propose(raft: &Raft, id: u64) {
     assert_eq!(outcome, Ok(Applied::Node(NodeId(id))));
 }
 
+async fn propose_all(raft: &Raft, ids: std::ops::Range<u64>) {
+    for id in ids {
+        propose(raft, id).await;
+    }
+}
+
 fn applied(raft: &Raft) -> u64 {
     raft.state().borrow().applied.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_elect_propose_and_survive_the_stop_of_their_leader() {
-    let mut cluster = Cluster::of(3).await;
-    let first = cluster.leader(None).await;
-    for i in 0..10 {
-        propose(cluster.node(first), i).await;
-    }
+    let (mut cluster, first) = Cluster::of(3).await;
+    propose_all(cluster.node(first), 0..10).await;
     assert_eq!(cluster.node(first).state().borrow().state.nodes.len(), 10);
     let follower = cluster.running().map(|(id, _)| id).find(|id| *id != first).unwrap();
     let error = cluster.node(follower).propose(set_node(99), PATIENCE).await.unwrap_err();
@@ -254,16 +249,13 @@ async fn three_nodes_elect_propose_and_survive_the_stop_of_their_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_was_away_catches_up_by_snapshot_and_is_told_so() {
-    let mut cluster = Cluster::of(3).await;
-    let leader = cluster.leader(None).await;
+    let (mut cluster, leader) = Cluster::of(3).await;
     let away = if leader == 3 { 1 } else { 3 };
     propose(cluster.node(leader), 0).await;
     cluster.caught_up(away, applied(cluster.node(leader))).await;
     cluster.stop(away).await;
     // Enough entries that those the stopped node needs are purged.
-    for i in 1..200 {
-        propose(cluster.node(leader), i).await;
-    }
+    propose_all(cluster.node(leader), 1..200).await;
     cluster.restart(away).await;
     cluster.caught_up(away, applied(cluster.node(leader))).await;
     assert_eq!(cluster.node(away).state().borrow().state.nodes.len(), 200);
@@ -278,8 +270,7 @@ async fn a_node_that_was_away_catches_up_by_snapshot_and_is_told_so() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_applied_change_is_kept_from_the_callback() {
-    let cluster = Cluster::of(3).await;
-    let leader = cluster.leader(None).await;
+    let (cluster, leader) = Cluster::of(3).await;
     for i in 0..50 {
         propose(cluster.node(leader), i).await;
         // A node that falls further behind gets a snapshot instead of the single changes.
@@ -323,8 +314,7 @@ async fn a_node_that_was_cut_off_and_returns_deposes_no_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_is_cut_off_soon_knows_and_another_leads() {
-    let cluster = Cluster::of(3).await;
-    let old = cluster.leader(None).await;
+    let (cluster, old) = Cluster::of(3).await;
     propose(cluster.node(old), 1).await;
     cluster.node(old).cut.set(true);
     let mut leadership = cluster.node(old).leadership();
@@ -339,8 +329,7 @@ async fn a_leader_that_is_cut_off_soon_knows_and_another_leads() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_handed_over_before_a_stop() {
-    let mut cluster = Cluster::of(3).await;
-    let old = cluster.leader(None).await;
+    let (mut cluster, old) = Cluster::of(3).await;
     propose(cluster.node(old), 1).await;
     for id in 1..=3 {
         cluster.caught_up(id, applied(cluster.node(old))).await;
@@ -357,11 +346,8 @@ async fn leadership_is_handed_over_before_a_stop() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_region_is_added_and_removed_one_node_at_a_time() {
-    let mut cluster = Cluster::of(3).await;
-    let leader = cluster.leader(None).await;
-    for i in 0..60 {
-        propose(cluster.node(leader), i).await;
-    }
+    let (mut cluster, leader) = Cluster::of(3).await;
+    propose_all(cluster.node(leader), 0..60).await;
     let (listener, member) = door(4).await;
     cluster.sites.insert(4, Site::new(4, [(4, member.clone())].into(), ROUND_TRIP));
     let fourth = cluster.start_on(4, listener).await;
@@ -386,8 +372,7 @@ async fn a_region_is_added_and_removed_one_node_at_a_time() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_that_is_too_large_is_refused_and_harms_nothing() {
-    let cluster = Cluster::of(1).await;
-    let leader = cluster.leader(None).await;
+    let (cluster, leader) = Cluster::of(1).await;
     let node = Node { region: "north".parse().unwrap(), address: "x".repeat(100_000) };
     let error =
         cluster.node(leader).propose(Command::SetNode { id: NodeId(1), node }, PATIENCE).await.unwrap_err();
@@ -398,8 +383,7 @@ async fn a_command_that_is_too_large_is_refused_and_harms_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_lost_its_disk_is_refused_by_its_peers() {
-    let mut cluster = Cluster::of(3).await;
-    let leader = cluster.leader(None).await;
+    let (mut cluster, leader) = Cluster::of(3).await;
     propose(cluster.node(leader), 1).await;
     let wiped = if leader == 3 { 1 } else { 3 };
     cluster.caught_up(wiped, applied(cluster.node(leader))).await;
@@ -409,9 +393,7 @@ async fn a_node_that_lost_its_disk_is_refused_by_its_peers() {
     cluster.node(wiped).initialize().await.unwrap();
     let term = cluster.node(leader).leadership().borrow().term;
     let before = applied(cluster.node(leader));
-    for i in 2..20 {
-        propose(cluster.node(leader), i).await;
-    }
+    propose_all(cluster.node(leader), 2..20).await;
     // The wiped node asks for votes and gets none, and it gets no log entries.
     assert!(applied(cluster.node(leader)) > before);
     assert_eq!(cluster.node(leader).leadership().borrow().term, term);
@@ -421,8 +403,7 @@ async fn a_node_that_lost_its_disk_is_refused_by_its_peers() {
 /// A new leader of a short log sends all of it at once to a node that it has not heard yet.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_lost_its_disk_gets_no_log_from_a_new_leader() {
-    let mut cluster = Cluster::of(3).await;
-    let leader = cluster.leader(None).await;
+    let (mut cluster, leader) = Cluster::of(3).await;
     propose(cluster.node(leader), 1).await;
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     let [wiped, next] = others[..] else { unreachable!("three nodes") };
@@ -436,9 +417,7 @@ async fn a_node_that_lost_its_disk_gets_no_log_from_a_new_leader() {
     cluster.restart(wiped).await;
     cluster.node(leader).transfer(next).await.unwrap();
     cluster.leader(Some(leader)).await;
-    for i in 2..20 {
-        propose(cluster.node(next), i).await;
-    }
+    propose_all(cluster.node(next), 2..20).await;
     assert_eq!(cluster.node(wiped).state().borrow().state.nodes.len(), 0);
 }
 
@@ -446,7 +425,7 @@ async fn a_node_that_lost_its_disk_gets_no_log_from_a_new_leader() {
 async fn a_foreign_cluster_and_a_wrong_node_are_refused_on_the_wire() {
     use regent_proto::raft::Envelope;
     use regent_proto::raft::raft_client::RaftClient;
-    let cluster = Cluster::of(1).await;
+    let (cluster, _) = Cluster::of(1).await;
     let addr = cluster.sites[&1].config.members[&1].addr.clone();
     let mut client = RaftClient::connect(format!("http://{addr}")).await.unwrap();
     let envelope = |cluster: &str, to| Envelope {

@@ -35,20 +35,21 @@ async fn append(disk: &mut Disk, entries: Vec<Entry>) {
 }
 
 /// A store with a vote, thirty entries and a record.
-async fn filled(dir: &Path) {
-    let mut disk = open(dir).unwrap();
+async fn filled() -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    let mut disk = open(dir.path()).unwrap();
     disk.log.save_vote(&Vote::new(3, 1)).await.unwrap();
     for index in 0..30 {
         append(&mut disk, vec![entry(1 + index / 10, index)]).await;
     }
     disk.durable.put("floor/orders", b"seven".to_vec()).await.unwrap();
     close(disk);
+    dir
 }
 
 #[tokio::test]
 async fn what_was_written_is_there_after_a_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    filled(dir.path()).await;
+    let dir = filled().await;
     let mut disk = open(dir.path()).unwrap();
     assert_eq!(disk.log.read_vote().await.unwrap(), Some(Vote::new(3, 1)));
     assert_eq!(disk.log.get_log_state().await.unwrap().last_log_id, Some(log_id(3, 29)));
@@ -84,8 +85,7 @@ async fn a_record_for_a_newer_release_is_refused() {
 
 #[tokio::test]
 async fn a_purged_log_without_its_snapshot_is_a_loss() {
-    let dir = tempfile::tempdir().unwrap();
-    filled(dir.path()).await;
+    let dir = filled().await;
     let mut disk = open(dir.path()).unwrap();
     disk.log.purge(log_id(1, 9)).await.unwrap();
     close(disk);
@@ -96,8 +96,7 @@ async fn a_purged_log_without_its_snapshot_is_a_loss() {
 #[tokio::test]
 async fn a_hole_in_the_log_and_a_falling_term_are_refused() {
     for bad in [entry(3, 31), entry(2, 30)] {
-        let dir = tempfile::tempdir().unwrap();
-        filled(dir.path()).await;
+        let dir = filled().await;
         let mut disk = open(dir.path()).unwrap();
         append(&mut disk, vec![bad]).await;
         close(disk);
@@ -108,8 +107,7 @@ async fn a_hole_in_the_log_and_a_falling_term_are_refused() {
 
 #[tokio::test]
 async fn another_nodes_directory_and_a_foreign_clusters_are_left_untouched() {
-    let dir = tempfile::tempdir().unwrap();
-    filled(dir.path()).await;
+    let dir = filled().await;
     let before = listing(dir.path());
     for (cluster, node) in [("test", 2), ("other", 1)] {
         let error = refused(Disk::open(dir.path(), cluster, node, Durability::Full));
@@ -123,8 +121,7 @@ async fn another_nodes_directory_and_a_foreign_clusters_are_left_untouched() {
 
 #[tokio::test]
 async fn a_directory_with_files_but_no_marker_is_left_untouched() {
-    let dir = tempfile::tempdir().unwrap();
-    filled(dir.path()).await;
+    let dir = filled().await;
     fs::remove_file(dir.path().join("identity.json")).unwrap();
     let before = listing(dir.path());
     let error = refused(open(dir.path()));
@@ -145,8 +142,7 @@ async fn two_processes_cannot_share_a_directory() {
 #[tokio::test]
 async fn a_store_that_is_gone_is_a_loss() {
     for gone in ["store", "store/db"] {
-        let dir = tempfile::tempdir().unwrap();
-        filled(dir.path()).await;
+        let dir = filled().await;
         let gone = dir.path().join(gone);
         if gone.is_dir() { fs::remove_dir_all(&gone) } else { fs::remove_file(&gone) }.unwrap();
         let error = refused(open(dir.path()));
@@ -168,8 +164,7 @@ async fn a_creation_that_was_interrupted_starts_over() {
 /// Wherever the file ends, the start is refused and names the file, or no data is missing.
 #[tokio::test]
 async fn a_store_cut_short_anywhere_is_refused_by_name() {
-    let dir = tempfile::tempdir().unwrap();
-    filled(dir.path()).await;
+    let dir = filled().await;
     let whole = fs::metadata(dir.path().join("store/db")).unwrap().len();
     let used = used_bytes(dir.path());
     let mut refusals = 0;
@@ -184,8 +179,7 @@ async fn a_store_cut_short_anywhere_is_refused_by_name() {
 /// Whichever bit is flipped, the start is refused and names the file, or no data is missing.
 #[tokio::test]
 async fn a_flipped_bit_is_refused_by_name() {
-    let dir = tempfile::tempdir().unwrap();
-    filled(dir.path()).await;
+    let dir = filled().await;
     let used = used_bytes(dir.path());
     let mut refusals = 0;
     for i in 0..60 {

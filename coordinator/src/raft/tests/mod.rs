@@ -34,7 +34,7 @@ impl Cut {
 }
 
 /// Opens the data directory of node 1 of cluster "test".
-fn open(dir: &Path) -> Result<Disk, StartError> {
+pub fn open(dir: &Path) -> Result<Disk, StartError> {
     Disk::open(dir, "test", 1, Durability::Full)
 }
 
@@ -42,7 +42,7 @@ fn refused(result: Result<Disk, StartError>) -> StartError {
     result.err().expect("the start should have been refused")
 }
 
-fn close(disk: Disk) {
+pub fn close(disk: Disk) {
     disk.writer.close();
     disk.thread.join().unwrap();
 }

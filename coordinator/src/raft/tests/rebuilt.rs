@@ -13,13 +13,15 @@ const RECORDS: usize = 40;
 const SIZE: usize = 20_000;
 
 /// Writes a store in the format of commit 6d7a123, which did not split values.
-async fn filled(dir: &Path) {
-    let disk = Disk::open(dir, "test", 1, Durability::WholeValues).unwrap();
+async fn filled() -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = Disk::open(dir.path(), "test", 1, Durability::WholeValues).unwrap();
     for number in 0..RECORDS {
         disk.durable.put(&format!("n/{number:02}"), vec![number as u8; SIZE]).await.unwrap();
     }
     close(disk);
-    assert!(blobs(dir) > 0, "sled keeps large leaves elsewhere by now: is the split still needed?");
+    assert!(blobs(dir.path()) > 0, "sled keeps large leaves elsewhere by now: is the split still needed?");
+    dir
 }
 
 fn blobs(dir: &Path) -> usize {
@@ -40,15 +42,13 @@ fn is_whole(dir: &Path) {
 
 #[tokio::test]
 async fn a_store_with_large_values_in_one_piece_is_split() {
-    let dir = tempfile::tempdir().unwrap();
-    filled(dir.path()).await;
+    let dir = filled().await;
     is_whole(dir.path());
 }
 
 #[tokio::test]
 async fn an_interrupted_rebuild_is_finished_or_begun_again() {
-    let old = tempfile::tempdir().unwrap();
-    filled(old.path()).await;
+    let old = filled().await;
     let finished = copied(old.path());
     is_whole(finished.path());
 

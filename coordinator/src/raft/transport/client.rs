@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use openraft::raft::{
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use regent_core::ids::NodeId;
 use regent_core::log::level::Level;
+use regent_proto::lock::Lock;
 use regent_proto::raft::raft_client::RaftClient;
 use regent_proto::raft::{Envelope, SnapshotChunk};
 use regent_proto::transport::{Dialer, is_address, reason};
@@ -77,8 +78,6 @@ pub struct Network {
     /// The addresses at which this node reaches the configured members.
     routes: Arc<BTreeMap<u64, String>>,
     links: Arc<Mutex<BTreeMap<u64, Arc<Links>>>>,
-    #[cfg(test)]
-    cut: crate::raft::tests::Cut,
 }
 
 impl Network {
@@ -88,23 +87,13 @@ impl Network {
         settings: Settings,
         dialer: Dialer,
         routes: BTreeMap<u64, String>,
-        #[cfg(test)] cut: crate::raft::tests::Cut,
     ) -> Self {
-        Self {
-            me,
-            peers,
-            settings,
-            dialer,
-            routes: Arc::new(routes),
-            links: Arc::default(),
-            #[cfg(test)]
-            cut,
-        }
+        Self { me, peers, settings, dialer, routes: Arc::new(routes), links: Arc::default() }
     }
 
     /// The connections to a peer. They open on first use, so this never waits.
     fn links(&self, target: u64, addr: &str) -> Result<Arc<Links>, String> {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.locked();
         if let Some(known) = links.get(&target).filter(|l| l.addr == addr) {
             return Ok(known.clone());
         }
@@ -182,7 +171,7 @@ impl Client {
         Fut: Future<Output = Result<tonic::Response<Envelope>, Status>>,
     {
         #[cfg(test)]
-        self.network.cut.check().map_err(CallError::Refused)?;
+        self.network.peers.cut.check().map_err(CallError::Refused)?;
         let links = self.links.as_ref().map_err(|e| CallError::NoAddress(e.clone()))?;
         let peer_channel = match lane {
             Lane::Beat => &links.beat,
@@ -215,7 +204,7 @@ impl Client {
         deadline: Duration,
     ) -> Result<SnapshotResponse<Types>, CallError> {
         #[cfg(test)]
-        self.network.cut.check().map_err(CallError::Refused)?;
+        self.network.peers.cut.check().map_err(CallError::Refused)?;
         let links = self.links.as_ref().map_err(|e| CallError::NoAddress(e.clone()))?;
         let state = snapshot.snapshot;
         let data = Bytes::from(serde_json::to_vec(state.as_ref()).map_err(CallError::Garbled)?);
@@ -356,13 +345,9 @@ impl RaftNetworkV2<Types> for Client {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        self.call(
-            &request,
-            option.hard_ttl(),
-            Lane::Beat,
-            |mut c, e| async move { c.transfer_leader(e).await },
-        )
-        .await
-        .map_err(|e| self.error(e, RPCTypes::TransferLeader))
+        let deadline = option.hard_ttl();
+        self.call(&request, deadline, Lane::Beat, |mut c, e| async move { c.transfer_leader(e).await })
+            .await
+            .map_err(|e| self.error(e, RPCTypes::TransferLeader))
     }
 }

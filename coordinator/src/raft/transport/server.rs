@@ -27,19 +27,11 @@ pub struct Server {
     me: Address,
     raft: Library,
     peers: Peers,
-    #[cfg(test)]
-    cut: crate::raft::tests::Cut,
 }
 
 impl Server {
-    pub fn new(me: Address, raft: Library, peers: Peers, #[cfg(test)] cut: crate::raft::tests::Cut) -> Self {
-        Self {
-            me,
-            raft,
-            peers,
-            #[cfg(test)]
-            cut,
-        }
+    pub fn new(me: Address, raft: Library, peers: Peers) -> Self {
+        Self { me, raft, peers }
     }
 
     pub fn into_service(self) -> RaftServer<Self> {
@@ -53,7 +45,7 @@ impl Server {
         caller: Option<Caller>,
     ) -> Result<T, Status> {
         #[cfg(test)]
-        self.cut.check()?;
+        self.peers.cut.check()?;
         let sender = Process::Node(NodeId(envelope.from));
         caller.map_or(Ok(()), |caller| caller.expect(&sender))?;
         self.me.check(envelope).map_err(refuse)?;
