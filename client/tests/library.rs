@@ -42,11 +42,8 @@ fn silent_endpoint() -> (TcpSocket, String) {
 }
 
 async fn next(events: &mut (impl StreamExt<Item = Result<Event, Error>> + Unpin)) -> Event {
-    tokio::time::timeout(Duration::from_secs(10), events.next())
-        .await
-        .expect("an event within 10 s")
-        .unwrap()
-        .unwrap()
+    let event = tokio::time::timeout(Duration::from_secs(10), events.next()).await;
+    event.expect("an event within 10 s").unwrap().unwrap()
 }
 
 fn present(event: &Event) -> (u64, bool) {
@@ -294,22 +291,15 @@ async fn a_compacted_watch_says_so_and_begins_anew() {
     let node = Node::start(Inner { greeting: vec![event(5, "east", true)], ..Inner::default() }).await;
     let mut events = client(&[&node]).watch([orders()]);
     assert_eq!(present(&next(&mut events).await), (5, true));
-    {
-        let mut inner = node.inner.lock().unwrap();
-        inner
-            .script
-            .push_back(Script::Say(Status::out_of_range("COMPACTED: orders is kept from epoch 40 on")));
-        inner.greeting = vec![event(44, "west", true)];
-    }
+    let compacted = Status::out_of_range("COMPACTED: orders is kept from epoch 40 on");
+    node.inner.lock().unwrap().script.push_back(Script::Say(compacted));
+    node.inner.lock().unwrap().greeting = vec![event(44, "west", true)];
     node.tell(Err(Status::unavailable("restarting")));
-    assert_eq!(next(&mut events).await, Event::Lost { tried: vec![tried(&node, "restarting")] });
+    let tried = vec![regent_client::Tried { endpoint: node.endpoint(), problem: "restarting".into() }];
+    assert_eq!(next(&mut events).await, Event::Lost { tried });
     assert_eq!(next(&mut events).await, Event::Compacted);
     assert_eq!(present(&next(&mut events).await), (44, true));
     assert_eq!(node.inner.lock().unwrap().watched[2], [].into());
-}
-
-fn tried(node: &Node, problem: &str) -> regent_client::Tried {
-    regent_client::Tried { endpoint: node.endpoint(), problem: problem.into() }
 }
 
 #[tokio::test]

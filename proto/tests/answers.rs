@@ -91,11 +91,10 @@ fn what_is_asked() {
         unchanged::<_, SwitchoverOrder>(v1::SwitchoverRequest { group: "orders".into(), to, wait_ms, force });
     }
     for (lag_bytes, pause_ms) in [(Some(9), None), (None, Some(265))] {
-        let (from, to) = ("east".into(), "west".into());
         unchanged::<_, SwitchoverPlan>(v1::SwitchoverPlan {
             group: "orders".into(),
-            from,
-            to,
+            from: "east".into(),
+            to: "west".into(),
             lag_bytes,
             pause_ms,
             archive: "archive_command fails".into(),
@@ -104,14 +103,12 @@ fn what_is_asked() {
     }
     for drained in [true, false] {
         unchanged::<_, Drain>(v1::SetDrainedRequest { region: "us-east".into(), drained });
-        let (group, first) = ("orders".into(), drained.then(|| "west".into()));
-        let (ttl_ms, suspicion_ms, max_promotion_lag) = (Some(300), None, Some(1));
         unchanged::<_, NewTerms>(v1::SetTermsRequest {
-            group,
-            ttl_ms,
-            suspicion_ms,
-            max_promotion_lag,
-            first,
+            group: "orders".into(),
+            ttl_ms: Some(300),
+            suspicion_ms: None,
+            max_promotion_lag: Some(1),
+            first: drained.then(|| "west".into()),
         });
         let (group, instance) = ("orders".into(), "west".into());
         unchanged::<_, Removal>(v1::SetRemovedRequest { group, instance, removed: drained });
@@ -244,15 +241,13 @@ fn the_status() {
         certificate_needs_renewal: true,
         plain: vec!["a client (10.0.0.9)".into()],
     };
-    let cluster = "prod".to_owned();
-    let groups = vec![orders];
     unchanged::<_, Status>(v1::Status {
-        cluster,
+        cluster: "prod".into(),
         node: 1,
         leader: Some(1),
         term: 4,
         nodes: vec![node],
-        groups,
+        groups: vec![orders],
         drained: vec!["us-east".into()],
         level: Level::PRESENT.0,
         problems: Some(v1::Problems { problems: vec![lost] }),

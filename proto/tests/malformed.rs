@@ -133,19 +133,12 @@ fn a_certificate_that_decides_nothing() {
 fn what_an_agent_may_not_say() {
     use v1::agent_message::Message;
     let message = |message| v1::AgentMessage { message: Some(message) };
-    refused::<_, FromAgent>(
-        message(Message::Hello(hello())),
-        |m| m.message = None,
-        "message: expected a value, got none",
-    );
+    let good_hello = message(Message::Hello(hello()));
+    refused::<_, FromAgent>(good_hello.clone(), |m| m.message = None, "message: expected a value, got none");
     let bad_hello = |damage: fn(&mut v1::Hello), words: &str| {
         let mut bad = hello();
         damage(&mut bad);
-        refused::<_, FromAgent>(
-            message(Message::Hello(hello())),
-            |m| *m = message(Message::Hello(bad)),
-            words,
-        );
+        refused::<_, FromAgent>(good_hello.clone(), |m| *m = message(Message::Hello(bad)), words);
     };
     bad_hello(|h| h.cluster.clear(), "hello.cluster: expected a text, got none");
     bad_hello(|h| h.to = 0, "hello.to: expected 1 to 18446744073709551615, got 0");
@@ -160,11 +153,8 @@ fn what_an_agent_may_not_say() {
     let bad_report = |damage: fn(&mut v1::Report), words: &str| {
         let mut bad = report();
         damage(&mut bad);
-        refused::<_, FromAgent>(
-            message(Message::Report(Box::new(report()))),
-            |m| *m = message(Message::Report(Box::new(bad))),
-            words,
-        );
+        let [good, bad] = [report(), bad].map(|report| message(Message::Report(Box::new(report))));
+        refused::<_, FromAgent>(good, |m| *m = bad, words);
     };
     bad_report(|r| r.seq = None, "report.seq: expected a value, got none");
     bad_report(|r| r.position = None, "report.position: expected a value, got none");
@@ -209,14 +199,8 @@ fn what_a_witness_may_not_say() {
 #[test]
 fn what_a_node_may_not_say() {
     use v1::node_message::Message;
-    let hello = v1::NodeMessage {
-        message: Some(Message::Hello(v1::NodeHello {
-            cluster: "prod".into(),
-            from: 1,
-            to: 2,
-            ..Default::default()
-        })),
-    };
+    let hello = v1::NodeHello { cluster: "prod".into(), from: 1, to: 2, ..Default::default() };
+    let hello = v1::NodeMessage { message: Some(Message::Hello(hello)) };
     let vote = v1::NodeMessage { message: Some(Message::Vote(vote())) };
     let (first, later) = (hello.clone(), vote.clone());
     refused::<_, NodeHello>(hello, |m| *m = later, "message: expected hello first, got another message");
@@ -236,14 +220,9 @@ fn a_group_that_contradicts_itself() {
         "instances.region: expected a region name of 1 to 63 characters of a-z, 0-9, '-' or '_', beginning \
          with a letter or digit, got \"\"",
     );
-    bad(
-        |g| {
-            let one =
-                v1::Instance { name: "a".into(), region: "r".into(), address: "h:1".into(), tags: None };
-            g.instances = vec![one.clone(), one];
-        },
-        "instances: expected distinct names, got 1 repeated",
-    );
+    let one = v1::Instance { name: "a".into(), region: "r".into(), address: "h:1".into(), tags: None };
+    let words = "instances: expected distinct names, got 1 repeated";
+    refused::<_, Group>(group(), |g| g.instances = vec![one; 2], words);
     bad(|g| g.history = vec![v1::Change::default(); 257], "history: expected at most 256 entries, got 257");
     bad(
         |g| g.history = vec![v1::Change::default()],
@@ -259,11 +238,8 @@ fn a_group_that_contradicts_itself() {
 #[test]
 fn requests_that_cannot_be_meant() {
     let query = v1::GetPrimaryRequest { group: "orders".into(), ..Default::default() };
-    refused::<_, PrimaryQuery>(
-        query,
-        |q| q.consistency = 2,
-        "consistency: expected LINEARIZABLE or LOCAL, got 2",
-    );
+    let words = "consistency: expected LINEARIZABLE or LOCAL, got 2";
+    refused::<_, PrimaryQuery>(query, |q| q.consistency = 2, words);
     let new = v1::CreateGroupRequest { group: "orders".into(), ..Default::default() };
     refused::<_, NewGroup>(
         new.clone(),
@@ -271,11 +247,8 @@ fn requests_that_cannot_be_meant() {
         "mode: expected async, sync or quorum with the number of confirming standbys (sync 1), or bounded \
          with the bound (bounded 100ms), got \"magic\"",
     );
-    refused::<_, NewGroup>(
-        new,
-        |n| n.ttl_ms = Some(u64::MAX),
-        "ttl_ms: expected 0 to 3600000, got 18446744073709551615",
-    );
+    let words = "ttl_ms: expected 0 to 3600000, got 18446744073709551615";
+    refused::<_, NewGroup>(new, |n| n.ttl_ms = Some(u64::MAX), words);
     let electorate = v1::SetElectorateRequest { group: "orders".into(), electorate: vec![1] };
     let words = "electorate: expected at least one node, got none";
     refused::<_, NewElectorate>(electorate, |e| e.electorate.clear(), words);

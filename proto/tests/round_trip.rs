@@ -11,8 +11,7 @@ use regent_core::ids::{Lsn, NodeId};
 use regent_core::log::state::Group;
 use regent_core::message::{Standing, ToAgent, ToNode, ToWitness};
 use regent_proto::convert::{
-    Addressee, AgentReader, AgentWriter, ConvertError, FromAgent, FromNode, NodeHello, Understood,
-    agent_message,
+    Addressee, AgentReader, AgentWriter, FromAgent, FromNode, NodeHello, Understood, agent_message,
 };
 use regent_proto::v1;
 
@@ -99,24 +98,14 @@ proptest! {
     /// No bytes make a conversion panic, and every error fits into a header.
     #[test]
     fn any_bytes(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-        let fits = |error: ConvertError| prop::test_runner::TestCaseResult::from(
-            if error.to_string().len() < 2_000 { Ok(()) } else { Err(TestCaseError::fail("too long")) }
-        );
-        if let Some(error) = v1::AgentMessage::decode(&bytes[..]).ok().and_then(|m| FromAgent::try_from(m).err()) {
-            fits(error)?;
-        }
-        if let Some(error) = v1::WitnessMessage::decode(&bytes[..]).ok().and_then(|m| ToAgent::try_from(m).err()) {
-            fits(error)?;
-        }
-        if let Some(error) = v1::NodeMessage::decode(&bytes[..]).ok().and_then(|m| FromNode::try_from(m).err()) {
-            fits(error)?;
-        }
-        if let Some(error) = v1::NodeMessage::decode(&bytes[..]).ok().and_then(|m| NodeHello::try_from(m).err()) {
-            fits(error)?;
-        }
-        if let Some(error) = v1::Group::decode(&bytes[..]).ok().and_then(|m| Group::try_from(m).err()) {
-            fits(error)?;
-        }
+        let errors = [
+            v1::AgentMessage::decode(&bytes[..]).ok().and_then(|m| FromAgent::try_from(m).err()),
+            v1::WitnessMessage::decode(&bytes[..]).ok().and_then(|m| ToAgent::try_from(m).err()),
+            v1::NodeMessage::decode(&bytes[..]).ok().and_then(|m| FromNode::try_from(m).err()),
+            v1::NodeMessage::decode(&bytes[..]).ok().and_then(|m| NodeHello::try_from(m).err()),
+            v1::Group::decode(&bytes[..]).ok().and_then(|m| Group::try_from(m).err()),
+        ];
+        prop_assert!(errors.iter().flatten().all(|error| error.to_string().len() < 2_000), "too long");
     }
 
     /// A valid message with one changed byte is refused, or is another valid message. The conversion never

@@ -1,21 +1,24 @@
 //! Malformed, misdirected and oversized messages: the sender gets an error, and nothing else happens.
 
+use super::calls::list_services;
 use super::support::{Cluster, PATIENCE, expect, led, open_after};
 use regent_proto::v1;
 use regent_proto::v1::agent_message::Message as Said;
 use regent_proto::v1::{AgentMessage, CreateGroupRequest, Hello, NodeHello, NodeMessage, Report};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
+use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 
-fn hello(cluster: &str) -> AgentMessage {
-    hello_to(cluster, 1)
-}
-
-fn hello_to(cluster: &str, to: u64) -> AgentMessage {
+fn hello(cluster: &str, to: u64) -> AgentMessage {
     let (group, instance, region) = ("g".into(), "a".into(), "r1".into());
     let (cluster, address) = (cluster.into(), "a:5432".into());
     let hello = Hello { cluster, to, group, instance, region, address, tags: None, life: None };
     AgentMessage { message: Some(Said::Hello(hello)) }
+}
+
+fn node_hello(cluster: &str, from: u64, to: u64) -> NodeMessage {
+    let hello = NodeHello { cluster: cluster.into(), from, to, ..Default::default() };
+    NodeMessage { message: Some(v1::node_message::Message::Hello(hello)) }
 }
 
 /// The status that ends an agent's stream.
@@ -54,36 +57,28 @@ async fn bad_messages_are_answered_and_disturb_no_other_caller() {
     huge.trouble = "x".repeat(2 << 20);
     let send = |report| AgentMessage { message: Some(Said::Report(Box::new(report))) };
     for (messages, code, part) in [
-        (vec![hello("other")], Code::FailedPrecondition, "expected \"test\", got \"other\""),
+        (vec![hello("other", 1)], Code::FailedPrecondition, "expected \"test\", got \"other\""),
         // Otherwise an agent with two addresses of the same node would count one promise as two.
-        (vec![hello_to("test", 2)], Code::FailedPrecondition, "this is node 1, the agent meant node 2"),
+        (vec![hello("test", 2)], Code::FailedPrecondition, "this is node 1, the agent meant node 2"),
         (vec![send(report("a"))], Code::FailedPrecondition, "expected a hello for group g"),
-        (vec![hello("test"), send(report("b"))], Code::InvalidArgument, "instance a"),
+        (vec![hello("test", 1), send(report("b"))], Code::InvalidArgument, "instance a"),
         (vec![AgentMessage { message: None }], Code::InvalidArgument, "message"),
-        (vec![hello("test"), send(incomplete)], Code::InvalidArgument, "report.seq"),
-        (vec![hello("test"), send(huge)], Code::OutOfRange, ""),
+        (vec![hello("test", 1), send(incomplete)], Code::InvalidArgument, "report.seq"),
+        (vec![hello("test", 1), send(huge)], Code::OutOfRange, ""),
     ] {
         expect(&attend(&cluster, messages).await, code, part);
     }
 
-    let node_hello = |cluster: &str, from, to| NodeMessage {
-        message: Some(v1::node_message::Message::Hello(NodeHello {
-            cluster: cluster.into(),
-            from,
-            to,
-            ..Default::default()
-        })),
-    };
-    expect(&confer(&cluster, vec![node_hello("other", 2, 1)]).await, Code::FailedPrecondition, "\"other\"");
-    expect(&confer(&cluster, vec![node_hello("test", 2, 3)]).await, Code::FailedPrecondition, "addressee");
-    expect(&confer(&cluster, vec![node_hello("test", 9, 1)]).await, Code::FailedPrecondition, "node 9");
     let standing = v1::Standing { group: "g".into(), witness: 3, floor: 1, ..Default::default() };
     let standing = NodeMessage { message: Some(v1::node_message::Message::Standing(standing)) };
-    expect(
-        &confer(&cluster, vec![node_hello("test", 2, 1), standing]).await,
-        Code::InvalidArgument,
-        "node 3",
-    );
+    for (messages, code, part) in [
+        (vec![node_hello("other", 2, 1)], Code::FailedPrecondition, "\"other\""),
+        (vec![node_hello("test", 2, 3)], Code::FailedPrecondition, "addressee"),
+        (vec![node_hello("test", 9, 1)], Code::FailedPrecondition, "node 9"),
+        (vec![node_hello("test", 2, 1), standing], Code::InvalidArgument, "node 3"),
+    ] {
+        expect(&confer(&cluster, messages).await, code, part);
+    }
 
     let mut admin = cluster.nodes[0].admin();
     let create = |group: &str| CreateGroupRequest { group: group.into(), ..Default::default() };
@@ -113,12 +108,12 @@ async fn bad_messages_are_answered_and_disturb_no_other_caller() {
 async fn a_newer_stream_of_an_instance_takes_the_older_ones_place() {
     let cluster = Cluster::start().await;
     cluster.create_group(3_000).await;
-    let first = attend(&cluster, vec![hello("test")]);
+    let first = attend(&cluster, vec![hello("test", 1)]);
     let newer = async {
         let mut client = cluster.nodes[0].witness();
         // The first stream may not be there yet. So this opens newer ones until the first is replaced.
         loop {
-            let mut answers = client.attend(open_after(vec![hello("test")])).await.unwrap().into_inner();
+            let mut answers = client.attend(open_after(vec![hello("test", 1)])).await.unwrap().into_inner();
             match answers.message().await {
                 Ok(known) => {
                     let known = known.unwrap().message;
@@ -146,20 +141,7 @@ async fn health_and_reflection_are_served() {
         let answer = health.check(request).await.unwrap().into_inner();
         assert_eq!(answer.status(), tonic_health::pb::health_check_response::ServingStatus::Serving);
     }
-    use tonic_reflection::pb::v1::ServerReflectionRequest;
-    use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
-    use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
-    use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
-    let list = ServerReflectionRequest {
-        host: String::new(),
-        message_request: Some(MessageRequest::ListServices(String::new())),
-    };
-    let mut answers = ServerReflectionClient::new(channel)
-        .server_reflection_info(tokio_stream::iter([list]))
-        .await
-        .unwrap()
-        .into_inner();
-    let answer = answers.message().await.unwrap().unwrap().message_response.unwrap();
+    let answer = list_services(channel, String::new()).await.unwrap().unwrap().message_response.unwrap();
     let MessageResponse::ListServicesResponse(listed) = answer else { panic!("{answer:?}") };
     let names: Vec<_> = listed.service.into_iter().map(|service| service.name).collect();
     assert!(names.contains(&"regent.v1.Leadership".to_owned()), "{names:?}");

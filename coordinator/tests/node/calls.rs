@@ -1,50 +1,48 @@
 //! What a node writes down of calls, and how much it takes from one caller.
 
 use super::failover::CALM;
-use super::security::{YEAR, issue};
-use super::support::{Cluster, Node, eventually, hello_of_node, open_after, until};
+use super::support::{
+    Cluster, Node, YEAR, eventually, hello_of_agent, hello_of_node, issue, open_after, until,
+};
 use regent_proto::raft::Envelope;
 use regent_proto::raft::raft_client::RaftClient;
 use regent_proto::v1::admin_client::AdminClient;
-use regent_proto::v1::agent_message::Message;
 use regent_proto::v1::leadership_client::LeadershipClient;
 use regent_proto::v1::witness_client::WitnessClient;
 use regent_proto::v1::{
-    AgentMessage, GetPrimaryRequest, Hello, ListGroupsRequest, RemoveNodeRequest, SetModeRequest,
-    WatchRequest,
+    GetPrimaryRequest, ListGroupsRequest, RemoveNodeRequest, SetModeRequest, WatchRequest,
 };
 use serde_json::json;
 use tonic::transport::Channel;
-use tonic::{Code, Request};
+use tonic::{Code, Request, Status};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
-use tonic_reflection::pb::v1::ServerReflectionRequest;
 use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
+use tonic_reflection::pb::v1::{ServerReflectionRequest, ServerReflectionResponse};
 
 /// A connection with a new certificate.
 fn connect(node: &Node, holder: &str) -> Channel {
     node.channel_as(&issue(&node.authority(), holder, YEAR))
 }
 
-/// The first message of an agent of group `g` in region `r1` to node 1.
-fn hello(instance: &str) -> AgentMessage {
-    let (group, instance, region) = ("g".into(), instance.into(), "r1".into());
-    let (cluster, address) = ("test".into(), "db:5432".into());
-    let hello = Hello { cluster, to: 1, group, instance, region, address, tags: None, life: None };
-    AgentMessage { message: Some(Message::Hello(hello)) }
+pub async fn list_services(node: Channel, host: String) -> Result<Option<ServerReflectionResponse>, Status> {
+    let message_request = Some(MessageRequest::ListServices(String::new()));
+    let list = tokio_stream::iter([ServerReflectionRequest { host, message_request }]);
+    let mut reflection = ServerReflectionClient::new(node);
+    reflection.server_reflection_info(list).await?.into_inner().message().await
 }
 
 /// Waits until the audit file and the log have the refusal of a call.
 async fn expect_refusal(node: &Node, caller: &str, call: &str, why: &str) {
     let begin = format!("a call of {caller} to {call} is refused: ");
-    eventually(&begin, || async {
+    until(&begin, || {
         let audited = node.audit("refused").iter().any(|line| {
             let said = line["why"].as_str().is_some_and(|said| said.contains(why));
             said && line["caller"] == caller && line["call"] == call
         });
         let logged = node.log().lines().any(|line| line.contains(&begin) && line.contains(why));
-        (audited && logged).then_some(())
+        audited && logged
     })
     .await;
 }
@@ -62,7 +60,7 @@ async fn every_refusal_is_written_down_with_its_caller() {
     AdminClient::new(reader).list_groups(in_the_name_of_alice).await.unwrap_err();
     let other_group = GetPrimaryRequest { group: "other".into(), ..Default::default() };
     LeadershipClient::new(agent.clone()).get_primary(other_group).await.unwrap_err();
-    let hello = tokio_stream::iter([hello("b")]);
+    let hello = tokio_stream::iter([hello_of_agent("g", "r1", "b")]);
     let mut answers = WitnessClient::new(agent).attend(hello).await.unwrap().into_inner();
     answers.message().await.unwrap_err();
     let hello = tokio_stream::iter([hello_of_node(3, 1)]);
@@ -99,12 +97,12 @@ async fn an_invalid_change_is_written_down_with_its_caller_and_content() {
         ("regent.v1.Admin/RemoveNode", json!({"node": 0})),
     ] {
         let begin = format!("{call} was called by spiffe://test/admin/alice from 127.");
-        eventually(&begin, || async {
+        until(&begin, || {
             let audited = node.audit("called").iter().any(|line| {
                 line["call"] == call && line["request"] == request && line["result"] == "InvalidArgument"
             });
             let said = |line: &str| line.contains(&begin) && line.ends_with(": InvalidArgument");
-            (audited && node.log().lines().any(said)).then_some(())
+            audited && node.log().lines().any(said)
         })
         .await;
     }
@@ -117,12 +115,8 @@ async fn health_and_reflection_read_no_large_request() {
     let request = HealthCheckRequest { service: large.clone() };
     let refused = HealthClient::new(channel.clone()).check(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::OutOfRange, "{refused}");
-    let list = MessageRequest::ListServices(String::new());
-    let list = tokio_stream::iter([ServerReflectionRequest { host: large, message_request: Some(list) }]);
-    let mut reflection = ServerReflectionClient::new(channel);
-    let answer = async { reflection.server_reflection_info(list).await?.into_inner().message().await };
     // The service ends its answers, and does not say why.
-    let answer = answer.await;
+    let answer = list_services(channel, large).await;
     assert!(!matches!(answer, Ok(Some(_))), "{answer:?}");
 }
 
@@ -145,7 +139,7 @@ async fn an_agent_with_too_many_calls_still_reaches_the_witness() {
     let line = "a call of spiffe://test/agent/r1/g/a is refused: this caller has 100 calls in progress";
     until("the line in the log", || node.log().contains(line)).await;
 
-    let open = open_after(vec![hello("a")]);
+    let open = open_after(vec![hello_of_agent("g", "r1", "a")]);
     let mut answers = WitnessClient::new(agent.clone()).attend(open).await.unwrap().into_inner();
     assert!(answers.message().await.unwrap().is_some());
     drop(watches);

@@ -4,7 +4,7 @@ use super::support::{Agent, Cluster, eventually, expect, led, patient};
 use nix::sys::signal::Signal;
 use regent_core::message::{Refusal, ToAgent};
 use regent_proto::v1::{
-    GetHistoryRequest, RestartHow, RestartRequest, SetElectorateRequest, SwitchoverRequest,
+    GetHistoryRequest, GroupStatus, RestartHow, RestartRequest, SetElectorateRequest, SwitchoverRequest,
     TransferLeaderRequest,
 };
 use std::time::Duration;
@@ -21,24 +21,22 @@ pub async fn calm(cluster: &Cluster, ttl_ms: u64) -> Vec<Agent> {
     let mut agents = Vec::new();
     for (name, successors) in [("a", 0), ("b", 1), ("c", 2)] {
         agents.push(Agent::faithful(cluster, name));
-        eventually("its place", || async {
-            let group = cluster.alive().next()?.group().await?;
-            let places = group.instances.iter().filter(|one| one.place > 0).count();
-            (group.leased && places == successors).then_some(())
-        })
-        .await;
+        let node = cluster.alive().next().unwrap();
+        node.until("its place", |group| group.leased && places(group) == successors).await;
     }
-    for node in cluster.alive() {
-        eventually("a lease, two successors and a forecast", || async {
-            let group = node.group().await?;
-            let places = group.instances.iter().filter(|one| one.place > 0).count();
-            // The forecast needs the round trips of a majority, which the other nodes tell.
-            let foretold = group.forecast.is_some_and(|forecast| forecast.heir == "b");
-            (group.leased && places == 2 && group.promised_by.len() == 3 && foretold).then_some(())
-        })
-        .await;
-    }
+    cluster.until_everywhere("a lease, two successors and a forecast", is_calm).await;
     agents
+}
+
+fn is_calm(group: &GroupStatus) -> bool {
+    // The forecast needs the round trips of a majority, which the other nodes tell.
+    let has_forecast = group.forecast.as_ref().is_some_and(|forecast| forecast.heir == "b");
+    group.leased && places(group) == 2 && group.promised_by.len() == 3 && has_forecast
+}
+
+/// The number of instances in the succession.
+pub fn places(group: &GroupStatus) -> usize {
+    group.instances.iter().filter(|one| one.place > 0).count()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -49,10 +47,7 @@ async fn a_primary_is_promised_its_lease_and_the_status_names_the_heir() {
         agents[0].promised_by(node, 1, 0).await;
     }
     // On a busy machine, an election or a link that is opened anew is a trouble for a moment.
-    let group = eventually("a group without troubles", || async {
-        cluster.nodes[2].group().await.filter(|group| group.troubles.is_empty())
-    })
-    .await;
+    let group = cluster.nodes[2].until("a group without troubles", |group| group.troubles.is_empty()).await;
     assert_eq!((group.epoch, group.primary.as_str()), (1, "a"));
     let forecast = group.forecast.unwrap();
     assert_eq!(forecast.heir, "b");
@@ -99,14 +94,12 @@ async fn a_lost_primary_is_voted_out_without_a_raft_leader_and_the_vote_outlives
     cluster.node(leader).kill();
     agents[0].say(|words| words.silent = true);
     let survivors: Vec<u64> = cluster.alive().map(|node| node.id).collect();
-    eventually("the certificate at the heir", || async {
-        let decided = agents[1].heard(|_, message| match message {
-            ToAgent::Decided(certificate) => Some((certificate.epoch().0, certificate.named().clone())),
-            _ => None,
-        });
-        decided.into_iter().find(|(epoch, named)| *epoch >= 2 && named.as_str() != "a")
-    })
-    .await;
+    agents[1]
+        .until_heard("the certificate at the heir", |_, message| match message {
+            ToAgent::Decided(decided) => decided.epoch().0 >= 2 && decided.named().as_str() != "a",
+            _ => false,
+        })
+        .await;
     // There was no Raft leader between the loss and the decision.
     for node in cluster.alive() {
         let decided_at = eventually("the decision at the node", || async {
@@ -126,17 +119,15 @@ async fn a_lost_primary_is_voted_out_without_a_raft_leader_and_the_vote_outlives
     let after = eventually("the restarted witness", || node.standing()).await;
     assert!(after.floor >= floor, "floor {} became {}", floor, after.floor);
     // The old primary comes back, and its epoch is refused.
-    agents[0].say(|words| {
-        (words.silent, words.takes_office, words.claims) = (false, false, Some(1));
-    });
-    eventually("a refusal", || async {
-        let refused = agents[0].heard(|node, message| match message {
-            ToAgent::Heard { refused: Some(Refusal::Stale { floor }), .. } => Some((node, floor.0)),
-            _ => None,
-        });
-        refused.into_iter().find(|(node, at)| *node == restarted && *at >= floor)
-    })
-    .await;
+    agents[0].say(|words| (words.silent, words.takes_office, words.claims) = (false, false, Some(1)));
+    agents[0]
+        .until_heard("a refusal", |node, message| {
+            let ToAgent::Heard { refused: Some(Refusal::Stale { floor: own }), .. } = message else {
+                return false;
+            };
+            node == restarted && own.0 >= floor
+        })
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -145,10 +136,9 @@ async fn the_log_records_what_the_witnesses_decided() {
     let agents = calm(&cluster, QUICK).await;
     agents[0].say(|words| words.silent = true);
     for node in cluster.alive() {
-        let group = eventually("the record", || async {
-            node.group().await.filter(|group| group.group.as_ref().is_some_and(|known| known.epoch >= 2))
-        })
-        .await;
+        let group = node
+            .until("the record", |group| group.group.as_ref().is_some_and(|known| known.epoch >= 2))
+            .await;
         let history = group.group.unwrap().history;
         assert_eq!((history[0].epoch, history[0].primary.as_str()), (1, "a"));
         assert_ne!(history[1].primary, "a");
@@ -170,13 +160,7 @@ async fn a_switchover_goes_where_it_is_asked_to_from_any_node() {
     let moved = ask("c").await.unwrap();
     assert_eq!((moved.epoch, moved.primary.as_str(), moved.region.as_str()), (2, "c", "r3"));
     // The leader judges the next requests by the reports that it has heard itself.
-    for node in &cluster.nodes {
-        eventually("the lease of c", || async {
-            let group = node.group().await?;
-            (group.leased && group.primary == "c").then_some(())
-        })
-        .await;
-    }
+    cluster.until_everywhere("the lease of c", |group| group.leased && group.primary == "c").await;
     let refused = ask("c").await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition, "{refused}");
     let unknown = ask("x").await.unwrap_err();
@@ -211,10 +195,7 @@ async fn an_instance_is_restarted_as_what_it_is() {
         eventually("a is moved", || async { ask("a").await.ok().filter(|done| done.to.is_some()) }).await;
     assert_eq!((done.how(), done.to.as_deref()), (RestartHow::AfterSwitchover, Some("b")));
     // The leader has answered, and the follower hears of the decision by itself.
-    let after = eventually("the decision at the follower", || async {
-        follower.group().await.filter(|group| group.epoch > 1)
-    })
-    .await;
+    let after = follower.until("the decision at the follower", |group| group.epoch > 1).await;
     assert_eq!((after.epoch, after.primary.as_str()), (2, "b"));
 }
 

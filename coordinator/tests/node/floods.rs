@@ -1,12 +1,11 @@
 //! Floods of callers with valid certificates. During each, the primary keeps its lease and the nodes take a bounded
 //! amount of memory. Afterwards the nodes serve as before.
 
-use super::security::{YEAR, issue, load};
-use super::support::{Agent, Cluster, Node, PATIENCE, eventually, until};
+use super::support::{Agent, Cluster, LIMITS, Node, eventually, until};
 use futures::future::join_all;
 use hyper_util::rt::TokioIo;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use regent_proto::transport::{Dialer, Limits};
+use regent_proto::transport::Dialer;
 use regent_proto::v1::admin_client::AdminClient;
 use regent_proto::v1::leadership_client::LeadershipClient;
 use regent_proto::v1::{Assignment, CreateGroupRequest, GetPrimaryRequest, ListGroupsRequest, WatchRequest};
@@ -26,7 +25,6 @@ use tower::service_fn;
 const TTL_MS: u64 = 1_000;
 /// The most memory of a node, in MiB.
 const MEMORY: u64 = 700;
-const LIMITS: Limits = Limits { connect: PATIENCE, ping: PATIENCE, silence: PATIENCE };
 
 /// Three nodes, and a group with a primary that holds its lease. The agents use TLS, as real ones do.
 struct Site {
@@ -34,28 +32,15 @@ struct Site {
     agents: [Agent; 3],
 }
 
-/// Opens connections with a new certificate.
-fn certify(cluster: &Cluster, holder: &str) -> Dialer {
-    let authority = cluster.nodes[0].authority();
-    Dialer::new(Some(load(&authority, &issue(&authority, holder, YEAR))))
-}
-
 impl Site {
     async fn start() -> Site {
         let cluster = Cluster::start().await;
         cluster.create_group(TTL_MS).await;
         let agents = [("r1", "a"), ("r2", "b"), ("r3", "c")].map(|(region, name)| {
-            Agent::certified(&cluster, name, &certify(&cluster, &format!("agent/{region}/g/{name}")))
+            Agent::certified(&cluster, name, &cluster.dialer(&format!("agent/{region}/g/{name}")))
         });
-        for node in cluster.alive() {
-            eventually("a lease", || async { node.group().await.filter(|group| group.leased).map(drop) })
-                .await;
-        }
+        cluster.until_everywhere("a lease", |group| group.leased).await;
         Site { cluster, agents }
-    }
-
-    fn dialer(&self, holder: &str) -> Dialer {
-        certify(&self.cluster, holder)
     }
 
     fn expect_unharmed(&self) {
@@ -68,7 +53,7 @@ impl Site {
 
     /// A new reader gets an answer from every node.
     async fn expect_service(&self) {
-        let dialer = self.dialer("reader/afterwards");
+        let dialer = self.cluster.dialer("reader/afterwards");
         for node in self.cluster.alive() {
             eventually("an answer to a new reader", || async {
                 ask(&connect(&dialer, node).await?).await.ok()
@@ -139,7 +124,8 @@ async fn watch(dialer: Dialer, nodes: Arc<Vec<String>>, first: usize, present: A
 async fn five_thousand_watchers_survive_a_dead_leader_and_end_no_lease() {
     const WATCHERS: usize = 5_000;
     let mut site = Site::start().await;
-    let (flood, dialer, present) = (Flood::new(), site.dialer("reader/shop"), Arc::new(AtomicUsize::new(0)));
+    let (flood, dialer) = (Flood::new(), site.cluster.dialer("reader/shop"));
+    let present = Arc::new(AtomicUsize::new(0));
     let nodes = Arc::new(site.cluster.nodes.iter().map(|node| node.address.clone()).collect::<Vec<_>>());
     for number in 0..WATCHERS {
         flood.add(watch(dialer.clone(), nodes.clone(), number, present.clone()));
@@ -175,7 +161,7 @@ async fn silent_callers_keep_nobody_out() {
         });
     }
     sleep(Duration::from_secs(2)).await;
-    let (dialer, begun) = (site.dialer("node/r4/4"), Instant::now());
+    let (dialer, begun) = (site.cluster.dialer("node/r4/4"), Instant::now());
     for node in &site.cluster.nodes {
         eventually("a connection of a node", || connect(&dialer, node)).await;
     }
@@ -201,7 +187,8 @@ async fn call_without_end(channel: Channel) -> Status {
 #[ignore = "takes both processors: `deploy/test floods` runs it alone"]
 async fn bodies_that_never_end_are_bounded_for_each_caller() {
     let site = Site::start().await;
-    let (flood, dialer, refused) = (Flood::new(), site.dialer("reader/shop"), Arc::new(AtomicUsize::new(0)));
+    let (flood, dialer) = (Flood::new(), site.cluster.dialer("reader/shop"));
+    let refused = Arc::new(AtomicUsize::new(0));
     let node = &site.cluster.nodes[0];
     for _ in 0..3 {
         let channel = eventually("a connection", || connect(&dialer, node)).await;
@@ -240,7 +227,8 @@ fn connect_without_room(dialer: &Dialer, node: &Node) -> Channel {
 #[ignore = "takes both processors: `deploy/test floods` runs it alone"]
 async fn watchers_that_never_read_are_bounded_for_each_caller() {
     let site = Site::start().await;
-    let (flood, dialer, refused) = (Flood::new(), site.dialer("reader/shop"), Arc::new(AtomicUsize::new(0)));
+    let (flood, dialer) = (Flood::new(), site.cluster.dialer("reader/shop"));
+    let refused = Arc::new(AtomicUsize::new(0));
     let node = &site.cluster.nodes[0];
     for _ in 0..3 {
         let channel = connect_without_room(&dialer, node);
@@ -272,7 +260,8 @@ async fn watchers_that_never_read_are_bounded_for_each_caller() {
 #[ignore = "takes both processors: `deploy/test floods` runs it alone"]
 async fn calls_that_are_reset_at_once_disturb_no_other_caller() {
     let site = Site::start().await;
-    let (flood, dialer, reset) = (Flood::new(), site.dialer("reader/shop"), Arc::new(AtomicUsize::new(0)));
+    let (flood, dialer) = (Flood::new(), site.cluster.dialer("reader/shop"));
+    let reset = Arc::new(AtomicUsize::new(0));
     for number in 0..12 {
         let target = dialer.to(&site.cluster.nodes[number % 3].address, LIMITS, None).unwrap();
         let reset = reset.clone();
@@ -306,7 +295,7 @@ async fn readers_leave_descriptors_for_nodes_agents_and_admins() {
     let allowed = site.cluster.nodes[0].limit_descriptors(600);
     let node = &site.cluster.nodes[0];
     for shop in ["reader/one", "reader/two", "reader/three"] {
-        let dialer = site.dialer(shop);
+        let dialer = site.cluster.dialer(shop);
         for _ in 0..300 {
             flood.add(watch(dialer.clone(), Arc::new(vec![node.address.clone()]), 0, present.clone()));
         }
@@ -314,9 +303,9 @@ async fn readers_leave_descriptors_for_nodes_agents_and_admins() {
     until("the limit", || node.log().contains("it takes no more")).await;
     let served = present.load(Ordering::Relaxed);
     assert!(served <= 268, "{served} readers, but half of the node's room is 268");
-    let agent = site.dialer("agent/r4/g/d");
+    let agent = site.cluster.dialer("agent/r4/g/d");
     eventually("a connection of an agent", || connect(&agent, node)).await;
-    let alice = site.dialer("admin/alice");
+    let alice = site.cluster.dialer("admin/alice");
     let admin = eventually("a connection of an admin", || connect(&alice, node)).await;
     AdminClient::new(admin).list_groups(ListGroupsRequest {}).await.unwrap();
     site.expect_unharmed();

@@ -1,10 +1,8 @@
 //! HTTP on a node, as `curl` meets it. Each node has an IP address of its own, so all have the usual port.
 
 use super::failover::{CALM, calm};
-use super::support::{Cluster, Node, PATIENCE, TOKEN, eventually};
-use regent_pki::Names;
+use super::support::{Cluster, Node, PATIENCE, TOKEN, eventually, issue};
 use regent_proto::rights::{PATHS, Server};
-use regent_proto::transport::Identity;
 use serde_json::Value;
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
@@ -39,11 +37,10 @@ fn words(line: &str) -> Vec<String> {
 
 /// The name of a new certificate, and the arguments with which `curl` shows it.
 fn certificate(node: &Node, holder: &str) -> (String, Vec<String>) {
-    let (authority, identity) = (node.authority(), format!("spiffe://test/{holder}").parse::<Identity>());
-    let made =
-        authority.issue(identity.unwrap().holder, &Names::default(), time::Duration::days(30)).unwrap();
-    let (cert, key) = authority.files(&made.name);
-    (made.name, words(&format!("--cert {} --key {}", cert.display(), key.display())))
+    let authority = node.authority();
+    let name = issue(&authority, holder, time::Duration::days(30));
+    let (cert, key) = authority.files(&name);
+    (name, words(&format!("--cert {} --key {}", cert.display(), key.display())))
 }
 
 /// An open status page.
@@ -98,13 +95,11 @@ async fn only_checks_are_open_to_all_and_the_rest_to_readers() {
         for (scheme, more, status) in &visitors {
             let more = [more.clone(), words("--head")].concat();
             // On a busy machine, a node may not be ready for a moment.
-            let expected = if rights.is_none() { 200 } else { *status };
-            match rights {
-                None => until_status(node, scheme, path, &more, expected).await,
-                Some(_) => {
-                    let (status, answer) = ask(node, scheme, &format!("{path}?name=g"), &more).await;
-                    assert_eq!(status, expected, "{scheme} {path} {more:?}: {answer}");
-                }
+            if rights.is_none() {
+                until_status(node, scheme, path, &more, 200).await;
+            } else {
+                let (got, answer) = ask(node, scheme, &format!("{path}?name=g"), &more).await;
+                assert_eq!(got, *status, "{scheme} {path} {more:?}: {answer}");
             }
         }
     }

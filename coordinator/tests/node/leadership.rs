@@ -1,5 +1,6 @@
 //! Reads and watches of the primary.
 
+use super::failover::places;
 use super::support::{Agent, Cluster, Words, eventually, expect};
 use regent_proto::v1::{
     Assignment, Consistency, GetPrimaryRequest, SwitchoverRequest, WatchEvent, WatchRequest,
@@ -27,14 +28,7 @@ const SHORT: Duration = Duration::from_secs(1);
 async fn begun(cluster: &Cluster) -> Vec<Agent> {
     cluster.create_group(3_000).await;
     let agents: Vec<Agent> = ["a", "b", "c"].iter().map(|name| Agent::faithful(cluster, name)).collect();
-    for node in cluster.alive() {
-        eventually("a lease and two successors", || async {
-            let group = node.group().await?;
-            let places = group.instances.iter().filter(|one| one.place > 0).count();
-            (group.leased && places == 2).then_some(())
-        })
-        .await;
-    }
+    cluster.until_everywhere("a lease and two successors", |group| group.leased && places(group) == 2).await;
     agents
 }
 
@@ -127,11 +121,8 @@ async fn a_watch_tells_the_present_then_each_change_in_order_and_can_be_resumed(
     switchover(&cluster, "c").await;
     assert_eq!(next(&mut watch).await, (3, "c".into(), false));
     let from = [("g".to_owned(), 1)].into();
-    let mut resumed = client
-        .watch(WatchRequest { groups: vec!["g".into()], from, awaits_writes: false })
-        .await
-        .unwrap()
-        .into_inner();
+    let request = WatchRequest { groups: vec!["g".into()], from, awaits_writes: false };
+    let mut resumed = client.watch(request).await.unwrap().into_inner();
     assert_eq!(next(&mut resumed).await, (2, "b".into(), false));
     assert_eq!(next(&mut resumed).await, (3, "c".into(), false));
     let unknown =

@@ -1,29 +1,21 @@
 //! A revocation list that one node has been given reaches every process.
 
-use super::support::{Cluster, PATIENCE, eventually};
-use regent_pki::{Authority, Names};
-use regent_proto::transport::{Dialer, Identity, Tls, TlsFiles, TlsMode, follow_revocations};
+use super::support::{Cluster, PATIENCE, YEAR, eventually, issue, load};
+use regent_proto::transport::{Dialer, follow_revocations};
 use regent_proto::v1::leadership_client::LeadershipClient;
 use regent_proto::v1::{GetPrimaryRequest, WatchRequest};
 use std::error::Error;
-
-fn issue(authority: &Authority, holder: &str) -> String {
-    let identity: Identity = format!("spiffe://test/{holder}").parse().unwrap();
-    authority.issue(identity.holder, &Names::default(), time::Duration::days(30)).unwrap().name
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revocation_list_on_one_node_reaches_nodes_and_agents() {
     let mut cluster = Cluster::start().await;
     let authority = cluster.nodes[0].authority();
-    let (reader, agent) = (issue(&authority, "reader/webshop"), issue(&authority, "agent/r3/orders/a"));
+    let [reader, agent] = ["reader/webshop", "agent/r3/orders/a"].map(|name| issue(&authority, name, YEAR));
 
     let third = cluster.nodes[2].channel_as(&reader);
     let watching = LeadershipClient::new(third).watch(WatchRequest::default()).await;
     let mut watching = watching.unwrap().into_inner();
-    let (cert, key) = authority.files(&agent);
-    let files = TlsFiles { mode: TlsMode::Required, ca: authority.ca(), cert, key, revoked: None };
-    let tls = Tls::load(files).unwrap();
+    let tls = load(&authority, &agent);
     let dialer = Dialer::new(Some(tls.clone()));
     let _following = follow_revocations(&dialer, cluster.nodes[2].channel_as(&agent));
     let other_than = |former: &[Vec<u8>]| Some(tls.lists_newer_than(&[])).filter(|lists| lists != former);

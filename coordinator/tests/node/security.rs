@@ -1,17 +1,16 @@
 //! Who may call a node that requires TLS. Callers have real certificates.
 
-use super::support::{Cluster, PATIENCE, config_text, eventually, free_address, hello_of_node, led, until};
+use super::support::{
+    Cluster, LIMITS, PATIENCE, YEAR, config_text, eventually, free_address, hello_of_agent, hello_of_node,
+    issue, led, load, until,
+};
 use hyper_util::rt::TokioIo;
 use rcgen::{CertificateParams, Issuer, KeyPair, SanType};
-use regent_core::ids::NodeId;
-use regent_core::log::command::Instance;
-use regent_core::message::ToWitness;
 use regent_pki::{Authority, Names};
-use regent_proto::convert::{Addressee, agent_message};
 use regent_proto::raft::Envelope;
 use regent_proto::raft::raft_client::RaftClient;
 use regent_proto::rights::{ROLES, Right, TABLE};
-use regent_proto::transport::{Dialer, Identity, Limits, Tls, TlsFiles, TlsMode};
+use regent_proto::transport::{Dialer, Identity, Tls};
 use regent_proto::v1::admin_client::AdminClient;
 use regent_proto::v1::witness_client::WitnessClient;
 use regent_proto::v1::{
@@ -35,7 +34,6 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 use tower::service_fn;
 
-pub const YEAR: time::Duration = time::Duration::days(365);
 /// The host name in the certificate of the node. Only a caller that does not know Regent's identities looks at it.
 const HOST: &str = "localhost";
 
@@ -66,11 +64,8 @@ impl Node {
         command.arg("--config").arg(&config).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         let process = command.spawn().unwrap();
         let node = Node { address: addresses[0].clone(), authority, dir, process };
-        let admin = node.caller("admin/first");
-        eventually("the node", || async {
-            AdminClient::new(admin.clone()).list_groups(ListGroupsRequest {}).await.ok().map(drop)
-        })
-        .await;
+        let admin = AdminClient::new(node.caller("admin/first"));
+        eventually("the node", || async { admin.clone().list_groups(ListGroupsRequest {}).await.ok() }).await;
         node
     }
 
@@ -81,8 +76,7 @@ impl Node {
     }
 
     fn connect(&self, tls: Option<Tls>) -> Channel {
-        let limits = Limits { connect: PATIENCE, ping: PATIENCE, silence: PATIENCE };
-        Dialer::new(tls).to(&self.address, limits, None).unwrap().connect_lazily()
+        Dialer::new(tls).to(&self.address, LIMITS, None).unwrap().connect_lazily()
     }
 
     /// A connection with TLS, on which the caller shows no certificate.
@@ -120,17 +114,6 @@ impl Drop for Node {
             eprintln!("{}", self.log());
         }
     }
-}
-
-pub fn issue(authority: &Authority, holder: &str, lasts: time::Duration) -> String {
-    let identity: Identity = format!("spiffe://{}/{holder}", authority.cluster()).parse().unwrap();
-    authority.issue(identity.holder, &Names::default(), lasts).unwrap().name
-}
-
-pub fn load(authority: &Authority, name: &str) -> Tls {
-    let (cert, key) = authority.files(name);
-    let (mode, ca) = (TlsMode::Required, authority.ca());
-    Tls::load(TlsFiles { mode, ca, cert, key, revoked: None }).unwrap()
 }
 
 /// A certificate that is valid only from tomorrow on. `regent pki` makes none like that.
@@ -289,20 +272,13 @@ async fn without_a_good_certificate_no_rpc_answers() {
 async fn nobody_speaks_for_another_process() {
     let node = Node::start().await;
     let agent = node.caller("agent/r1/orders/a");
-    let hello = |group: &str, region: &str, instance: &str| {
-        let at =
-            Instance { region: region.parse().unwrap(), address: "db:5432".into(), tags: Default::default() };
-        let (group, instance) = (group.parse().unwrap(), instance.parse().unwrap());
-        let hello = ToWitness::Hello { group, instance, at, life: None };
-        agent_message(&Addressee { cluster: "test".into(), node: NodeId(1) }, hello)
-    };
     for (group, region, instance, denied) in [
         ("orders", "r1", "a", false),
         ("orders", "r1", "b", true),
         ("orders", "r2", "a", true),
         ("other", "r1", "a", true),
     ] {
-        let messages = tokio_stream::iter([hello(group, region, instance)]);
+        let messages = tokio_stream::iter([hello_of_agent(group, region, instance)]);
         let mut answers = WitnessClient::new(agent.clone()).attend(messages).await.unwrap().into_inner();
         let ended = answers.message().await;
         let refused = ended.as_ref().is_err_and(|status| status.code() == Code::PermissionDenied);

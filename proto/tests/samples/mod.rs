@@ -3,6 +3,7 @@
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
 use proptest::prelude::*;
+use proptest::sample::{Index, select};
 use regent_core::explanation::{
     Ballot, Candidate, Condition, Explanation, Moments, Silence, Symptom, SymptomKind, Testimony,
 };
@@ -105,26 +106,17 @@ pub fn position() -> impl Strategy<Value = Position> {
 }
 
 pub fn reason() -> impl Strategy<Value = Reason> {
-    use Reason::{First, Joined, PostgresDied, PostgresHung, Reaffirmed, Silent, Switchover, Terms};
-    prop::sample::select(vec![
-        Silent,
-        PostgresDied,
-        Switchover,
-        Joined,
-        Reaffirmed,
-        Terms,
-        First,
-        PostgresHung,
-    ])
+    use Reason::*;
+    select(vec![Silent, PostgresDied, Switchover, Joined, Reaffirmed, Terms, First, PostgresHung])
 }
 
 pub fn role() -> impl Strategy<Value = Role> {
-    prop::sample::select(vec![Role::Preparing, Role::Stopped, Role::Standby, Role::Primary, Role::Refused])
+    select(vec![Role::Preparing, Role::Stopped, Role::Standby, Role::Primary, Role::Refused])
 }
 
 pub fn vote() -> impl Strategy<Value = Vote> {
     let names = (group_name(), 1u64.., instance_name(), distinct_names(), electorate());
-    let when = (epoch(), any::<(prop::sample::Index, prop::sample::Index)>(), revision());
+    let when = (epoch(), any::<(Index, Index)>(), revision());
     let why = (reason(), configuration());
     (names, when, option::of(seq()), span(), why).prop_map(
         |((group, witness, named, rest, electorate), (floor, (since, basis), revision), seq, ttl, why)| {
@@ -223,7 +215,7 @@ pub fn report() -> impl Strategy<Value = Report> {
 }
 
 fn trouble() -> impl Strategy<Value = Trouble> {
-    let kind = prop::sample::select(ProblemKind::ALL);
+    let kind = select(ProblemKind::ALL);
     (kind, ".{0,200}").prop_map(|(kind, detail)| Trouble::new(kind, detail))
 }
 
@@ -270,14 +262,14 @@ fn setup() -> impl Strategy<Value = Setup> {
 
 fn service() -> impl Strategy<Value = Service> {
     let value = prop_oneof![".{0,20}".prop_map(Value::Shown), any::<u64>().prop_map(Value::Hidden)];
-    let concern = prop::sample::select(vec![Concern::Clients, Concern::Speed, Concern::Instance]);
+    let concern = select(vec![Concern::Clients, Concern::Speed, Concern::Instance]);
     let parameter = (value, concern).prop_map(|(value, concern)| Parameter { value, concern });
     let names = || btree_set(".{0,20}", 0..3);
     sample!(Service {
         parameters: btree_map(".{0,20}", parameter, 0..4),
         libraries: names(),
         extensions: names(),
-        tls: prop::sample::select(vec![Tls::Unknown, Tls::Off, Tls::On, Tls::Invalid]),
+        tls: select(vec![Tls::Unknown, Tls::Off, Tls::On, Tls::Invalid]),
         missorted: btree_map(".{0,20}", ".{0,9}", 0..2),
         missing_locales: names(),
         missing_libraries: names(),
@@ -328,31 +320,22 @@ fn kernel_fence() -> impl Strategy<Value = KernelFence> {
 }
 
 fn hand_over() -> impl Strategy<Value = HandOver> {
-    let wish = (epoch(), instance_name(), any::<u64>(), span(), any::<bool>(), any::<bool>());
-    wish.prop_map(|(epoch, to, ticket, wait, restart, is_forced)| HandOver {
-        epoch,
-        change: if restart {
-            PlannedChange::Restart { instance: to }
-        } else {
-            PlannedChange::Switchover { to }
-        },
-        ticket,
-        wait,
-        is_forced,
+    let change = prop_oneof![
+        sample!(PlannedChange::Restart { instance: instance_name() }),
+        sample!(PlannedChange::Switchover { to: instance_name() })
+    ];
+    sample!(HandOver {
+        epoch: epoch(),
+        change: change,
+        ticket: any::<u64>(),
+        wait: span(),
+        is_forced: any::<bool>()
     })
 }
 
 fn progress() -> impl Strategy<Value = Progress> {
-    let steps = prop::sample::select(vec![
-        Step::Checkpoint,
-        Step::CatchUp,
-        Step::Held,
-        Step::Stopping,
-        Step::Starting,
-        Step::Restarted,
-        Step::Released,
-        Step::CalledOff,
-    ]);
+    use Step::*;
+    let steps = select(vec![Checkpoint, CatchUp, Held, Stopping, Starting, Restarted, Released, CalledOff]);
     sample!(Progress { ticket: any::<u64>(), to: instance_name(), step: steps, why: ".{0,200}" })
 }
 
@@ -367,10 +350,7 @@ fn offer() -> impl Strategy<Value = Option<Offer>> {
 }
 
 fn configuration() -> impl Strategy<Value = Option<Configuration>> {
-    option::of(
-        (distinct_names(), any::<u8>())
-            .prop_map(|(members, count)| Configuration { members: members.into_iter().collect(), count }),
-    )
+    option::of(sample!(Configuration { members: btree_set(instance_name(), 0..5), count: any::<u8>() }))
 }
 
 fn mode() -> impl Strategy<Value = (Mode, Policy)> {
@@ -378,11 +358,11 @@ fn mode() -> impl Strategy<Value = (Mode, Policy)> {
         (0..10_000_u64).prop_map(Duration::from_millis),
         (0..10_000_000_000_u64).prop_map(Duration::from_nanos)
     ];
-    let mode = (span, any::<u8>(), any::<prop::sample::Index>()).prop_map(|(rpo, count, index)| {
+    let mode = (span, any::<u8>(), any::<Index>()).prop_map(|(rpo, count, index)| {
         let mode = *index.get(&Mode::one_of_each(rpo));
         mode.with_count(count).unwrap_or(mode)
     });
-    (mode, prop::sample::select(vec![Policy::Block, Policy::Degrade, Policy::Proceed]))
+    (mode, select(vec![Policy::Block, Policy::Degrade, Policy::Proceed]))
 }
 
 fn release() -> impl Strategy<Value = Release> {
@@ -403,7 +383,7 @@ fn measured() -> impl Strategy<Value = Duration> {
 fn symptom() -> impl Strategy<Value = Symptom> {
     use SymptomKind::*;
     let kinds = vec![Unanswered, CommitsHang, TestsFail, DiskFull, Ended, TaskFailed, NotPrimary];
-    sample!(Symptom { kind: prop::sample::select(kinds), lasted: measured(), limit: measured() })
+    sample!(Symptom { kind: select(kinds), lasted: measured(), limit: measured() })
 }
 
 fn silence() -> impl Strategy<Value = Silence> {
@@ -433,17 +413,15 @@ pub fn explanation() -> impl Strategy<Value = Explanation> {
         instance: instance_name(),
         place: any::<Option<u32>>(),
         lag_bytes: any::<Option<u64>>(),
-        condition: prop::sample::select(conditions)
+        condition: select(conditions)
     });
-    let moments = prop::array::uniform5(option::of(measured())).prop_map(
-        |[voted, decided, promoted, writable, recorded]| Moments {
-            voted,
-            decided,
-            promoted,
-            writable,
-            recorded,
-        },
-    );
+    let moments = sample!(Moments {
+        voted: option::of(measured()),
+        decided: option::of(measured()),
+        promoted: option::of(measured()),
+        writable: option::of(measured()),
+        recorded: option::of(measured())
+    });
     sample!(Explanation {
         epoch: epoch(),
         from: instance_name(),
@@ -496,11 +474,8 @@ pub fn to_agent() -> impl Strategy<Value = ToAgent> {
         (group_name(), epoch(), seq(), span(), revision()).prop_map(|(group, epoch, seq, ttl, revision)| {
             ToAgent::Promised { group, epoch, seq, ttl, revision }
         }),
-        (group_name(), seq(), option::of(refusal()), any_epoch(), any::<u64>()).prop_map(
-            |(group, seq, refused, promoted, ahead)| {
-                let ahead = Lsn(ahead);
-                ToAgent::Heard { group, seq, refused, promoted, ahead }
-            }
+        (group_name(), seq(), option::of(refusal()), any_epoch(), lsn()).prop_map(
+            |(group, seq, refused, promoted, ahead)| ToAgent::Heard { group, seq, refused, promoted, ahead }
         ),
         (group_name(), instance_name(), epoch(), position()).prop_map(
             |(group, instance, epoch, position)| ToAgent::Detached { group, instance, epoch, position }
@@ -512,9 +487,7 @@ pub fn to_agent() -> impl Strategy<Value = ToAgent> {
         certificate().prop_map(ToAgent::Decided),
         (group_name(), epoch()).prop_map(|(group, up_to)| ToAgent::Decline { group, up_to }),
         (group_name(), hand_over()).prop_map(|(group, wish)| ToAgent::HandOver { group, wish }),
-        (group_name(), any::<u32>(), any::<u64>()).prop_map(|(group, timeline, from)| {
-            ToAgent::TailRecorded { group, timeline, from: Lsn(from) }
-        }),
+        sample!(ToAgent::TailRecorded { group: group_name(), timeline: any::<u32>(), from: lsn() }),
     ]
 }
 
@@ -563,7 +536,7 @@ pub fn to_node() -> impl Strategy<Value = ToNode> {
 
 pub fn change() -> impl Strategy<Value = Change> {
     let positions = btree_map(instance_name(), position(), 0..4);
-    let since = any::<prop::sample::Index>();
+    let since = any::<Index>();
     let tails = vec(tail(), 0..3);
     (revision(), epoch(), since, instance_name(), reason(), electorate(), positions, (any::<u64>(), tails))
         .prop_map(|(revision, epoch, since, primary, reason, voters, positions, (at_unix_ms, tails))| {
@@ -589,15 +562,9 @@ pub fn group() -> impl Strategy<Value = Group> {
     let lists = (distinct_names(), btree_map(instance_name(), instance(), 0..5), vec(change(), 0..4));
     let database = (any::<Option<u64>>(), configuration());
     (names, revision(), electorates, terms, parameters, lists, database).prop_map(
-        |(
-            (name, primary, first),
-            revision,
-            electorates,
-            (ttl, suspicion, max_promotion_lag, (mode, policy), offered),
-            parameters,
-            lists,
-            (system_id, configuration),
-        )| {
+        |((name, primary, first), revision, electorates, terms, parameters, lists, database)| {
+            let (ttl, suspicion, max_promotion_lag, (mode, policy), offered) = terms;
+            let (system_id, configuration) = database;
             let (primary, epoch) = primary.unzip();
             let epoch = epoch.unwrap_or_default();
             Group {

@@ -1,12 +1,11 @@
 //! What a caller can tell of a call that failed.
 
-use super::{Cluster, LIMITS, YEAR};
+use super::{Cluster, LIMITS, YEAR, listen};
 use regent_proto::transport::{Dialer, Limits, is_of_transport, is_unsent, reason};
 use regent_proto::v1::GetStatusRequest;
 use regent_proto::v1::admin_client::AdminClient;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
-use tokio::net::TcpListener;
 use tonic::{Code, Status};
 
 /// The answer to a call for which a connection is opened.
@@ -17,8 +16,7 @@ async fn call(dialer: Dialer, address: &str, limits: Limits) -> Status {
 
 #[tokio::test]
 async fn a_call_without_a_connection_was_certainly_not_made() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
+    let (listener, address) = listen().await;
     // The kernel opens the connection, and then nothing answers the greeting, as when a region is lost.
     let cluster = Cluster::new();
     let dialer = Dialer::new(Some(cluster.issue("node/east/1", YEAR)));
@@ -34,8 +32,7 @@ async fn a_call_without_a_connection_was_certainly_not_made() {
 
 #[tokio::test]
 async fn a_call_whose_connection_breaks_may_have_been_made() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
+    let (listener, address) = listen().await;
     tokio::spawn(async move {
         // A caller that is cut off before it sends the request connects again.
         while let Ok((mut stream, _)) = listener.accept().await {

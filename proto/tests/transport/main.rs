@@ -96,11 +96,6 @@ impl Cluster {
         Tls::load(files)
     }
 
-    /// A revocation list that has expired, with the name of the authority.
-    fn old_list(&self, key: KeyPair, serials: &[u128]) -> String {
-        old_list(&self.issuer(key), serials)
-    }
-
     /// The directory in which a process keeps what it has to remember.
     fn state(&self, name: &str) -> PathBuf {
         let dir = self.dir.path().join(format!("{name}.state"));
@@ -129,6 +124,12 @@ fn old_list(issuer: &Issuer<'_, KeyPair>, serials: &[u128]) -> String {
     list.signed_by(issuer).unwrap().pem().unwrap()
 }
 
+async fn listen() -> (TcpListener, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    (listener, address)
+}
+
 fn handshakes(most: usize) -> Handshakes {
     Handshakes { on: Handle::current(), most }
 }
@@ -140,8 +141,7 @@ async fn serve(tls: Option<Tls>) -> (String, mpsc::Receiver<Connection>) {
 
 /// The same with so many handshakes at a time.
 async fn serve_with(tls: Option<Tls>, most: usize) -> (String, mpsc::Receiver<Connection>) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
+    let (listener, address) = listen().await;
     let (accepted, connections) = mpsc::channel(16);
     let handshakes = handshakes(most);
     tokio::spawn(async move {
@@ -162,10 +162,7 @@ async fn call(client: Option<Tls>, server: Option<Tls>, node: Option<u64>) -> Re
         let answer = AdminClient::new(channel).get_status(GetStatusRequest::default()).await;
         Err(answer.err().map_or_else(|| "an answer".to_owned(), |status| root_cause(&status)))
     };
-    let known = async {
-        let connection = connections.recv().await.unwrap();
-        Ok(connection.connect_info())
-    };
+    let known = async { Ok(connections.recv().await.unwrap().connect_info()) };
     tokio::select! {
         biased;
         known = known => known,
@@ -267,8 +264,7 @@ async fn a_caller_learns_that_it_is_refused_before_it_sends_a_request() {
 #[tokio::test]
 async fn a_node_that_only_closes_connections_has_not_refused_the_caller() {
     let cluster = Cluster::new();
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
+    let (listener, address) = listen().await;
     tokio::spawn(async move { while listener.accept().await.is_ok() {} });
     for tls in [None, Some(cluster.issue("admin/alice", YEAR))] {
         let target = Dialer::new(tls).to(&address, LIMITS, None).unwrap().that_accepts();
@@ -291,8 +287,7 @@ async fn a_connection_that_ends_suddenly_says_so_in_words() {
 
 /// A node with a service that answers.
 async fn serve_health(tls: Option<Tls>) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
+    let (listener, address) = listen().await;
     let server = tonic::transport::Server::builder().add_service(tonic_health::server::health_reporter().1);
     let incoming = accept(TcpListenerStream::new(listener), tls, handshakes(1_024));
     tokio::spawn(server.serve_with_incoming(incoming));
@@ -485,8 +480,7 @@ async fn of_many_peers_without_tls_the_latest_are_remembered() {
 async fn a_node_without_tls_is_called_without_it_while_that_is_optional() {
     let cluster = Cluster::new();
     cluster.issue("node/east/1", YEAR);
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
+    let (listener, address) = listen().await;
     let health = tonic_health::server::health_reporter().1;
     let server = tonic::transport::Server::builder().add_service(health);
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));

@@ -115,7 +115,7 @@ async fn an_expired_revocation_list_stops_nothing_else() {
         let all = cluster.authority.list().unwrap();
         u128::from_str_radix(&all.iter().find(|issued| issued.name == name).unwrap().serial, 16).unwrap()
     };
-    let list = cluster.old_list(cluster.key(), &[serial("node.3")]);
+    let list = old_list(&cluster.issuer(cluster.key()), &[serial("node.3")]);
     std::fs::write(cluster.authority.revoked(), list).unwrap();
     assert!(one.look().unwrap());
     assert!(call(Some(two), Some(one.clone()), None).await.is_ok());
@@ -133,7 +133,7 @@ async fn a_revocation_list_with_a_wrong_signature_is_refused() {
     let read = |file: PathBuf| std::fs::read_to_string(file).unwrap();
     let [own_ca, other_ca] = [&cluster, &other].map(|of| read(of.authority.ca()));
     let [own, foreign] = [&cluster, &other].map(|of| read(of.authority.revoked()));
-    let forged = cluster.old_list(KeyPair::generate().unwrap(), &[]);
+    let forged = old_list(&cluster.issuer(KeyPair::generate().unwrap()), &[]);
     let both = own_ca.clone() + &other_ca;
     for (ca, lists, is_accepted) in [
         (&own_ca, foreign.clone(), true),
@@ -177,9 +177,7 @@ async fn only_newer_lists_of_an_authority_are_taken_over() {
 
     cluster.issue("node/west/2", YEAR);
     let without_a_list = || {
-        let (cert, key) = cluster.authority.files("node.2");
-        let files =
-            TlsFiles { mode: TlsMode::Required, ca: cluster.authority.ca(), cert, key, revoked: None };
+        let files = TlsFiles { revoked: None, ..cluster.files("node.2", TlsMode::Required) };
         let tls = Tls::load(files).unwrap();
         tls.remember_in(&cluster.state("node.2")).unwrap();
         tls

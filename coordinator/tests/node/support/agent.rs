@@ -2,14 +2,14 @@
 
 use super::cluster::Cluster;
 use super::lease::Lease;
-use super::{PATIENCE, eventually};
+use super::{LIMITS, until};
 use regent_core::ids::{Epoch, GroupName, InstanceName, Lsn, NodeId, Position, Seq};
 use regent_core::log::command::Instance;
 use regent_core::log::level::Level;
 use regent_core::majority::vote::Reason;
 use regent_core::message::{KernelFence, Progress, Release, Report, Role, Step, ToAgent, ToWitness};
 use regent_proto::convert::{Addressee, agent_message};
-use regent_proto::transport::{Dialer, Limits, Target};
+use regent_proto::transport::{Dialer, Target};
 use regent_proto::v1;
 use regent_proto::v1::witness_client::WitnessClient;
 use std::sync::{Arc, Mutex};
@@ -38,6 +38,7 @@ pub struct Words {
     pub avoids: Option<u64>,
 }
 
+#[derive(Default)]
 struct Shared {
     words: Words,
     heard: Vec<(u64, ToAgent)>,
@@ -95,13 +96,10 @@ impl Agent {
 
     /// Without a dialer, the agent does not use TLS.
     fn begin(cluster: &Cluster, name: &str, words: Words, dialer: Option<&Dialer>) -> Agent {
-        let (heard, releases, restarted, lease) = (Vec::new(), Vec::new(), None, Lease::default());
-        let shared = Shared { words, heard, sent: 0, releases, restarted, followed: 0, lease };
-        let shared = Arc::new(Mutex::new(shared));
+        let shared = Arc::new(Mutex::new(Shared { words, ..Shared::default() }));
         let instance = InstanceName::new(name).unwrap();
         let streams = cluster.nodes.iter().map(|node| {
-            let limits = Limits { connect: PATIENCE, ping: PATIENCE, silence: PATIENCE };
-            let target = |dialer: &Dialer| dialer.to(&node.address, limits, Some(NodeId(node.id))).unwrap();
+            let target = |dialer: &Dialer| dialer.to(&node.address, LIMITS, Some(NodeId(node.id))).unwrap();
             let (address, shared) = (node.address.clone(), shared.clone());
             let stream = attend(node.id, address, dialer.map(target), instance.clone(), shared);
             AbortOnDropHandle::new(tokio::spawn(stream))
@@ -132,16 +130,15 @@ impl Agent {
     /// Waits for a promise of that node in answer to a report with a number above `after`.
     pub async fn promised_by(&self, node: u64, epoch: u64, after: u64) {
         let what = format!("a promise of node {node} to {} in epoch {epoch}", self.name);
-        eventually(&what, || async {
-            let promised = self.heard(|from, message| match message {
-                ToAgent::Promised { epoch: of, seq, .. } => {
-                    (from == node && of.0 == epoch && seq.number > after).then_some(())
-                }
-                _ => None,
-            });
-            promised.first().copied()
+        self.until_heard(&what, |from, message| match message {
+            ToAgent::Promised { epoch: of, seq, .. } => from == node && of.0 == epoch && seq.number > after,
+            _ => false,
         })
         .await;
+    }
+
+    pub async fn until_heard(&self, what: &str, is_meant: impl Fn(u64, &ToAgent) -> bool) {
+        until(what, || !self.heard(|node, message| is_meant(node, message).then_some(())).is_empty()).await;
     }
 }
 

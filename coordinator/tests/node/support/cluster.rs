@@ -1,12 +1,11 @@
 //! Nodes as processes.
 
-use super::{PATIENCE, eventually};
+use super::{LIMITS, PATIENCE, YEAR, eventually, issue, load};
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use regent_core::ids::NodeId;
-use regent_pki::{Authority, Names};
-use regent_proto::transport::{Dialer, Holder, Limits, Tls, TlsFiles, TlsMode};
+use regent_pki::Authority;
+use regent_proto::transport::Dialer;
 use regent_proto::v1::admin_client::AdminClient;
 use regent_proto::v1::leadership_client::LeadershipClient;
 use regent_proto::v1::witness_client::WitnessClient;
@@ -59,9 +58,7 @@ pub fn free_address() -> String {
 
 /// Makes the certificate of a node, and returns the keys of its configuration. Scripted clients need none.
 fn certificate(authority: &Authority, id: u64) -> String {
-    let holder = Holder::Node { region: format!("r{id}").parse().unwrap(), id: NodeId(id) };
-    let made = authority.issue(holder, &Names::default(), time::Duration::days(365)).unwrap();
-    let (cert, key) = authority.files(&made.name);
+    let (cert, key) = authority.files(&issue(authority, &format!("node/r{id}/{id}"), YEAR));
     let ca = authority.ca();
     // The other nodes have the revocation list from this one.
     let revoked = if id == 1 { format!("tls_revoked = {:?}\n", authority.revoked()) } else { String::new() };
@@ -100,15 +97,8 @@ impl Cluster {
         let place = PLACES.acquire().await.unwrap();
         let dir = tempfile::tempdir().unwrap();
         let addresses: Vec<String> = (0..3).map(|_| free_address()).collect();
-        let authority = Authority::init(&dir.path().join("pki"), "test").unwrap();
-        let node = |id: u64| {
-            let config = dir.path().join(format!("node{id}.toml"));
-            let text = certificate(&authority, id) + &config_text(id, dir.path(), &addresses, ms);
-            fs::write(&config, text).unwrap();
-            let address = addresses[id as usize - 1].clone();
-            Node { id, address, config, dir: dir.path().to_owned(), child: None }
-        };
-        let nodes = (1..=3).map(node).collect();
+        Authority::init(&dir.path().join("pki"), "test").unwrap();
+        let nodes = (1..=3).map(|id| Node::new(id, dir.path(), &addresses, ms)).collect();
         let mut cluster = Cluster { nodes, dir, max_round_trip_ms: ms, _place: place };
         cluster.nodes.iter_mut().for_each(Node::start);
         cluster.leader().await;
@@ -119,6 +109,12 @@ impl Cluster {
         &mut self.nodes[id as usize - 1]
     }
 
+    /// Opens connections with a new certificate.
+    pub fn dialer(&self, holder: &str) -> Dialer {
+        let authority = self.nodes[0].authority();
+        Dialer::new(Some(load(&authority, &issue(&authority, holder, YEAR))))
+    }
+
     pub fn alive(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| node.child.is_some())
     }
@@ -126,12 +122,9 @@ impl Cluster {
     /// Adds a node that the others do not know yet, and does not start it. Returns its id.
     pub fn further(&mut self) -> u64 {
         let mut addresses: Vec<String> = self.nodes.iter().map(|node| node.address.clone()).collect();
-        let (id, address, dir) = (addresses.len() as u64 + 1, free_address(), self.dir.path().to_owned());
-        addresses.push(address.clone());
-        let config = dir.join(format!("node{id}.toml"));
-        let certificate = certificate(&Authority::open(&dir.join("pki")).unwrap(), id);
-        fs::write(&config, certificate + &config_text(id, &dir, &addresses, self.max_round_trip_ms)).unwrap();
-        self.nodes.push(Node { id, address, config, dir, child: None });
+        addresses.push(free_address());
+        let id = addresses.len() as u64;
+        self.nodes.push(Node::new(id, self.dir.path(), &addresses, self.max_round_trip_ms));
         id
     }
 
@@ -166,13 +159,25 @@ impl Cluster {
             }
         })
         .await;
+        self.until_everywhere("the group everywhere", |_| true).await;
+    }
+
+    /// Waits until this holds of group `g` at each running node.
+    pub async fn until_everywhere(&self, what: &str, holds: impl Fn(&GroupStatus) -> bool) {
         for node in self.alive() {
-            eventually("the group everywhere", || async { node.group().await.map(drop) }).await;
+            node.until(what, &holds).await;
         }
     }
 }
 
 impl Node {
+    fn new(id: u64, dir: &Path, addresses: &[String], max_round_trip_ms: u64) -> Node {
+        let config = dir.join(format!("node{id}.toml"));
+        let certificate = certificate(&Authority::open(&dir.join("pki")).unwrap(), id);
+        fs::write(&config, certificate + &config_text(id, dir, addresses, max_round_trip_ms)).unwrap();
+        Node { id, address: addresses[id as usize - 1].clone(), config, dir: dir.to_owned(), child: None }
+    }
+
     pub fn start(&mut self) {
         self.start_with(":");
     }
@@ -280,12 +285,8 @@ impl Node {
 
     /// A connection with a certificate of the cluster's authority.
     pub fn channel_as(&self, name: &str) -> Channel {
-        let authority = self.authority();
-        let (cert, key) = authority.files(name);
-        let files = TlsFiles { mode: TlsMode::Required, ca: authority.ca(), cert, key, revoked: None };
-        let limits = Limits { connect: PATIENCE, ping: PATIENCE, silence: PATIENCE };
-        let dialer = Dialer::new(Some(Tls::load(files).unwrap()));
-        dialer.to(&self.address, limits, None).unwrap().connect_lazily()
+        let dialer = Dialer::new(Some(load(&self.authority(), name)));
+        dialer.to(&self.address, LIMITS, None).unwrap().connect_lazily()
     }
 
     pub fn authority(&self) -> Authority {
@@ -300,6 +301,11 @@ impl Node {
     /// Group `g` as this node sees it.
     pub async fn group(&self) -> Option<GroupStatus> {
         self.status().await.ok()?.groups.into_iter().next()
+    }
+
+    /// The same, as soon as this holds of it.
+    pub async fn until(&self, what: &str, holds: impl Fn(&GroupStatus) -> bool) -> GroupStatus {
+        eventually(what, || async { self.group().await.filter(&holds) }).await
     }
 
     pub async fn standing(&self) -> Option<Standing> {

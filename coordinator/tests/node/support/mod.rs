@@ -9,13 +9,17 @@ pub use cluster::{Cluster, Node, TOKEN, config_text, free_address};
 
 use regent_core::ids::NodeId;
 use regent_core::log::level::Level;
+use regent_pki::{Authority, Names};
 use regent_proto::convert::NodeHello;
-use regent_proto::v1::NodeMessage;
+use regent_proto::transport::{Identity, Limits, Tls, TlsFiles, TlsMode};
+use regent_proto::v1::{AgentMessage, Hello, NodeMessage, agent_message};
 use std::time::{Duration, Instant};
 use tokio_stream::{Stream, StreamExt};
 
 /// The time limit for everything, long enough for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const LIMITS: Limits = Limits { connect: PATIENCE, ping: PATIENCE, silence: PATIENCE };
+pub const YEAR: time::Duration = time::Duration::days(365);
 
 /// Repeats `ask` until it returns a value.
 pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, ask: impl Fn() -> F) -> T {
@@ -70,4 +74,23 @@ pub fn open_after<T>(messages: Vec<T>) -> impl Stream<Item = T> {
 pub fn hello_of_node(from: u64, to: u64) -> NodeMessage {
     let (from, to, level) = (NodeId(from), NodeId(to), Level::PRESENT);
     NodeHello { cluster: "test".into(), from, to, level, takes_several: true }.into()
+}
+
+/// The first message of an agent to node 1.
+pub fn hello_of_agent(group: &str, region: &str, instance: &str) -> AgentMessage {
+    let (group, instance, region) = (group.into(), instance.into(), region.into());
+    let (cluster, address) = ("test".into(), "db:5432".into());
+    let hello = Hello { cluster, to: 1, group, instance, region, address, tags: None, life: None };
+    AgentMessage { message: Some(agent_message::Message::Hello(hello)) }
+}
+
+pub fn issue(authority: &Authority, holder: &str, lasts: time::Duration) -> String {
+    let identity: Identity = format!("spiffe://{}/{holder}", authority.cluster()).parse().unwrap();
+    authority.issue(identity.holder, &Names::default(), lasts).unwrap().name
+}
+
+pub fn load(authority: &Authority, name: &str) -> Tls {
+    let (cert, key) = authority.files(name);
+    let (mode, ca) = (TlsMode::Required, authority.ca());
+    Tls::load(TlsFiles { mode, ca, cert, key, revoked: None }).unwrap()
 }
