@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use regent_model::{Budget, Config, Outcome, check, configurations};
+use regent_proto::lock::Lock;
 
 /// The configurations to check, and the time for them.
 #[derive(clap::Args)]
@@ -50,7 +51,8 @@ pub fn run(args: &Args) -> anyhow::Result<bool> {
     let waiting = Mutex::new(chosen.iter().enumerate());
     let worker = || {
         let mut held = true;
-        while let Some((at, config)) = waiting.lock().expect("no worker panics with it").next() {
+        // In the head of a `while let`, the lock would be held during the check.
+        for (at, config) in std::iter::from_fn(|| waiting.locked().next()) {
             let left = end.saturating_duration_since(Instant::now());
             let time = share(left, chosen.len() - at, threads).max(least);
             let outcome = check(config, Budget { states: None, depth: None, time });
