@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -26,6 +26,7 @@ use crate::cluster::adopted::Neighbour;
 use crate::cluster::superuser::as_superuser;
 use crate::record::{Call, Caller};
 use crate::workload::Account;
+use regent_proto::lock::Lock;
 
 /// The time between two calls of a client.
 const PACE: Duration = Duration::from_millis(300);
@@ -95,12 +96,12 @@ impl Callers {
 
     /// The number of rows that a client has written.
     pub fn written(&self, caller: Caller) -> usize {
-        let calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let calls = self.calls.locked();
         calls.iter().filter(|call| call.caller == caller && call.error.is_none()).count()
     }
 
     pub fn last_error(&self, caller: Caller) -> Option<String> {
-        let calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let calls = self.calls.locked();
         calls.iter().rev().filter(|call| call.caller == caller).find_map(|call| call.error.clone())
     }
 
@@ -110,7 +111,7 @@ impl Callers {
     }
 
     fn served_at(&self, at_ns: u64) -> BTreeSet<Caller> {
-        let calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let calls = self.calls.locked();
         let second = at_ns.saturating_sub(SECOND_NS)..=at_ns;
         let rows = calls.iter().filter(|call| call.error.is_none() && second.contains(&call.to_ns));
         rows.map(|call| call.caller).collect()
@@ -120,7 +121,7 @@ impl Callers {
     pub async fn stop(mut self) -> Vec<Call> {
         self.stop.cancel();
         while self.tasks.join_next().await.is_some() {}
-        std::mem::take(&mut *self.calls.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.calls.locked())
     }
 }
 
@@ -155,7 +156,7 @@ impl Connector {
                 Err(error) => Some(error),
             };
             let call = Call { caller, from_ns, to_ns: now_ns(), error };
-            calls.lock().unwrap_or_else(PoisonError::into_inner).push(call);
+            calls.locked().push(call);
             if last.is_none() {
                 pace.reset_after(NEVER_SERVED);
             }
