@@ -1,4 +1,4 @@
-//! Measures how long a promotion takes. Run it by hand: `cargo test -p regent-client --test postgres --
+//! Measures how long a promotion takes. Run it by hand: `cargo test -p regent-agent --test postgres --
 //! --ignored --nocapture measure`.
 
 use std::time::{Duration, Instant};
