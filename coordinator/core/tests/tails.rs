@@ -1,34 +1,20 @@
 //! Lost WAL: it is recorded once, and told until it is recorded. Nothing is rewound before it is durable. The
 //! whole course of it is the script `what_only_the_old_primary_has_is_kept_before_it_is_rewound`.
 
+mod common;
+
+use common::*;
 use regent_core::agent::{
     Agent, Effect, Event, Identity, Observation, OnRewindFailure, REPORT_INTERVAL, Task,
 };
 use regent_core::fitness::in_words;
-use regent_core::ids::{Epoch, GroupName, InstanceName, Lsn, NodeId, RegionName};
-use regent_core::log::command::{Command, Instance, Node, Terms};
+use regent_core::ids::{Epoch, Lsn, NodeId};
+use regent_core::log::command::{Command, Node, Terms};
 use regent_core::log::state::{Applied, Rejected, State};
-use regent_core::log::tags::Tags;
 use regent_core::log::tail::{TAILS_KEPT, Tail};
 use regent_core::message::{Role, ToAgent, ToWitness};
 use regent_core::time::Time;
 use std::time::Duration;
-
-fn instance(name: &str) -> InstanceName {
-    InstanceName::new(name).expect("as it should be")
-}
-
-fn group() -> GroupName {
-    GroupName::new("g").expect("as it should be")
-}
-
-fn place(name: &str) -> Instance {
-    Instance {
-        region: RegionName::new(name).expect("as it should be"),
-        address: format!("{name}:5432"),
-        tags: Tags::default(),
-    }
-}
 
 fn tail(name: &str, epoch: u64, from: u64) -> Tail {
     Tail {
@@ -101,36 +87,24 @@ fn stopped_at_a() -> (Agent, Vec<Effect>) {
     let (mut agent, _) = Agent::new(me, None, Time::ZERO);
     agent.step(Event::Linked(NodeId(1)), Time::ZERO);
     agent.step(Event::Observed(seen(Role::Stopped)), Time::ZERO);
-    let known = ToAgent::Known(Box::new(begun().groups[&group()].clone()));
-    let effects = agent.step(Event::Heard(NodeId(1), known), Time::ZERO);
+    let effects = agent.step(knows(&begun().groups[&group()]), Time::ZERO);
     (agent, effects)
-}
-
-fn started(effects: &[Effect]) -> Option<Task> {
-    effects.iter().find_map(|effect| match effect {
-        Effect::Start(task) => Some(task.clone()),
-        _ => None,
-    })
 }
 
 #[test]
 fn nothing_is_rewound_before_what_only_it_has_is_durable() {
     let (mut agent, effects) = stopped_at_a();
-    let task = started(&effects).expect("a task");
+    let task = starts(&effects).expect("a task");
     assert!(matches!(&task, Task::Keep { epoch: Epoch(1), .. }), "{task:?}");
     let effects = agent.step(Event::Kept(tail("a", 1, 500)), Time::ZERO);
     assert!(
         effects.iter().any(|effect| matches!(effect, Effect::Persist(durable) if durable.tails.len() == 1))
     );
     let effects = agent.step(Event::Done(task, Ok(())), Time::ZERO);
-    assert!(matches!(started(&effects), Some(Task::Rewind(_))), "{effects:?}");
+    assert!(matches!(starts(&effects), Some(Task::Rewind(_))), "{effects:?}");
     // A rewind may take minutes, so the status says what happens.
     let effects = agent.step(Event::Wake, Time::ZERO + REPORT_INTERVAL);
-    let mut said = effects.iter().filter_map(|effect| match effect {
-        Effect::Send(_, ToWitness::Report(report)) => Some(report.progress.as_str()),
-        _ => None,
-    });
-    assert_eq!(said.next(), Some("rewinding to b"));
+    assert_eq!(reports(&effects).next().map(|report| report.progress.as_str()), Some("rewinding to b"));
 }
 
 #[test]
@@ -161,7 +135,7 @@ fn what_cannot_be_rewound_is_cloned_or_left_as_configured() {
     for (then, expected) in [(OnRewindFailure::Clone, "cloned"), (OnRewindFailure::Halt, "halted")] {
         let (mut agent, effects) = stopped_at_a();
         agent.set_on_rewind_failure(then);
-        let (mut now, mut task) = (Time::ZERO, started(&effects).expect("a task"));
+        let (mut now, mut task) = (Time::ZERO, starts(&effects).expect("a task"));
         let came = loop {
             let result = if matches!(task, Task::Rewind(_)) { Err("no".to_owned()) } else { Ok(()) };
             // A rewind may run PostgreSQL for a moment. After that, lost WAL is looked for again.
@@ -169,24 +143,21 @@ fn what_cannot_be_rewound_is_cloned_or_left_as_configured() {
             agent.step(Event::Observed(seen(Role::Stopped)), now);
             let mut effects = agent.step(Event::Done(task, result), now);
             let longest = now + Duration::from_secs(20);
-            while started(&effects).is_none() && now < longest {
+            while starts(&effects).is_none() && now < longest {
                 now = now + REPORT_INTERVAL;
                 effects = agent.step(Event::Wake, now);
             }
-            match started(&effects) {
+            match starts(&effects) {
                 Some(Task::Clone(_)) => break "cloned".to_owned(),
                 Some(next) => task = next,
-                None => break troubles(&effects),
+                None => {
+                    break reports(&effects)
+                        .next()
+                        .map(|report| in_words(&report.troubles))
+                        .unwrap_or_default();
+                }
             }
         };
         assert!(came.starts_with(expected), "{then:?}: {came}");
     }
-}
-
-fn troubles(effects: &[Effect]) -> String {
-    let trouble = |effect: &Effect| match effect {
-        Effect::Send(_, ToWitness::Report(report)) => Some(in_words(&report.troubles)),
-        _ => None,
-    };
-    effects.iter().find_map(trouble).unwrap_or_default()
 }

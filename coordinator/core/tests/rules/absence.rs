@@ -4,8 +4,6 @@ use super::*;
 use regent_core::agent::{Leaving, Left};
 use regent_core::majority::lease::ABSENCE;
 use regent_core::time::held;
-use regent_core::witness::Durable;
-use std::time::Duration;
 
 /// A claim of the primary, by that run of its agent.
 fn claims(incarnation: u64, number: u64) -> Report {

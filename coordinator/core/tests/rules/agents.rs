@@ -2,9 +2,7 @@
 
 use super::*;
 use regent_core::fitness::in_words;
-use regent_core::postgres::setup::{Capacity, Setup};
 use std::collections::VecDeque;
-use std::time::Duration;
 
 /// A primary is named again after another may have been primary. It does not go on with its own timeline: it
 /// stops, and comes back as a standby, to be promoted onto a new one.

@@ -3,9 +3,6 @@
 
 use super::*;
 use regent_core::agent::{Answer, Filed, NOBODY, Probe, Waits};
-use regent_core::ids::Lsn;
-use regent_core::log::replication::{Mode, Offer, Policy};
-use std::time::Duration;
 
 pub fn set_mode(state: &mut State, mode: Mode) -> Result<Applied, Rejected> {
     state.apply(&Command::SetMode { group: group(), mode, policy: Policy::Block })
@@ -197,6 +194,11 @@ impl Office {
         self.look_with(flushed, [self.known.revision; 2]);
     }
 
+    /// The same, for so long that a missing standby counts as gone.
+    pub fn look_long(&mut self, flushed: &[(&str, u64)]) {
+        (0..10).for_each(|_| self.look(flushed));
+    }
+
     pub fn look_once(&mut self, flushed: &[(&str, u64)], applied: [Revision; 2]) {
         self.now = self.now + Duration::from_millis(60);
         self.seen.at = self.now;
@@ -326,9 +328,7 @@ fn a_new_primary_is_alone_until_a_standby_has_caught_up() {
     );
     office.look(&[("b", 100)]);
     assert_eq!((office.confirm, office.offer().version), ([1, 0], 1));
-    for _ in 0..10 {
-        office.look(&[]);
-    }
+    office.look_long(&[]);
     assert_eq!(office.confirm, [1, 0], "it may take over");
 }
 
@@ -413,9 +413,7 @@ fn a_primary_lets_go_of_no_standby_while_its_agent_is_locked_out() {
     let before = office.offer();
     for locked_out in [true, false] {
         office.seen.locked_out.take_if(|_| !locked_out);
-        for _ in 0..10 {
-            office.look(&[]);
-        }
+        office.look_long(&[]);
         assert_eq!(office.offer() == before, locked_out, "{:?}", office.offer());
         assert_eq!(office.confirm, [1, 0], "no majority carries another offer");
     }
@@ -469,9 +467,7 @@ fn a_bound_is_let_go_of_with_the_last_confirmer() {
 fn a_standby_is_let_go_of_only_when_a_majority_carries_a_log_without_it() {
     let mut office = Office::with_b();
     let before = office.known.revision;
-    for _ in 0..10 {
-        office.look(&[("c", 100)]);
-    }
+    office.look_long(&[("c", 100)]);
     let both = waits(&[Some("b"), Some("c")]);
     assert_eq!(office.offer().members, names(&["c"]).into_iter().collect());
     assert_eq!((office.waits(), office.confirm), (both.clone(), [3, 0]));

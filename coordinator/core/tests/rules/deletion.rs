@@ -1,7 +1,6 @@
 //! A deleted group, and a new one with its name.
 
 use super::*;
-use std::time::Duration;
 
 fn create() -> Command {
     Command::CreateGroup { group: group(), terms: Terms::default(), electorate: ids(&[1, 2, 3]), first: None }

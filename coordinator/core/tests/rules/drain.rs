@@ -3,9 +3,6 @@
 
 use super::*;
 use regent_core::planned::drain::{AT_ONCE, moves, spared};
-use std::collections::BTreeSet;
-
-const MS: u64 = 1_000_000;
 
 fn mark(name: &str, drained: bool) -> Command {
     Command::SetDrained { region: region(name), drained }
@@ -40,7 +37,6 @@ fn a_drained_instance_is_in_a_succession_only_if_no_other_is_there() {
 fn primaries_are_moved_out_a_few_at_a_time() {
     let mut state = begun();
     let pattern = state.groups.remove(&group()).expect("as it should be");
-    let now = Time(60_000 * MS);
     let mut view = View::default();
     for name in ["g1", "g2", "g3"] {
         let name = GroupName::new(name).expect("as it should be");
@@ -50,18 +46,18 @@ fn primaries_are_moved_out_a_few_at_a_time() {
             let role = if primary { Role::Primary } else { Role::Standby };
             let claims = primary.then_some(Epoch(1));
             let said = Report { group: name.clone(), role, claims, leased: primary, ..report(member, 1) };
-            view.report(&said, now);
+            view.report(&said, NOW);
         }
     }
-    assert!(moves(&state, &view, now).is_empty(), "nothing is drained");
+    assert!(moves(&state, &view, NOW).is_empty(), "nothing is drained");
     for place in ["a", "b"] {
         state.apply(&mark(place, true)).expect("as it should be");
     }
-    let first = moves(&state, &view, now);
+    let first = moves(&state, &view, NOW);
     let to: Vec<&InstanceName> = first.iter().map(|(_, wish)| wish.change.target()).collect();
     assert_eq!(to, vec![&instance("c"); AT_ONCE], "out of the region, and not into another that is drained");
     for (group, wish) in first {
-        view.ask_hand_over(&group, wish, now);
+        view.ask_hand_over(&group, wish, NOW);
     }
-    assert!(moves(&state, &view, now).is_empty(), "as many as may are under way");
+    assert!(moves(&state, &view, NOW).is_empty(), "as many as may are under way");
 }

@@ -5,7 +5,6 @@ use regent_core::explanation::{
     Chronicle, Condition, Explanation, KEPT, News, Phase, Scene, Silence, Symptom, SymptomKind, Testimony,
 };
 use regent_core::message::Release;
-use std::time::Duration;
 
 const ME: NodeId = NodeId(1);
 

@@ -4,16 +4,11 @@ use super::locked_out::restarted;
 use super::*;
 use regent_core::agent::{Durable, Effect};
 use regent_core::fitness::{Doubt, Fitness, Obstacle, Trouble, doubts, fitness_for_vote};
-use regent_core::ids::Lsn;
 use regent_core::log::state::Pause;
 use regent_core::planned::switchover;
 use regent_core::postgres::access::{Access, Rule};
 use regent_core::postgres::archive::Archive;
-use regent_core::postgres::setup::{Capacity, Replay, Setup};
-use std::collections::BTreeSet;
-use std::time::Duration;
 
-pub const NOW: Time = Time(60_000_000_000);
 const LOW: Capacity = Capacity([100, 8, 16, 0, 64]);
 const HIGH: Capacity = Capacity([300, 8, 16, 0, 64]);
 
@@ -35,12 +30,8 @@ pub fn usual() -> Setup {
 
 /// All instances report. a is the primary.
 pub fn view(state: &State, setups: [Setup; 3]) -> View {
-    let mut view = View::default();
-    view.look(state, Time::ZERO);
-    for (name, setup) in ["a", "b", "c"].into_iter().zip(setups) {
-        view.report(&said(name, Some(setup)), NOW);
-    }
-    view
+    let [a, b, c] = setups.map(Some);
+    view_since(state, Time::ZERO, &[said("a", a), said("b", b), said("c", c)])
 }
 
 pub fn said(name: &str, setup: Option<Setup>) -> Report {

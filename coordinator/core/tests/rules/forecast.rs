@@ -3,14 +3,7 @@
 
 use super::*;
 use regent_core::budget::{Standby, first_commit};
-use regent_core::ids::Lsn;
 use regent_core::leader::forecast::{TooFar, forecast, needs_old_primary, pause, too_far};
-use regent_core::log::command::Terms;
-use regent_core::log::replication::{Mode, Policy};
-use regent_core::postgres::setup::{Replay, Setup};
-use std::time::Duration;
-
-const NOW: Time = Time(60_000_000_000);
 
 /// A node in each region, a to c. The round trips are 60 ms from a to b, 80 ms from a to c, and 140 ms from b
 /// to c.
@@ -20,21 +13,8 @@ fn hears(witness: u64) -> Standing {
         2 => vec![(instance("a"), 60_000), (instance("b"), 300), (instance("c"), 140_000)],
         _ => vec![(instance("a"), 80_000), (instance("b"), 140_000), (instance("c"), 0)],
     };
-    Standing {
-        group: group(),
-        witness: NodeId(witness),
-        floor: Epoch(1),
-        named: None,
-        epoch: Epoch(1),
-        primary: Some(instance("a")),
-        revision: Revision(1),
-        electorate: ids(&[1, 2, 3]),
-        promised: None,
-        awaits: None,
-        booted: Default::default(),
-        may_name: vec![instance("b"), instance("c")],
-        hears,
-    }
+    let usual = standing(&begun().groups[&group()], witness, 1, "a");
+    Standing { named: None, revision: Revision(1), may_name: names(&["b", "c"]), hears, ..usual }
 }
 
 fn region_of(id: NodeId) -> Option<RegionName> {
@@ -56,21 +36,7 @@ fn view_of(state: &State, heard: &[&str], change: impl Fn(&mut Report)) -> View 
 
 /// The outage in ms, and whether commits then wait. The instances in `heard` report.
 fn foretold(mode: Mode, policy: Policy, heard: &[&str]) -> (u128, bool) {
-    foretold_with(mode, policy, heard, 0, None)
-}
-
-/// The same if they have written so many bytes of WAL, in files of that size.
-fn foretold_with(
-    mode: Mode,
-    policy: Policy,
-    heard: &[&str],
-    written: u64,
-    wal_segment: Option<u64>,
-) -> (u128, bool) {
-    foretold_by(mode, policy, heard, |report| {
-        (report.position.flushed, report.position.replayed) = (Lsn(written), Lsn(written));
-        report.wal_segment = wal_segment;
-    })
+    foretold_by(mode, policy, heard, |_| ())
 }
 
 /// The same with changed reports.
@@ -119,7 +85,10 @@ fn the_forecast_includes_the_wait_for_a_confirming_standby() {
         ((6 << 24) - 1, Some(128 << 20), 12),
     ] {
         let expected = (confirmed + more * 140, false);
-        let found = foretold_with(sync, Policy::Block, &all, written, wal_segment);
+        let found = foretold_by(sync, Policy::Block, &all, |report| {
+            (report.position.flushed, report.position.replayed) = (Lsn(written), Lsn(written));
+            report.wal_segment = wal_segment;
+        });
         assert_eq!(found, expected, "{written} bytes in files of {wal_segment:?}");
     }
 }

@@ -4,9 +4,7 @@
 use super::confirm::{Office, set_mode};
 use super::*;
 use regent_core::agent::{Upstream, Waits};
-use regent_core::ids::Lsn;
-use regent_core::log::replication::{Configuration, Mode, Offer, Policy};
-use std::time::Duration;
+use regent_core::log::replication::Configuration;
 
 fn any(count: u64, places: u64) -> u64 {
     count << 56 | places
@@ -42,9 +40,7 @@ fn the_old_configuration_is_held_to_until_a_majority_carries_the_new_one() {
     office.look(&[("b", 100), ("c", 100)]);
     office.take_offer();
     let carried = office.known.revision;
-    for _ in 0..10 {
-        office.look(&[("c", 100)]);
-    }
+    office.look_long(&[("c", 100)]);
     assert_eq!(office.offer().configuration(), of(&["c"], 1), "b is gone");
     assert_eq!(office.confirm, [any(1, 3), any(1, 2)]);
     office.take_offer();

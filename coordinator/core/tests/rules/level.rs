@@ -3,7 +3,6 @@
 use super::*;
 use regent_core::log::level::{Outdated, check_agents, check_nodes};
 use regent_core::log::tail::Tail;
-use regent_core::{ids::Lsn, log::replication::Mode, log::replication::Policy};
 
 /// The kinds of entries that the first release reads.
 const FIRST: [&str; 12] = [
@@ -117,14 +116,9 @@ fn an_agent_that_cannot_let_go_of_an_instance_is_the_last_to_take_over() {
     let behind = check_agents(Level::SECOND, &[old("b"), report("c", 1)]).expect_err("b is old");
     assert_eq!(behind, Outdated { nodes: Vec::new(), instances: vec![instance("b")] });
 
-    let now = Time(60_000_000_000);
     let heirs = |state: &State| {
-        let mut view = View::default();
-        view.look(state, Time::ZERO);
-        for report in [old("b"), report("c", 1), report("d", 1)] {
-            view.report(&report, now);
-        }
-        desired(&state.groups[&group()], view.group(&group()), now).expect("no offer is needed").0
+        let view = view_since(state, Time::ZERO, &[old("b"), report("c", 1), report("d", 1)]);
+        desired(&state.groups[&group()], view.group(&group()), NOW).expect("no offer is needed").0
     };
     assert_eq!(heirs(&state), names(&["b", "c", "d"]), "nothing new is asked of it");
     let remove = Command::SetRemoved { group: group(), instance: instance("c"), removed: true };

@@ -3,7 +3,6 @@
 use super::*;
 use regent_core::ids::Life;
 use regent_core::leader::life::{APART, STAYS_COPY, is_refused, next_change, speaks};
-use std::time::Duration;
 
 const FIRST: Option<Life> = Some(Life(1));
 const OTHER: Option<Life> = Some(Life(2));

@@ -2,15 +2,16 @@
 //!
 //! With the feature `mutants`, `MUTANT=name` plays them with that rule switched off (`regent-mutants`).
 
+use common::*;
 use regent_core::agent::{self, Agent, Identity, Observation, Task};
 use regent_core::fitness::{Purpose, fitness};
-use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId, Position, RegionName, Revision, Seq};
+use regent_core::ids::{Epoch, GroupName, InstanceName, Lsn, NodeId, Position, RegionName, Revision, Seq};
 use regent_core::leader::plan::{Action, plan};
 use regent_core::leader::succession::desired;
 use regent_core::leader::view::{GroupView, View};
 use regent_core::log::command::{Command, Instance, Node, Terms};
 use regent_core::log::level::Level;
-use regent_core::log::replication::{Mode, Offer};
+use regent_core::log::replication::{Mode, Offer, Policy};
 use regent_core::log::state::{Applied, Group, MAX_INSTANCES, Rejected, State};
 use regent_core::log::tags::Tags;
 use regent_core::majority::quorum::Electorate;
@@ -21,12 +22,16 @@ use regent_core::message::{
 };
 use regent_core::planned::restart::{Plan as RestartPlan, check as check_restart};
 use regent_core::planned::switchover::{Refused, WAIT, Wish};
+use regent_core::postgres::setup::{Capacity, Replay, Setup};
 use regent_core::time::{Time, outlived};
 use regent_core::witness::{Durable, Effect, Event, Witness};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 mod absence;
 mod agents;
+#[path = "../common/mod.rs"]
+mod common;
 mod confirm;
 mod deletion;
 mod drain;
@@ -60,25 +65,11 @@ mod union;
 mod voting;
 mod withdrawal;
 
-fn instance(name: &str) -> InstanceName {
-    InstanceName::new(name).expect("as it should be")
-}
-
-fn group() -> GroupName {
-    GroupName::new("g").expect("as it should be")
-}
-
-fn region(name: &str) -> RegionName {
-    RegionName::new(name).expect("as it should be")
-}
+const MS: u64 = 1_000_000;
+const NOW: Time = Time(60_000 * MS);
 
 fn names(all: &[&str]) -> Vec<InstanceName> {
     all.iter().map(|name| instance(name)).collect()
-}
-
-/// Each instance is in a region with its own name.
-fn place(name: &str) -> Instance {
-    Instance { region: region(name), address: format!("{name}:5432"), tags: Tags::default() }
 }
 
 fn upstream(name: &str) -> agent::Upstream {
@@ -212,6 +203,14 @@ fn report_of(name: &str) -> Report {
     }
 }
 
+/// The view of a node that has looked at the log at `since`, and gets these reports at [`NOW`].
+fn view_since(state: &State, since: Time, reports: &[Report]) -> View {
+    let mut view = View::default();
+    view.look(state, since);
+    reports.iter().for_each(|report| view.report(report, NOW));
+    view
+}
+
 /// An operator's request without force, while no region is drained.
 fn wish_for(to: Option<&InstanceName>) -> Wish<'_> {
     static DRAINED: BTreeSet<RegionName> = BTreeSet::new();
@@ -305,10 +304,6 @@ fn agent_in(name: &str, known: &Group) -> Agent {
     agent
 }
 
-fn knows(known: &Group) -> agent::Event {
-    agent::Event::Heard(NodeId(1), ToAgent::Known(Box::new(known.clone())))
-}
-
 fn decided(of: &Group, floor: u64, named: &str, since: u64) -> agent::Event {
     let certificate = Certificate::new(majority(of, floor, named, since)).expect("a majority");
     agent::Event::Heard(NodeId(1), ToAgent::Decided(certificate))
@@ -349,20 +344,6 @@ fn opens(effects: &[agent::Effect]) -> bool {
 fn released(effects: &[agent::Effect]) -> Option<Reason> {
     effects.iter().find_map(|effect| match effect {
         agent::Effect::Note(agent::Note::Released(_, reason)) => Some(*reason),
-        _ => None,
-    })
-}
-
-fn starts(effects: &[agent::Effect]) -> Option<Task> {
-    effects.iter().find_map(|effect| match effect {
-        agent::Effect::Start(task) => Some(task.clone()),
-        _ => None,
-    })
-}
-
-fn reports(effects: &[agent::Effect]) -> impl Iterator<Item = &Report> {
-    effects.iter().filter_map(|effect| match effect {
-        agent::Effect::Send(_, ToWitness::Report(report)) => Some(&**report),
         _ => None,
     })
 }

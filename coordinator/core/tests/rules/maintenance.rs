@@ -4,8 +4,7 @@ use super::confirm::set_mode;
 use super::*;
 use regent_core::log::state::Pause;
 use regent_core::message::Release;
-use regent_core::planned::switchover::{Refused, check};
-use std::time::Duration;
+use regent_core::planned::switchover::check;
 
 fn pause(lasts: Option<Duration>) -> Command {
     Command::Pause { group: group(), lasts, at_unix_ms: 0 }
@@ -49,11 +48,7 @@ impl Member {
         let mut effects = self.agent.step(event, at(ms));
         let reported = reports(&effects).next().map(|report| report.seq);
         if let Some(seq) = reported {
-            for node in [1, 2] {
-                let (epoch, ttl) = (Epoch(1), self.known.terms.ttl);
-                let promised = ToAgent::Promised { group: group(), epoch, seq, ttl, revision: Revision(1) };
-                effects.extend(self.agent.step(agent::Event::Heard(NodeId(node), promised), at(ms)));
-            }
+            effects.extend(promise(&mut self.agent, 1, seq, at(ms)));
         }
         effects
     }
@@ -182,16 +177,11 @@ fn a_paused_group_refuses_planned_changes() {
 #[test]
 fn a_pause_is_the_reason_why_an_heir_cannot_take_over_and_it_stays_the_heir() {
     let mut state = begun();
-    let now = at(60_000);
-    let mut view = View::default();
-    view.look(&state, Time::ZERO);
-    for name in ["a", "b", "c"] {
-        view.report(&report(name, 1), now);
-    }
+    let view = view_since(&state, Time::ZERO, &["a", "b", "c"].map(|name| report(name, 1)));
     let seen = view.group(&group());
     let look = |state: &State| {
         let known = &state.groups[&group()];
-        (why_not(known, seen, &instance("b"), now), desired(known, seen, now))
+        (why_not(known, seen, &instance("b"), NOW), desired(known, seen, NOW))
     };
     let (before, succession) = look(&state);
     assert_eq!(before, None);

@@ -1,7 +1,6 @@
 //! What many groups cost: only those that are due, or of which something new is heard, are looked at.
 
 use super::*;
-use std::time::Duration;
 
 #[test]
 fn a_group_without_a_primary_rests_while_the_others_are_told_often() {

@@ -3,10 +3,8 @@
 use super::*;
 use regent_core::leader::parameters::{problems, refusals, waiting};
 use regent_core::log::state::MAX_PARAMETERS;
-use regent_core::postgres::setup::{Setup, SharedParameters};
+use regent_core::postgres::setup::SharedParameters;
 use regent_core::status::Problem;
-
-const NOW: Time = Time(60_000_000_000);
 
 /// Decided on the present parameters.
 fn set(state: &State, changes: &[(&str, Option<&str>)]) -> Command {

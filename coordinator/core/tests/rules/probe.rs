@@ -2,11 +2,8 @@
 
 use super::confirm::Office;
 use super::*;
-use regent_core::agent::{Answer, Filed, Observation, PROBE_TIMEOUT, Probe, Waits};
+use regent_core::agent::{Answer, Filed, PROBE_TIMEOUT, Probe, Waits};
 use regent_core::fitness::in_words;
-use regent_core::ids::Lsn;
-use regent_core::log::replication::Mode;
-use std::time::Duration;
 
 #[test]
 fn a_refused_file_counts_until_one_is_written_or_none_can_be_tried() {
@@ -105,9 +102,7 @@ fn a_commit_waits_only_for_the_standbys_that_still_confirm() {
     for (flushed, dead) in [(100, true), (99, false)] {
         let mut office = Office::new();
         for standby in ["b", "c"] {
-            for _ in 0..10 {
-                office.look(&[(standby, 100)]);
-            }
+            office.look_long(&[(standby, 100)]);
             office.take_offer();
             office.look(&[(standby, 100)]);
         }

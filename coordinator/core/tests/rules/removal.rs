@@ -2,11 +2,7 @@
 
 use super::confirm::{Office, set_mode};
 use super::*;
-use regent_core::log::replication::{Mode, Offer};
 use regent_core::planned::switchover::check;
-use std::time::Duration;
-
-const NOW: Time = Time(60_000_000_000);
 
 fn mark(name: &str, removed: bool) -> Command {
     Command::SetRemoved { group: group(), instance: instance(name), removed }
@@ -18,13 +14,8 @@ fn drop_at(name: &str, revision: Revision) -> Command {
 
 /// All instances report. a is the primary.
 fn heard(state: &State) -> View {
-    let mut view = View::default();
-    view.look(state, NOW);
     let primary = Report { role: Role::Primary, claims: Some(Epoch(1)), leased: true, ..report("a", 1) };
-    for report in [primary, report("b", 1), report("c", 1)] {
-        view.report(&report, NOW);
-    }
-    view
+    view_since(state, NOW, &[primary, report("b", 1), report("c", 1)])
 }
 
 #[test]

@@ -2,14 +2,9 @@
 
 use super::*;
 use regent_core::fitness::Trouble;
-use regent_core::ids::Lsn;
-use regent_core::message::{PlannedChange, Progress, Step};
+use regent_core::message::{Progress, Step};
 use regent_core::planned::restart::{Awaited, How};
-use regent_core::planned::switchover::Refused;
 use regent_core::postgres::subscriber::SlowSubscribers;
-use std::time::Duration;
-
-const MS: u64 = 1_000_000;
 
 fn ask(of: &str, ticket: u64) -> agent::Event {
     asks_for(hand_over(PlannedChange::Restart { instance: instance(of) }, ticket))
@@ -203,7 +198,6 @@ fn a_standby_is_restarted_as_one() {
 #[test]
 fn a_primary_that_would_keep_commits_waiting_for_too_long_is_moved_first() {
     let mut state = begun();
-    let now = Time(60_000 * MS);
     let started = |ms: u64, trouble: &str| {
         let mut view = View::default();
         for name in ["a", "b", "c"] {
@@ -211,11 +205,11 @@ fn a_primary_that_would_keep_commits_waiting_for_too_long_is_moved_first() {
             report.started_in = Some(Duration::from_millis(ms));
             report.troubles = Trouble::from_text(if name == "a" { "" } else { trouble });
             report.pending_restart = vec!["shared_buffers".to_owned()];
-            view.report(&report, now);
+            view.report(&report, NOW);
         }
         view
     };
-    let plan = |state: &State, view: &View, of: &str| plan_restart(state, view, of, now);
+    let plan = |state: &State, view: &View, of: &str| plan_restart(state, view, of, NOW);
     let how = |view: &View, of: &str| plan(&state, view, of).expect("as it should be").how;
     assert_eq!(how(&started(100, ""), "b"), How::AsStandby);
     assert_eq!(how(&started(630, ""), "a"), How::InPlace);
@@ -225,7 +219,7 @@ fn a_primary_that_would_keep_commits_waiting_for_too_long_is_moved_first() {
 
     let mut view = started(100, "");
     let first = plan(&state, &view, "a").expect("as it should be").wish;
-    view.ask_hand_over(&group(), first.clone(), now);
+    view.ask_hand_over(&group(), first.clone(), NOW);
     let second = plan(&state, &view, "b").expect_err("one at a time").to_string();
     assert_eq!(second, "a of group g is being restarted; see `regent status`");
     let progress =
@@ -234,14 +228,14 @@ fn a_primary_that_would_keep_commits_waiting_for_too_long_is_moved_first() {
         let mut heard = report("a", 2);
         (heard.role, heard.claims, heard.leased) = (Role::Primary, Some(Epoch(1)), true);
         heard.hand_over = Some(progress(step));
-        view.report(&heard, now);
+        view.report(&heard, NOW);
         assert_eq!(plan(&state, &view, "b").is_ok(), free, "{step}");
     }
     state.groups.get_mut(&group()).expect("as it should be").succession.clear();
     assert!(matches!(plan(&state, &started(1, ""), "x"), Err(Refused::UnknownTarget { .. })));
     assert!(matches!(plan(&state, &View::default(), "b"), Err(Refused::NotRunning { .. })));
     let mut unleased = started(1, "");
-    unleased.report(&Report { role: Role::Primary, leased: false, ..report("a", 2) }, now);
+    unleased.report(&Report { role: Role::Primary, leased: false, ..report("a", 2) }, NOW);
     let why = plan(&state, &unleased, "a").expect_err("no witness promises").to_string();
     let words = "a cannot be restarted now: it is the primary and holds no lease; see `regent status`";
     assert_eq!(why, words);
@@ -252,22 +246,21 @@ fn a_primary_that_would_keep_commits_waiting_for_too_long_is_moved_first() {
 #[test]
 fn an_agent_that_restarts_is_not_asked_to_restart_its_postgres_again() {
     let state = begun();
-    let now = Time(60_000 * MS);
     let wish = hand_over(PlannedChange::Restart { instance: instance("b") }, 7);
     let mut view = View::default();
-    view.ask_hand_over(&group(), wish.clone(), now);
+    view.ask_hand_over(&group(), wish.clone(), NOW);
     let asked = |view: &View| {
         let asks = |action: &Action| matches!(action, Action::Ask(_, _, ToAgent::HandOver { .. }));
-        super::plan(&state, view, now, 0).iter().any(asks)
+        super::plan(&state, view, NOW, 0).iter().any(asks)
     };
     assert!(asked(&view), "no agent has begun it");
     for step in [Some(Step::Stopping), Some(Step::Restarted), None] {
         let progress =
             |step| Progress { ticket: 7, to: wish.change.target().clone(), step, why: String::new() };
-        view.report(&Report { hand_over: step.map(progress), ..report("b", 1) }, now);
+        view.report(&Report { hand_over: step.map(progress), ..report("b", 1) }, NOW);
         assert!(!asked(&view), "{step:?}");
     }
-    let another = plan_restart(&state, &view, "b", now);
+    let another = plan_restart(&state, &view, "b", NOW);
     assert!(another.is_ok(), "{another:?}");
 }
 
@@ -276,18 +269,17 @@ fn an_agent_that_restarts_is_not_asked_to_restart_its_postgres_again() {
 #[test]
 fn the_successors_of_a_primary_whose_postgres_goes_away_stay_its_successors() {
     let state = begun();
-    let now = Time(60_000 * MS);
     let becomes = |role, step: Option<Step>, lacks: u64| {
         let mut view = View::default();
         let hand_over = step.map(|step| Progress { ticket: 7, to: instance("b"), step, why: String::new() });
         let position = Position { received: Lsn(100), ..Position::default() };
         let primary = Report { role, hand_over, position, ..report("a", 1) };
-        view.report(&Report { claims: Some(Epoch(1)), leased: true, ..primary }, now);
+        view.report(&Report { claims: Some(Epoch(1)), leased: true, ..primary }, NOW);
         for (name, lacks) in [("b", lacks), ("c", 1)] {
             let position = Position { flushed: Lsn(100 - lacks), ..Position::default() };
-            view.report(&Report { streaming: false, position, ..report(name, 1) }, now);
+            view.report(&Report { streaming: false, position, ..report(name, 1) }, NOW);
         }
-        super::plan(&state, &view, now, 0).into_iter().find_map(|action| match action {
+        super::plan(&state, &view, NOW, 0).into_iter().find_map(|action| match action {
             Action::Propose(Command::SetSuccession { succession, .. }) => Some(succession),
             _ => None,
         })

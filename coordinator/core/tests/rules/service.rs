@@ -1,16 +1,12 @@
 //! An heir serves what the primary serves: what is named when it would not, and what follows from that.
 
-use super::fitness::{NOW, order, said, usual, view};
+use super::fitness::{order, said, usual, view};
 use super::*;
 use regent_core::fitness::doubts;
-use regent_core::ids::Lsn;
-use regent_core::planned::switchover::{self, WAIT, Wish};
+use regent_core::planned::switchover;
 use regent_core::postgres::service::parameter::{Concern, Parameter, Value};
 use regent_core::postgres::service::{LIBRARIES, READ_ONLY, Service, Tls};
-use regent_core::postgres::setup::{Replay, Setup};
 use regent_core::status::Degree;
-use std::collections::BTreeSet;
-use std::time::Duration;
 
 fn serving(service: Service) -> Setup {
     Setup { service: Some(service), ..usual() }
@@ -50,7 +46,7 @@ fn texts(state: &State, view: &View, name: &str) -> Vec<String> {
 /// The remarks of a switchover to b, or its refusal.
 fn plan(state: &State, view: &View, is_forced: bool) -> Result<String, String> {
     let to = instance("b");
-    let wish = Wish { to: Some(&to), wait: WAIT, drained: &BTreeSet::new(), is_forced };
+    let wish = Wish { is_forced, ..wish_for(Some(&to)) };
     let plan = switchover::check(&state.groups[&group()], view.group(&group()), wish, |_| None, NOW);
     plan.map(|plan| plan.remarks.iter().map(ToString::to_string).collect()).map_err(|why| why.to_string())
 }
@@ -213,15 +209,9 @@ fn the_service_is_sent_when_it_changes_and_counts_until_then() {
         let seen = Observation { setup: Some(Box::new(setup.clone())), ..primary() };
         let now = Time::ZERO + Duration::from_secs(second);
         let effects = agent.step(agent::Event::Observed(seen), now);
-        let report = effects.into_iter().find_map(|effect| match effect {
-            agent::Effect::Send(_, ToWitness::Report(report)) => Some(report),
-            _ => None,
-        });
-        let report = report.expect("a report");
+        let report = reports(&effects).next().expect("a report").clone();
         assert_eq!(report.setup.map(|setup| setup.service.is_some()), Some(is_sent), "in second {second}");
-        let (seq, ttl, revision) = (report.seq, Terms::default().ttl, Revision(1));
-        let promise = ToAgent::Promised { group: group(), epoch: Epoch(1), seq, ttl, revision };
-        agent.step(agent::Event::Heard(NodeId(1), promise), now);
+        agent.step(promised(NodeId(1), 1, report.seq), now);
     }
     let state = begun();
     let mut seen = view(&state, [on.clone(), off, on]);
@@ -236,31 +226,16 @@ fn a_server_that_would_not_start_again_is_not_stopped_where_commits_need_it() {
     let seen = view(&state, [broken(), broken(), usual()]);
     assert_eq!(order(&state, &seen), ["b", "c"], "a promotion needs no start");
     for name in ["a", "b"] {
-        let wish = Wish { to: None, wait: WAIT, drained: &BTreeSet::new(), is_forced: false };
-        let known = &state.groups[&group()];
-        let refused = regent_core::planned::restart::check(
-            known,
-            seen.group(&group()),
-            &instance(name),
-            wish,
-            |_| None,
-            NOW,
-        );
+        let refused = plan_restart(&state, &seen, name, NOW);
         let refused = refused.expect_err("it would stay down").to_string();
         assert!(refused.ends_with("would not start again: it cannot read server.key"), "{refused}");
     }
-    assert!(
-        plan(&state, &seen, false)
-            .expect("c is left")
-            .contains("a: its PostgreSQL runs, but would not start")
-    );
+    let text = plan(&state, &seen, false).expect("c is left");
+    assert!(text.contains("a: its PostgreSQL runs, but would not start"), "{text}");
     let terms = &mut state.groups.get_mut(&group()).expect("it has begun").terms;
-    (terms.mode, terms.policy) = (Mode::Sync { count: 2 }, regent_core::log::replication::Policy::Block);
-    assert!(
-        plan(&state, &seen, false)
-            .expect_err("b needs a")
-            .starts_with("commits would wait for a as a standby")
-    );
+    (terms.mode, terms.policy) = (Mode::Sync { count: 2 }, Policy::Block);
+    let text = plan(&state, &seen, false).expect_err("b needs a");
+    assert!(text.starts_with("commits would wait for a as a standby"), "{text}");
     assert!(plan(&state, &seen, true).is_ok());
 }
 

@@ -1,14 +1,7 @@
 //! How often the leader asks for votes, and for which instance.
 
-use super::{begun, group, instance, report, standing};
+use super::*;
 use regent_core::agent::REPORT_INTERVAL;
-use regent_core::ids::Epoch;
-use regent_core::leader::plan::{Action, plan};
-use regent_core::leader::view::View;
-use regent_core::majority::vote::Reason;
-use regent_core::message::{Report, Solicit};
-use regent_core::time::Time;
-use std::time::Duration;
 
 /// How often a leader looks.
 const LOOK: Duration = Duration::from_millis(10);

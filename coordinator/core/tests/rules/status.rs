@@ -2,11 +2,8 @@
 
 use super::*;
 use regent_core::fitness::Trouble;
-use regent_core::ids::Lsn;
 use regent_core::log::state::Pause;
 use regent_core::status::{Degree, Problem, ProblemKind, Sight, group_problems, texts, troubles};
-use std::collections::BTreeSet;
-use std::time::Duration;
 
 const NOW: Time = Time(600_000_000_000);
 

@@ -2,8 +2,6 @@
 
 use super::*;
 use regent_core::agent::Supply;
-use regent_core::ids::{Lsn, Position};
-use std::time::Duration;
 
 /// The agent of b, and the last task that it began. Its PostgreSQL was told to follow a.
 struct Stray {
@@ -36,7 +34,7 @@ impl Stray {
     }
 
     fn done(&mut self, task: Task, result: Result<(), &str>) {
-        self.step(agent::Event::Done(task, result.map_err(str::to_owned)));
+        self.step(done(task, result));
     }
 
     fn step(&mut self, event: agent::Event) {

@@ -1,16 +1,12 @@
 //! What planned changes do about subscribers and about a failing archive, with and without force.
 
-use super::fitness::{NOW, said, usual, view};
+use super::fitness::{said, usual, view};
 use super::switchover::{MIB, called_off, closes, reached, running};
 use super::*;
-use regent_core::ids::Lsn;
-use regent_core::message::{HandOver, PlannedChange};
 use regent_core::planned::restart::How;
-use regent_core::planned::switchover::{WAIT, Wish, check};
+use regent_core::planned::switchover::check;
 use regent_core::postgres::archive::Archive;
-use regent_core::postgres::setup::{Capacity, Setup};
 use regent_core::postgres::subscriber::{SlowSubscribers, Subscriber};
-use std::time::Duration;
 
 const END: u64 = 100 * MIB;
 const FAILS: Archive = Archive { waiting: 4, fails: true, takes: None };

@@ -3,16 +3,13 @@
 
 use super::*;
 use regent_core::fitness::Trouble;
-use regent_core::ids::Lsn;
 use regent_core::leader::plan::HAND_OVER_PATIENCE;
-use regent_core::message::{PlannedChange, Progress, Step};
-use regent_core::planned::switchover::{Refused, WAIT, check};
+use regent_core::message::{Progress, Step};
+use regent_core::planned::switchover::check;
 use regent_core::postgres::archive::{self, Archive};
 use regent_core::postgres::subscriber::SlowSubscribers;
-use std::time::Duration;
 
 pub const MIB: u64 = 1 << 20;
-const MS: u64 = 1_000_000;
 
 fn request(ticket: u64) -> agent::Event {
     asks_for(hand_over(PlannedChange::Switchover { to: instance("b") }, ticket))
@@ -338,15 +335,14 @@ fn a_postgres_that_dies_before_it_stops_is_replaced_by_the_heir() {
 fn an_instance_that_cannot_take_over_is_refused_with_the_reason() {
     let state = begun();
     let of = &state.groups[&group()];
-    let now = Time(60_000 * MS);
     let mut view = View::default();
     let ask = |view: &View, to: Option<&str>| {
         let to = to.map(instance);
-        check(of, view.group(&group()), wish_for(to.as_ref()), |_| None, now)
+        check(of, view.group(&group()), wish_for(to.as_ref()), |_| None, NOW)
     };
     assert!(matches!(ask(&view, None), Err(Refused::NoPrimary(_))));
     for name in ["a", "b", "c"] {
-        view.report(&report_of(name), now);
+        view.report(&report_of(name), NOW);
     }
     for (to, expected) in [(None, "b"), (Some("b"), "b"), (Some("c"), "c")] {
         assert_eq!(ask(&view, to).expect("as it should be").wish.change.target().clone(), instance(expected));
@@ -356,7 +352,7 @@ fn an_instance_that_cannot_take_over_is_refused_with_the_reason() {
     assert_eq!(unknown, "no instance or region nowhere in group g: known are a in a, b in b, c in c");
 
     let position = Position { timeline: 1, flushed: Lsn(20 * MIB), ..Position::default() };
-    view.report(&Report { position, ..report_of("b") }, now);
+    view.report(&Report { position, ..report_of("b") }, NOW);
     let lagging = ask(&view, Some("b")).expect_err("it would have to replay").to_string();
     assert_eq!(
         lagging,
@@ -376,21 +372,21 @@ fn an_instance_that_cannot_take_over_is_refused_with_the_reason() {
         (Report { troubles: Trouble::from_text(ill.clone()), ..report_of("b") }, ill.as_str()),
     ] {
         let mut view = view.clone();
-        view.report(&bad, now);
+        view.report(&bad, NOW);
         let refused = ask(&view, Some("b")).expect_err(reason).to_string();
         assert_eq!(refused, format!("b cannot take over now: {reason}"));
     }
 
     // The second request is told of the first, whether the first was only asked for or taken up.
     let first = ask(&view, Some("c")).expect("as it should be").wish;
-    view.ask_hand_over(&group(), first.clone(), now);
+    view.ask_hand_over(&group(), first.clone(), NOW);
     let second = ask(&view, Some("b")).expect_err("under way").to_string();
     assert_eq!(second, "a switchover of group g to c is already under way; see `regent status`");
     let progress =
         |step| Progress { ticket: first.ticket, to: first.change.target().clone(), step, why: String::new() };
-    view.report(&Report { hand_over: Some(progress(Step::Stopping)), ..report_of("a") }, now);
+    view.report(&Report { hand_over: Some(progress(Step::Stopping)), ..report_of("a") }, NOW);
     assert!(matches!(ask(&view, Some("c")), Err(Refused::UnderWay { .. })));
-    view.report(&Report { hand_over: Some(progress(Step::CalledOff)), ..report_of("a") }, now);
+    view.report(&Report { hand_over: Some(progress(Step::CalledOff)), ..report_of("a") }, NOW);
     assert!(ask(&view, Some("c")).is_ok(), "a change that was called off blocks no other");
 }
 
@@ -466,14 +462,13 @@ fn a_region_stands_for_its_first_standby() {
         of.instances.get_mut(&instance(name)).expect("as it should be").region = there.clone();
     }
     of.succession = vec![instance("c"), instance("b")];
-    let now = Time(60_000 * MS);
     let mut view = View::default();
     let primary = Report { role: Role::Primary, claims: Some(Epoch(1)), leased: true, ..report("a", 1) };
     for report in [primary, report("b", 1), report("c", 1)] {
-        view.report(&report, now);
+        view.report(&report, NOW);
     }
     let (west, home) = (instance("west"), instance("a"));
-    let ask = |to| check(of, view.group(&group()), wish_for(Some(to)), |_| None, now);
+    let ask = |to| check(of, view.group(&group()), wish_for(Some(to)), |_| None, NOW);
     assert_eq!(ask(&west).expect("as it should be").wish.change.target().clone(), instance("c"));
     assert_eq!(ask(&home), Err(Refused::AlreadyPrimary(home.clone())));
 }

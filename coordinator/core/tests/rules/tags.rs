@@ -5,8 +5,6 @@ use super::confirm::set_mode;
 use super::*;
 use regent_core::agent::Upstream;
 use regent_core::leader::succession::CALM;
-use regent_core::log::replication::Mode;
-use std::time::Duration;
 
 /// Registers that instance anew with those tags.
 fn tagged(state: &mut State, who: &str, tags: Tags) {

@@ -1,7 +1,6 @@
 //! Terms that change while the group works.
 
 use super::*;
-use std::time::Duration;
 
 fn set(ttl_ms: Option<u64>, suspicion_ms: Option<u64>, first: Option<&str>) -> Command {
     let [ttl, suspicion] = [ttl_ms, suspicion_ms].map(|ms| ms.map(Duration::from_millis));

@@ -25,11 +25,8 @@ fn regions() -> State {
         let mut commands =
             vec![Command::CreateGroup { group: group.clone(), terms, electorate, first: None }];
         for name in ["a", "b"] {
-            let at = Instance {
-                region: named(&format!("r{number}")),
-                address: format!("{name}{number}:5432"),
-                tags: Tags::default(),
-            };
+            let (region, address) = (named(&format!("r{number}")), format!("{name}{number}:5432"));
+            let at = Instance { region, address, tags: Tags::default() };
             commands.push(Command::Register { group: group.clone(), instance: instance(name), at });
         }
         commands.push(Command::Begin { group, primary: instance("a"), at_unix_ms: 0 });

@@ -2,24 +2,19 @@
 
 use super::*;
 use regent_core::agent::REPORT_INTERVAL;
-use std::time::Duration;
 
 /// A standby that went too far on the old timeline is connected, and seems to stream for a moment.
 #[test]
 fn a_standby_on_an_older_timeline_than_the_primary_cannot_take_over() {
     let state = begun();
     let group = &state.groups[&group()];
-    let now = Time(60_000_000_000);
     let on = |name: &str, timeline: u32| {
         let position = Position { timeline, ..Position::default() };
         Report { position, ..report(name, 1) }
     };
     let why = |ours: u32| {
-        let mut view = View::default();
-        view.look(&state, Time::ZERO);
-        view.report(&on("a", 2), now);
-        view.report(&on("b", ours), now);
-        why_not(group, view.group(&group.name), &instance("b"), now)
+        let view = view_since(&state, Time::ZERO, &[on("a", 2), on("b", ours)]);
+        why_not(group, view.group(&group.name), &instance("b"), NOW)
     };
     assert_eq!(why(2), None);
     assert_eq!(why(1), Some("it is still on timeline 1, and the primary on 2".to_owned()));
@@ -55,13 +50,12 @@ fn an_heir_that_has_turned_to_the_primary_goes_before_one_that_has_not() {
     }
     // The leader puts them in the same order, for readers that know only the log.
     let mut view = View::default();
-    let now = Time(60_000_000_000);
     view.look(&state, Time::ZERO);
     for (name, followed, timeline) in [("a", 2, 2), ("b", 1, 2), ("c", 1, 1)] {
         let position = Position { timeline, ..Position::default() };
-        view.report(&Report { followed: Epoch(followed), position, ..report(name, 1) }, now);
+        view.report(&Report { followed: Epoch(followed), position, ..report(name, 1) }, NOW);
     }
-    let order = |state: &State| desired(&state.groups[&group()], view.group(&group()), now);
+    let order = |state: &State| desired(&state.groups[&group()], view.group(&group()), NOW);
     assert_eq!(order(&state).expect("async needs no offer").0.first(), Some(&instance("a")));
 }
 

@@ -2,8 +2,6 @@
 
 use super::confirm::{Office, offer, set_mode};
 use super::*;
-use regent_core::log::replication::{Offer, Policy};
-use std::time::Duration;
 
 /// The log takes an offer, or takes it again after something else has changed.
 fn take(state: &mut State, version: u64, member: &str) -> Event {
