@@ -2,13 +2,13 @@
 
 use crate::links::End;
 use crate::words::inst;
-use crate::world::{Happening, Mail, NodeIndex, Proc, World};
+use crate::world::{NodeIndex, Proc, World};
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId, RegionName, Revision};
 use regent_core::log::command::Command;
 use regent_core::log::replication::{Mode, Offer, Policy, check_change};
 use regent_core::log::tags::Tags;
 use regent_core::majority::vote::Reason;
-use regent_core::message::{Solicit, ToNode};
+use regent_core::message::Solicit;
 use regent_core::planned::restart;
 use regent_core::planned::switchover::{WAIT, Wish, check};
 use std::time::Duration;
@@ -44,10 +44,7 @@ impl World {
     }
 
     pub(crate) fn freeze(&mut self, who: Proc, frozen: bool) {
-        match who {
-            Proc::Node(at) => self.nodes[at].process.frozen = frozen,
-            Proc::Host(who) => self.hosts[who].process.frozen = frozen,
-        }
+        self.process(who).frozen = frozen;
         self.pump(who);
     }
 
@@ -178,8 +175,7 @@ impl World {
         let Some(known) = self.nodes[by].state.groups.get(&group) else { return };
         let revision = known.revision;
         let solicit = Solicit { group, epoch, named: named.clone(), revision, reason: Reason::Reaffirmed };
-        self.tell_nodes(by, &ToNode::Solicit(solicit.clone()));
-        self.at(self.now, Happening::Mail(Proc::Node(by), Box::new(Mail::ToNode(ToNode::Solicit(solicit)))));
+        self.ask_for_votes(by, solicit);
     }
 
     /// Proposes a succession that was decided `back` revisions ago.

@@ -28,7 +28,7 @@ pub fn region_name(region: usize) -> RegionName {
 impl World {
     /// A world that leaves nothing to chance.
     pub(crate) fn plain() -> World {
-        World::new(Settings::plain(), Chance::new(0))
+        World::new(Settings::default(), Chance::new(0))
     }
 
     /// Adds a node in a region of its own.

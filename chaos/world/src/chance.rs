@@ -1,7 +1,7 @@
 //! The only source of chance: a small generator, so that the seed determines the whole run.
 
 /// Splitmix64: a seed gives the same numbers on every machine.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Chance(u64);
 
 impl Chance {

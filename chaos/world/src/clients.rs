@@ -38,14 +38,15 @@ pub struct Client {
     pub pause: u64,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Step {
+    #[default]
     Arrives,
     Flushes,
     Answers,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Write {
     client: usize,
     number: u64,
@@ -90,18 +91,7 @@ impl World {
         let (number, at) = (who.number, who.at);
         self.at(self.now + PATIENCE, Happening::ClientGivesUp(client, number));
         if let Some(way) = self.way(client, at) {
-            let begun = self.now;
-            let write = Write {
-                client,
-                number,
-                at,
-                life: None,
-                begun,
-                waits: None,
-                committing: None,
-                step: Step::Arrives,
-                row: None,
-            };
+            let write = Write { client, number, at, begun: self.now, ..Write::default() };
             self.at(self.now + way, Happening::WriteSteps(Box::new(write)));
         }
     }

@@ -5,8 +5,8 @@ use crate::clock::MS;
 use crate::invariants::HostId;
 use crate::links::{End, Weather};
 use crate::words::node;
-use crate::world::{Happening, Mail, NodeIndex, Proc, World};
-use regent_core::agent::Leaving;
+use crate::world::{Happening, NodeIndex, Proc, World};
+use regent_core::agent::{Event, Leaving};
 use regent_core::ids::{Epoch, NodeId};
 use regent_core::log::replication::{Mode, Policy};
 use std::fmt;
@@ -239,7 +239,7 @@ impl World {
             }
             Fault::InstanceLost(at) => self.kill_host(at),
             Fault::AgentKilled(at) => self.kill_agent(at),
-            Fault::AgentLeaves(at) => self.mail_host(at, Mail::Leaving(Leaving::Restart)),
+            Fault::AgentLeaves(at) => self.mail_host(at, Event::Leaving(Leaving::Restart)),
             Fault::AgentFrozen(at) => self.freeze(Proc::Host(at), true),
             Fault::AgentDiskStuck(at) => self.hosts[at].process.disk_stuck = true,
             Fault::PostgresDies(at) => self.postgres_dies(at),

@@ -5,7 +5,7 @@ use crate::clock::{Clock, MS};
 use crate::invariants::{HostId, Theorem, epochs, handed_over_whole, persist_before_send, subscriptions};
 use crate::links::End;
 use crate::postgres::{Branch, Postgres};
-use crate::process::Process;
+use crate::process::{Process, Work};
 use crate::words::{inst, insts, node, task as words_of};
 use crate::world::{Happening, Mail, NodeIndex, Proc, World};
 use regent_core::agent::{
@@ -29,7 +29,7 @@ pub struct Host {
     pub end: End,
     pub group: usize,
     pub clock: Clock,
-    pub process: Process<Effect>,
+    pub process: Process,
     pub agent: Agent,
     /// What its agent made durable.
     pub durable: Option<Durable>,
@@ -101,17 +101,8 @@ impl World {
         let host = &mut self.hosts[who];
         let now = host.clock.read(self.now);
         let event = match mail {
-            Mail::ToAgent(id, message) => Event::Heard(id, message),
-            Mail::Linked(id) => Event::Linked(id),
-            Mail::Unlinked(id) => Event::Unlinked(id),
+            Mail::Agent(event) => event,
             Mail::Observed => return self.host_looks(who),
-            Mail::Exited => Event::Exited,
-            Mail::WalEnded(end) => Event::WalEnded(end),
-            Mail::Kept(tail) => Event::Kept(tail),
-            Mail::Done(task, result) => Event::Done(task, result),
-            Mail::Reached(instance, flushed) => Event::Reached { instance, flushed },
-            Mail::Served(event) => event,
-            Mail::Leaving(why) => Event::Leaving(why),
             Mail::Wake => Event::Wake,
             other => panic!("an agent got {other:?}"),
         };
@@ -194,9 +185,7 @@ impl World {
         self.judge_opening(who, epoch, until);
         self.at(until, Happening::Lapse(who, deadline));
         if again {
-            self.say(|world| {
-                format!("{} opens its gate again in {epoch}", inst(&world.hosts[who].me.instance))
-            });
+            self.say(|world| format!("{} opens its gate again in {epoch}", world.name_of(who)));
         }
     }
 
@@ -286,7 +275,7 @@ impl World {
             self.tally.lapses[host.group] += 1;
             self.tally.lapsed.push(who);
             self.say(|world| {
-                let who = inst(&world.hosts[who].me.instance);
+                let who = world.name_of(who);
                 format!("{who}'s gate closes by itself: the lease of {epoch} is over")
             });
         }
@@ -331,17 +320,12 @@ impl World {
                 Note::Begins(task, why) => format!("{}: {why}", words_of(task)),
                 Note::Failed(task, why) => format!("fails ({}): {why}", words_of(task)),
             };
-            format!("{} {text}", inst(&world.hosts[who].me.instance))
+            format!("{} {text}", world.name_of(who))
         });
     }
 
-    /// Puts a message into an agent's inbox, if the agent runs.
-    pub(crate) fn mail_host(&mut self, who: HostId, mail: Mail) {
-        let process = &mut self.hosts[who].process;
-        if process.up {
-            process.inbox.push_back(mail);
-            self.pump(Proc::Host(who));
-        }
+    pub(crate) fn mail_host(&mut self, who: HostId, event: Event) {
+        self.deliver(Proc::Host(who), Mail::Agent(event));
     }
 
     /// An agent ends as it was told. After the faults of a run, nothing else would start it again.
@@ -355,19 +339,13 @@ impl World {
     /// Kills an agent. Its PostgreSQL keeps running, but the agent's task on it ends.
     pub(crate) fn kill_agent(&mut self, who: HostId) {
         let host = &mut self.hosts[who];
-        let unsynced = host.process.kill();
         for peer in &mut self.nodes {
             peer.view.leaves(&host.me.group, &host.me.instance);
         }
         host.postgres.task = None;
         (host.probing, host.asks) = (None, None);
         host.postgres.give_up_replacing(true);
-        if let Some(Effect::Persist(durable)) = unsynced
-            && self.settings.unsynced
-            && self.chance.once_in(2)
-        {
-            self.host_persists(who, *durable); // it had reached the disk, but no message had followed
-        }
+        self.kill_process(Proc::Host(who));
     }
 
     /// Kills an agent and its PostgreSQL with the machine. The lease file is lost too.
@@ -395,9 +373,9 @@ impl World {
         let (mut agent, first) = Agent::new(host.me.clone(), kept, host.clock.read(self.now));
         agent.set_life(host.life);
         host.agent = agent;
-        host.process.to_do = first.into();
+        host.process.to_do = first.into_iter().map(|effect| Work::Host(who, effect)).collect();
         self.pump(Proc::Host(who));
-        self.mail_host(who, Mail::Observed);
+        self.deliver(Proc::Host(who), Mail::Observed);
         for at in 0..self.nodes.len() {
             self.link(who, at);
         }
@@ -419,10 +397,9 @@ impl World {
             return;
         }
         let id = self.nodes[at].id;
-        self.mail_host(who, Mail::Unlinked(id));
-        self.mail_host(who, Mail::Linked(id));
-        self.nodes[at].process.inbox.push_back(Mail::Attach(who));
-        self.pump(Proc::Node(at));
+        self.mail_host(who, Event::Unlinked(id));
+        self.mail_host(who, Event::Linked(id));
+        self.deliver(Proc::Node(at), Mail::Attach(who));
     }
 
     /// Connects every agent to a node that is new or has restarted.

@@ -7,7 +7,7 @@ use crate::links::End;
 use crate::process::Process;
 use crate::words::{self, inst, node};
 use crate::world::{Happening, Mail, NodeIndex, Proc, World};
-use regent_core::agent::Identity;
+use regent_core::agent::{self, Identity};
 use regent_core::ids::{Epoch, GroupName, InstanceName, Life, NodeId};
 use regent_core::leader::life::{is_refused, speaks};
 use regent_core::leader::view::View;
@@ -15,6 +15,7 @@ use regent_core::log::command::Instance;
 use regent_core::log::state::State;
 use regent_core::majority::vote::Vote;
 use regent_core::message::{Refusal, ToAgent, ToNode, ToWitness};
+use regent_core::time::Time;
 use regent_core::witness::{Durable, Effect, Event, Witness};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,7 @@ pub struct Node {
     pub id: NodeId,
     pub end: End,
     pub clock: Clock,
-    pub process: Process<Effect>,
+    pub process: Process,
     pub witness: Witness,
     /// What its witness made durable.
     pub durable: BTreeMap<GroupName, Durable>,
@@ -45,6 +46,27 @@ pub struct Node {
 const GREETS_AGAIN: u64 = 300 * MS;
 
 impl Node {
+    /// Gives a message to the view and the witness.
+    fn step(&mut self, mail: Mail, now: Time) -> Vec<Effect> {
+        let event = match mail {
+            Mail::ToWitness(ToWitness::Report(report)) => {
+                self.view.report(&report, now);
+                Event::Report(report)
+            }
+            Mail::ToWitness(ToWitness::Release(release)) => Event::Release(release),
+            Mail::ToWitness(ToWitness::Show(certificate)) => Event::Show(certificate),
+            Mail::ToNode(message) => {
+                if let ToNode::Standing(standing) = &message {
+                    self.view.standing(standing, now);
+                }
+                Event::Node(message)
+            }
+            Mail::Wake => Event::Wake,
+            other => panic!("a node got {other:?}"),
+        };
+        self.witness.step(event, now)
+    }
+
     /// Whether the sender speaks for its instance.
     fn hears(&self, message: &ToWitness) -> bool {
         let (group, name) = match message {
@@ -62,50 +84,26 @@ impl World {
     /// A node handles one message.
     pub(crate) fn node_steps(&mut self, at: NodeIndex, mail: Mail) -> Vec<Effect> {
         let now = self.local(at);
+        let peer = &mut self.nodes[at];
         match mail {
             Mail::Applied(upto) => return self.apply(at, upto, false),
             Mail::Snapshot(upto) => return self.apply(at, upto, true),
-            Mail::Ask(round, reader) => {
-                self.read_asked(at, round, reader);
-                return Vec::new();
-            }
-            Mail::Answer(round, standing) => {
-                self.read_answered(round, *standing);
-                return Vec::new();
-            }
-            Mail::Attach(who) => {
-                self.greets(at, who);
-                return Vec::new();
-            }
-            _ => {}
-        }
-        let peer = &mut self.nodes[at];
-        let event = match mail {
+            Mail::Ask(round, reader) => self.read_asked(at, round, reader),
+            Mail::Answer(round, standing) => self.read_answered(round, *standing),
+            Mail::Attach(who) => self.greets(at, who),
             Mail::ToWitness(ToWitness::Hello { group, instance, at: place, life }) => {
                 self.is_greeted(at, &group, instance, place, life);
-                return Vec::new();
             }
-            Mail::ToWitness(ref message) if !peer.hears(message) => return Vec::new(),
-            Mail::ToWitness(ToWitness::Report(report)) => {
-                peer.view.report(&report, now);
-                Event::Report(report)
-            }
-            Mail::ToWitness(ToWitness::Release(release)) => Event::Release(release),
-            Mail::ToWitness(ToWitness::Show(certificate)) => Event::Show(certificate),
-            Mail::ToWitness(ToWitness::Tail { group, tail }) => {
-                self.tail_told(at, group, tail);
-                return Vec::new();
-            }
-            Mail::ToNode(message) => {
-                if let ToNode::Standing(standing) = &message {
-                    peer.view.standing(standing, now);
-                }
-                Event::Node(message)
-            }
-            Mail::Wake => Event::Wake,
-            other => panic!("a node got {other:?}"),
-        };
-        peer.witness.step(event, now)
+            Mail::ToWitness(ref message) if !peer.hears(message) => {}
+            Mail::ToWitness(ToWitness::Tail { group, tail }) => self.tail_told(at, group, tail),
+            mail => return peer.step(mail, now),
+        }
+        Vec::new()
+    }
+
+    /// Adds a line to the transcript that begins with the name of a node.
+    pub(crate) fn say_of_node(&mut self, index: NodeIndex, text: impl FnOnce() -> String) {
+        self.say(|world| format!("{} {}", node(world.nodes[index].id), text()));
     }
 
     /// An agent introduces itself. A node that refuses it ends the stream, and the agent tries again.
@@ -145,9 +143,7 @@ impl World {
                 peer.view.refuse_life(&group, &instance, clone, now);
             }
             let answer = if refused { "refuses" } else { "accepts" };
-            self.say(|world| {
-                format!("{} {answer} the clone of {}", node(world.nodes[at].id), inst(&instance))
-            });
+            self.say_of_node(at, || format!("{answer} the clone of {}", inst(&instance)));
         }
     }
 
@@ -169,18 +165,16 @@ impl World {
             }
             Effect::Nodes(message) => self.tell_nodes(at, &message),
             // The vote counts from when it is durable: see `node_persists`.
-            Effect::Voted(vote) => self.say(|world| {
-                let who = node(world.nodes[at].id);
-                format!("{who} votes {} for {}: {}", vote.floor, inst(&vote.named), vote.reason)
+            Effect::Voted(vote) => self.say_of_node(at, || {
+                format!("votes {} for {}: {}", vote.floor, inst(&vote.named), vote.reason)
             }),
             Effect::Decided(certificate) => {
                 let now = self.local(at);
                 self.nodes[at].view.decided(certificate.clone(), now);
                 self.learns(at, certificate.group(), certificate.epoch(), certificate.named());
-                self.say(|world| {
-                    let who = node(world.nodes[at].id);
+                self.say_of_node(at, || {
                     let primary = inst(certificate.named());
-                    format!("{who} learns that {primary} is primary of {}", certificate.epoch())
+                    format!("learns that {primary} is primary of {}", certificate.epoch())
                 });
             }
         }
@@ -223,13 +217,7 @@ impl World {
         let peer = &mut self.nodes[at];
         let floor = durable.floor;
         let (id, name) = (peer.id, durable.group.name.clone());
-        let before = match peer.durable.get_mut(&durable.group.name) {
-            Some(kept) => Some(std::mem::replace(kept, durable)),
-            None => {
-                peer.durable.insert(durable.group.name.clone(), durable);
-                None
-            }
-        };
+        let before = peer.durable.insert(name.clone(), durable);
         let after = &peer.durable[&name];
         epochs::witness_persists(id, before.as_ref(), after, &mut self.invariants.found);
         let cast = |durable: &Durable| -> Vec<Vote> {
@@ -269,7 +257,7 @@ impl World {
         if self.tells {
             self.say_answer(at, who, &message);
         }
-        self.send(Proc::Node(at), Proc::Host(who), Mail::ToAgent(id, message));
+        self.send(Proc::Node(at), Proc::Host(who), Mail::Agent(agent::Event::Heard(id, message)));
     }
 
     /// The end of a promise that is given now. The witness counts it from when it took the request in, at
@@ -287,18 +275,14 @@ impl World {
         };
         let before = self.nodes[at].answers.insert(who, answer.clone());
         let kind = |answer: &Option<Refusal>| answer.as_ref().map(std::mem::discriminant);
-        let names = |world: &World| (node(world.nodes[at].id), inst(&world.hosts[who].me.instance));
+        let name = self.name_of(who);
         match (before, answer) {
             (Some(before), now) if kind(&before) == kind(&now) => {}
             (None, None) => {}
-            (_, Some(refusal)) => self.say(|world| {
-                let (node, inst) = names(world);
-                format!("{node} refuses {inst}: {}", words::refusal(&refusal))
-            }),
-            (Some(_), None) => self.say(|world| {
-                let (node, inst) = names(world);
-                format!("{node} promises {inst} again")
-            }),
+            (_, Some(refusal)) => {
+                self.say_of_node(at, || format!("refuses {name}: {}", words::refusal(&refusal)))
+            }
+            (Some(_), None) => self.say_of_node(at, || format!("promises {name} again")),
         }
     }
 
@@ -325,13 +309,7 @@ impl World {
     }
 
     pub(crate) fn kill_node(&mut self, at: NodeIndex) {
-        let unsynced = self.nodes[at].process.kill();
-        if let Some(Effect::Persist(durable)) = unsynced
-            && self.settings.unsynced
-            && self.chance.once_in(2)
-        {
-            self.node_persists(at, *durable); // it had reached the disk, but no message had followed
-        }
+        self.kill_process(Proc::Node(at));
         if self.raft.leader == Some(at) {
             self.lead(None);
         }

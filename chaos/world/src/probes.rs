@@ -6,7 +6,7 @@
 
 use crate::clock::MS;
 use crate::invariants::HostId;
-use crate::world::{Mail, World};
+use crate::world::World;
 use regent_core::agent::{Answer, Event, PROBE_TIMEOUT, Probe};
 use regent_core::message::Role;
 
@@ -33,7 +33,7 @@ impl World {
             let host = &mut self.hosts[who];
             let (flushed, waiting) =
                 (host.clock.read(host.postgres.flushed_commit), host.postgres.committing > 0);
-            self.mail_host(who, Mail::Served(Event::Commits { flushed, waiting }));
+            self.mail_host(who, Event::Commits { flushed, waiting });
         }
         let host = &mut self.hosts[who];
         if now.is_multiple_of(EVERY) && !host.postgres.hung && !host.postgres.stops() {
@@ -43,7 +43,7 @@ impl World {
                 Answer::Answered
             };
             let answered = Event::Answered { began: host.clock.read(now), answer };
-            self.mail_host(who, Mail::Served(answered));
+            self.mail_host(who, answered);
         }
         let host = &mut self.hosts[who];
         if let Some(began) = host.probing.filter(|began| now > *began + host.postgres.commit_takes) {
@@ -57,7 +57,7 @@ impl World {
             };
             host.probing = None;
             let began = host.clock.read(began);
-            self.mail_host(who, Mail::Served(Event::Probed { began, probe }));
+            self.mail_host(who, Event::Probed { began, probe });
         }
         let host = &mut self.hosts[who];
         if host.probing.is_none() && now >= host.probe_due && !host.postgres.locks_out {

@@ -1,13 +1,22 @@
 //! What nodes and agents have in common: a loop that handles one message at a time. It carries out the core's
 //! effects in order, so that nothing after a `Persist` happens before it is durable.
 
-use crate::world::Mail;
+use crate::invariants::HostId;
+use crate::world::{Mail, NodeIndex};
+use regent_core::{agent, witness};
 use std::collections::VecDeque;
 
 /// How long a flush takes.
 pub const FLUSH: u64 = crate::clock::MS;
 
-pub struct Process<E> {
+/// An effect that a process has to carry out.
+pub enum Work {
+    Node(NodeIndex, witness::Effect),
+    Host(HostId, agent::Effect),
+}
+
+#[derive(Default)]
+pub struct Process {
     pub up: bool,
     /// Whether it is stopped with SIGSTOP: messages wait.
     pub frozen: bool,
@@ -21,30 +30,20 @@ pub struct Process<E> {
     pub life: u64,
     pub inbox: VecDeque<Mail>,
     /// The effects of the last message that are still to be carried out.
-    pub to_do: VecDeque<E>,
+    pub to_do: VecDeque<Work>,
     /// When it is woken next.
     pub wake: Option<u64>,
 }
 
-impl<E> Process<E> {
+impl Process {
     /// A running process.
     pub fn new() -> Self {
-        Process {
-            up: true,
-            frozen: false,
-            flushing: false,
-            disk_stuck: false,
-            went_on: false,
-            life: 1,
-            inbox: VecDeque::new(),
-            to_do: VecDeque::new(),
-            wake: None,
-        }
+        Process { up: true, life: 1, ..Process::default() }
     }
 
     /// SIGKILL: effects that were not carried out or flushed never will be. Returns the effect that was being
     /// flushed.
-    pub fn kill(&mut self) -> Option<E> {
+    pub fn kill(&mut self) -> Option<Work> {
         let unsynced = if self.flushing { self.to_do.pop_front() } else { None };
         *self = Process { up: false, life: self.life + 1, disk_stuck: self.disk_stuck, ..Process::new() };
         unsynced

@@ -10,11 +10,13 @@ pub struct Queue<T> {
     put: u64,
 }
 
-impl<T> Queue<T> {
-    pub fn new() -> Queue<T> {
+impl<T> Default for Queue<T> {
+    fn default() -> Queue<T> {
         Queue { order: BinaryHeap::new(), slots: Vec::new(), free: Vec::new(), put: 0 }
     }
+}
 
+impl<T> Queue<T> {
     pub fn len(&self) -> usize {
         self.order.len()
     }
@@ -53,7 +55,7 @@ mod tests {
 
     #[test]
     fn things_come_by_time_and_then_as_they_were_put() {
-        let mut queue = Queue::new();
+        let mut queue = Queue::default();
         for (when, what) in [(5, 'c'), (1, 'a'), (5, 'd'), (2, 'b')] {
             queue.put(when, what);
         }

@@ -34,8 +34,8 @@ pub struct Raft {
     lost: Option<u64>,
 }
 
-impl Raft {
-    pub fn new() -> Raft {
+impl Default for Raft {
+    fn default() -> Raft {
         Raft {
             leader: None,
             stale: BTreeSet::new(),
@@ -174,7 +174,6 @@ impl World {
 
     /// A node applies the log up to an index: entry by entry, or, from a snapshot, only the resulting state.
     pub(crate) fn apply(&mut self, at: NodeIndex, upto: usize, snapshot: bool) -> Vec<witness::Effect> {
-        let now = self.local(at);
         let mut out = Vec::new();
         let mut changed: BTreeSet<GroupName> = BTreeSet::new();
         while self.nodes[at].applied < upto {
@@ -185,23 +184,18 @@ impl World {
                 if snapshot {
                     changed.insert(name);
                 } else {
-                    self.step_applied(at, &name, now, &mut out);
+                    self.step_applied(at, &name, &mut out);
                 }
             }
         }
         for name in changed {
-            self.step_applied(at, &name, now, &mut out);
+            self.step_applied(at, &name, &mut out);
         }
         out
     }
 
-    fn step_applied(
-        &mut self,
-        at: NodeIndex,
-        name: &GroupName,
-        now: regent_core::time::Time,
-        out: &mut Vec<witness::Effect>,
-    ) {
+    fn step_applied(&mut self, at: NodeIndex, name: &GroupName, out: &mut Vec<witness::Effect>) {
+        let now = self.local(at);
         let peer = &mut self.nodes[at];
         let group = Box::new(peer.state.groups[name].clone());
         peer.view.applied(&group, now);
@@ -224,10 +218,8 @@ impl World {
             match action {
                 Action::Propose(command) => self.propose(at, command),
                 Action::Solicit(solicit) => {
-                    self.say(|world| {
-                        let who = node(world.nodes[at].id);
-                        let named = inst(&solicit.named);
-                        format!("{who} solicits {} for {named}: {}", solicit.epoch, solicit.reason)
+                    self.say_of_node(at, || {
+                        format!("solicits {} for {}: {}", solicit.epoch, inst(&solicit.named), solicit.reason)
                     });
                     self.nodes[at].view.solicited(&solicit, now);
                     self.ask_for_votes(at, solicit);
@@ -237,13 +229,7 @@ impl World {
                     self.ask_for_votes(at, solicit);
                 }
                 Action::Move(group, wish) => {
-                    self.say(|world| {
-                        format!(
-                            "{} moves {group} to {}",
-                            node(world.nodes[at].id),
-                            inst(wish.change.target())
-                        )
-                    });
+                    self.say_of_node(at, || format!("moves {group} to {}", inst(wish.change.target())));
                     self.nodes[at].view.ask_hand_over(&group, wish, now);
                 }
                 Action::Ask(_, instance, message) => {
@@ -254,7 +240,7 @@ impl World {
         }
     }
 
-    fn ask_for_votes(&mut self, at: NodeIndex, solicit: Solicit) {
+    pub(crate) fn ask_for_votes(&mut self, at: NodeIndex, solicit: Solicit) {
         self.tell_nodes(at, &ToNode::Solicit(solicit.clone()));
         let own = Mail::ToNode(ToNode::Solicit(solicit));
         self.at(self.now, Happening::Mail(Proc::Node(at), Box::new(own)));

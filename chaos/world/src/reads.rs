@@ -47,12 +47,7 @@ impl World {
         let (number, reader) = (self.asked, round.reader);
         self.rounds.insert(number, round);
         for at in 0..self.nodes.len() {
-            let mail = Mail::Ask(number, reader);
-            if at == reader {
-                self.at(self.now, Happening::Mail(Proc::Node(at), Box::new(mail)));
-            } else {
-                self.send(Proc::Node(reader), Proc::Node(at), mail);
-            }
+            self.send_to_node(reader, at, Mail::Ask(number, reader));
         }
         self.at(self.now + ROUND, Happening::ReadAgain(number));
     }
@@ -65,11 +60,14 @@ impl World {
         else {
             return;
         };
-        let mail = Mail::Answer(number, Box::new(standing));
-        if at == reader {
-            self.at(self.now, Happening::Mail(Proc::Node(at), Box::new(mail)));
+        self.send_to_node(at, reader, Mail::Answer(number, Box::new(standing)));
+    }
+
+    fn send_to_node(&mut self, from: NodeIndex, to: NodeIndex, mail: Mail) {
+        if from == to {
+            self.at(self.now, Happening::Mail(Proc::Node(to), Box::new(mail)));
         } else {
-            self.send(Proc::Node(at), Proc::Node(reader), mail);
+            self.send(Proc::Node(from), Proc::Node(to), mail);
         }
     }
 

@@ -161,7 +161,7 @@ impl World {
         }
     }
 
-    fn settle_group(&mut self, group: usize, lack: Option<Lack>, span: u64) {
+    pub(crate) fn settle_group(&mut self, group: usize, lack: Option<Lack>, span: u64) {
         let name = self.groups[group].as_str().to_owned();
         heals::settle(&name, lack, span / 1_000 / MS, &mut self.invariants.found);
     }

@@ -80,7 +80,7 @@ impl Rehearsal {
             nodes: regions.map(|_| clock(&mut chance)).collect(),
             distances: self.round_trips.iter().map(|row| row.iter().map(one_way).collect()).collect(),
             groups: vec![group],
-            settings: Settings { wal_takes_time: true, lives: true, as_text: false, ..Settings::plain() },
+            settings: Settings { wal_takes_time: true, lives: true, as_text: false, ..Settings::default() },
         }
     }
 }

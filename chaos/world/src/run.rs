@@ -166,13 +166,11 @@ pub(crate) fn settles(world: &mut World) -> bool {
     }
     for group in 0..world.groups.len() {
         let lack = world.lack(group, 0, 0);
-        let name = world.groups[group].as_str().to_owned();
-        let found = &mut world.invariants.found;
-        crate::invariants::heals::settle(&name, lack, SETTLES / 1_000 / MS, found);
+        world.settle_group(group, lack, SETTLES);
     }
     world.origin = world.now;
-    world.tally.changes.iter_mut().for_each(|changes| *changes = 0);
-    world.tally.lapses.iter_mut().for_each(|lapses| *lapses = 0);
+    world.tally.changes.fill(0);
+    world.tally.lapses.fill(0);
     world.tally.lapsed.clear();
     world.is_sound()
 }

@@ -138,12 +138,11 @@ impl Sketch<'_> {
             let (group, at_ms) = (self.group(), self.chance.below(lasts_ms));
             let (host, to) = (self.host_of(group), self.host_of(group));
             let slow = Fault::ArchivesSlowly(host, self.chance.of(&[0, 500, 2_500, 6_000]));
-            let stop = self.chance.of(&[Some(true), Some(false), None]).map_or(
-                Fault::PostgresStopped(host),
-                |moves| {
-                    if moves { Fault::Switchover(group, to) } else { Fault::Restart(host) }
-                },
-            );
+            let stop = match self.chance.below(3) {
+                0 => Fault::Switchover(group, to),
+                1 => Fault::Restart(host),
+                _ => Fault::PostgresStopped(host),
+            };
             faults.push(Planned { at_ms, lasts_ms: 1_000, fault: slow });
             faults.push(Planned { at_ms: at_ms + 1, lasts_ms: 0, fault: stop });
         }
@@ -220,10 +219,7 @@ impl Sketch<'_> {
                 if self.chance.once_in(3) { Fault::Restart(host) } else { Fault::Switchover(group, host) }
             }
             Class::Electorates => Fault::Electorate(self.group(), self.electorate()),
-            Class::Strays => {
-                let host = self.host();
-                self.of_strays(host)
-            }
+            Class::Strays => self.of_strays(),
         }
     }
 
@@ -259,7 +255,8 @@ impl Sketch<'_> {
         }
     }
 
-    fn of_strays(&mut self, host: usize) -> Fault {
+    fn of_strays(&mut self) -> Fault {
+        let host = self.host();
         match self.chance.below(3) {
             0 => Fault::OldSuccession(host, self.chance.below(3)),
             _ => Fault::Solicits(self.region(), host, self.chance.between(1, 4)),

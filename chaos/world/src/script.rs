@@ -6,8 +6,8 @@ use crate::invariants::HostId;
 use crate::links::End;
 use crate::postgres::Postgres;
 use crate::words::node_id;
-use crate::world::{Mail, NodeIndex, Proc, World};
-use regent_core::agent::{Filed, Leaving};
+use crate::world::{NodeIndex, Proc, World};
+use regent_core::agent::{Event, Filed, Leaving};
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
 use regent_core::log::command::{Command, Terms};
 use regent_core::log::replication::{Mode, Offer, Policy};
@@ -44,9 +44,8 @@ pub fn play(text: &str) -> (String, Vec<String>) {
 }
 
 fn number(text: &str, unit: &str) -> u64 {
-    let digits =
-        text.strip_suffix(unit).unwrap_or_else(|| panic!("expected a number of {unit}, got {text:?}"));
-    digits.parse().unwrap_or_else(|_| panic!("expected a number of {unit}, got {text:?}"))
+    let number = text.strip_suffix(unit).and_then(|digits| digits.parse().ok());
+    number.unwrap_or_else(|| panic!("expected a number of {unit}, got {text:?}"))
 }
 
 fn span(text: &str) -> u64 {
@@ -127,59 +126,41 @@ impl World {
             ["kill", who] => self.kill(self.proc(who)),
             ["start", who] => self.start(self.proc(who)),
             ["kill", "agent", who] => self.kill_agent(self.host(who)),
-            ["stop", "agent", who] => self.mail_host(self.host(who), Mail::Leaving(Leaving::Restart)),
-            ["shut", "down", who] => self.mail_host(self.host(who), Mail::Leaving(Leaving::Shutdown)),
+            ["stop", "agent", who] => self.mail_host(self.host(who), Event::Leaving(Leaving::Restart)),
+            ["shut", "down", who] => self.mail_host(self.host(who), Event::Leaving(Leaving::Shutdown)),
             ["tag", who, ref tags @ ..] => self.tag(self.host(who), read_tags(tags)),
             ["restart", who] => self.restart(self.proc(who)),
             ["restart", "postgres", "of", who] => self.restart_postgres(self.host(who)),
             ["postgres", who, "dies"] => self.postgres_dies(self.host(who)),
             ["postgres", who, "is", "stopped"] => self.postgres_is_stopped(self.host(who)),
-            ["postgres", who, "archives", "for", time] => {
-                self.script_postgres(who, |postgres| postgres.archives_for = span(time));
-            }
-            ["postgres", who, "breaks"] => self.script_postgres(who, |postgres| postgres.broken = true),
-            ["postgres", who, "hangs"] => self.script_postgres(who, |postgres| postgres.hung = true),
-            ["postgres", who, "goes", "on"] => self.script_postgres(who, |postgres| postgres.hung = false),
+            ["postgres", who, "archives", "for", time] => self.postgres(who).archives_for = span(time),
+            ["postgres", who, "breaks"] => self.postgres(who).broken = true,
+            ["postgres", who, "hangs"] => self.postgres(who).hung = true,
+            ["postgres", who, "goes", "on"] => self.postgres(who).hung = false,
             ["postgres", who, verb @ ("refuses" | "accepts"), "logins"] => {
-                self.script_postgres(who, |postgres| postgres.locks_out = verb == "refuses");
+                self.postgres(who).locks_out = verb == "refuses"
             }
             ["postgres", who, verb @ ("refuses" | "accepts"), "tests"] => {
-                self.script_postgres(who, |postgres| postgres.denies_tests = verb == "refuses");
+                self.postgres(who).denies_tests = verb == "refuses"
             }
-            ["postgres", who, "refuses", "checkpoints"] => {
-                self.script_postgres(who, |postgres| postgres.refuses_checkpoints = true);
-            }
-            ["postgres", who, "commits", "in", time] => {
-                self.script_postgres(who, |postgres| postgres.commit_takes = span(time));
-            }
-            ["stream", "of", who, "breaks"] => self.script_postgres(who, |postgres| postgres.deaf = true),
-            ["stream", "of", who, "goes", "on"] => {
-                self.script_postgres(who, |postgres| postgres.deaf = false)
-            }
-            ["disk", "of", who, "sticks"] => self.script_postgres(who, |postgres| postgres.disk_stuck = true),
-            ["disk", "of", who, "goes", "on"] => {
-                self.script_postgres(who, |postgres| postgres.disk_stuck = false);
-            }
+            ["postgres", who, "refuses", "checkpoints"] => self.postgres(who).refuses_checkpoints = true,
+            ["postgres", who, "commits", "in", time] => self.postgres(who).commit_takes = span(time),
+            ["stream", "of", who, "breaks"] => self.postgres(who).deaf = true,
+            ["stream", "of", who, "goes", "on"] => self.postgres(who).deaf = false,
+            ["disk", "of", who, "sticks"] => self.postgres(who).disk_stuck = true,
+            ["disk", "of", who, "goes", "on"] => self.postgres(who).disk_stuck = false,
             ["files", "of", who, "are", "refused"] => {
-                self.script_postgres(who, |postgres| {
-                    postgres.files = Filed::Refused("no space left".to_owned())
-                });
+                self.postgres(who).files = Filed::Refused("no space left".to_owned())
             }
             ["files", "of", who, "take", "long"] => {
                 let begun = self.hosts[self.host(who)].clock.read(self.now);
-                self.script_postgres(who, |postgres| postgres.files = Filed::Since(begun));
+                self.postgres(who).files = Filed::Since(begun);
             }
-            ["files", "of", who, "are", "written"] => {
-                self.script_postgres(who, |postgres| postgres.files = Filed::Written);
-            }
-            ["sessions", "of", who, can @ ("read" | "write")] => {
-                self.script_postgres(who, |postgres| postgres.serve(can == "read"));
-            }
-            ["subscriber", "of", who, "hangs"] => self.script_postgres(who, Postgres::hang_subscriber),
-            ["replay", "of", who, "is", "stuck"] => self.script_postgres(who, Postgres::stick),
-            ["replay", "of", who, "is", "paused"] => {
-                self.script_postgres(who, |postgres| postgres.hold_up(Replay::Paused));
-            }
+            ["files", "of", who, "are", "written"] => self.postgres(who).files = Filed::Written,
+            ["sessions", "of", who, can @ ("read" | "write")] => self.postgres(who).serve(can == "read"),
+            ["subscriber", "of", who, "hangs"] => self.postgres(who).hang_subscriber(),
+            ["replay", "of", who, "is", "stuck"] => self.postgres(who).stick(),
+            ["replay", "of", who, "is", "paused"] => self.postgres(who).hold_up(Replay::Paused),
             ["freeze", who] => self.freeze(self.proc(who), true),
             ["thaw", who] => self.freeze(self.proc(who), false),
             ["cut", "region", place] => self.cut_region(region(place)),
@@ -203,12 +184,8 @@ impl World {
             ["solicit", by, epoch, who] => self.solicit(at(by), Epoch(number(epoch, "")), &name(who)),
             ["propose", "succession", epoch, revision, ref names @ ..] => {
                 let succession = names.iter().map(|text| name(text)).collect();
-                self.propose_succession(
-                    Epoch(number(epoch, "")),
-                    number(revision, "-back"),
-                    succession,
-                    None,
-                );
+                let (epoch, back) = (Epoch(number(epoch, "")), number(revision, "-back"));
+                self.propose_succession(epoch, back, succession, None);
             }
             ["propose", "offer", version, epoch, revision, ref names @ ..] => {
                 let succession: Vec<InstanceName> = names.iter().map(|text| name(text)).collect();
@@ -233,9 +210,9 @@ impl World {
         }
     }
 
-    fn script_postgres(&mut self, who: &str, act: impl FnOnce(&mut Postgres)) {
-        let who = self.host(who);
-        act(&mut self.hosts[who].postgres);
+    fn postgres(&mut self, name: &str) -> &mut Postgres {
+        let host = self.host(name);
+        &mut self.hosts[host].postgres
     }
 
     fn host(&self, who: &str) -> HostId {
@@ -271,15 +248,9 @@ impl World {
         });
         let placed: Vec<(InstanceName, usize)> = placed.collect();
         let leader = self.raft.leader.expect("a leader");
-        self.propose(
-            leader,
-            Command::CreateGroup {
-                group: group(name_of),
-                terms,
-                electorate: self.nodes.iter().map(|peer| peer.id).take(3).collect(),
-                first: placed.first().map(|(who, _)| who.clone()),
-            },
-        );
+        let electorate = self.nodes.iter().map(|peer| peer.id).take(3).collect();
+        let first = placed.first().map(|(who, _)| who.clone());
+        self.propose(leader, Command::CreateGroup { group: group(name_of), terms, electorate, first });
         let index = self.add_group_name(group(name_of));
         for (who, place) in placed {
             let clock = self.clocks.get(who.as_str()).copied();
@@ -306,6 +277,6 @@ impl World {
     fn settle(&mut self) {
         self.quietly(8_000 * MS);
         self.origin = self.now;
-        self.tally.changes.iter_mut().for_each(|changes| *changes = 0);
+        self.tally.changes.fill(0);
     }
 }

@@ -3,7 +3,8 @@
 
 use crate::invariants::{HostId, Theorem};
 use crate::postgres::Postgres;
-use crate::world::{Mail, NodeIndex, World};
+use crate::world::{NodeIndex, World};
+use regent_core::agent::Event;
 use regent_core::ids::{Epoch, GroupName, Lsn};
 use regent_core::log::tail::Tail;
 use regent_core::message::ToAgent;
@@ -35,7 +36,7 @@ impl World {
         let (from, to, kept) = (Lsn(from), Lsn(to), format!("lost/{timeline}"));
         let commits = (to.0 - from.0) / 1_000;
         let tail = Tail { instance, epoch, timeline, from, to, commits, kept, found_unix_ms: 0 };
-        self.mail_host(who, Mail::Kept(tail));
+        self.mail_host(who, Event::Kept(tail));
     }
 
     /// A rewind or a clone has replaced the old data. The WAL that only this data had must have been kept

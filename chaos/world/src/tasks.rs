@@ -6,7 +6,7 @@ use crate::host::LOOK_EVERY;
 use crate::invariants::HostId;
 use crate::postgres::{Postgres, Shipped, duration};
 use crate::world::{Happening, Mail, Proc, World};
-use regent_core::agent::{Task, Words};
+use regent_core::agent::{Event, Task, Words};
 use regent_core::ids::{Epoch, InstanceName, Lsn};
 use regent_core::message::Role;
 use regent_core::mutant::{self, Mutant};
@@ -97,7 +97,7 @@ impl World {
         }
         if without.is_some() {
             let end = Lsn(self.hosts[who].postgres.flushed);
-            self.mail_host(who, Mail::WalEnded(end));
+            self.mail_host(who, Event::WalEnded(end));
         }
     }
 
@@ -161,9 +161,9 @@ impl World {
         host.postgres.give_up_replacing(result.is_err());
         let stopped = ran && !host.postgres.runs();
         if stopped {
-            self.mail_host(who, Mail::Exited);
+            self.mail_host(who, Event::Exited);
         }
-        self.mail_host(who, Mail::Observed);
+        self.deliver(Proc::Host(who), Mail::Observed);
         match &task {
             Task::Keep { epoch, .. } if result.is_ok() => self.keep(who, *epoch, source.as_ref()),
             Task::Clone(from) | Task::Rewind(from) if result.is_ok() => {
@@ -175,7 +175,7 @@ impl World {
             Task::Initialise | Task::Promote { .. } if result.is_ok() => self.judge_timeline(who, acted),
             _ => {}
         }
-        self.mail_host(who, Mail::Done(task, result));
+        self.mail_host(who, Event::Done(task, result));
     }
 
     fn judge_timeline(&mut self, who: HostId, acted: Epoch) {
@@ -217,7 +217,8 @@ impl World {
         let answers = self.reachable(who, of).filter(|postgres| !postgres.hung);
         if let Some(flushed) = answers.map(|postgres| Lsn(postgres.flushed)) {
             let way = self.links.delay(there, here);
-            self.at(self.now + way, Happening::Mail(Proc::Host(who), Box::new(Mail::Reached(name, flushed))));
+            let answer = Mail::Agent(Event::Reached { instance: name, flushed });
+            self.at(self.now + way, Happening::Mail(Proc::Host(who), Box::new(answer)));
         }
     }
 
@@ -249,7 +250,7 @@ impl World {
             self.says_flushed(who);
             let postgres = &mut self.hosts[who].postgres;
             if (changed || looks_now) && !postgres.hung {
-                self.mail_host(who, Mail::Observed);
+                self.deliver(Proc::Host(who), Mail::Observed);
             }
             self.asks(who);
             self.report_to_publisher(who);
@@ -358,7 +359,7 @@ impl World {
         let host = &mut self.hosts[who];
         if host.postgres.runs() {
             host.postgres.stop();
-            self.mail_host(who, Mail::Exited);
+            self.mail_host(who, Event::Exited);
         }
     }
 }

@@ -12,11 +12,10 @@ use crate::node::Node;
 use crate::queue::Queue;
 use crate::raft::Raft;
 use crate::reads::Round;
-use regent_core::agent::{Event, Leaving, Task};
-use regent_core::ids::{GroupName, InstanceName, Lsn, NodeId};
+use regent_core::agent::Event;
+use regent_core::ids::{GroupName, InstanceName, NodeId};
 use regent_core::log::command::Command;
-use regent_core::log::tail::Tail;
-use regent_core::message::{Standing, ToAgent, ToNode, ToWitness};
+use regent_core::message::{Standing, ToNode, ToWitness};
 use regent_core::time::Time;
 use std::collections::BTreeMap;
 
@@ -27,30 +26,15 @@ pub type NodeIndex = usize;
 #[derive(Clone, Debug)]
 pub enum Mail {
     ToWitness(ToWitness),
-    ToAgent(NodeId, ToAgent),
+    /// An event for an agent.
+    Agent(Event),
     ToNode(ToNode),
     /// The log can be applied up to that index.
     Applied(usize),
     /// The same, all at once from a snapshot.
     Snapshot(usize),
-    /// The stream to that node is connected.
-    Linked(NodeId),
-    /// The stream to that node is lost.
-    Unlinked(NodeId),
     /// Look at PostgreSQL. The agent sees its state at the moment when it handles this message.
     Observed,
-    Exited,
-    /// A PostgreSQL that stops has written its last WAL.
-    WalEnded(Lsn),
-    /// A task found lost WAL.
-    Kept(Tail),
-    Done(Task, Result<(), String>),
-    /// What an agent finds out about how its PostgreSQL serves clients.
-    Served(Event),
-    /// The answer of the instance that was asked for its flushed position.
-    Reached(InstanceName, Lsn),
-    /// The agent has to end.
-    Leaving(Leaving),
     /// Time has passed.
     Wake,
     /// A reader at another node asks for this witness's standing.
@@ -130,9 +114,9 @@ pub struct Settings {
     pub neighbours: bool,
 }
 
-impl Settings {
+impl Default for Settings {
     /// The settings of scripts: nothing is left to chance.
-    pub fn plain() -> Settings {
+    fn default() -> Settings {
         Settings {
             plan_every: 10 * MS,
             election: (1_500 * MS, 1_500 * MS),
@@ -146,6 +130,7 @@ impl Settings {
     }
 }
 
+#[derive(Default)]
 pub struct World {
     pub(crate) now: u64,
     pub(crate) settings: Settings,
@@ -200,33 +185,7 @@ pub struct Tally {
 
 impl World {
     pub(crate) fn new(settings: Settings, chance: Chance) -> World {
-        let mut world = World {
-            now: 0,
-            chance,
-            origin: 0,
-            tells: true,
-            quiet: false,
-            queue: Queue::new(),
-            tasks: 0,
-            nodes: Vec::new(),
-            hosts: Vec::new(),
-            by_name: BTreeMap::new(),
-            groups: Vec::new(),
-            members: Vec::new(),
-            links: Links::default(),
-            ends: Vec::new(),
-            clocks: BTreeMap::new(),
-            raft: Raft::new(),
-            clients: Vec::new(),
-            rounds: BTreeMap::new(),
-            asked: 0,
-            invariants: Invariants::default(),
-            tally: Tally::default(),
-            lines: Vec::new(),
-            schedule: Vec::new(),
-            mended: false,
-            settings,
-        };
+        let mut world = World { settings, chance, tells: true, ..World::default() };
         world.at(0, Happening::Plan);
         world.at(0, Happening::Look);
         world
@@ -316,14 +275,7 @@ impl World {
 
     fn happens(&mut self, what: Happening) {
         match what {
-            Happening::Mail(Proc::Host(who), mail) => self.mail_host(who, *mail),
-            Happening::Mail(Proc::Node(node), mail) => {
-                let process = &mut self.nodes[node].process;
-                if process.up {
-                    process.inbox.push_back(*mail);
-                    self.pump(Proc::Node(node));
-                }
-            }
+            Happening::Mail(proc, mail) => self.deliver(proc, *mail),
             Happening::Flushed(proc, life) => self.flushed(proc, life),
             Happening::Wake(proc, life, at) => self.wakes(proc, life, at),
             Happening::Linked(who, node) => self.linked(who, node),

@@ -71,8 +71,7 @@ impl Epochs {
     /// A gate is opened. Returns whether no gate was opened before, or another instance's was the last.
     pub fn opened(&mut self, epoch: Epoch, who: HostId, found: &mut Found) -> bool {
         self.owned(epoch, who, found);
-        let others = self.opened.iter().rev().find(|(_, name)| **name != who).map(|(epoch, _)| *epoch);
-        let others = others.unwrap_or_default();
+        let others = self.others_last(who);
         found.demand(Theorem::Epochs, others < epoch, |names| {
             format!("{} opens {epoch} after another opened {others}", names[who])
         });
