@@ -150,15 +150,13 @@ fn carry_out(play: &mut Play<'_>, leader: usize, action: Action) {
             play.tell(|| format!("the leader proposes {command:?}, which changes something: {changed}"));
         }
         Action::Solicit(solicit) => {
-            let now = play.node_clock(leader).read(play.world.now);
-            if let Some((_, view)) = &mut play.leader {
+            if let Some((view, now)) = play.view_of(id_of(leader)) {
                 view.solicited(&solicit, now);
             }
             ask_for_votes(play, &solicit);
         }
         Action::SolicitAgain(solicit) => {
-            let now = play.node_clock(leader).read(play.world.now);
-            if let Some((_, view)) = &mut play.leader {
+            if let Some((view, now)) = play.view_of(id_of(leader)) {
                 view.solicited_again(&solicit.group, now);
             }
             ask_for_votes(play, &solicit);

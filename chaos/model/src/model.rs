@@ -77,10 +77,6 @@ impl Explored {
         !self.spent()
     }
 
-    fn holds(&self, world: &World, theorem: Theorem) -> bool {
-        world.theorems.breach.as_ref().is_none_or(|breach| breach.theorem != theorem)
-    }
-
     fn recovers(&self, world: &World) -> bool {
         let sample = self.config.continued_sample;
         if self.spent() || sample == 0 || !hash_of(world).is_multiple_of(sample) {
@@ -91,6 +87,10 @@ impl Explored {
         self.forlorn.fetch_add(continued.forlorn, Ordering::Relaxed);
         continued.stuck.is_none()
     }
+}
+
+fn holds(world: &World, theorem: Theorem) -> bool {
+    world.theorems.breach.as_ref().is_none_or(|breach| breach.theorem != theorem)
 }
 
 impl Model for Explored {
@@ -115,17 +115,11 @@ impl Model for Explored {
 
     fn properties(&self) -> Vec<Property<Explored>> {
         vec![
-            Property::always("S1", |model: &Explored, world: &World| {
-                model.holds(world, Theorem::OneWritablePrimary)
-            }),
-            Property::always("S2", |model: &Explored, world: &World| {
-                model.holds(world, Theorem::OneOwnerAnEpoch)
-            }),
-            Property::always("S3", |model: &Explored, world: &World| {
-                model.holds(world, Theorem::PromotedByVotes)
-            }),
-            Property::always("S4", |model: &Explored, world: &World| model.holds(world, Theorem::Succession)),
-            Property::always("recovery", |model: &Explored, world: &World| model.recovers(world)),
+            Property::always("S1", |_, world| holds(world, Theorem::OneWritablePrimary)),
+            Property::always("S2", |_, world| holds(world, Theorem::OneOwnerAnEpoch)),
+            Property::always("S3", |_, world| holds(world, Theorem::PromotedByVotes)),
+            Property::always("S4", |_, world| holds(world, Theorem::Succession)),
+            Property::always("recovery", Explored::recovers),
         ]
     }
 

@@ -1,6 +1,5 @@
 //! The table: a row for each mutant, or for each level that noticed it, and the verdict over all.
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use anyhow::{Context, bail};
@@ -13,7 +12,8 @@ use crate::{Options, worlds};
 /// Asks the levels about each mutant and prints their answers. Returns whether every mutant was caught. If
 /// all mutants were asked about, one of them must also have broken each theorem of the world first.
 pub fn print(options: &Options, mutants: &[Mutant], levels: Vec<Box<dyn Level>>) -> anyhow::Result<bool> {
-    let mut asked: Vec<Asked> = levels.into_iter().map(Asked::new).collect();
+    let mut asked: Vec<Asked> =
+        levels.into_iter().map(|level| Asked { level, sound: false, noticed: 0 }).collect();
     println!(
         "{:<24} {:<8} {:>16}  {:<35} what it does wrong",
         "mutant", "level", "noticed by", "broken first"
@@ -63,21 +63,17 @@ pub fn chosen(names: &[String]) -> anyhow::Result<Vec<Mutant>> {
 struct Asked {
     level: Box<dyn Level>,
     /// Whether the level is known to object to nothing while all rules are in force.
-    sound: Cell<bool>,
+    sound: bool,
     noticed: usize,
 }
 
 impl Asked {
-    fn new(level: Box<dyn Level>) -> Asked {
-        Asked { level, sound: Cell::new(false), noticed: 0 }
-    }
-
     /// The level's answer about a mutant. It counts only if the level objects to nothing without a mutant.
     /// That is checked once, when the level first notices anything.
-    fn catch(&self, mutant: Mutant) -> anyhow::Result<Option<Caught>> {
+    fn catch(&mut self, mutant: Mutant) -> anyhow::Result<Option<Caught>> {
         let found = self.level.catch(Some(mutant))?;
         if found.is_some()
-            && !self.sound.replace(true)
+            && !std::mem::replace(&mut self.sound, true)
             && let Some(Caught { seen, .. }) = self.level.catch(None)?
         {
             bail!("level {} objects to the rules as they are: {seen}", self.level.name());

@@ -18,6 +18,7 @@ use regent_core::leader::view::View;
 use regent_core::log::command::Command;
 use regent_core::majority::vote::Certificate;
 use regent_core::message::{ToAgent, ToNode, ToWitness};
+use regent_core::time::Time;
 use regent_core::{agent, witness};
 use std::collections::VecDeque;
 
@@ -101,50 +102,39 @@ impl<'a> Play<'a> {
 
     pub fn deliver(&mut self, letter: &Letter) {
         match letter.clone() {
-            Letter::Witness(from, to, message) => {
-                if !self.lost(number_of(&from)) {
-                    self.note_report(to, &message);
-                    match message {
-                        ToWitness::Hello { .. } | ToWitness::Tail { .. } => {}
-                        ToWitness::Report(report) => {
-                            self.node_steps(place_of(to), witness::Event::Report(report))
-                        }
-                        ToWitness::Release(release) => {
-                            self.node_steps(place_of(to), witness::Event::Release(release))
-                        }
-                        ToWitness::Show(shown) => self.node_steps(place_of(to), witness::Event::Show(shown)),
-                    }
+            Letter::Witness(from, ..) if self.lost(number_of(&from)) => {}
+            Letter::Agent(from, ..) | Letter::Node(from, ..) if self.lost(place_of(from)) => {}
+            Letter::Witness(_, to, message) => {
+                if let (Some((view, now)), ToWitness::Report(report)) = (self.view_of(to), &message) {
+                    view.report(report, now);
                 }
+                let event = match message {
+                    ToWitness::Hello { .. } | ToWitness::Tail { .. } => return,
+                    ToWitness::Report(report) => witness::Event::Report(report),
+                    ToWitness::Release(release) => witness::Event::Release(release),
+                    ToWitness::Show(shown) => witness::Event::Show(shown),
+                };
+                self.node_steps(place_of(to), event);
             }
             Letter::Agent(from, to, message) => {
-                if !self.lost(place_of(from)) {
-                    self.host_steps(number_of(&to), agent::Event::Heard(from, message));
-                }
+                self.host_steps(number_of(&to), agent::Event::Heard(from, message))
             }
-            Letter::Node(from, to, message) => {
-                if !self.lost(place_of(from)) {
-                    self.note_standing(to, &message);
-                    self.node_steps(place_of(to), witness::Event::Node(message));
-                }
+            Letter::Node(_, to, message) => {
+                self.note_standing(to, &message);
+                self.node_steps(place_of(to), witness::Event::Node(message));
             }
         }
     }
 
-    /// The leader's node learns what its witness hears.
-    fn note_report(&mut self, to: NodeId, message: &ToWitness) {
-        let now = self.node_clock(place_of(to)).read(self.world.now);
-        if let (Some((leader, view)), ToWitness::Report(report)) = (&mut self.leader, message)
-            && *leader == to
-        {
-            view.report(report, now);
-        }
+    /// The view and the time of a node, if it leads. The view learns what the witness of its node hears.
+    pub fn view_of(&mut self, node: NodeId) -> Option<(&mut View, Time)> {
+        let now = self.node_clock(place_of(node)).read(self.world.now);
+        let (leader, view) = self.leader.as_mut()?;
+        (*leader == node).then_some((view, now))
     }
 
     fn note_standing(&mut self, to: NodeId, message: &ToNode) {
-        let now = self.node_clock(place_of(to)).read(self.world.now);
-        if let (Some((leader, view)), ToNode::Standing(standing)) = (&mut self.leader, message)
-            && *leader == to
-        {
+        if let (Some((view, now)), ToNode::Standing(standing)) = (self.view_of(to), message) {
             view.standing(standing, now);
         }
     }

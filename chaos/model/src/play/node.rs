@@ -43,10 +43,7 @@ impl Play<'_> {
             }
             Effect::Voted(vote) => self.node_voted(at, &vote),
             Effect::Decided(certificate) => {
-                let now = self.node_clock(at).read(self.world.now);
-                if let Some((leader, view)) = &mut self.leader
-                    && *leader == id
-                {
+                if let Some((view, now)) = self.view_of(id) {
                     view.decided(certificate.clone(), now);
                 }
                 self.tell(|| {
