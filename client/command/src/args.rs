@@ -305,38 +305,7 @@ pub struct ConfigOptions {
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
     /// Creates a group. Its instances join when their agents start.
-    Create {
-        /// Its name.
-        name: GroupName,
-        /// The first primary. Default: the first instance that reports.
-        #[arg(long, value_name = "INSTANCE")]
-        first: Option<InstanceName>,
-        /// How long a promise lasts, in milliseconds. Default: 250.
-        #[arg(long, value_name = "MS", value_parser = milliseconds)]
-        ttl_ms: Option<u64>,
-        /// How long the primary may be silent before the nodes vote, in milliseconds. Default: ttl + 150.
-        #[arg(long, value_name = "MS", value_parser = milliseconds)]
-        suspicion_ms: Option<u64>,
-        /// How far behind a standby may be and still take over, in bytes of WAL. Default: 16777216.
-        #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
-        max_promotion_lag: Option<u64>,
-        /// When commits are acknowledged: async, sync, bounded, or quorum. Default: async.
-        #[arg(long, value_name = "MODE")]
-        mode: Option<TypedMode>,
-        /// In sync, bounded and quorum: how many standbys confirm each commit. Default: 1.
-        #[arg(long, visible_alias = "quorum-count", value_name = "N", requires = "mode")]
-        sync_count: Option<u8>,
-        /// In bounded: how old lost commits may be, from 10ms to 60s. Default: 100ms.
-        #[arg(long, value_name = "SPAN", requires = "mode", value_parser = span)]
-        rpo: Option<Duration>,
-        /// While no standby confirms: block commits, degrade to the primary alone, or let only a new primary
-        /// proceed alone. Default: proceed in bounded, else block.
-        #[arg(long, value_name = "POLICY")]
-        policy: Option<Policy>,
-        /// The ids of the nodes that govern the group, separated by commas. Default: all nodes.
-        #[arg(long, value_delimiter = ',', value_name = "NODE,...", value_parser = node_id)]
-        electorate: Option<Vec<u64>>,
-    },
+    Create(Creation),
     /// Changes the mode of a group, or its other terms. Without --mode, what is not named stays. No restart is
     /// needed.
     Set {
@@ -357,6 +326,41 @@ pub enum GroupCommand {
     },
     /// Lists all groups.
     List,
+}
+
+// A doc comment would become the description of the command with these options.
+#[derive(Debug, clap::Args)]
+pub struct Creation {
+    /// Its name.
+    pub name: GroupName,
+    /// The first primary. Default: the first instance that reports.
+    #[arg(long, value_name = "INSTANCE")]
+    pub first: Option<InstanceName>,
+    /// How long a promise lasts, in milliseconds. Default: 250.
+    #[arg(long, value_name = "MS", value_parser = milliseconds)]
+    pub ttl_ms: Option<u64>,
+    /// How long the primary may be silent before the nodes vote, in milliseconds. Default: ttl + 150.
+    #[arg(long, value_name = "MS", value_parser = milliseconds)]
+    pub suspicion_ms: Option<u64>,
+    /// How far behind a standby may be and still take over, in bytes of WAL. Default: 16777216.
+    #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
+    pub max_promotion_lag: Option<u64>,
+    /// When commits are acknowledged: async, sync, bounded, or quorum. Default: async.
+    #[arg(long, value_name = "MODE")]
+    pub mode: Option<TypedMode>,
+    /// In sync, bounded and quorum: how many standbys confirm each commit. Default: 1.
+    #[arg(long, visible_alias = "quorum-count", value_name = "N", requires = "mode")]
+    pub sync_count: Option<u8>,
+    /// In bounded: how old lost commits may be, from 10ms to 60s. Default: 100ms.
+    #[arg(long, value_name = "SPAN", requires = "mode", value_parser = span)]
+    pub rpo: Option<Duration>,
+    /// While no standby confirms: block commits, degrade to the primary alone, or let only a new primary
+    /// proceed alone. Default: proceed in bounded, else block.
+    #[arg(long, value_name = "POLICY")]
+    pub policy: Option<Policy>,
+    /// The ids of the nodes that govern the group, separated by commas. Default: all nodes.
+    #[arg(long, value_delimiter = ',', value_name = "NODE,...", value_parser = node_id)]
+    pub electorate: Option<Vec<u64>>,
 }
 
 // A doc comment would become the description of the command with these options.

@@ -1,12 +1,12 @@
 //! What each command does.
 
 use super::args::{
-    Args, Command, ConfigCommand, GroupCommand, InstanceCommand, LeaderCommand, ModeChange, NodeCommand,
-    Terms, TypedMode,
+    Args, Command, ConfigCommand, Creation, GroupCommand, InstanceCommand, LeaderCommand, ModeChange,
+    NodeCommand, Terms, TypedMode,
 };
 use super::exit::Exit;
 use super::planned_change::PlannedChange;
-use super::print::{Failure, Format, Session};
+use super::print::{Failure, Outcome, Session};
 use super::{
     changes, config, drain, explain, maintenance, pki, plan, recreate, report, restart, status, union,
 };
@@ -24,20 +24,17 @@ use regent_status::view::{
 use regent_status::{page, words};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-pub(super) type Outcome = Result<Exit, Failure>;
-
 struct Run<'a, 'b> {
     client: Client,
-    format: Format,
     session: &'a mut Session<'b>,
 }
 
 pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
     // These need no node.
     match args.command {
-        Command::Pki(command) => return pki::run(command, args.output, session),
+        Command::Pki(command) => return pki::run(command, session),
         Command::Plan(options) if !options.from_cluster => {
-            return plan::run(options, None, args.output, session).await;
+            return plan::run(options, None, session).await;
         }
         _ => {}
     }
@@ -68,24 +65,24 @@ pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
     if session.terminal.interactive && !says {
         maintenance::remark_pauses(&client, session).await?;
     }
-    let mut run = Run { client, format: args.output, session };
+    let mut run = Run { client, session };
     match args.command {
         Command::Status { group, wait, watch } => {
             let (client, groups) = (&run.client, group.as_slice());
             match wait {
-                Some(limit) => status::wait(client, run.format, run.session, groups, limit).await,
-                None if watch => status::watch(client, run.format, run.session, groups).await,
-                None => status::once(client, run.format, run.session, groups).await,
+                Some(limit) => status::wait(client, run.session, groups, limit).await,
+                None if watch => status::watch(client, run.session, groups).await,
+                None => status::print(&client.status(groups).await?, run.session),
             }
         }
         Command::Explain { group, epoch } => {
-            explain::explain(&each_node()?, run.format, run.session, &group, epoch.map(Epoch)).await
+            explain::explain(&each_node()?, run.session, &group, epoch.map(Epoch)).await
         }
         Command::Report { .. } => Ok(Exit::Ok), // it has run already
-        Command::Plan(options) => plan::run(options, Some(&run.client), run.format, run.session).await,
+        Command::Plan(options) => plan::run(options, Some(&run.client), run.session).await,
         Command::Union(command) => {
             let patient = patient(command.patience())?;
-            Box::pin(union::run(command, &run.client, &patient, run.format, run.session)).await
+            Box::pin(union::run(command, &run.client, &patient, run.session)).await
         }
         Command::Primary { group, local, decided } => run.primary(&group, local, decided).await,
         Command::Replicas { group } => run.replicas(&group).await,
@@ -103,14 +100,12 @@ pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
             run.planned_change(&patient, args.timeout).restart(options, confirmation).await
         }
         Command::Drain { region, wait, force } => {
-            let forcing = force.then(|| patient(regent_core::planned::switchover::WAIT)).transpose()?;
-            drain::drain(&run.client, forcing.as_ref(), run.format, run.session, &region, wait).await
+            let forcing = force.then(|| patient(WAIT)).transpose()?;
+            drain::drain(&run.client, forcing.as_ref(), run.session, &region, wait).await
         }
-        Command::Undrain { region } => drain::undrain(&run.client, run.format, run.session, &region).await,
-        Command::Pause { group, lasts } => {
-            maintenance::pause(&run.client, run.format, run.session, &group, lasts).await
-        }
-        Command::Resume { group } => maintenance::resume(&run.client, run.format, run.session, &group).await,
+        Command::Undrain { region } => drain::undrain(&run.client, run.session, &region).await,
+        Command::Pause { group, lasts } => maintenance::pause(&run.client, run.session, &group, lasts).await,
+        Command::Resume { group } => maintenance::resume(&run.client, run.session, &group).await,
         Command::Config { group, change } => {
             let patient = patient(WAIT + restart::PATIENCE)?;
             let run = run.planned_change(&patient, args.timeout);
@@ -128,38 +123,15 @@ pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
         }
         Command::Group(GroupCommand::List) => run.groups().await,
         Command::Group(GroupCommand::Delete { name, yes }) => run.delete(&name, yes).await,
-        Command::Group(GroupCommand::Create {
-            name,
-            first,
-            ttl_ms,
-            suspicion_ms,
-            max_promotion_lag,
-            mode,
-            sync_count,
-            rpo,
-            policy,
-            electorate,
-        }) => {
-            let new = NewGroup {
-                mode: mode.map(|mode| named(mode, sync_count, rpo)).transpose().map_err(Failure::Usage)?,
-                policy,
-                ttl: ttl_ms.map(Duration::from_millis),
-                suspicion: suspicion_ms.map(Duration::from_millis),
-                max_promotion_lag,
-                first,
-                electorate: electorate.map(nodes).transpose()?,
-                ..NewGroup::new(name)
-            };
-            run.create(new).await
-        }
+        Command::Group(GroupCommand::Create(options)) => run.create(options).await,
         Command::Group(GroupCommand::Set { name, mode, terms }) => run.set(name, mode, terms).await,
         Command::Instance(InstanceCommand::Stop { group, instance, wait }) => {
             let wish = Halt { group, instance, stopped: true };
-            maintenance::set_stopped(&run.client, run.format, run.session, wish, wait).await
+            maintenance::set_stopped(&run.client, run.session, wish, wait).await
         }
         Command::Instance(InstanceCommand::Start { group, instance, wait }) => {
             let wish = Halt { group, instance, stopped: false };
-            maintenance::set_stopped(&run.client, run.format, run.session, wish, wait).await
+            maintenance::set_stopped(&run.client, run.session, wish, wait).await
         }
         Command::Instance(InstanceCommand::Remove { group, instance }) => {
             run.set_removed(&group, &instance, true).await
@@ -168,12 +140,12 @@ pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
             run.set_removed(&group, &instance, false).await
         }
         Command::Instance(InstanceCommand::Config { group, instance }) => {
-            config::show_instance(&run.client, run.format, run.session, &group, &instance).await
+            config::show_instance(&run.client, run.session, &group, &instance).await
         }
         Command::Leader(LeaderCommand::Transfer { node }) => run.transfer(NodeId(node)).await,
         Command::Node(NodeCommand::Add { address }) => run.add_node(&address).await,
         Command::Node(NodeCommand::Remove { node }) => run.remove_node(NodeId(node)).await,
-        Command::Pki(command) => pki::run(command, args.output, run.session),
+        Command::Pki(command) => pki::run(command, run.session),
         Command::Electorate { group, nodes: ids } => run.electorate(&group, nodes(ids)?).await,
     }
 }
@@ -215,7 +187,7 @@ fn nodes(ids: Vec<u64>) -> Result<Electorate, Failure> {
 
 impl<'b> Run<'_, 'b> {
     fn planned_change<'c>(&'c mut self, patient: &'c Client, patience: Duration) -> PlannedChange<'c, 'b> {
-        PlannedChange { client: &self.client, patient, patience, format: self.format, session: self.session }
+        PlannedChange { client: &self.client, patient, patience, session: self.session }
     }
 
     async fn primary(&mut self, group: &GroupName, local: bool, decided: bool) -> Outcome {
@@ -226,7 +198,7 @@ impl<'b> Run<'_, 'b> {
         };
         let address = found.primary.as_ref().map(|primary| format!("{}\n", words::clean(&primary.address)));
         let none = address.is_none();
-        self.session.answer(self.format, &AssignmentView::from(&found), || address.unwrap_or_default())?;
+        self.session.answer(&AssignmentView::from(&found), || address.unwrap_or_default())?;
         if none {
             let words = "has no primary yet: start the agent of its first instance";
             self.session.remark(&format!("regent: group {group} {words}"))?;
@@ -239,7 +211,7 @@ impl<'b> Run<'_, 'b> {
         let found = self.client.replicas(group).await?;
         let view: Vec<ReplicaView> = found.iter().map(Into::into).collect();
         let lines = || found.iter().map(|one| format!("{}\n", words::clean(&one.address))).collect();
-        self.session.answer(self.format, &view, lines)?;
+        self.session.answer(&view, lines)?;
         Ok(if found.is_empty() { Exit::Unwell } else { Exit::Ok })
     }
 
@@ -248,7 +220,7 @@ impl<'b> Run<'_, 'b> {
         while let Some(event) = events.next().await {
             let event = event?;
             let Some(view) = changes::event_view(&event) else { continue };
-            self.session.event(self.format, &view, || changes::event(&event, now_unix_ms()))?;
+            self.session.event(&view, || changes::event(&event, now_unix_ms()))?;
         }
         Ok(Exit::Ok)
     }
@@ -257,15 +229,24 @@ impl<'b> Run<'_, 'b> {
         let found = self.client.history(group).await?;
         let view: Vec<ChangeView> = found.iter().map(Into::into).collect();
         let terminal = self.session.terminal;
-        self.session.answer(self.format, &view, || changes::history(&found, terminal))?;
-        Ok(Exit::Ok)
+        self.session.answer(&view, || changes::history(&found, terminal))
     }
 
-    async fn create(&mut self, new: NewGroup) -> Outcome {
+    async fn create(&mut self, options: Creation) -> Outcome {
+        let mode = options.mode.map(|mode| named(mode, options.sync_count, options.rpo));
+        let new = NewGroup {
+            mode: mode.transpose().map_err(Failure::Usage)?,
+            policy: options.policy,
+            ttl: options.ttl_ms.map(Duration::from_millis),
+            suspicion: options.suspicion_ms.map(Duration::from_millis),
+            max_promotion_lag: options.max_promotion_lag,
+            first: options.first,
+            electorate: options.electorate.map(nodes).transpose()?,
+            ..NewGroup::new(options.name)
+        };
         let group = self.client.create_group(new).await?;
         let words = || format!("group {} created: {}\n", group.name, page::terms(&group));
-        self.session.answer(self.format, &GroupView::from(&group), words)?;
-        Ok(Exit::Ok)
+        self.session.answer(&GroupView::from(&group), words)
     }
 
     async fn set(&mut self, group: GroupName, mode: ModeChange, terms: Terms) -> Outcome {
@@ -286,8 +267,7 @@ impl<'b> Run<'_, 'b> {
             }
         };
         let words = || format!("group {}: {}\n", group.name, page::terms(&group));
-        self.session.answer(self.format, &GroupView::from(&group), words)?;
-        Ok(Exit::Ok)
+        self.session.answer(&GroupView::from(&group), words)
     }
 
     /// Without a named mode, the count, the bound or the policy of the present one changes.
@@ -335,11 +315,8 @@ impl<'b> Run<'_, 'b> {
             return Err(Failure::Refused("not confirmed; nothing was changed".into()));
         }
         self.client.delete_group(group).await?;
-        let view = DeletedView {
-            deleted: group.to_string(),
-            last_primary: primary.as_ref().map(ToString::to_string),
-        };
-        self.session.answer(self.format, &view, || format!("group {group} is deleted\n"))?;
+        let view = DeletedView { deleted: group.clone(), last_primary: primary.clone() };
+        self.session.answer(&view, || format!("group {group} is deleted\n"))?;
         if let Some((primary, deleted)) = primary.zip(status.groups.first()) {
             self.session.remark("regent: to go on with its database, run")?;
             for command in recreate::commands(&deleted.group, &primary, status.nodes.len()) {
@@ -355,30 +332,26 @@ impl<'b> Run<'_, 'b> {
     async fn set_removed(&mut self, group: &GroupName, instance: &InstanceName, removed: bool) -> Outcome {
         let found = self.client.set_removed(group, instance, removed).await?;
         let what = if removed { "is removed from" } else { "may join" };
-        self.session
-            .answer(self.format, &GroupView::from(&found), || format!("{instance} {what} {group}\n"))?;
-        Ok(Exit::Ok)
+        self.session.answer(&GroupView::from(&found), || format!("{instance} {what} {group}\n"))
     }
 
     async fn groups(&mut self) -> Outcome {
         let found = self.client.groups().await?;
         let view: Vec<GroupView> = found.iter().map(Into::into).collect();
         let terminal = self.session.terminal;
-        self.session.answer(self.format, &view, || changes::groups(&found, terminal))?;
-        Ok(Exit::Ok)
+        self.session.answer(&view, || changes::groups(&found, terminal))
     }
 
     async fn transfer(&mut self, to: NodeId) -> Outcome {
         let raft_term = self.client.transfer_leader(to).await?;
         let view = LeaderView { raft_leader: to.0, raft_term };
-        self.session.answer(self.format, &view, || format!("node {to} leads Raft in term {raft_term}\n"))?;
-        Ok(Exit::Ok)
+        self.session.answer(&view, || format!("node {to} leads Raft in term {raft_term}\n"))
     }
 
     async fn add_node(&mut self, address: &str) -> Outcome {
         let new = self.client.add_node(address).await?;
         let words = || format!("node {} in {} is a member of the cluster\n", new.id, new.region);
-        self.session.answer(self.format, &new, words)?;
+        self.session.answer(&new, words)?;
         // The node may have been a member before. It is one now, also if this question gets no answer.
         let groups = self.client.groups().await.unwrap_or_default();
         if groups.iter().any(|group| group.electorate.contains(&new.id)) {
@@ -395,7 +368,7 @@ impl<'b> Run<'_, 'b> {
     async fn remove_node(&mut self, node: NodeId) -> Outcome {
         self.client.remove_node(node).await?;
         let words = || format!("node {node} is removed, and its id is never used again\n");
-        self.session.answer(self.format, &RemovedView { removed: node.0 }, words)?;
+        self.session.answer(&RemovedView { removed: node.0 }, words)?;
         self.session.remark(
             "regent: stop its regentd, and remove its address from --endpoints and from `nodes` of every agent",
         )?;
@@ -405,8 +378,7 @@ impl<'b> Run<'_, 'b> {
     async fn electorate(&mut self, group: &GroupName, electorate: Electorate) -> Outcome {
         let found = self.client.set_electorate(group, electorate).await?;
         let words = || format!("group {group} is governed by nodes {}\n", words::list(&found.electorate));
-        self.session.answer(self.format, &GroupView::from(&found), words)?;
-        Ok(Exit::Ok)
+        self.session.answer(&GroupView::from(&found), words)
     }
 }
 

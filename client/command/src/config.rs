@@ -2,10 +2,9 @@
 //! servers of the group check a change. The restarts that it needs are named in an order that works, or done.
 //! `regent instance config` shows what one instance has of that.
 
-use super::commands::Outcome;
 use super::exit::Exit;
 use super::planned_change::{Confirmation, PlannedChange};
-use super::print::{Failure, Format, Session};
+use super::print::{Failure, Outcome, Session};
 use super::restart::words_of;
 use regent_client::{Client, Error};
 use regent_core::ids::{GroupName, InstanceName};
@@ -115,15 +114,13 @@ impl PlannedChange<'_, '_> {
     }
 
     fn answer_config(&mut self, status: &GroupStatus) -> Outcome {
-        self.session.answer(self.format, &view(status), || words(status))?;
-        Ok(Exit::Ok)
+        self.session.answer(&view(status), || words(status))
     }
 }
 
 /// Shows one instance, as far as the nodes know its configuration.
 pub async fn show_instance(
     client: &Client,
-    format: Format,
     session: &mut Session<'_>,
     group: &GroupName,
     instance: &InstanceName,
@@ -138,8 +135,7 @@ pub async fn show_instance(
         Error::NotFound { message: format!("no instance {instance} in group {group}: known are {known}") }
     };
     let (one, of) = found.ok_or_else(missing)?;
-    session.answer(format, &InstanceConfigView::of(one, of), || words_of_instance(one, of))?;
-    Ok(Exit::Ok)
+    session.answer(&InstanceConfigView::of(one, of), || words_of_instance(one, of))
 }
 
 fn words_of_instance(one: &InstanceStatus, of: &GroupStatus) -> String {

@@ -2,9 +2,8 @@
 //! sets the mark, shows each primary that has moved, and finally says which are left. Forced switchovers are the
 //! exception: the command orders them itself, so none happens after it has ended.
 
-use super::commands::Outcome;
 use super::exit::Exit;
-use super::print::{Failure, Format, Session};
+use super::print::{Failure, Outcome, Session};
 use super::switchover::words_of;
 use regent_client::Client;
 use regent_core::ids::{GroupName, InstanceName, RegionName};
@@ -25,7 +24,6 @@ const UNIONS: Duration = Duration::from_secs(2);
 pub async fn drain(
     client: &Client,
     forcing: Option<&Client>,
-    format: Format,
     session: &mut Session<'_>,
     region: &RegionName,
     wait: Duration,
@@ -70,7 +68,7 @@ pub async fn drain(
     let others = if staying.is_empty() { "no primary" } else { "no other primary" };
     let words =
         if left.is_empty() { format!("{region} is drained: {others} is there\n") } else { String::new() };
-    session.answer(format, &view, || words)?;
+    session.answer(&view, || words)?;
     if left.is_empty() {
         return Ok(Exit::Ok);
     }
@@ -112,16 +110,10 @@ async fn force_one(
     Ok(())
 }
 
-pub async fn undrain(
-    client: &Client,
-    format: Format,
-    session: &mut Session<'_>,
-    region: &RegionName,
-) -> Outcome {
+pub async fn undrain(client: &Client, session: &mut Session<'_>, region: &RegionName) -> Outcome {
     let drained = client.set_drained(region, false).await?;
     let view = DrainView { drained: drained.iter().map(ToString::to_string).collect(), left: Vec::new() };
-    session.answer(format, &view, || format!("{region} may have primaries again; none is moved back\n"))?;
-    Ok(Exit::Ok)
+    session.answer(&view, || format!("{region} may have primaries again; none is moved back\n"))
 }
 
 /// The groups with a primary in the region, each with that primary.

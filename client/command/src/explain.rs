@@ -1,8 +1,7 @@
 //! `regent explain`: why a primary changed. Each node has heard the change for itself, and none needs a Raft leader.
 
-use super::commands::Outcome;
 use super::exit::Exit;
-use super::print::{Format, Session};
+use super::print::{Outcome, Session};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use regent_client::{Client, Error};
@@ -18,7 +17,6 @@ const OTHERS: Duration = Duration::from_secs(1);
 /// `nodes` has a client of each endpoint.
 pub async fn explain(
     nodes: &[Client],
-    format: Format,
     session: &mut Session<'_>,
     group: &GroupName,
     epoch: Option<Epoch>,
@@ -36,8 +34,7 @@ pub async fn explain(
         session.remark(&format!("regent: {what}.{hint}"))?;
         return Ok(Exit::NotFound);
     };
-    session.answer(format, &view, || view.text())?;
-    Ok(Exit::Ok)
+    session.answer(&view, || view.text())
 }
 
 /// The answers of the nodes that can be reached: at least one.

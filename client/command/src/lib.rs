@@ -37,8 +37,6 @@ pub async fn run<S: Into<OsString> + Clone>(
         Ok(args) => args,
         Err(error) => return session.usage(&error),
     };
-    match commands::run(args, &mut session).await {
-        Ok(exit) => exit,
-        Err(failure) => session.failed(&failure),
-    }
+    session.format = args.output;
+    commands::run(args, &mut session).await.unwrap_or_else(|failure| session.failed(&failure))
 }

@@ -8,6 +8,6 @@ use std::process::ExitCode;
 async fn main() -> ExitCode {
     let terminal = detect_terminal();
     let (mut out, mut err, mut input) = (stdout().lock(), stderr().lock(), stdin().lock());
-    let session = Session { out: &mut out, err: &mut err, input: &mut input, terminal };
+    let session = Session::new(&mut out, &mut err, &mut input, terminal);
     run(std::env::args_os(), session).await.into()
 }

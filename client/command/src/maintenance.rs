@@ -1,9 +1,8 @@
 //! `regent pause` and `resume`, and `regent instance stop` and `start`. These set marks in the log, which the
 //! nodes and the agents obey.
 
-use super::commands::Outcome;
 use super::exit::Exit;
-use super::print::{Failure, Format, Session};
+use super::print::{Failure, Outcome, Session};
 use regent_client::Client;
 use regent_core::ids::GroupName;
 use regent_core::majority::lease::ABSENCE;
@@ -20,14 +19,13 @@ const LOOK: Duration = Duration::from_millis(200);
 
 pub async fn pause(
     client: &Client,
-    format: Format,
     session: &mut Session<'_>,
     group: &GroupName,
     lasts: Option<Duration>,
 ) -> Outcome {
     let found = client.pause(group, lasts).await?;
     let pause = status::pause(&found).map_or_else(|| "not paused any more".to_owned(), |pause| pause.text);
-    session.answer(format, &GroupView::from(&found), || format!("group {group} is {pause}\n"))?;
+    session.answer(&GroupView::from(&found), || format!("group {group} is {pause}\n"))?;
     session.remark(&format!(
         "regent: commits still need the agent of the primary: they stop {} after it dies, or {} after it is \
          stopped, until it runs again",
@@ -37,15 +35,9 @@ pub async fn pause(
     Ok(Exit::Ok)
 }
 
-pub async fn resume(
-    client: &Client,
-    format: Format,
-    session: &mut Session<'_>,
-    group: &GroupName,
-) -> Outcome {
+pub async fn resume(client: &Client, session: &mut Session<'_>, group: &GroupName) -> Outcome {
     let found = client.resume(group).await?;
-    session.answer(format, &GroupView::from(&found), || format!("group {group} is not paused\n"))?;
-    Ok(Exit::Ok)
+    session.answer(&GroupView::from(&found), || format!("group {group} is not paused\n"))
 }
 
 /// Says which groups are paused, so that no command is given in ignorance of it.
@@ -59,13 +51,7 @@ pub async fn remark_pauses(client: &Client, session: &mut Session<'_>) -> Result
 }
 
 /// Stops or starts a standby, and waits until PostgreSQL has stopped, or receives again.
-pub async fn set_stopped(
-    client: &Client,
-    format: Format,
-    session: &mut Session<'_>,
-    wish: Halt,
-    wait: Duration,
-) -> Outcome {
+pub async fn set_stopped(client: &Client, session: &mut Session<'_>, wish: Halt, wait: Duration) -> Outcome {
     let Halt { group, instance, stopped } = wish;
     let found = client.set_stopped(&group, &instance, stopped).await?;
     let there = |one: &InstanceStatus| one.name == instance && has_come(one, stopped);
@@ -88,7 +74,7 @@ pub async fn set_stopped(
         (true, false) => format!("{instance} runs and receives from the primary\n"),
         (false, _) => String::new(),
     };
-    session.answer(format, &GroupView::from(&found), || words)?;
+    session.answer(&GroupView::from(&found), || words)?;
     if done {
         return Ok(Exit::Ok);
     }

@@ -1,8 +1,6 @@
 //! `regent pki`: the certificate authority of a cluster. It works on files, and needs no node.
 
-use super::commands::Outcome;
-use super::exit::Exit;
-use super::print::{Failure, Format, Session};
+use super::print::{Failure, Outcome, Session};
 use clap::{Args, Subcommand};
 use regent_core::ids::{GroupName, InstanceName, NodeId, RegionName};
 use regent_pki::{Authority, Certificate, Names, PkiError, State};
@@ -169,7 +167,7 @@ impl IssueCommand {
     }
 }
 
-pub fn run(command: PkiCommand, format: Format, session: &mut Session<'_>) -> Outcome {
+pub fn run(command: PkiCommand, session: &mut Session<'_>) -> Outcome {
     match command {
         PkiCommand::Init { cluster, place } => {
             let authority = Authority::init(&place.dir, &cluster)?;
@@ -181,7 +179,7 @@ pub fn run(command: PkiCommand, format: Format, session: &mut Session<'_>) -> Ou
                 ca.display(),
                 revoked.display()
             );
-            session.answer(format, &AuthorityView { cluster, ca, revoked }, || words)?;
+            session.answer(&AuthorityView { cluster, ca, revoked }, || words)
         }
         PkiCommand::Issue(command) => {
             let (holder, options) = command.holder();
@@ -195,7 +193,7 @@ pub fn run(command: PkiCommand, format: Format, session: &mut Session<'_>) -> Ou
                 certificate.display(),
                 key.display()
             );
-            session.answer(format, &view(&authority, &made), || words)?;
+            session.answer(&view(&authority, &made), || words)
         }
         PkiCommand::Renew { names, new_key, lasts, place } => {
             let authority = open(&place.dir, session)?;
@@ -206,7 +204,7 @@ pub fn run(command: PkiCommand, format: Format, session: &mut Session<'_>) -> Ou
             let then = format!(
                 "Copy the new {files} over the former ones. They are used within seconds, without a restart.\n"
             );
-            session.answer(format, &views, || lines + &then)?;
+            session.answer(&views, || lines + &then)
         }
         PkiCommand::Revoke { name, replaced, place } => {
             let authority = open(&place.dir, session)?;
@@ -228,7 +226,7 @@ pub fn run(command: PkiCommand, format: Format, session: &mut Session<'_>) -> Ou
                 1 => format!("1 certificate of {name} is in the revocation list\n{copy}\n"),
                 _ => format!("{certificates} certificates of {name} are in the revocation list\n{copy}\n"),
             };
-            session.answer(format, &RevokedView { name, certificates, revoked }, || words)?;
+            session.answer(&RevokedView { name, certificates, revoked }, || words)
         }
         PkiCommand::Show { place } => {
             let authority = open(&place.dir, session)?;
@@ -236,10 +234,9 @@ pub fn run(command: PkiCommand, format: Format, session: &mut Session<'_>) -> Ou
             all.sort_by_key(|one| (one.state, one.expires));
             let views: Vec<CertificateView> = all.iter().map(|one| view(&authority, one)).collect();
             let lines = || all.iter().map(|one| line(one) + "\n").collect();
-            session.answer(format, &views, lines)?;
+            session.answer(&views, lines)
         }
     }
-    Ok(Exit::Ok)
 }
 
 /// Opens the authority, and warns of damaged files in it.

@@ -1,7 +1,7 @@
 //! What `regent switchover` and `regent restart` share: both say what they would do, ask, and show the steps
 //! that the nodes report.
 
-use super::print::{Failure, Format, Session};
+use super::print::{Failure, Session};
 use regent_client::{Client, Error};
 use regent_core::ids::GroupName;
 use regent_proto::api::GroupStatus;
@@ -32,7 +32,6 @@ pub struct PlannedChange<'a, 'b> {
     pub patient: &'a Client,
     /// How long commits may take to pass again after the change.
     pub patience: Duration,
-    pub format: Format,
     pub session: &'a mut Session<'b>,
 }
 
@@ -47,7 +46,7 @@ impl PlannedChange<'_, '_> {
     ) -> Result<bool, Failure> {
         self.session.remark(plan)?;
         if dry_run {
-            self.session.answer(self.format, view, || "nothing was changed\n".to_owned())?;
+            self.session.answer(view, || "nothing was changed\n".to_owned())?;
             return Ok(false);
         }
         if !yes && !self.session.terminal.interactive {
@@ -55,7 +54,7 @@ impl PlannedChange<'_, '_> {
                 "there is no terminal for the question: add --yes to go on without it".into(),
             ));
         }
-        if yes || self.session.confirmed("Go on?")? {
+        if yes || matches!(self.session.ask("Go on? [y/N] ")?.to_ascii_lowercase().as_str(), "y" | "yes") {
             return Ok(true);
         }
         Err(Failure::Refused("not confirmed; nothing was changed".into()))

@@ -41,7 +41,11 @@ pub struct Session<'a> {
     /// For the replies to questions.
     pub input: &'a mut dyn BufRead,
     pub terminal: Terminal,
+    /// The format of answers.
+    pub(super) format: Format,
 }
+
+pub(super) type Outcome = Result<Exit, Failure>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
@@ -60,54 +64,51 @@ pub enum Failure {
     Output(#[from] io::Error),
 }
 
-impl Session<'_> {
-    /// Prints an answer. `table` makes the text for people.
-    pub(super) fn answer<T: Serialize>(
-        &mut self,
-        format: Format,
-        view: &T,
-        table: impl FnOnce() -> String,
-    ) -> Result<(), Failure> {
-        let unwritable = |error: String| Failure::Output(io::Error::other(error));
-        let text = match format {
+impl<'a> Session<'a> {
+    pub fn new(
+        out: &'a mut dyn Write,
+        err: &'a mut dyn Write,
+        input: &'a mut dyn BufRead,
+        terminal: Terminal,
+    ) -> Self {
+        Session { out, err, input, terminal, format: Format::Table }
+    }
+
+    /// Prints an answer, and returns the exit code for success. `table` makes the text for people.
+    pub(super) fn answer(&mut self, view: &impl Serialize, table: impl FnOnce() -> String) -> Outcome {
+        let text = match self.format {
             Format::Table => table(),
-            Format::Json => serde_json::to_string_pretty(view).map_err(|e| unwritable(e.to_string()))? + "\n",
-            Format::Yaml => serde_norway::to_string(view).map_err(|e| unwritable(e.to_string()))?,
+            Format::Json => serde_json::to_string_pretty(view).map_err(io::Error::other)? + "\n",
+            Format::Yaml => serde_norway::to_string(view).map_err(io::Error::other)?,
         };
-        self.write(&text)
+        self.write(&text)?;
+        Ok(Exit::Ok)
     }
 
     /// Prints one answer of a stream.
-    pub(super) fn event<T: Serialize>(
+    pub(super) fn event(
         &mut self,
-        format: Format,
-        view: &T,
+        view: &impl Serialize,
         line: impl FnOnce() -> String,
     ) -> Result<(), Failure> {
-        match format {
+        match self.format {
             Format::Table => self.write(&(line() + "\n")),
             Format::Yaml => {
                 self.write("---\n")?;
-                self.answer(format, view, String::new)
+                self.answer(view, String::new).map(drop)
             }
-            Format::Json => {
-                let text = serde_json::to_string(view).map_err(|e| Failure::Output(io::Error::other(e)))?;
-                self.write(&(text + "\n"))
-            }
+            Format::Json => self.write(&(serde_json::to_string(view).map_err(io::Error::other)? + "\n")),
         }
     }
 
     /// Replaces the last picture on a terminal, without flickering. Elsewhere one follows the other.
     pub(super) fn redraw(&mut self, text: &str) -> Result<(), Failure> {
-        if self.terminal.width.is_none() {
-            return self.write(&format!("{text}\n"));
-        }
+        let Some(width) = self.terminal.width else { return self.write(&format!("{text}\n")) };
         // Problems come first, and must not scroll away.
         let rows = terminal_size::terminal_size().map_or(usize::MAX, |(_, height)| usize::from(height.0));
-        let width = self.terminal.width.unwrap_or(usize::MAX).max(1);
         let (mut picture, mut used) = (String::from("\u{1b}[H"), 0);
         for line in text.lines() {
-            used += line.chars().count().div_ceil(width).max(1);
+            used += line.chars().count().div_ceil(width.max(1)).max(1);
             if used >= rows {
                 break;
             }
@@ -119,11 +120,6 @@ impl Session<'_> {
     pub(super) fn write(&mut self, text: &str) -> Result<(), Failure> {
         self.out.write_all(text.as_bytes())?;
         Ok(self.out.flush()?)
-    }
-
-    pub(super) fn confirmed(&mut self, question: &str) -> Result<bool, Failure> {
-        let answer = self.ask(&format!("{question} [y/N] "))?;
-        Ok(matches!(answer.to_ascii_lowercase().as_str(), "y" | "yes"))
     }
 
     pub(super) fn ask(&mut self, question: &str) -> Result<String, Failure> {

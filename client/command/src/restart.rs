@@ -1,10 +1,9 @@
 //! `regent restart`: says what it would do, asks, shows the steps as they happen, and tells how long commits
 //! waited. It decides nothing: a node says how an instance is restarted, and what is refused or called off.
 
-use super::commands::Outcome;
 use super::exit::Exit;
 use super::planned_change::{Confirmation, POLL, PlannedChange};
-use super::print::Failure;
+use super::print::{Failure, Outcome};
 use regent_client::Error;
 use regent_core::ids::{GroupName, InstanceName};
 use regent_core::planned::restart::{How, IN_PLACE};
@@ -34,8 +33,7 @@ impl PlannedChange<'_, '_> {
         let view = RestartView::of(&plan, None);
         if options.pending && plan.pending.is_empty() {
             let words = || format!("no parameter of {} waits for a restart: nothing to do\n", plan.instance);
-            self.session.answer(self.format, &view, words)?;
-            return Ok(Exit::Ok);
+            return self.session.answer(&view, words);
         }
         if !self.confirm(&words_of(&plan), &view, confirmation)? {
             return Ok(Exit::Ok);
@@ -45,8 +43,7 @@ impl PlannedChange<'_, '_> {
             let waited = waited.map(|waited| format!("; commits waited for about {}", words::span(waited)));
             format!("{} is restarted{}\n", done.instance, waited.unwrap_or_default())
         };
-        self.session.answer(self.format, &RestartView::of(&done, waited), words)?;
-        Ok(Exit::Ok)
+        self.session.answer(&RestartView::of(&done, waited), words)
     }
 
     /// Restarts an instance, and prints the steps. Returns what was done, and how long commits waited.

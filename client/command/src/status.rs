@@ -1,8 +1,7 @@
 //! `regent status`: once, until there is no problem, or again and again.
 
-use super::commands::Outcome;
 use super::exit::{Exit, exit_for};
-use super::print::{Failure, Format, Session};
+use super::print::{Format, Outcome, Session};
 use regent_client::{Client, Error};
 use regent_core::ids::GroupName;
 use regent_proto::api::Status;
@@ -16,19 +15,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 const LOOK: Duration = Duration::from_millis(250);
 const REDRAW: Duration = Duration::from_secs(1);
 
-pub async fn once(
-    client: &Client,
-    format: Format,
-    session: &mut Session<'_>,
-    groups: &[GroupName],
-) -> Outcome {
-    print(&client.status(groups).await?, format, session)
-}
-
 /// Prints the first status without a problem, or the last one within the limit. Nodes may be away meanwhile.
 pub async fn wait(
     client: &Client,
-    format: Format,
     session: &mut Session<'_>,
     groups: &[GroupName],
     limit: Duration,
@@ -36,10 +25,10 @@ pub async fn wait(
     let deadline = Instant::now() + limit;
     loop {
         match client.status(groups).await {
-            Ok(status) if problems::is_settled(&status) => return print(&status, format, session),
+            Ok(status) if problems::is_settled(&status) => return print(&status, session),
             Err(error) if !may_pass(&error) => return Err(error.into()),
             last if Instant::now() >= deadline => {
-                print(&last?, format, session)?;
+                print(&last?, session)?;
                 let what = "the status above still has a problem, or a standby that has no stream or lags";
                 session.remark(&format!("regent: after {}, {what}", span(limit)))?;
                 return Ok(Exit::Unwell);
@@ -50,24 +39,19 @@ pub async fn wait(
 }
 
 /// Ends only with an error that another attempt would not cure.
-pub async fn watch(
-    client: &Client,
-    format: Format,
-    session: &mut Session<'_>,
-    groups: &[GroupName],
-) -> Outcome {
+pub async fn watch(client: &Client, session: &mut Session<'_>, groups: &[GroupName]) -> Outcome {
     let mut ticks = interval(REDRAW);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let (answer, terminal) = (client.status(groups).await, session.terminal);
         let now = time(super::commands::now_unix_ms());
-        match (answer, format) {
+        match (answer, session.format) {
             (Err(error), _) if !may_pass(&error) => return Err(error.into()),
             (Ok(status), Format::Table) => {
                 session.redraw(&format!("{now}\n{}", page::page(&status, terminal)))?
             }
-            (Ok(status), _) => session.event(format, &StatusView::from(&status), String::new)?,
+            (Ok(status), _) => session.event(&StatusView::from(&status), String::new)?,
             (Err(error), Format::Table) => {
                 session.redraw(&format!("{now}\n!! {}\n", clean(&error.to_string())))?
             }
@@ -80,8 +64,8 @@ fn may_pass(error: &Error) -> bool {
     matches!(exit_for(error), Exit::Unreachable | Exit::Open) && !matches!(error, Error::NotAccepted { .. })
 }
 
-fn print(status: &Status, format: Format, session: &mut Session<'_>) -> Result<Exit, Failure> {
+pub fn print(status: &Status, session: &mut Session<'_>) -> Outcome {
     let terminal = session.terminal;
-    session.answer(format, &StatusView::from(status), || page::page(status, terminal))?;
+    session.answer(&StatusView::from(status), || page::page(status, terminal))?;
     Ok(if problems::is_healthy(status) { Exit::Ok } else { Exit::Unwell })
 }

@@ -1,10 +1,9 @@
 //! `regent switchover`: says what it would do, waits for its time, asks, shows the steps as they happen, and
 //! tells how long commits waited. It decides nothing: a node says what is refused or called off.
 
-use super::commands::Outcome;
 use super::exit::Exit;
 use super::planned_change::{Confirmation, POLL, PlannedChange};
-use super::print::Failure;
+use super::print::{Failure, Outcome};
 use super::{changes, moment};
 use regent_core::ids::InstanceName;
 use regent_core::planned::restart::IN_PLACE;
@@ -102,7 +101,7 @@ impl PlannedChange<'_, '_> {
             let waited = waited.map(|waited| format!("; commits waited for about {}", words::span(waited)));
             format!("{}{}\n", changes::assignment(assignment), waited.unwrap_or_default())
         };
-        self.session.answer(self.format, &SwitchoverView::of(assignment, waited), words)?;
+        self.session.answer(&SwitchoverView::of(assignment, waited), words)?;
         if assignment.primary.as_ref().is_some_and(|primary| primary.instance == *wanted) {
             return Ok(Exit::Ok);
         }

@@ -2,9 +2,8 @@
 //! for that, but the change does not depend on it.
 
 use super::args::span;
-use super::commands::Outcome;
 use super::exit::Exit;
-use super::print::{Failure, Format, Session};
+use super::print::{Failure, Outcome, Session};
 use clap::Subcommand;
 use regent_client::{Client, Error, NewUnion, Rule, Rules, Sharing, TableOfUnion, UnionName, UnionStatus};
 use regent_core::ids::GroupName;
@@ -162,7 +161,6 @@ struct Run<'a, 'b> {
     client: &'a Client,
     /// For calls that wait for the primaries.
     patient: &'a Client,
-    format: Format,
     session: &'a mut Session<'b>,
 }
 
@@ -170,10 +168,9 @@ pub async fn run(
     command: UnionCommand,
     client: &Client,
     patient: &Client,
-    format: Format,
     session: &mut Session<'_>,
 ) -> Outcome {
-    let mut run = Run { client, patient, format, session };
+    let mut run = Run { client, patient, session };
     match command {
         UnionCommand::Create { name, groups, database, wait } => {
             run.create(NewUnion { union: name, database, groups }, wait).await
@@ -187,10 +184,9 @@ pub async fn run(
         UnionCommand::Delete { union } => {
             client.delete_union(&union).await?;
             let view = serde_json::json!({"deleted": union.as_str()});
-            run.session.answer(format, &view, || {
+            run.session.answer(&view, || {
                 format!("union {union} is deleted; its agents remove its links and the schema regent\n")
-            })?;
-            Ok(Exit::Ok)
+            })
         }
     }
 }
@@ -207,9 +203,7 @@ impl Run<'_, '_> {
             return Ok(Exit::Open);
         };
         let next = format!("All links work. Next: `regent union share {} TABLE`", union.name);
-        self.session
-            .answer(self.format, &UnionView::from(&status), || format!("{}\n{next}\n", title(&union)))?;
-        Ok(Exit::Ok)
+        self.session.answer(&UnionView::from(&status), || format!("{}\n{next}\n", title(&union)))
     }
 
     async fn share(&mut self, share: Share) -> Outcome {
@@ -222,10 +216,9 @@ impl Run<'_, '_> {
         let (name, table) = self.patient.share_table(sharing).await?;
         let (view, name) = (TableView::new(&name, &table), clean(&name));
         if share.dry_run {
-            self.session.answer(self.format, &view, || {
+            return self.session.answer(&view, || {
                 format!("table {name} can be shared: {}. Nothing was changed\n", view.rules())
-            })?;
-            return Ok(Exit::Ok);
+            });
         }
         let is_shared =
             |status: &UnionStatus| in_all_regions(status, |report| report.table(table.number).is_some());
@@ -240,9 +233,7 @@ impl Run<'_, '_> {
                 status.union.region(source)
             )
         });
-        self.session
-            .answer(self.format, &view, || format!("table {name} is shared: {}\n{rows}", view.rules()))?;
-        Ok(Exit::Ok)
+        self.session.answer(&view, || format!("table {name} is shared: {}\n{rows}", view.rules()))
     }
 
     async fn unshare(&mut self, table: TableOfUnion, wait: Wait) -> Outcome {
@@ -259,10 +250,9 @@ impl Run<'_, '_> {
         else {
             return Ok(Exit::Open);
         };
-        self.session.answer(self.format, &UnionView::from(&status), || {
+        self.session.answer(&UnionView::from(&status), || {
             format!("table {name} is not shared any more; each region keeps its rows\n")
-        })?;
-        Ok(Exit::Ok)
+        })
     }
 
     async fn status(&mut self, name: Option<&UnionName>, wait: Option<Duration>) -> Outcome {
@@ -274,7 +264,7 @@ impl Run<'_, '_> {
         }
         let (views, terminal): (Vec<UnionView>, _) =
             (unions.iter().map(Into::into).collect(), self.session.terminal);
-        self.session.answer(self.format, &views, || match unions.is_empty() {
+        self.session.answer(&views, || match unions.is_empty() {
             true => "There is no union: `regent union create` makes one\n".to_owned(),
             false => unions.iter().map(|status| page(status, terminal)).collect::<Vec<_>>().join("\n"),
         })?;
@@ -302,7 +292,7 @@ impl Run<'_, '_> {
             comparisons.push(self.patient.compare_table(TableOfUnion { union: union.clone(), table }).await?);
         }
         let views: Vec<ComparisonView> = comparisons.iter().map(Into::into).collect();
-        self.session.answer(self.format, &views, || match comparisons.is_empty() {
+        self.session.answer(&views, || match comparisons.is_empty() {
             true => format!("union {union} shares no table\n"),
             false => comparisons.iter().map(comparison_line).collect(),
         })?;

@@ -13,18 +13,25 @@ use regent_core::message::{Role, Step};
 use regent_core::status::{Degree, NodeState};
 use regent_proto::api::{GroupStatus, InstanceStatus, NodeStatus, Status, Switching};
 
-pub fn page(status: &Status, terminal: Terminal) -> String {
+/// The top of a page.
+pub(crate) fn problems_and_notes(problems: Vec<String>, notes: Vec<String>, terminal: Terminal) -> String {
     let mut page = String::new();
-    for problem in in_words(status, Degree::Problem) {
+    for problem in problems {
         page += &painted(&format!("!! {}", clean(&problem)), Tone::Bad, terminal.colour);
         page.push('\n');
     }
-    for note in in_words(status, Degree::Note) {
+    for note in notes {
         page += &format!("note: {}\n", clean(&note));
     }
     if !page.is_empty() {
         page.push('\n');
     }
+    page
+}
+
+pub fn page(status: &Status, terminal: Terminal) -> String {
+    let mut page =
+        problems_and_notes(in_words(status, Degree::Problem), in_words(status, Degree::Note), terminal);
     page += &format!(
         "Cluster {}, as node {} sees it; {}\n\n",
         clean(&status.cluster),

@@ -1,10 +1,11 @@
 //! The status of unions, and comparisons of their tables: as text, and as JSON.
 
 use crate::Terminal;
-use crate::table::{Column, Table, Tone, painted};
+use crate::page::problems_and_notes;
+use crate::table::{Column, Table, Tone};
 use crate::view::ProblemView;
 use crate::words::{bytes, clean, list, span};
-use regent_core::status::Degree;
+use regent_core::status::{Degree, Problem};
 use regent_core::union::comparison::{Comparison, Verdict};
 use regent_core::union::question::PARTS;
 use regent_core::union::report::{LinkReport, TableReport, WaitReason};
@@ -159,17 +160,10 @@ impl From<&TableReport> for CountsView {
 /// First what is wrong, then the links, then the tables.
 pub fn page(status: &UnionStatus, terminal: Terminal) -> String {
     let view = UnionView::from(status);
-    let mut page = String::new();
-    for problem in status.problems.iter().filter(|problem| problem.degree == Degree::Problem) {
-        page +=
-            &(painted(&format!("!! {}", clean(&problem.with_group())), Tone::Bad, terminal.colour) + "\n");
-    }
-    for note in status.problems.iter().filter(|problem| problem.degree == Degree::Note) {
-        page += &format!("note: {}\n", clean(&note.with_group()));
-    }
-    if !page.is_empty() {
-        page.push('\n');
-    }
+    let [problems, notes] = [Degree::Problem, Degree::Note].map(|degree| {
+        status.problems.iter().filter(|problem| problem.degree == degree).map(Problem::with_group).collect()
+    });
+    let mut page = problems_and_notes(problems, notes, terminal);
     page += &format!("{}\n\n", title(&status.union));
     page += &link_table(&view.links).render(terminal.width, terminal.colour);
     for table in &view.tables {

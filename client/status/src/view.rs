@@ -3,6 +3,7 @@
 
 use crate::page::raft_leader;
 use crate::problems;
+use regent_core::ids::{GroupName, InstanceName};
 use regent_core::log::state::{Change, Group};
 use regent_core::log::tags::Tags;
 use regent_core::log::tail::Tail;
@@ -228,8 +229,8 @@ pub struct LeaderView {
 
 #[derive(Debug, Serialize)]
 pub struct DeletedView {
-    pub deleted: String,
-    pub last_primary: Option<String>,
+    pub deleted: GroupName,
+    pub last_primary: Option<InstanceName>,
 }
 
 #[derive(Debug, Serialize)]

@@ -2,9 +2,9 @@
 
 mod cluster;
 
-use super::commands::{Outcome, now_unix_ms};
+use super::commands::now_unix_ms;
 use super::exit::Exit;
-use super::print::{Failure, Format, Session};
+use super::print::{Failure, Format, Outcome, Session};
 use regent_client::Client;
 use regent_plan::tables::{self, Mark, Section};
 use regent_plan::{Data, Design, EXAMPLE, Plan, file, page, plan, what_if};
@@ -64,13 +64,8 @@ struct Answer<'a> {
 }
 
 /// `client` is there for `--from-cluster`.
-pub async fn run(
-    args: PlanArgs,
-    client: Option<&Client>,
-    format: Format,
-    session: &mut Session<'_>,
-) -> Outcome {
-    args.check(format)?;
+pub async fn run(args: PlanArgs, client: Option<&Client>, session: &mut Session<'_>) -> Outcome {
+    args.check(session.format)?;
     let mut data = Data::shipped();
     if let Some(path) = &args.rtt {
         data.add_round_trips(&path.display().to_string(), &read(path)?)?;
@@ -85,7 +80,7 @@ pub async fn run(
         None => {
             let designs = designs(&args, &data, client, session).await?;
             if !args.write {
-                return answer(&args, &data, &designs, format, session);
+                return answer(&args, &data, &designs, session);
             }
             file::write(&designs[0])
         }
@@ -155,13 +150,7 @@ async fn designs(
     Ok(if args.compare { designs[0].in_each_mode() } else { designs })
 }
 
-fn answer(
-    args: &PlanArgs,
-    data: &Data,
-    designs: &[Design],
-    format: Format,
-    session: &mut Session<'_>,
-) -> Outcome {
+fn answer(args: &PlanArgs, data: &Data, designs: &[Design], session: &mut Session<'_>) -> Outcome {
     let today = time(now_unix_ms());
     let plans: Vec<Plan> =
         designs.iter().map(|design| plan(design, data, today.get(..10).unwrap_or_default())).collect();
@@ -172,7 +161,7 @@ fn answer(
         })?;
     }
     let colour = session.terminal.colour;
-    session.answer(format, &Answer { designs: &plans }, || text(&plans, colour))?;
+    session.answer(&Answer { designs: &plans }, || text(&plans, colour))?;
     Ok(if plans.iter().all(Plan::is_met) { Exit::Ok } else { Exit::Unwell })
 }
 

@@ -4,9 +4,9 @@
 mod programs;
 mod secrets;
 
-use super::commands::{Outcome, now_unix_ms};
+use super::commands::now_unix_ms;
 use super::exit::Exit;
-use super::print::Session;
+use super::print::{Outcome, Session};
 use super::{changes, explain};
 use programs::Program;
 use regent_client::{Client, Error};

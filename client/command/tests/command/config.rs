@@ -112,12 +112,8 @@ async fn restarts_move_the_primary_once_at_most() {
         let calls = node.calls();
         let restarted =
             calls.iter().filter_map(|call| call.strip_prefix("restart orders-")?.split(',').next());
-        assert_eq!(
-            (restarted.collect::<Vec<_>>().join(" "), ran.exit),
-            (expected.to_owned(), exit),
-            "{}",
-            ran.err
-        );
+        assert_eq!(ran.exit, exit, "{}", ran.err);
+        assert_eq!(restarted.collect::<Vec<_>>().join(" "), expected, "{}", ran.err);
         assert_eq!(ran.err.matches("the primary moves to").count(), 1, "{}", ran.err);
         assert_eq!(ran.err.contains("a second time"), exit == Exit::Unwell, "{}", ran.err);
     }
@@ -140,10 +136,8 @@ PostgreSQL parameters of group orders:
 ";
     ran.expect(Exit::Ok, expected);
     let value = regent(&node, &[&show[..], &["-o", "json"]].concat()).await.json();
-    assert_eq!(
-        (&value["parameters"]["work_mem"], &value["own_parameters"][0]),
-        (&"4MB".into(), &"work_mem".into())
-    );
+    assert_eq!(value["parameters"]["work_mem"], "4MB");
+    assert_eq!(value["own_parameters"][0], "work_mem");
     let other = regent(&node, &["instance", "config", "orders", "orders-us-west"]).await.out;
     assert!(other.contains("  work_mem = 4MB\na restart is needed for: max_connections\n"), "{other}");
     let unknown = regent(&node, &["instance", "config", "orders", "orders-north"]).await;

@@ -50,7 +50,7 @@ pub async fn regent_within(
     answer: &str,
 ) -> Ran {
     let (mut out, mut err, mut input) = (Vec::new(), Vec::new(), Cursor::new(answer.to_owned()));
-    let session = Session { out: &mut out, err: &mut err, input: &mut input, terminal };
+    let session = Session::new(&mut out, &mut err, &mut input, terminal);
     let all =
         ["regent", "--timeout", timeout, "--endpoints", endpoint].into_iter().chain(args.iter().copied());
     let exit = run(all, session).await;

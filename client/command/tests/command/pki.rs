@@ -2,7 +2,6 @@
 
 use super::fixture::{PLAIN, Ran, regent_at};
 use regent_command::Exit;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -10,6 +9,15 @@ async fn pki(dir: &Path, args: &[&str]) -> Ran {
     let dir = dir.display().to_string();
     let all: Vec<&str> = ["pki"].iter().chain(args).copied().chain(["--dir", &dir]).collect();
     regent_at("", &all, PLAIN, "").await
+}
+
+/// Makes an authority in `dir`, and runs the commands. Returns its directory.
+async fn authority_after(dir: &Path, commands: &[&[&str]]) -> PathBuf {
+    let place = dir.join("pki");
+    for args in [&["init", "shop"][..]].iter().chain(commands) {
+        assert_eq!(pki(&place, args).await.exit, Exit::Ok, "{args:?}");
+    }
+    place
 }
 
 #[tokio::test]
@@ -35,7 +43,7 @@ async fn certificates_are_issued_listed_renewed_and_revoked() {
         assert!(ran.out.contains(expected), "{args:?}: {}", ran.out);
         assert!(!ran.out.contains("PRIVATE KEY"));
     }
-    let shown: Value = serde_json::from_str(&pki(&place, &["show", "-o", "json"]).await.out).unwrap();
+    let shown = pki(&place, &["show", "-o", "json"]).await.json();
     let states: Vec<(&str, &str)> = shown
         .as_array()
         .unwrap()
@@ -53,10 +61,7 @@ async fn certificates_are_issued_listed_renewed_and_revoked() {
 #[tokio::test]
 async fn a_revocation_list_is_written_only_if_it_gets_longer() {
     let dir = tempfile::tempdir().unwrap();
-    let place = dir.path().join("pki");
-    for args in [&["init", "shop"][..], &["issue", "node", "east", "1"]] {
-        assert_eq!(pki(&place, args).await.exit, Exit::Ok, "{args:?}");
-    }
+    let place = authority_after(dir.path(), &[&["issue", "node", "east", "1"]]).await;
     let list = || std::fs::read(place.join("revoked.pem")).unwrap();
     for (args, expected, is_new) in [
         (&["revoke", "node.1", "--replaced"][..], "node.1 has no replaced certificates to revoke", false),
@@ -80,10 +85,9 @@ fn files(place: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 #[tokio::test]
 async fn a_wrong_command_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let place = dir.path().join("pki");
-    for args in [&["init", "shop"][..], &["issue", "node", "east", "1"], &["issue", "node", "west", "2"]] {
-        assert_eq!(pki(&place, args).await.exit, Exit::Ok, "{args:?}");
-    }
+    let place =
+        authority_after(dir.path(), &[&["issue", "node", "east", "1"], &["issue", "node", "west", "2"]])
+            .await;
     let before = files(&place);
     for (args, expected) in [
         (&["renew", "node.2", "node.77"][..], "there is no certificate node.77"),
@@ -99,18 +103,15 @@ async fn a_wrong_command_changes_nothing() {
     }
 
     let twice = pki(&place, &["renew", "node.2", "node.2", "-o", "json"]).await;
-    let renewed: Value = serde_json::from_str(&twice.out).unwrap();
-    assert_eq!(renewed.as_array().unwrap().len(), 1);
+    assert_eq!(twice.json().as_array().unwrap().len(), 1);
     assert_eq!(files(&place).len(), before.len() + 1);
 }
 
 #[tokio::test]
 async fn a_damaged_certificate_is_left_out_with_a_warning() {
     let dir = tempfile::tempdir().unwrap();
-    let place = dir.path().join("pki");
-    for args in [&["init", "shop"][..], &["issue", "admin", "alice"], &["issue", "admin", "bob"]] {
-        assert_eq!(pki(&place, args).await.exit, Exit::Ok, "{args:?}");
-    }
+    let place =
+        authority_after(dir.path(), &[&["issue", "admin", "alice"], &["issue", "admin", "bob"]]).await;
     let mut issued = std::fs::read_dir(place.join("issued")).unwrap().map(|entry| entry.unwrap().path());
     let damaged = issued.find(|path| path.display().to_string().contains("alice")).unwrap();
     std::fs::write(&damaged, "").unwrap();

@@ -144,16 +144,7 @@ async fn what_does_not_hold_now_is_not_promised() {
             |status| status.instances[1..].iter_mut().for_each(|standby| standby.streaming = false),
             "everything",
         ),
-        (
-            |status| {
-                status
-                    .group
-                    .iter_mut()
-                    .flat_map(|group| &mut group.terms)
-                    .for_each(|terms| terms.mode = "sync 1".into())
-            },
-            "32 MiB",
-        ),
+        (|status| status.group.as_mut().unwrap().terms.as_mut().unwrap().mode = "sync 1".into(), "32 MiB"),
         (
             |status| status.problems = Some(v1::Problems { problems: vec![commits_wait()] }),
             "writes are stopped: no standby confirms",

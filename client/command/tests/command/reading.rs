@@ -215,12 +215,8 @@ async fn status_waits_until_there_is_no_problem() {
     let node = node_with(troubled()).await;
     let ran = regent(&node, &["status", "--wait", "300ms"]).await;
     assert_eq!(ran.exit, Exit::Unwell);
-    assert!(
-        ran.out.starts_with("!! ") && ran.err.starts_with("regent: after 300 ms"),
-        "{}{}",
-        ran.out,
-        ran.err
-    );
+    assert!(ran.out.starts_with("!! "), "{}", ran.out);
+    assert!(ran.err.starts_with("regent: after 300 ms"), "{}", ran.err);
 
     let calls = node.inner.lock().unwrap().calls.len();
     let mend = async {

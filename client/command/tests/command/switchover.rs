@@ -18,12 +18,8 @@ async fn a_switchover_says_what_it_will_do_and_asks() {
     );
     assert!(!node.calls().iter().any(|call| call.starts_with("switchover")), "nothing was confirmed");
     let yes = regent_at(&node.endpoint(), &["switchover", "orders"], interactive, "y\n").await;
-    assert_eq!(
-        (yes.exit, yes.out.contains("orders epoch 8: orders-us-west")),
-        (Exit::Ok, true),
-        "{}",
-        yes.err
-    );
+    assert_eq!(yes.exit, Exit::Ok, "{}", yes.err);
+    assert!(yes.out.contains("orders epoch 8: orders-us-west"), "{}", yes.out);
     let forced = regent(&node, &["switchover", "orders", "--to", "orders-eu-west", "--yes"]).await;
     assert_eq!(forced.exit, Exit::Ok);
     for there in ["orders-us-east", "us-east"] {
@@ -127,11 +123,7 @@ async fn a_drain_waits_until_the_region_is_free_and_says_what_is_left() {
     ran.expect(Exit::Ok, "us-west is drained: no primary is there\n");
     let ran = regent(&node, &["drain", "us-east", "--wait", "10ms"]).await;
     ran.expect(Exit::Open, "");
-    assert!(
-        ran.err.contains("orders-us-east of orders is still there: orders-eu-west: lags 20 MiB"),
-        "{}",
-        ran.err
-    );
+    ran.expect_message(Exit::Open, "orders-us-east of orders is still there: orders-eu-west: lags 20 MiB");
     let shown = regent(&node, &["status"]).await.out;
     assert!(shown.contains("Drained regions, which shall have no primary: us-west, us-east"), "{shown}");
     let value = regent(&node, &["undrain", "us-east", "-o", "json"]).await.json();

@@ -1,33 +1,13 @@
 //! `regent watch`.
 
 use super::fake::{Inner, Node, event, until};
-use super::fixture::{PLAIN, golden};
-use regent_command::{Exit, Session, run};
-use std::io::{Cursor, Write};
-use std::sync::{Arc, Mutex};
+use super::fixture::{golden, regent};
+use regent_command::Exit;
 use tonic::Status;
-
-/// The output of a watch, readable while it runs.
-#[derive(Clone, Default)]
-struct Shared(Arc<Mutex<Vec<u8>>>);
-
-impl Write for Shared {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap().extend_from_slice(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
 
 async fn watched(format: &str) -> String {
     let node = Node::start(Inner { greeting: vec![event(5, "east", true)], ..Inner::default() }).await;
-    let (printed, endpoint) = (Shared::default(), node.endpoint());
-    let (mut out, mut err, mut input) = (printed.clone(), Vec::new(), Cursor::new(String::new()));
-    let session = Session { out: &mut out, err: &mut err, input: &mut input, terminal: PLAIN };
-    let running = run(["regent", "--endpoints", &endpoint, "watch", "-o", format], session);
+    let args = ["watch", "-o", format];
     let telling = async {
         until("the watch is open", || !node.inner.lock().unwrap().watchers.is_empty()).await;
         let mut changed = event(7, "west", false);
@@ -35,11 +15,10 @@ async fn watched(format: &str) -> String {
         node.tell(Ok(changed));
         node.tell(Err(Status::not_found("no group orders: there is none yet")));
     };
-    let (exit, ()) = tokio::join!(running, telling);
-    assert_eq!(exit, Exit::NotFound);
-    assert_eq!(String::from_utf8(err).unwrap(), "regent: no group orders: there is none yet\n");
-    let text = printed.0.lock().unwrap().clone();
-    String::from_utf8(text).unwrap()
+    let (ran, ()) = tokio::join!(regent(&node, &args), telling);
+    assert_eq!(ran.exit, Exit::NotFound);
+    assert_eq!(ran.err, "regent: no group orders: there is none yet\n");
+    ran.out
 }
 
 #[tokio::test]
