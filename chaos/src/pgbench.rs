@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, processes};
 
 /// Writing sessions: far more than there are processors.
 pub const CLIENTS: u32 = 24;
-/// The scale of their tables.
+/// The scale of pgbench's tables.
 pub const SCALE: u32 = 5;
 
 /// The server to which pgbench writes.
@@ -45,7 +45,7 @@ impl Server {
         self.run("pgbench", &["-q", "-i", "-s", &scale.to_string()]).map(drop)
     }
 
-    /// Drops them.
+    /// Drops pgbench's tables.
     pub fn clear(&self) -> anyhow::Result<()> {
         self.run("pgbench", &["-q", "-i", "-I", "d"]).map(drop)
     }

@@ -27,10 +27,7 @@ impl World {
     pub(crate) fn pump(&mut self, proc: Proc) {
         while self.process(proc).works() {
             let process = self.process(proc);
-            if let Some(
-                Work::Node(_, witness::Effect::Persist(_)) | Work::Host(_, agent::Effect::Persist(_)),
-            ) = process.to_do.front()
-            {
+            if process.to_do.front().is_some_and(needs_flush) {
                 process.flushing = true;
                 let life = process.life;
                 self.at(self.now + FLUSH, Happening::Flushed(proc, life));
@@ -110,4 +107,8 @@ impl World {
             self.at(at, Happening::Wake(proc, life, at));
         }
     }
+}
+
+fn needs_flush(work: &Work) -> bool {
+    matches!(work, Work::Node(_, witness::Effect::Persist(_)) | Work::Host(_, agent::Effect::Persist(_)))
 }

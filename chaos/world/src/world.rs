@@ -130,6 +130,7 @@ impl Default for Settings {
     }
 }
 
+/// Only [`World::new`] makes one that runs: the default has nothing in its queue.
 #[derive(Default)]
 pub struct World {
     pub(crate) now: u64,

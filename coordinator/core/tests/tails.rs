@@ -150,12 +150,7 @@ fn what_cannot_be_rewound_is_cloned_or_left_as_configured() {
             match starts(&effects) {
                 Some(Task::Clone(_)) => break "cloned".to_owned(),
                 Some(next) => task = next,
-                None => {
-                    break reports(&effects)
-                        .next()
-                        .map(|report| in_words(&report.troubles))
-                        .unwrap_or_default();
-                }
+                None => break in_words(&reports(&effects).next().expect("a report").troubles),
             }
         };
         assert!(came.starts_with(expected), "{then:?}: {came}");
