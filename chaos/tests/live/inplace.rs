@@ -70,6 +70,34 @@ fn a_standby_and_then_the_primary_are_restarted_and_no_write_is_refused() {
     });
 }
 
+/// The regular inspection has almost never found the line yet. If it has, the nodes refuse with the same words.
+#[test]
+fn a_restart_right_after_a_wrong_edit_stops_no_server() {
+    play(async |stage| {
+        let standby = stage.whole().await?.heir.context("a whole group has an heir")?;
+        for (region, name) in [(standby, "postgresql.conf"), (HOME, "pg_hba.conf")] {
+            let (file, postmaster) =
+                (stage.cluster.data_dir(region).join(name), stage.cluster.postmaster(region)?);
+            let text = std::fs::read_to_string(&file)?;
+            std::fs::write(&file, format!("{text}\nnot a valid line at all\n"))?;
+            // A busy machine may give the nodes another reason to refuse.
+            let refusal = || {
+                let output = stage.regent(&["restart", &instance(region), "--yes"]).ok()?;
+                (output.status.success() || contains(&output.stderr, "would not start again"))
+                    .then_some(output)
+            };
+            let output = stage.seen("the restart is refused for the file", refusal).await;
+            std::fs::write(&file, text)?;
+            let output = output?;
+            let said = String::from_utf8_lossy(&output.stderr);
+            ensure!(output.status.code() == Some(6) && said.contains(name), "{}: {said}", output.status);
+            ensure!(stage.cluster.postmaster(region)? == postmaster, "{name}: it was stopped: {said}");
+            stage.is_well("the files are right again").await?;
+        }
+        Ok(())
+    });
+}
+
 /// Commits wait for a confirming standby while it restarts, and for the primary while it restarts. Whether
 /// some are refused for it depends on how busy the machine is.
 #[test]

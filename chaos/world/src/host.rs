@@ -143,6 +143,7 @@ impl World {
             Effect::Send(id, message) => self.tell_witness(who, id, message),
             Effect::Start(task) => self.start_task(who, task),
             Effect::Ask(of) => self.hosts[who].asks = of.map(|of| self.host_index(&of.instance)),
+            Effect::Inspect { ticket } => self.inspect(who, ticket),
             Effect::Leave => self.ends(who),
             Effect::Note(note) => self.say_note(who, &note),
         }

@@ -110,6 +110,8 @@ pub struct Postgres {
     pub denies_tests: bool,
     /// It accepts no new session, which a checkpoint needs, and goes on with the open ones. A smart stop begins like that.
     pub refuses_checkpoints: bool,
+    /// A mistake in its configuration. The running server ignores it, and a start fails.
+    pub mistake: Option<&'static str>,
     /// What its disk does with a new file.
     pub files: Filed,
     /// What its agent reports of its setup. None while nothing in it is unusual.
@@ -159,6 +161,7 @@ impl Postgres {
             locks_out: false,
             denies_tests: false,
             refuses_checkpoints: false,
+            mistake: None,
             files: Filed::Written,
             setup: None,
             deaf: false,
@@ -317,6 +320,9 @@ impl Postgres {
     ) -> Result<(), String> {
         if self.ends.is_none() && std::mem::take(&mut self.broken) {
             return Err("broken by the script".to_owned());
+        }
+        if let (Task::StartPrimary | Task::StartStandby(_), Some(mistake)) = (task, self.mistake) {
+            return Err(mistake.to_owned());
         }
         match task {
             Task::Initialise => {

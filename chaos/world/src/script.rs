@@ -144,6 +144,9 @@ impl World {
                 self.postgres(who).denies_tests = verb == "refuses"
             }
             ["postgres", who, "refuses", "checkpoints"] => self.postgres(who).refuses_checkpoints = true,
+            ["configuration", "of", who, state @ ("breaks" | "works")] => {
+                self.postgres(who).mistake = (state == "breaks").then_some("a line is wrong")
+            }
             ["postgres", who, "commits", "in", time] => self.postgres(who).commit_takes = span(time),
             ["stream", "of", who, "breaks"] => self.postgres(who).deaf = true,
             ["stream", "of", who, "goes", "on"] => self.postgres(who).deaf = false,

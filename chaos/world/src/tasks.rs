@@ -222,6 +222,13 @@ impl World {
         }
     }
 
+    /// Only an inspection on request finds a mistake: the world has no regular ones.
+    pub(crate) fn inspect(&mut self, host: HostId, ticket: u64) {
+        let obstacles = Vec::from_iter(self.hosts[host].postgres.mistake.map(str::to_owned));
+        let answer = Mail::Agent(Event::Inspected { ticket, obstacles });
+        self.at(self.now, Happening::Mail(Proc::Host(host), Box::new(answer)));
+    }
+
     /// Another instance's PostgreSQL, if it runs and can be reached.
     pub(crate) fn reachable(&self, who: HostId, other: HostId) -> Option<&Postgres> {
         let source = &self.hosts[other].postgres;

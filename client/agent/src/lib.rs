@@ -530,6 +530,7 @@ impl Shell {
                     self.tasks.begin(task, known);
                 }
                 Effect::Ask(of) => self.tasks.track_flushed(of),
+                Effect::Inspect { ticket } => self.tasks.inspect(ticket),
                 Effect::Leave => return Ok(true),
                 Effect::Note(note) => {
                     self.audit.note(&note);

@@ -209,6 +209,7 @@ mutants! {
     DivergedStartedForEver: "A diverged standby that fails to start is started again and again, and never rewound.",
     DeathsAddPatience: "A standby that cannot follow is rewound minutes late if its PostgreSQL has died several times before.",
     RestartEndsWithEpoch: "A restart is called off when its primary gets a new epoch.",
+    StopsUninspected: "A restart stops a PostgreSQL that does not start again, if its files were changed a moment before.",
     RestartLosesSlots: "A primary whose restart takes long steps down, although its subscribers lose their slots by that.",
     SupplyIgnored: "A standby that only needs some seconds to turn to a new timeline is stopped for a rewind.",
     StuckForEver: "A standby whose replay has stopped for a low parameter is not restarted with a higher one.",

@@ -48,6 +48,9 @@ impl Play<'_> {
                 Effect::Ask(Some(of)) => {
                     self.host_steps(at, Event::Reached { instance: of.instance, flushed: Lsn(0) });
                 }
+                Effect::Inspect { ticket } => {
+                    self.host_steps(at, Event::Inspected { ticket, obstacles: Vec::new() });
+                }
                 // No agent of the model is told to end.
                 Effect::Ask(None) | Effect::Leave => {}
                 Effect::Note(note) => self.host_notes(at, &note),

@@ -176,6 +176,16 @@ impl Tasks {
             of.map(|of| AbortOnDropHandle::new(tokio::spawn(async move { runner.track_flushed(&of).await })));
     }
 
+    /// Looks whether PostgreSQL would start again. The answer comes back as `Event::Inspected`.
+    pub fn inspect(&self, ticket: u64) {
+        let runner = self.runner.clone();
+        tokio::spawn(async move {
+            let obstacles = runner.server.restart_obstacles().await;
+            runner.monitor.set_start_obstacles(&obstacles);
+            let _ = runner.events.send(Event::Inspected { ticket, obstacles }).await; // this fails only when the agent has ended
+        });
+    }
+
     /// Keeps connections to the instances that may become the primary, so that this standby can soon confirm
     /// commits to them.
     pub fn keep_connections(&mut self, wanted: Spares) {

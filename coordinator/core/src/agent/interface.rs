@@ -79,6 +79,12 @@ pub enum Event {
         /// The error, as text.
         why: String,
     },
+    /// The answer to an `Effect::Inspect`.
+    Inspected {
+        ticket: u64,
+        /// Why PostgreSQL would not start again, one clause each.
+        obstacles: Vec<String>,
+    },
     /// This agent has to end, and why.
     Leaving(Leaving),
     /// Time has passed.
@@ -114,6 +120,11 @@ pub enum Effect {
     /// until told otherwise. Each answer is an `Event::Reached`. An answer over an older connection does not
     /// count.
     Ask(Option<Upstream>),
+    /// Find out whether PostgreSQL would start again with its present files. The answer is an `Event::Inspected`.
+    Inspect {
+        /// The ticket of the planned stop that waits for the answer.
+        ticket: u64,
+    },
     /// End this process. No effect follows.
     Leave,
     /// For the audit and the log.

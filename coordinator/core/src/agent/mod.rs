@@ -202,6 +202,9 @@ impl Agent {
             Event::NotReached { instance, why } => {
                 self.planned_stop.not_reached(&instance, why, &self.decisions);
             }
+            Event::Inspected { ticket, obstacles } => {
+                self.planned_stop.inspected(ticket, &obstacles, self.departure.is_shutdown(), &mut out);
+            }
             Event::Leaving(why) => self.leave(why, now, &mut out),
             Event::Wake => {}
         }

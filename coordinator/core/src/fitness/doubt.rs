@@ -85,9 +85,8 @@ impl Doubt {
         weight(&Obstacle::Doubtful(self.clone()), Purpose::Succession, true) != Weight::Ignored
     }
 
-    pub(crate) fn of_start(setup: &Setup) -> Option<Doubt> {
-        (!setup.start_obstacles.is_empty())
-            .then(|| Doubt::WouldNotStart { why: setup.start_obstacles.join("; ") })
+    pub(crate) fn of_start(obstacles: &[String]) -> Option<Doubt> {
+        (!obstacles.is_empty()).then(|| Doubt::WouldNotStart { why: obstacles.join("; ") })
     }
 
     pub fn degree(&self) -> Degree {
@@ -214,7 +213,7 @@ pub fn doubts(group: &Group, view: &GroupView, name: &InstanceName) -> Vec<Doubt
             doubts.extend(archive_doubt(primary, there, here));
         }
     }
-    doubts.extend(view.setup(name).and_then(Doubt::of_start));
+    doubts.extend(view.setup(name).and_then(|setup| Doubt::of_start(&setup.start_obstacles)));
     doubts
 }
 

@@ -76,7 +76,7 @@ pub fn check(
         });
         return Err(Refused::NotRunning { instance: instance.clone(), why });
     };
-    if let Some(doubt) = view.setup(instance).and_then(Doubt::of_start) {
+    if let Some(doubt) = view.setup(instance).and_then(|setup| Doubt::of_start(&setup.start_obstacles)) {
         return Err(Refused::NotRunning { instance: instance.clone(), why: doubt.to_string() });
     }
     let pending = report.pending_restart.clone();

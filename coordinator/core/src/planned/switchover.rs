@@ -179,7 +179,7 @@ fn successor(
     now: Time,
 ) -> Result<InstanceName, Refused> {
     let to = target(group, view, primary, wish, now)?;
-    match view.setup(primary).and_then(Doubt::of_start) {
+    match view.setup(primary).and_then(|setup| Doubt::of_start(&setup.start_obstacles)) {
         Some(why) if !wish.is_forced && needs_old_primary(group, view, primary, &to, now) => {
             Err(Refused::NeededAgain { instance: primary.clone(), why })
         }

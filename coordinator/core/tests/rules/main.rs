@@ -313,6 +313,22 @@ fn asks_for(wish: HandOver) -> agent::Event {
     agent::Event::Heard(NodeId(1), ToAgent::HandOver { group: group(), wish })
 }
 
+/// The effects of a request for a planned stop, and of an inspection that finds nothing.
+fn take_up(agent: &mut Agent, request: agent::Event, now: Time) -> Vec<agent::Effect> {
+    let mut effects = agent.step(request, now);
+    if let Some(ticket) = inspects(&effects) {
+        effects.extend(agent.step(agent::Event::Inspected { ticket, obstacles: Vec::new() }, now));
+    }
+    effects
+}
+
+fn inspects(effects: &[agent::Effect]) -> Option<u64> {
+    effects.iter().find_map(|effect| match effect {
+        agent::Effect::Inspect { ticket } => Some(*ticket),
+        _ => None,
+    })
+}
+
 fn done(task: Task, result: Result<(), &str>) -> agent::Event {
     agent::Event::Done(task, result.map_err(str::to_owned))
 }

@@ -1,9 +1,11 @@
 //! A restart of one instance: it keeps its role, and only clients with waiting commits notice it.
 
+use super::switchover::closes;
 use super::*;
 use regent_core::fitness::Trouble;
 use regent_core::message::{Progress, Step};
 use regent_core::planned::restart::{Awaited, How};
+use regent_core::postgres::setup::Setup;
 use regent_core::postgres::subscriber::SlowSubscribers;
 
 fn ask(of: &str, ticket: u64) -> agent::Event {
@@ -27,7 +29,7 @@ fn streamed() -> Observation {
 /// The agent of a primary that has stopped its PostgreSQL for a restart.
 fn stopping() -> Agent {
     let (mut agent, _) = in_office(streamed());
-    let effects = agent.step(ask("a", 7), Time::ZERO);
+    let effects = take_up(&mut agent, ask("a", 7), Time::ZERO);
     let task = starts(&effects).expect("a checkpoint");
     assert!(
         matches!(task, Task::Checkpoint { .. }) && !effects.contains(&agent::Effect::Close),
@@ -53,7 +55,7 @@ fn a_primary_is_restarted_under_its_lease() {
     assert!(effects.contains(&agent::Effect::Note(agent::Note::Restarted(Epoch(1)))), "{effects:?}");
     agent.step(done(Task::StartPrimary, Ok(())), Time(100 * MS));
     // The leader has not heard of it, and repeats its request.
-    assert_eq!(starts(&agent.step(ask("a", 7), Time(100 * MS))), None);
+    assert_eq!(starts(&take_up(&mut agent, ask("a", 7), Time(100 * MS))), None);
 }
 
 /// The leader clears a single vote by naming the same primary again. A switchover is called off then.
@@ -98,7 +100,7 @@ fn a_primary_whose_heir_falls_back_is_not_restarted() {
         let (mut agent, _) = in_office(primary());
         let far = Position { received: Lsn(2 + (16 << 20)), ..Position::default() };
         agent.step(agent::Event::Observed(Observation { position: far, standbys, ..primary() }), Time::ZERO);
-        let task = starts(&agent.step(ask("a", 7), Time::ZERO)).expect("a checkpoint");
+        let task = starts(&take_up(&mut agent, ask("a", 7), Time::ZERO)).expect("a checkpoint");
         let mut effects = agent.step(done(task, Ok(())), Time::ZERO);
         for ms in [4_999, 5_000] {
             assert!(!effects.contains(&agent::Effect::Close), "{effects:?}");
@@ -176,8 +178,8 @@ fn a_standby_is_restarted_as_one() {
         agent::Event::Observed(Observation { role, streaming, following, was_primary: false, ..primary() })
     };
     agent.step(seen(Role::Standby, true), Time::ZERO);
-    assert_eq!(starts(&agent.step(ask("a", 6), Time::ZERO)), None, "another was meant");
-    let task = starts(&agent.step(ask("b", 7), Time::ZERO));
+    assert_eq!(starts(&take_up(&mut agent, ask("a", 6), Time::ZERO)), None, "another was meant");
+    let task = starts(&take_up(&mut agent, ask("b", 7), Time::ZERO));
     assert_eq!(task, Some(Task::stop_of_standby()));
     agent.step(agent::Event::Exited, Time::ZERO);
     agent.step(seen(Role::Stopped, false), Time::ZERO);
@@ -191,6 +193,49 @@ fn a_standby_is_restarted_as_one() {
         |effects: &[agent::Effect]| effects.contains(&agent::Effect::Note(agent::Note::Restarted(Epoch(1))));
     assert!(!restarted(&agent.step(seen(Role::Standby, false), Time::ZERO)));
     assert!(restarted(&agent.step(seen(Role::Standby, true), Time::ZERO)));
+}
+
+/// Commits are held only after the answer to this very request, and never for a restart that would leave PostgreSQL down.
+#[test]
+fn a_planned_stop_waits_for_an_inspection_of_the_files() {
+    let mistake = || vec!["a line is wrong".to_owned()];
+    let (restart, switchover) =
+        (PlannedChange::Restart { instance: instance("a") }, PlannedChange::Switchover { to: instance("b") });
+    // The change, whether it is forced, the obstacles in the last report, and whether the files are inspected.
+    for (change, is_forced, reported, is_inspected) in [
+        (&restart, false, Vec::new(), true),
+        (&restart, false, mistake(), true),
+        (&switchover, false, Vec::new(), true),
+        (&switchover, false, mistake(), false),
+        (&switchover, true, Vec::new(), false),
+    ] {
+        let setup = Setup { start_obstacles: reported, ..Setup::default() };
+        let (mut agent, _) = in_office(Observation { setup: Some(Box::new(setup)), ..streamed() });
+        let mut effects =
+            agent.step(asks_for(HandOver { is_forced, ..hand_over(change.clone(), 7) }), Time::ZERO);
+        assert_eq!(inspects(&effects), is_inspected.then_some(7), "{change:?}");
+        let checkpoint = starts(&effects).expect("it does not wait for the inspection");
+        effects.extend(agent.step(agent::Event::Inspected { ticket: 6, obstacles: Vec::new() }, Time::ZERO));
+        effects.extend(agent.step(done(checkpoint, Ok(())), Time::ZERO));
+        effects.extend(agent.step(super::switchover::reached(1), Time::ZERO));
+        assert_eq!(closes(&effects), !is_inspected, "{change:?}: {effects:?}");
+        if !is_inspected {
+            continue;
+        }
+        let answer = |obstacles| agent::Event::Inspected { ticket: 7, obstacles };
+        assert!(closes(&agent.clone().step(answer(Vec::new()), Time::ZERO)), "{change:?}");
+        for (event, ms, why) in [
+            (answer(mistake()), 0, "would not start again: a line is wrong"),
+            (agent::Event::Wake, 5_000, "it is not known whether PostgreSQL would start again"),
+        ] {
+            let effects = agent.clone().step(event, Time(ms * MS));
+            assert!(!closes(&effects) && format!("{effects:?}").contains(why), "{change:?}: {effects:?}");
+        }
+        // The machine goes down, so the stop comes whatever the files are.
+        agent.step(agent::Event::Leaving(agent::Leaving::Shutdown), Time::ZERO);
+        let effects = agent.step(answer(mistake()), Time::ZERO);
+        assert!(!format!("{effects:?}").contains("a line is wrong"), "{change:?}: {effects:?}");
+    }
 }
 
 /// A primary is restarted in place if commits can wait for it, or if no instance could take over. There is

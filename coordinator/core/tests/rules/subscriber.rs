@@ -37,7 +37,7 @@ fn prepared(change: Change, look: &agent::Event) -> (Agent, Vec<agent::Effect>) 
         _ => PlannedChange::Switchover { to: instance("b") },
     };
     let request = asks_for(HandOver { is_forced, ..hand_over(planned, 7) });
-    let checkpoint = starts(&agent.step(request, Time::ZERO)).expect("a checkpoint begins");
+    let checkpoint = starts(&take_up(&mut agent, request, Time::ZERO)).expect("a checkpoint begins");
     if change == Change::Shutdown {
         agent.step(agent::Event::Leaving(agent::Leaving::Shutdown), Time::ZERO);
     }

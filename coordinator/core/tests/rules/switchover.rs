@@ -55,7 +55,7 @@ pub fn called_off(effects: &[agent::Effect]) -> Option<&str> {
 /// The agent of a primary that was asked for a switchover, and makes its checkpoint.
 fn asked() -> (Agent, Task) {
     let (mut agent, _) = in_office(primary());
-    let effects = agent.step(request(7), Time::ZERO);
+    let effects = take_up(&mut agent, request(7), Time::ZERO);
     let task = starts(&effects).expect("a checkpoint begins");
     assert_eq!((&task, closes(&effects)), (&Task::Checkpoint { within: WAIT }, false));
     (agent, task)
@@ -228,7 +228,7 @@ fn a_step_that_cannot_begin_is_called_off() {
         |at| agent::Event::Observed(Observation { waits: set.clone(), at, ..running(MIB, Some(MIB)) });
     let synchronise = starts(&agent.step(other(Time::ZERO), Time::ZERO)).expect("it is set back");
     assert!(matches!(synchronise, Task::Synchronise(_)), "{synchronise:?}");
-    agent.step(request(7), Time::ZERO);
+    take_up(&mut agent, request(7), Time::ZERO);
     let effects = agent.step(done(synchronise, Err("permission denied")), Time::ZERO);
     assert_eq!((starts(&effects), called_off(&effects)), (None, None), "it may succeed yet: {effects:?}");
     let effects = agent.step(other(Time(5_000 * MS)), Time(5_000 * MS));
@@ -254,7 +254,7 @@ fn a_step_that_cannot_begin_is_called_off() {
 fn an_old_primary_that_stops_to_hand_over_is_not_overdue() {
     let (mut agent, _) = in_office(primary());
     let later = Time(1_000_000 * MS);
-    let task = starts(&agent.step(request(7), later)).expect("a checkpoint");
+    let task = starts(&take_up(&mut agent, request(7), later)).expect("a checkpoint");
     agent.step(seen(MIB, Some(MIB)), later);
     agent.step(reached(MIB), later);
     assert_eq!(starts(&agent.step(done(task, Ok(())), later)), Some(stop()));
@@ -275,9 +275,9 @@ fn commits_wait_for_the_successor_only_for_a_moment() {
     assert!(called_off(&effects).is_some_and(|why| why.contains("lacks 10485760 bytes")), "{effects:?}");
     assert!(opens(&promised_for_long(&mut agent, late)), "{effects:?}");
     // The leader has not heard of it, and repeats its request. A new request is another matter.
-    let again = agent.step(request(7), late);
+    let again = take_up(&mut agent, request(7), late);
     assert_eq!(starts(&again), None);
-    let anew = agent.step(request(8), late);
+    let anew = take_up(&mut agent, request(8), late);
     assert!(matches!(starts(&anew), Some(Task::Checkpoint { .. })), "{anew:?}");
 }
 

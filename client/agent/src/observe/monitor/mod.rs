@@ -217,6 +217,13 @@ impl Monitor {
         self.facts.locked().shared = Some(shared);
     }
 
+    /// Corrects the last inspection, so that the leader's next plan rests on these.
+    pub fn set_start_obstacles(&self, obstacles: &[String]) {
+        if let Some(inspection) = &mut self.facts.locked().inspection {
+            Arc::make_mut(inspection).start_obstacles = obstacles.to_vec();
+        }
+    }
+
     pub fn set_knows_password(&self, knows: Option<bool>) {
         self.facts.locked().knows_password = knows;
     }

@@ -32,15 +32,17 @@ select * from (
   where name like '%.%' and name not in (select lower(name) from known)
 ) found where value is not null";
 
-/// A line of `pg_hba.conf` with a type has a remark, and no mistake.
 const MACHINE: &str = "
 select current_setting('ssl')::bool as has_ssl, current_setting('shared_preload_libraries') as libraries,
   split_part(current_setting('server_version'), ' ', 1) as version,
   array(select name::text from pg_available_extensions) as extensions,
   array(select distinct unnest(array[datcollate::text, datctype::text]) from pg_database where datallowconn)
-    as locales,
-  (select format('line %s of pg_hba.conf is wrong: %s', line_number, error) from pg_hba_file_rules
-    where error is not null and type is null order by line_number limit 1) as wrong_rule";
+    as locales";
+
+/// A line of `pg_hba.conf` with a type has a remark, and no mistake.
+const WRONG_RULE: &str = "
+select format('line %s of pg_hba.conf is wrong: %s', line_number, error) from pg_hba_file_rules
+where error is not null and type is null order by line_number limit 1";
 
 /// The lists of libraries that sessions of any role or database load, each with the directory of its libraries. Also the
 /// libraries of the functions in this database.
@@ -125,7 +127,11 @@ pub(super) async fn ask(client: &Client) -> Result<Answer, Error> {
         ..Service::default()
     };
     let (has_ssl, locales) = (machine.get("has_ssl"), machine.get("locales"));
-    Ok(Answer { service, has_ssl, locales, libraries, wrong_rule: machine.get("wrong_rule") })
+    Ok(Answer { service, has_ssl, locales, libraries, wrong_rule: wrong_rule(client).await? })
+}
+
+pub(super) async fn wrong_rule(client: &Client) -> Result<Option<String>, Error> {
+    Ok(client.query_opt(WRONG_RULE, &[]).await?.map(|row| row.get(0)))
 }
 
 async fn needed_libraries(client: &Client) -> Result<BTreeSet<String>, Error> {

@@ -22,6 +22,9 @@ use certificates::Handshake;
 /// reload.
 const INTERVAL: Duration = Duration::from_secs(5);
 
+/// How long a planned stop waits for PostgreSQL's opinion of `pg_hba.conf`. The question may wait for a lock.
+const RULES_PATIENCE: Duration = Duration::from_secs(1);
+
 /// What an inspection has found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inspection {
@@ -67,10 +70,9 @@ impl Server {
         let mut inspection = Inspection {
             pid: loaded.0,
             service: None,
-            start_obstacles: self.start_obstacles().await,
+            start_obstacles: self.obstacles_in_files().await,
             expiring: self.expiring(handshake).await,
         };
-        inspection.start_obstacles.extend(self.stray_label().await);
         if let Some(answer) = answer {
             let tls = handshake.map(Handshake::tls).unwrap_or_default();
             let missing_locales = self.missing_locales(answer.locales).await;
@@ -81,6 +83,23 @@ impl Server {
             inspection.start_obstacles.extend(answer.wrong_rule);
         }
         Some(inspection)
+    }
+
+    /// Why the running server would not start again, as an inspection would find it now.
+    pub async fn restart_obstacles(&self) -> Vec<String> {
+        let wrong_rule = tokio::time::timeout(RULES_PATIENCE, async {
+            let (client, _driver) = login::connect(&self.settings).await.ok()?;
+            catalogue::wrong_rule(&client).await.ok()?
+        });
+        let (mut obstacles, wrong_rule) = tokio::join!(self.obstacles_in_files(), wrong_rule);
+        obstacles.extend(wrong_rule.ok().flatten());
+        obstacles
+    }
+
+    async fn obstacles_in_files(&self) -> Vec<String> {
+        let mut obstacles = self.start_obstacles().await;
+        obstacles.extend(self.stray_label().await);
+        obstacles
     }
 
     /// By the last observation. `None` while the agent has no session.

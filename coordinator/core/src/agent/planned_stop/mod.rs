@@ -20,6 +20,7 @@
 //! A checkpoint and a stop end by themselves once they run. But another task may be under way, or fail again
 //! and again, so that they cannot begin. So every step has a time limit, after which all is called off.
 
+mod inspection;
 mod outside;
 mod restart;
 mod switchover;
@@ -81,6 +82,8 @@ struct Request {
     refused: String,
     /// The end of the WAL here, known once PostgreSQL has written its last.
     end: Option<Lsn>,
+    /// It is not known yet whether PostgreSQL would start again: see `inspection`.
+    awaits_inspection: bool,
     /// PostgreSQL was told to stop by another program.
     outside: Option<OutsideStop>,
     /// Why it was called off.
@@ -111,6 +114,7 @@ pub(super) struct Parts<'a> {
 
 /// What a stop would wait for, beside the instances. While there is such a thing, no commit is held.
 enum Delay<'a> {
+    Inspection,
     Archive(&'a Archive),
     Subscriber(&'a Subscriber),
 }
@@ -118,6 +122,7 @@ enum Delay<'a> {
 impl fmt::Display for Delay<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Delay::Inspection => f.write_str("it is not known whether PostgreSQL would start again"),
             Delay::Archive(archive) => fmt::Display::fmt(archive, f),
             Delay::Subscriber(Subscriber { slot, .. }) => write!(
                 f,
@@ -146,6 +151,9 @@ impl Request {
         let seen = parts.postgres.seen();
         if self.wish.is_forced || parts.ends_anyway {
             return None;
+        }
+        if self.awaits_inspection {
+            return Some(Delay::Inspection);
         }
         if let Some(archive) = seen.archive.as_ref().filter(|archive| archive.is_in_the_way()) {
             return Some(Delay::Archive(archive));
@@ -228,6 +236,7 @@ impl PlannedStop {
         };
         if let Some(step) = first {
             self.begin(wish, step, now, out);
+            self.order_inspection(postgres.seen(), out);
         }
     }
 
@@ -247,6 +256,7 @@ impl PlannedStop {
             reached: Lsn(0),
             refused: String::new(),
             end: None,
+            awaits_inspection: false,
             outside: None,
             why: String::new(),
             wish,
@@ -461,6 +471,7 @@ impl PlannedStop {
         let late = match step {
             Step::Checkpoint => format!("no checkpoint was made{obstacle}"),
             Step::Stopping if end.is_some() => format!("{to} has not confirmed that it has all WAL"),
+            Step::Stopping if self.awaits_inspection() => Delay::Inspection.to_string(),
             Step::Stopping => format!("PostgreSQL could not begin to stop{obstacle}"),
             Step::Starting => format!("{} does not stream again{obstacle}", parts.decisions.me()),
             Step::CatchUp => match self.delay(parts) {

@@ -57,6 +57,7 @@ impl PlannedStop {
         if let Some(request) = &mut self.request {
             (request.heir, request.outside) =
                 (Some(heir), Some(OutsideStop { heirs, progress: None, stalls: 0 }));
+            request.awaits_inspection = false; // nothing takes this stop back
         }
         self.enter(Step::Stopping, now, out);
         true

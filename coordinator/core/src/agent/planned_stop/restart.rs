@@ -163,6 +163,6 @@ impl PlannedStop {
 
     /// Whether this standby has to stop for a restart.
     pub fn stops_standby(&self) -> bool {
-        self.restarts() && self.at(Step::Stopping)
+        self.restarts() && self.at(Step::Stopping) && !self.awaits_inspection()
     }
 }

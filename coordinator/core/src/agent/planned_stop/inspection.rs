@@ -1,0 +1,41 @@
+//! Whether PostgreSQL would start again after a planned stop.
+//!
+//! The leader plans by reports, and the last inspection of the files in them is up to some seconds old. An edit is
+//! often followed by a restart at once. Therefore the agent has the files inspected after the request. No commit is held
+//! and no standby stops before the answer.
+//! Rule "A planned stop inspects the files first" in `docs/protocol.md`.
+
+use super::PlannedStop;
+use crate::agent::interface::{Effect, Observation, Output};
+use crate::fitness::Doubt;
+use crate::mutant::{self, Mutant};
+
+impl PlannedStop {
+    /// A switchover may be the way to leave a server with wrong files. The leader has weighed those that were reported.
+    pub(super) fn order_inspection(&mut self, seen: &Observation, out: &mut Output) {
+        let Some(request) = &mut self.request else { return };
+        let is_reported = seen.setup.as_ref().is_some_and(|setup| !setup.start_obstacles.is_empty());
+        let is_accepted = !request.wish.change.is_restart() && (is_reported || request.wish.is_forced);
+        if !is_accepted && !mutant::on(Mutant::StopsUninspected) {
+            request.awaits_inspection = true;
+            out.push(Effect::Inspect { ticket: request.wish.ticket });
+        }
+    }
+
+    pub(super) fn awaits_inspection(&self) -> bool {
+        self.running().is_some_and(|request| request.awaits_inspection)
+    }
+
+    /// The inspection has ended. A PostgreSQL that `ends_anyway` hands over whatever its files are.
+    pub fn inspected(&mut self, ticket: u64, obstacles: &[String], ends_anyway: bool, out: &mut Output) {
+        let is_awaited = self.awaits_inspection();
+        let Some(request) = &mut self.request else { return };
+        if !is_awaited || request.wish.ticket != ticket {
+            return;
+        }
+        request.awaits_inspection = false;
+        if !ends_anyway && let Some(doubt) = Doubt::of_start(obstacles) {
+            self.call_off(doubt.to_string(), out);
+        }
+    }
+}
