@@ -22,6 +22,7 @@ use crate::ids::{Epoch, InstanceName, RegionName};
 use crate::leader::view::GroupView;
 use crate::log::state::Group;
 use crate::message::Report;
+use crate::postgres::setup::Setup;
 use crate::time::Time;
 use std::collections::BTreeSet;
 
@@ -98,20 +99,22 @@ fn weight(reason: &Obstacle, purpose: Purpose<'_>, is_member: bool) -> Weight {
     // The columns: the succession, a confirmation, a failover, a planned change, the status, and a vote.
     let [succession, confirmation, failover, planned_change, status, vote] = match reason {
         // A witness votes by the succession, from which the leader has removed such an instance. If that was too late,
-        // an heir with one of these is better than none. Its own agent does not promote it if that is impossible.
+        // an heir with one of these is better than none.
         Obstacle::IsPrimary
         | Obstacle::NeverPromoted
         | Obstacle::Troubled(_)
         | Obstacle::NoStandby(_)
         | Obstacle::OtherDatabase
         | Obstacle::GateNotArmed
-        | Obstacle::Stuck(_)
         | Obstacle::ConfirmsNothing { .. }
         | Obstacle::UpstreamNotTurned { .. }
         | Obstacle::NotTurned { .. }
         | Obstacle::OldTimeline { .. }
         | Obstacle::Behind { .. }                  => [YES,     YES,     YES,     YES, YES,      NO],
-        Obstacle::Silent | Obstacle::NotReady      => [YES,     YES,     YES,     YES, YES,      YES],
+        // An instance with one of these must not take over. They count at once, and do not wait for the leader.
+        Obstacle::Silent
+        | Obstacle::Stuck(_)
+        | Obstacle::NotReady                       => [YES,     YES,     YES,     YES, YES,      YES],
         Obstacle::Declined { .. }                  => [NO,      NO,      NO,      NO,  NO,       YES],
         Obstacle::Leaving
         | Obstacle::StaysStopped { .. }            => [outside, outside, outside, YES, outside,  NO],
@@ -182,6 +185,15 @@ pub fn fitness(
 /// the log. So it leaves to the leader what needs a comparison of instances, and goes by the succession.
 pub fn fitness_for_vote(report: Option<&Report>, epoch: Epoch) -> Fitness {
     judge(reasons::of_successor(report, epoch), Purpose::Vote, true)
+}
+
+/// Whether the agent of a standby with this setup may offer it for votes, and take over with it.
+pub(crate) fn can_be_promoted(setup: &Setup) -> bool {
+    !reasons::of_setup(setup).any(|obstacle| counts_in_vote(&obstacle))
+}
+
+fn counts_in_vote(obstacle: &Obstacle) -> bool {
+    weight(obstacle, Purpose::Vote, true) != Weight::Ignored
 }
 
 fn judge(reasons: impl Iterator<Item = Obstacle>, purpose: Purpose<'_>, is_member: bool) -> Fitness {

@@ -2,14 +2,14 @@
 
 use super::doubt::doubts;
 use super::obstacle::Obstacle;
-use super::{Purpose, Trouble};
+use super::{Purpose, counts_in_vote};
 use crate::ids::{Epoch, InstanceName, RegionName};
 use crate::leader::succession::{FORGET_AFTER, followed, lag_bytes};
 use crate::leader::view::GroupView;
 use crate::log::state::Group;
 use crate::log::tags::never_promoted;
 use crate::message::{Report, Role};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{self, Mutant, invariant};
 use crate::planned::drain::is_drained;
 use crate::postgres::setup::{Replay, Setup};
 use crate::time::Time;
@@ -34,28 +34,39 @@ pub(super) struct Case<'a> {
     drained: Option<&'a BTreeSet<RegionName>>,
 }
 
-type Question = fn(&Case<'_>) -> Option<Obstacle>;
+/// A question by what it reads. That decides which processes can ask it: the leader asks all of them.
+enum Question {
+    /// The last report of the instance, or that there is none. A witness also asks this before it votes.
+    /// Most reports leave `setup` out, so that field belongs to `Question::Setup`.
+    Report(fn(Option<&Report>) -> Option<Obstacle>),
+    /// The setup of its server. Its own agent also asks this, before it reports `ready` and before it takes over.
+    /// A server that is stopped or has just started has no setup, and so no such obstacle.
+    Setup(fn(&Setup) -> Option<Obstacle>),
+    /// The log, or other instances. Its answer cannot count in a vote.
+    Group(fn(&Case<'_>) -> Option<Obstacle>),
+}
 
 /// A reason explains those after it: an instance that is silent does not stream, either.
-const QUESTIONS: [Question; 18] = [
-    drained,
-    is_primary,
-    leaves,
-    is_never_promoted,
-    is_silent,
-    has_trouble,
-    is_no_standby,
-    has_other_database,
-    has_no_gate,
-    is_stuck,
-    has_not_turned,
-    has_no_stream,
-    is_on_old_timeline,
-    is_behind,
-    is_in_paused_group,
-    is_not_chosen,
-    is_not_in_succession,
-    is_unseen,
+const QUESTIONS: &[Question] = &[
+    Question::Group(drained),
+    Question::Group(is_primary),
+    Question::Group(leaves),
+    Question::Group(is_never_promoted),
+    Question::Report(is_silent),
+    Question::Report(has_trouble),
+    Question::Report(is_no_standby),
+    Question::Group(has_other_database),
+    Question::Report(has_no_gate),
+    Question::Setup(is_stuck),
+    Question::Group(has_not_turned),
+    Question::Report(is_not_ready),
+    Question::Group(has_no_stream),
+    Question::Group(is_on_old_timeline),
+    Question::Group(is_behind),
+    Question::Group(is_in_paused_group),
+    Question::Group(is_not_chosen),
+    Question::Group(is_not_in_succession),
+    Question::Group(is_unseen),
 ];
 
 impl<'a> Case<'a> {
@@ -92,11 +103,21 @@ impl<'a> Case<'a> {
 
     pub fn reasons(&self) -> impl Iterator<Item = Obstacle> {
         let doubts = once_with(|| doubts(self.group, self.view, self.name)).flatten();
-        QUESTIONS
-            .iter()
-            .filter_map(|question| question(self))
-            .chain(doubts.map(Obstacle::Doubtful))
-            .chain(once_with(|| replays_long(self)).flatten())
+        let last = doubts.map(Obstacle::Doubtful).chain(once_with(|| replays_long(self)).flatten());
+        QUESTIONS.iter().filter_map(|question| self.answer(question)).chain(last.inspect(expect_no_vote))
+    }
+
+    fn answer(&self, question: &Question) -> Option<Obstacle> {
+        match question {
+            Question::Report(ask) => ask(self.report),
+            Question::Setup(ask) => {
+                let obstacle = ask(self.view.setup(self.name)?)?;
+                // The setup may be older than the report, and `ready` is the agent's own answer to this question.
+                let is_over = self.report?.ready && counts_in_vote(&obstacle);
+                (!is_over).then_some(obstacle)
+            }
+            Question::Group(ask) => ask(self).inspect(expect_no_vote),
+        }
     }
 
     /// Whether the log has named the present primary only a moment ago.
@@ -105,15 +126,29 @@ impl<'a> Case<'a> {
     }
 }
 
+fn expect_no_vote(obstacle: &Obstacle) {
+    invariant!(
+        !counts_in_vote(obstacle),
+        "only the answer to a question of a report or a setup reaches a vote"
+    );
+}
+
 /// What speaks against a successor by its last report to a witness. `epoch` is the one that it would get.
 pub(super) fn of_successor(report: Option<&Report>, epoch: Epoch) -> impl Iterator<Item = Obstacle> {
-    let silent = report.is_none().then_some(Obstacle::Silent);
-    let reported = report.into_iter().flat_map(move |report| {
-        let not_ready = (!report.ready).then_some(Obstacle::NotReady);
-        let declined = (report.declined >= epoch).then_some(Obstacle::Declined { up_to: report.declined });
-        [troubled(&report.troubles), no_standby(report), no_gate(report), not_ready, declined]
+    let answers = QUESTIONS.iter().filter_map(move |question| match question {
+        Question::Report(ask) => ask(report),
+        Question::Setup(_) | Question::Group(_) => None,
     });
-    silent.into_iter().chain(reported.flatten())
+    let declined = report.map(|report| report.declined).filter(|declined| *declined >= epoch);
+    answers.chain(declined.map(|up_to| Obstacle::Declined { up_to }))
+}
+
+/// What speaks against a standby by the setup of its server.
+pub(super) fn of_setup(setup: &Setup) -> impl Iterator<Item = Obstacle> {
+    QUESTIONS.iter().filter_map(|question| match question {
+        Question::Setup(ask) => ask(setup),
+        Question::Report(_) | Question::Group(_) => None,
+    })
 }
 
 fn drained(case: &Case<'_>) -> Option<Obstacle> {
@@ -143,43 +178,35 @@ fn is_never_promoted(case: &Case<'_>) -> Option<Obstacle> {
     is_tagged.then_some(Obstacle::NeverPromoted)
 }
 
-fn is_silent(case: &Case<'_>) -> Option<Obstacle> {
-    case.report.is_none().then_some(Obstacle::Silent)
+fn is_silent(report: Option<&Report>) -> Option<Obstacle> {
+    report.is_none().then_some(Obstacle::Silent)
 }
 
-fn has_trouble(case: &Case<'_>) -> Option<Obstacle> {
-    troubled(&case.report?.troubles)
+fn has_trouble(report: Option<&Report>) -> Option<Obstacle> {
+    let troubles = &report?.troubles;
+    (!troubles.is_empty()).then(|| Obstacle::Troubled(troubles.clone()))
 }
 
-fn troubled(troubles: &[Trouble]) -> Option<Obstacle> {
-    (!troubles.is_empty()).then(|| Obstacle::Troubled(troubles.to_vec()))
-}
-
-fn is_no_standby(case: &Case<'_>) -> Option<Obstacle> {
-    no_standby(case.report?)
-}
-
-fn no_standby(report: &Report) -> Option<Obstacle> {
-    (report.role != Role::Standby).then_some(Obstacle::NoStandby(report.role))
+fn is_no_standby(report: Option<&Report>) -> Option<Obstacle> {
+    let role = report?.role;
+    (role != Role::Standby).then_some(Obstacle::NoStandby(role))
 }
 
 fn has_other_database(case: &Case<'_>) -> Option<Obstacle> {
     (case.report?.system_id != case.group.system_id).then_some(Obstacle::OtherDatabase)
 }
 
-fn has_no_gate(case: &Case<'_>) -> Option<Obstacle> {
-    no_gate(case.report?)
+fn has_no_gate(report: Option<&Report>) -> Option<Obstacle> {
+    (!report?.gate_armed).then_some(Obstacle::GateNotArmed)
 }
 
-fn no_gate(report: &Report) -> Option<Obstacle> {
-    (!report.gate_armed).then_some(Obstacle::GateNotArmed)
+fn is_stuck(setup: &Setup) -> Option<Obstacle> {
+    let Replay::Stuck { needs } = &setup.replay else { return None };
+    Some(Obstacle::Stuck(setup.capacity.too_low_for(needs)))
 }
 
-fn is_stuck(case: &Case<'_>) -> Option<Obstacle> {
-    let Setup { capacity, replay: Replay::Stuck { needs }, .. } = case.view.setup(case.name)? else {
-        return None;
-    };
-    (!case.report?.ready).then(|| Obstacle::Stuck(capacity.too_low_for(needs)))
+fn is_not_ready(report: Option<&Report>) -> Option<Obstacle> {
+    (!report?.ready).then_some(Obstacle::NotReady)
 }
 
 fn has_not_turned(case: &Case<'_>) -> Option<Obstacle> {

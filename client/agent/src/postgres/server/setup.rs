@@ -101,7 +101,10 @@ impl Server {
             missing_rights,
             subscribers,
             failover_slots,
-            ..Setup::default() // other parts of the agent know the rest
+            // Other parts of the agent know these.
+            shared: None,
+            service: None,
+            start_obstacles: Vec::new(),
         };
         Some((pid, setup))
     }

@@ -9,6 +9,7 @@ use super::decisions::Decisions;
 use super::durable::{Decided, Durable};
 use super::hindrance::{Hindrance, disk_full};
 use super::interface::{Observation, OnRewindFailure, Task, Upstream};
+use crate::fitness;
 use crate::ids::{Epoch, Lsn};
 use crate::message::Role;
 use crate::mutant::{self, Mutant};
@@ -249,8 +250,12 @@ impl Postgres {
     pub fn is_ready(&self, decisions: &Decisions) -> bool {
         let standby = self.seen.role == Role::Standby && self.followed > Epoch(0);
         let usable = !self.is_foreign(decisions) && !self.is_replaced() && !self.stops();
-        let replays = !self.seen.is_stuck() || mutant::on(Mutant::StuckHeirNamed);
-        standby && usable && replays && !self.seen.is_locked_out()
+        let is_promotable = self.can_be_promoted() || mutant::on(Mutant::StuckHeirNamed);
+        standby && usable && is_promotable && !self.seen.is_locked_out()
+    }
+
+    fn can_be_promoted(&self) -> bool {
+        self.seen.setup.as_deref().is_none_or(fitness::can_be_promoted)
     }
 
     /// Whether it can be the primary of that decision: as a standby, or as the primary that the decision
@@ -261,7 +266,7 @@ impl Postgres {
         }
         match self.seen.role {
             // A standby that stops for a restart would have to start first.
-            Role::Standby => !self.stops() && !self.seen.is_stuck() && !self.seen.is_locked_out(),
+            Role::Standby => !self.stops() && self.can_be_promoted() && !self.seen.is_locked_out(),
             Role::Primary if self.is_hung(decisions) => false,
             Role::Stopped if !self.seen.was_primary => true,
             // Rule "An interrupted primary starts anew" in `docs/protocol.md`.
