@@ -8,7 +8,6 @@ use crate::world::{Happening, Mail, NodeIndex, Proc, World};
 use regent_core::ids::GroupName;
 use regent_core::leader::plan::{Action, plan};
 use regent_core::log::command::Command;
-use regent_core::log::replication::Mode;
 use regent_core::log::state::{Applied, State};
 use regent_core::log::tail::Tail;
 use regent_core::message::{Solicit, ToNode};
@@ -286,7 +285,9 @@ impl World {
     }
 
     fn judge_logged(&mut self, command: &Command) {
-        if let Command::SetMode { group, mode: Mode::Async, .. } = command {
+        if let Command::SetMode { group, mode, .. } = command
+            && !mode.waits_for_standbys()
+        {
             let group = self.group_index(group);
             let judged = &mut self.invariants.groups[group];
             judged.published.clear();

@@ -285,9 +285,10 @@ impl<'b> Run<'_, 'b> {
                     let what = "the node that answered knows no Raft leader, so the mode may have changed: add --mode";
                     return Err(Failure::Refused(what.to_owned()));
                 }
-                let changed = match (present, policy) {
-                    (Mode::Async, Some(_)) => Err(not_in_async("--policy")),
-                    _ => numbered(present, sync_count, rpo),
+                let changed = if policy.is_some() && !present.waits_for_standbys() {
+                    Err(not_in_async("--policy"))
+                } else {
+                    numbered(present, sync_count, rpo)
                 };
                 changed.map_err(|why| {
                     Failure::Usage(format!("group {group} stays in {present} without --mode: {why}"))

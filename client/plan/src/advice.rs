@@ -6,7 +6,6 @@ use crate::design::{Design, distinct};
 use crate::network::Network;
 use crate::units::{count, list, ms, span};
 use regent_core::log::command::Terms;
-use regent_core::log::replication::Mode;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -48,7 +47,8 @@ pub fn settings(design: &Design, network: &Network, courses: &[&Course]) -> Vec<
         }
         // Without priorities the standby that streamed first is the heir.
         let succession = setting.start().map(|state| state.succession).unwrap_or_default();
-        if succession.len() > 1 && matches!(terms.mode, Mode::Async | Mode::Quorum { .. }) {
+        let has_all_standbys = !terms.mode.succession_needs_offer() || terms.mode.heir_gathers();
+        if succession.len() > 1 && has_all_standbys {
             let places = succession.iter().zip((0..succession.len()).rev());
             let priorities =
                 places.map(|(standby, priority)| format!("{priority} in {}", setting.region(*standby)));

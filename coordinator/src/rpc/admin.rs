@@ -14,7 +14,7 @@ use crate::unions::UnionAgents;
 use crate::watch::Hub;
 use regent_core::ids::{GroupName, NodeId};
 use regent_core::log::command::{Command, Terms};
-use regent_core::log::level::Outdated;
+use regent_core::log::level::{Outdated, check_agents};
 use regent_core::log::replication::{Policy, check_change};
 use regent_core::log::state::{Group, Rejected, State};
 use regent_core::majority::quorum::Electorate;
@@ -411,10 +411,11 @@ impl Service {
         let known = self.group(&group)?;
         let policy = policy.unwrap_or(known.terms.policy);
         let check = move |knowledge: &Knowledge, now| {
-            check_change(&known, knowledge.view.group(&known.name), mode, now)
+            let view = knowledge.view.group(&known.name);
+            check_agents(mode.level(), view.all_fresh(&known, now)).map_err(|behind| outdated(&behind))?;
+            check_change(&known, view, mode, now).map_err(|rejected| rejection(&rejected))
         };
-        let checked = self.node.ask(check);
-        checked.await.map_err(stopping)?.map_err(|rejected| rejection(&rejected))?;
+        self.node.ask(check).await.map_err(stopping)??;
         self.write(Command::SetMode { group: group.clone(), mode, policy }, deadline).await?;
         self.group(&group)
     }

@@ -239,8 +239,7 @@ impl Mode {
         }
     }
 
-    /// The lowest level at which nodes know this mode. For one above the first, the RPCs that set a mode also have to
-    /// call `check_agents`.
+    /// The lowest level at which nodes and agents know this mode.
     pub fn level(self) -> Level {
         match self {
             Mode::Async | Mode::Sync { .. } | Mode::Quorum { .. } | Mode::Bounded { .. } => Level::FIRST,
@@ -270,8 +269,8 @@ impl fmt::Display for Mode {
 }
 
 /// Writes a time span in whole seconds if possible, else in whole milliseconds, else in nanoseconds.
-fn span(of: Duration) -> String {
-    match of.as_nanos() {
+fn span(duration: Duration) -> String {
+    match duration.as_nanos() {
         nanos if nanos % 1_000_000_000 == 0 => format!("{}s", nanos / 1_000_000_000),
         nanos if nanos % 1_000_000 == 0 => format!("{}ms", nanos / 1_000_000),
         nanos => format!("{nanos}ns"),
@@ -409,7 +408,7 @@ impl Offer {
 pub fn check_numbers(mode: Mode) -> Result<(), Rejected> {
     let most = MAX_INSTANCES - 1;
     let range = 1..=most;
-    if mode != Mode::Async && !range.contains(&mode.count()) {
+    if mode.waits_for_standbys() && !range.contains(&mode.count()) {
         return Err(Rejected::BadTerms(format!(
             "{} count must be between 1 and {most}, the standbys that a group can have, got {}",
             mode.kind(),

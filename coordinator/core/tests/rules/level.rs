@@ -3,6 +3,8 @@
 use super::*;
 use regent_core::log::level::{Outdated, check_agents, check_nodes};
 use regent_core::log::tail::Tail;
+use serde::Deserialize;
+use serde::de::value::{self, StrDeserializer};
 
 /// The kinds of entries that the first release reads.
 const FIRST: [&str; 12] = [
@@ -84,6 +86,38 @@ fn an_entry_that_the_first_release_does_not_know_has_a_level() {
             entry + gap + &letter.to_lowercase().to_string()
         });
         assert_eq!(command.level() == Level::FIRST, FIRST.contains(&entry.as_str()), "{entry}");
+    }
+}
+
+/// The other tests of modes draw from that list. Serde names all variants when it refuses an unknown one.
+#[test]
+fn every_mode_is_in_the_list_of_modes() {
+    let refusal =
+        Mode::deserialize(StrDeserializer::<value::Error>::new("")).expect_err("no mode has this name");
+    let refusal = refusal.to_string();
+    let (_, variants) = refusal.split_once("expected").expect("serde names the variants");
+    let variants = Vec::from_iter(variants.split('`').skip(1).step_by(2));
+    let listed = Mode::one_of_each(Duration::from_millis(100));
+    assert_eq!(
+        listed.len(),
+        variants.len(),
+        "`Mode::one_of_each` has {listed:?}, and has to reach {variants:?}"
+    );
+}
+
+/// The modes that released programs know.
+const FIRST_MODES: [&str; 4] = ["async", "bounded", "sync", "quorum"];
+
+#[test]
+fn a_new_mode_has_a_level_of_its_own_that_this_release_has_reached() {
+    for mode in Mode::one_of_each(Duration::from_millis(100)) {
+        let level = mode.level();
+        assert!(level <= Level::PRESENT, "{mode}: raise `Level::PRESENT`, or no cluster accepts this mode");
+        if FIRST_MODES.contains(&mode.kind()) {
+            assert_eq!(level, Level::FIRST, "{mode}");
+        } else {
+            assert!(level > Level::FIFTH, "{mode}: processes of its level do not know it, so add a level");
+        }
     }
 }
 
