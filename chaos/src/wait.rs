@@ -70,13 +70,21 @@ impl Wait {
     pub fn block_until(
         self,
         what: &str,
-        mut condition: impl FnMut() -> anyhow::Result<bool>,
+        condition: impl FnMut() -> anyhow::Result<bool>,
     ) -> anyhow::Result<()> {
+        ensure!(self.comes_true(condition)?, "{what}: not within {:?}", self.limit);
+        Ok(())
+    }
+
+    /// Blocks like [`Wait::block_until`], for a caller that continues after the limit.
+    pub fn comes_true(self, mut condition: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<bool> {
         let start = Instant::now();
         while !condition()? {
-            ensure!(start.elapsed() < self.limit, "{what}: not within {:?}", self.limit);
+            if start.elapsed() >= self.limit {
+                return Ok(false);
+            }
             std::thread::sleep(self.pause);
         }
-        Ok(())
+        Ok(true)
     }
 }

@@ -7,12 +7,13 @@
 use std::fs::{self, File};
 use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 use nix::fcntl::{Flock, FlockArg};
 
 use super::{control_group, disk, ending};
+use crate::wait::Wait;
 use crate::wan;
 
 /// The names of all run directories begin with this.
@@ -50,10 +51,7 @@ pub fn clean_up(run: &Path, leases: &Path) -> anyhow::Result<()> {
     end(run, leases)?;
     drop(held);
     // The kernel removes a dead harness's namespaces after its pipes.
-    let ended = Instant::now();
-    while !alive && parent_id() == harness && ended.elapsed() < DYING {
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    Wait::up_to(DYING).every_ms(20).comes_true(|| Ok(alive || parent_id() != harness))?;
     wan::sweep();
     Ok(())
 }

@@ -6,12 +6,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 use nix::sys::signal::Signal;
 
 use super::{disk, processes};
+use crate::wait::Wait;
 
 /// The directory on which a region's own disk is mounted.
 pub(super) const DISK: &str = "disk";
@@ -37,10 +38,7 @@ pub fn end_all(run: &Path) -> anyhow::Result<usize> {
     processes::signal(others, Signal::SIGKILL);
     let running = left.iter().filter(|server| works_in(server.postmaster, &server.data_dir));
     processes::signal(running.map(|server| server.postmaster), Signal::SIGQUIT);
-    let start = Instant::now();
-    while start.elapsed() < STOPPING && !processes::under(run)?.is_empty() {
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    Wait::up_to(STOPPING).every_ms(5).comes_true(|| Ok(processes::under(run)?.is_empty()))?;
     processes::kill_all_under(run).context("cannot end everything")?;
     left.iter().filter_map(|server| server.segment).for_each(free);
     Ok(count)

@@ -12,13 +12,14 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::run_dir::User;
+use crate::wait::Wait;
 
 /// A process that takes longer to die by SIGKILL is stuck in the kernel.
 const DYING: Duration = Duration::from_secs(20);
@@ -124,18 +125,15 @@ pub fn signal(pids: impl IntoIterator<Item = i32>, signal: Signal) {
 
 /// Sends SIGKILL to every process under `dir` until there is none. Returns how many processes there were.
 pub fn kill_all_under(dir: &Path) -> anyhow::Result<usize> {
-    let start = Instant::now();
-    let mut killed = BTreeSet::new();
-    loop {
-        let living = under(dir)?;
-        if living.is_empty() {
-            return Ok(killed.len());
-        }
-        ensure!(start.elapsed() < DYING, "{living:?} under {} survive SIGKILL", dir.display());
+    let (mut killed, mut living) = (BTreeSet::new(), BTreeSet::new());
+    let are_gone = Wait::up_to(DYING).every_ms(1).comes_true(|| {
+        living = under(dir)?;
         signal(living.iter().copied(), Signal::SIGKILL);
-        killed.extend(living);
-        std::thread::sleep(Duration::from_millis(1));
-    }
+        killed.extend(living.iter().copied());
+        Ok(living.is_empty())
+    })?;
+    ensure!(are_gone, "{living:?} under {} survive SIGKILL", dir.display());
+    Ok(killed.len())
 }
 
 /// Sends a signal to every process under `dir`, also to those that start meanwhile. Returns how many
@@ -155,15 +153,15 @@ pub fn signal_all_under(dir: &Path, signal: Signal) -> anyhow::Result<usize> {
 /// Whether a child has ended. A killed child counts as ended, but takes a moment to release its memory; this
 /// waits for it.
 pub fn has_ended(child: &mut Child) -> anyhow::Result<bool> {
-    let start = Instant::now();
-    while child.try_wait()?.is_none() {
-        if !is_dying(child.id()) {
-            return Ok(false);
-        }
-        ensure!(start.elapsed() < DYING, "process {} survives SIGKILL", child.id());
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    Ok(true)
+    let mut has_ended = false;
+    Wait::up_to(DYING).every_ms(1).block_until(
+        &format!("process {} ends after SIGKILL", child.id()),
+        || {
+            has_ended = child.try_wait()?.is_some();
+            Ok(has_ended || !is_dying(child.id()))
+        },
+    )?;
+    Ok(has_ended)
 }
 
 /// Whether a process is sure to end: it is exiting, or it will because of SIGKILL. Until the process is gone,

@@ -4,12 +4,13 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use regent_chaos::cluster::run_dir::{Programs, RunDir};
 use regent_chaos::cluster::{Cluster, processes};
+use regent_chaos::wait::Wait;
 use regent_chaos::wan;
 
 use super::stage::{land, options};
@@ -54,11 +55,8 @@ fn nothing_is_left_after_a_kill_of_the_harness() {
             drop(RunDir::create(&Programs::find().unwrap(), 3).unwrap());
             wan::sweep();
         }
-        let start = Instant::now();
-        while let Some(left) = left(&run, harness.id()) {
-            assert!(start.elapsed() < DYING, "reaper killed: {with_reaper}; left: {left}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let is_clean = Wait::up_to(DYING).comes_true(|| Ok(left(&run, harness.id()).is_none())).unwrap();
+        assert!(is_clean, "reaper killed: {with_reaper}; left: {:?}", left(&run, harness.id()));
     }
 }
 

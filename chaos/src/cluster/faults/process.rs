@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::process::ExitStatus;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::ensure;
 use nix::sys::signal::{Signal, kill};
@@ -13,10 +13,10 @@ use crate::clock::now_ns;
 use crate::cluster::topology::REGIONS;
 use crate::cluster::ways::Ways;
 use crate::cluster::{Cluster, Process, processes};
+use crate::wait::Wait;
 
 /// The time for a process to end when it is asked to. After it the process is killed: it may be frozen.
 const ENDING: Duration = Duration::from_secs(10);
-const LOOK: Duration = Duration::from_millis(5);
 
 /// The effect of a fault on processes.
 #[derive(Clone, Copy, Debug)]
@@ -87,14 +87,9 @@ impl Cluster {
         let nothing = || NothingThere { what: which.names().0.to_owned(), region: REGIONS[region] };
         let mut child = slot.take().ok_or_else(nothing)?;
         kill(Pid::from_raw(child.id() as i32), Signal::SIGTERM)?;
-        let asked = Instant::now();
-        while asked.elapsed() < ENDING {
-            if let Some(status) = child.try_wait()? {
-                return Ok(status);
-            }
-            std::thread::sleep(LOOK);
+        if !Wait::up_to(ENDING).every_ms(5).comes_true(|| Ok(child.try_wait()?.is_some()))? {
+            child.kill()?;
         }
-        child.kill()?;
         Ok(child.wait()?)
     }
 }
