@@ -9,7 +9,7 @@ use regent_core::log::replication::number_of_standbys;
 use serde::Serialize;
 use std::time::Duration;
 
-/// A commit that is slower by less than this is not worth a word.
+/// A commit that is slower by less than this is not mentioned.
 const NOTICED: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Debug, Serialize)]
