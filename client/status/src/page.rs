@@ -6,7 +6,6 @@ use crate::protection::{COLUMN, cell, unprotected};
 use crate::table::{Column, Table, Tone, painted};
 use crate::words::{ago, brief, bytes, clean, list, span};
 use regent_core::log::command::Terms;
-use regent_core::log::replication::Mode;
 use regent_core::log::state::Group;
 use regent_core::majority::quorum::is_majority;
 use regent_core::message::{Role, Step};
@@ -162,7 +161,7 @@ fn facts(status: &GroupStatus) -> Vec<(&'static str, String, Tone)> {
     }
     // The history has the last switchover that succeeded, but not one that was called off.
     if let Some(switching) = status.switching.as_ref().filter(|one| !one.over || !one.why.is_empty()) {
-        let restart = switching.from == switching.to;
+        let restart = switching.is_restart();
         let what = if restart { "of" } else { "to" };
         let how_far = step(&Switching { why: brief(&switching.why), ..switching.clone() });
         let words = format!("{what} {}, since {}: {how_far}", switching.to, span(switching.began));
@@ -234,10 +233,8 @@ pub fn terms(group: &Group) -> String {
 }
 
 fn mode(terms: &Terms) -> String {
-    match terms.mode {
-        Mode::Async => Mode::Async.to_string(),
-        mode => format!("{mode} or {}", terms.policy),
-    }
+    let Terms { mode, policy, .. } = terms;
+    if mode.waits_for_standbys() { format!("{mode} or {policy}") } else { mode.to_string() }
 }
 
 fn instances(status: &GroupStatus) -> Table {
@@ -312,7 +309,7 @@ fn place(place: u32) -> String {
 /// The progress of a switchover or a restart, in words.
 pub fn step(switching: &Switching) -> String {
     let Switching { from, to, why, .. } = switching;
-    let restart = from == to;
+    let restart = switching.is_restart();
     let wait = if switching.held.is_some() { "commits wait; " } else { "" };
     match switching.step {
         Step::Checkpoint => format!("{from} makes a checkpoint; commits pass"),

@@ -227,11 +227,22 @@ impl PlannedChange {
 pub struct Progress {
     /// See [`HandOver::ticket`].
     pub ticket: u64,
-    /// See [`HandOver::to`].
+    /// See [`PlannedChange::target`].
     pub to: InstanceName,
     pub step: Step,
     /// Why it was called off; empty otherwise.
     pub why: String,
+}
+
+impl Progress {
+    /// What it is about, in a report of `reporter`. Released agents report a restart as a change to themselves.
+    pub fn change(&self, reporter: &InstanceName) -> PlannedChange {
+        if self.to == *reporter {
+            PlannedChange::Restart { instance: self.to.clone() }
+        } else {
+            PlannedChange::Switchover { to: self.to.clone() }
+        }
+    }
 }
 
 /// The steps of a switchover or restart at the instance that was asked for it, in order.

@@ -113,7 +113,7 @@ impl Look<'_> {
         let waited = |held| known.passed.unwrap_or(self.now).since(held);
         Switching {
             from: known.from.clone(),
-            to: known.to.clone(),
+            to: known.planned.target().clone(),
             step: known.step,
             why: known.why.clone(),
             began: self.now.since(known.began),

@@ -142,6 +142,13 @@ pub struct Switching {
     pub over: bool,
 }
 
+impl Switching {
+    /// In a restart, `from` and `to` both name the instance that restarts.
+    pub fn is_restart(&self) -> bool {
+        self.from == self.to
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct InstanceStatus {
     pub name: InstanceName,

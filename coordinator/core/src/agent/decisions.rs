@@ -61,8 +61,8 @@ impl Decisions {
     }
 
     /// Changes where this instance is registered. Returns whether that is new.
-    pub fn set_place(&mut self, at: Instance) -> bool {
-        std::mem::replace(&mut self.me.at, at) != self.me.at
+    pub fn set_place(&mut self, place: Instance) -> bool {
+        std::mem::replace(&mut self.me.at, place) != self.me.at
     }
 
     pub fn set_life(&mut self, life: Life) {

@@ -56,8 +56,8 @@ fn configuration(decisions: &Decisions) -> Option<&Configuration> {
 }
 
 /// How many members have to answer, this instance included.
-fn needed(of: &Configuration) -> usize {
-    of.to_gather() - usize::from(mutant::on(Mutant::GathersOneTooFew))
+fn needed(configuration: &Configuration) -> usize {
+    configuration.to_gather() - usize::from(mutant::on(Mutant::GathersOneTooFew))
 }
 
 impl Gathering {
@@ -136,8 +136,8 @@ impl Gathering {
         let promote = promotion(epoch, decisions, seen.position.timeline)
             .map(|task| (task, "this instance was chosen and holds its lease"));
         let Some(of) = configuration(decisions) else { return promote };
-        let (known, passed) = self.answers(of, decisions, seen);
-        if known < needed(of) {
+        let (answers, passed) = self.answers(of, decisions, seen);
+        if answers < needed(of) {
             return None;
         }
         let Some(ahead) = self.furthest(of, decisions, seen) else { return promote };

@@ -164,9 +164,9 @@ impl Agent {
 
     /// Registers this instance at another address, or with other tags. A witness takes the last greeting on a
     /// stream.
-    pub fn set_place(&mut self, at: Instance) -> Vec<Effect> {
+    pub fn set_place(&mut self, place: Instance) -> Vec<Effect> {
         let mut out = Output::default();
-        if self.decisions.set_place(at) {
+        if self.decisions.set_place(place) {
             let hello = self.decisions.hello();
             self.links.send_all(&hello, &mut out);
         }

@@ -205,12 +205,12 @@ pub fn doubts(group: &Group, view: &GroupView, name: &InstanceName) -> Vec<Doubt
         doubts.extend(agent_doubt(group, view, name));
         doubts.extend(stall_doubt(view, name));
         doubts.extend(view.setup(name).and_then(replay_doubt));
-        if let (Some(there), Some(here)) = (view.setup(primary), view.setup(name)) {
+        if let (Some(on_primary), Some(here)) = (view.setup(primary), view.setup(name)) {
             let pending = view.last_report(primary).map_or(&[][..], |(report, _)| &report.pending_restart);
-            doubts.extend(access_doubts(primary, there, here));
-            doubts.extend(service_doubts(primary, there, here, pending));
-            doubts.extend(slot_doubt(there, here));
-            doubts.extend(archive_doubt(primary, there, here));
+            doubts.extend(access_doubts(primary, on_primary, here));
+            doubts.extend(service_doubts(primary, on_primary, here, pending));
+            doubts.extend(slot_doubt(on_primary, here));
+            doubts.extend(archive_doubt(primary, on_primary, here));
         }
     }
     doubts.extend(view.setup(name).and_then(|setup| Doubt::of_start(&setup.start_obstacles)));
@@ -241,12 +241,17 @@ fn primary_lacks(group: &Group, view: &GroupView, primary: &InstanceName) -> Vec
     lacks
 }
 
-fn service_doubts(primary: &InstanceName, there: &Setup, here: &Setup, pending: &[String]) -> Vec<Doubt> {
-    let (Some(there), Some(here)) = (&there.service, &here.service) else { return Vec::new() };
+fn service_doubts(
+    primary: &InstanceName,
+    on_primary: &Setup,
+    here: &Setup,
+    pending: &[String],
+) -> Vec<Doubt> {
+    let (Some(on_primary), Some(here)) = (&on_primary.service, &here.service) else { return Vec::new() };
     if mutant::on(Mutant::ServiceIgnored) {
         return Vec::new();
     }
-    let comparison = Comparison { primary: there, standby: here, pending };
+    let comparison = Comparison { primary: on_primary, standby: here, pending };
     let mut doubts: Vec<Doubt> = comparison.lacks().into_iter().map(Doubt::Lacks).collect();
     if !here.at_limit.is_empty() {
         doubts.push(Doubt::AtLimit(here.at_limit.iter().cloned().collect()));
@@ -302,18 +307,18 @@ fn replay_doubt(setup: &Setup) -> Option<Doubt> {
     }
 }
 
-fn access_doubts(primary: &InstanceName, there: &Setup, here: &Setup) -> Vec<Doubt> {
-    let (Some(there), Some(here)) = (&there.access, &here.access) else { return Vec::new() };
+fn access_doubts(primary: &InstanceName, on_primary: &Setup, here: &Setup) -> Vec<Doubt> {
+    let (Some(on_primary), Some(here)) = (&on_primary.access, &here.access) else { return Vec::new() };
     if mutant::on(Mutant::AccessIgnored) {
         return Vec::new();
     }
-    let rules = there.missing_in(here);
+    let rules = on_primary.missing_in(here);
     let clients = match rules.is_empty() {
         true => None,
         false if !here.has_clients() => Some(Doubt::NoClients),
         false => Some(Doubt::FewerClients { primary: primary.clone(), rules }),
     };
-    let standbys = (there.standbys && !here.standbys).then_some(Doubt::NoStandbys);
+    let standbys = (on_primary.standbys && !here.standbys).then_some(Doubt::NoStandbys);
     clients.into_iter().chain(standbys).collect()
 }
 

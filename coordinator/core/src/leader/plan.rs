@@ -420,8 +420,8 @@ impl Planner<'_> {
         let Some(report) = self.view.fresh(self.group, name, self.now) else { return false };
         // An instance that claims an epoch was decided, even if the leader has not heard of it. So was an
         // instance that has acted on an epoch and stepped down since.
-        let (known, primary) = self.view.current(self.group);
-        let owner = primary == Some(name) || report.claims.is_some() || report.acted > known;
+        let (current, primary) = self.view.current(self.group);
+        let owner = primary == Some(name) || report.claims.is_some() || report.acted > current;
         let is_back = owner && report.declined < epoch && self.group.holds_data(report.role);
         is_back || !fitness_for_vote(Some(report), epoch).is_unfit()
     }

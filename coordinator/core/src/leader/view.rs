@@ -367,13 +367,13 @@ impl GroupView {
 
     /// Keeps a report. Returns whether it says anything new. Most reports do not, so they are not copied.
     fn keep(&mut self, report: &Report, now: Time) -> bool {
-        let Some((before, at)) = self.reports.get_mut(&report.instance) else {
+        let Some((before, heard_at)) = self.reports.get_mut(&report.instance) else {
             self.reports.insert(report.instance.clone(), (report.clone(), now));
             return true;
         };
         // An instance that is back is news, also if it says the same as before.
-        let is_back = now > *at + BACK;
-        *at = now;
+        let is_back = now > *heard_at + BACK;
+        *heard_at = now;
         (before.seq, before.position, before.rtt_us) = (report.seq, report.position, report.rtt_us);
         let differs = before != report;
         if differs {
@@ -467,8 +467,8 @@ impl GroupView {
 
     /// The last report of an instance, if it came within the group's suspicion time.
     pub fn fresh(&self, group: &Group, instance: &InstanceName, now: Time) -> Option<&Report> {
-        let (report, at) = self.reports.get(instance)?;
-        (now < *at + group.terms.suspicion).then_some(report)
+        let (report, heard_at) = self.reports.get(instance)?;
+        (now < *heard_at + group.terms.suspicion).then_some(report)
     }
 
     /// The last reports of all instances that came within the group's suspicion time.
@@ -553,13 +553,13 @@ impl GroupView {
         if let Some(progress) = progress {
             return (progress.step == Step::CalledOff).then(|| progress.why.clone());
         }
-        if let Some(known) = self.switching.as_ref().filter(|known| known.ticket == ticket) {
-            return (known.step == Step::CalledOff).then(|| known.why.clone());
+        if let Some(switching) = self.switching.as_ref().filter(|switching| switching.ticket == ticket) {
+            return (switching.step == Step::CalledOff).then(|| switching.why.clone());
         }
         // The leader asks no longer than that.
-        let (_, asked) = self.hand_over.as_ref().filter(|(wish, _)| wish.ticket == ticket)?;
+        let (_, asked_at) = self.hand_over.as_ref().filter(|(wish, _)| wish.ticket == ticket)?;
         let within = HAND_OVER_PATIENCE.as_secs();
-        (now >= *asked + HAND_OVER_PATIENCE)
+        (now >= *asked_at + HAND_OVER_PATIENCE)
             .then(|| format!("its agent did not begin within {within} s, or was restarted itself"))
     }
 
@@ -579,7 +579,7 @@ impl GroupView {
     /// The requested switchover or restart and when it was requested, while its epoch is still the current
     /// one.
     pub fn hand_over(&self, group: &Group) -> Option<(&HandOver, Time)> {
-        let (hand_over, at) = self.hand_over.as_ref()?;
-        (self.current(group).0 == hand_over.epoch).then_some((hand_over, *at))
+        let (hand_over, asked_at) = self.hand_over.as_ref()?;
+        (self.current(group).0 == hand_over.epoch).then_some((hand_over, *asked_at))
     }
 }

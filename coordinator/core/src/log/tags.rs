@@ -154,8 +154,8 @@ mod tests {
         state.groups[&group].clone()
     }
 
-    fn follows(wishes: &[(&str, Option<&str>)], who: &str) -> Option<String> {
-        upstream_of(&group(wishes), &name(who), &name("a")).map(ToString::to_string)
+    fn follows(wishes: &[(&str, Option<&str>)], instance: &str) -> Option<String> {
+        upstream_of(&group(wishes), &name(instance), &name("a")).map(ToString::to_string)
     }
 
     #[test]

@@ -33,8 +33,8 @@ pub fn one_step(from: &Electorate, to: &Electorate) -> bool {
 mod tests {
     use super::*;
 
-    fn subsets(of: &Electorate) -> Vec<Electorate> {
-        let items: Vec<_> = of.iter().copied().collect();
+    fn subsets(electorate: &Electorate) -> Vec<Electorate> {
+        let items: Vec<_> = electorate.iter().copied().collect();
         (0u32..1 << items.len())
             .map(|bits| {
                 items.iter().enumerate().filter(|(i, _)| bits >> i & 1 == 1).map(|(_, id)| *id).collect()

@@ -41,14 +41,14 @@ pub enum Outcome {
     InTransition(Epoch),
 }
 
-/// Evaluates the answers of one round. `known` is a certificate that the caller knows.
+/// Evaluates the answers of one round. `shown` is a certificate that the caller knows.
 /// Rule "A read asks a majority" in `docs/protocol.md`.
-pub fn decide(answers: &[Standing], known: Option<&Certificate>) -> Outcome {
+pub fn decide(answers: &[Standing], shown: Option<&Certificate>) -> Outcome {
     let Some(newest) = answers.iter().max_by_key(|answer| answer.revision) else {
         return Outcome::TooFew { answered: 0, needed: 1 };
     };
     let mut basis = (newest.epoch, &newest.electorate);
-    if let Some(certified) = known.map(Certificate::basis).filter(|certified| certified.0 > basis.0) {
+    if let Some(certified) = shown.map(Certificate::basis).filter(|certified| certified.0 > basis.0) {
         basis = certified;
     }
     let (logged, electorate) = basis;
@@ -58,7 +58,7 @@ pub fn decide(answers: &[Standing], known: Option<&Certificate>) -> Outcome {
     if !enough && !mutant::on(Mutant::MinorityRead) {
         return Outcome::TooFew { answered: members.len(), needed: majority(electorate.len()) };
     }
-    let certified = known.map_or(Epoch(0), Certificate::epoch);
+    let certified = shown.map_or(Epoch(0), Certificate::epoch);
     let floors = members.iter().map(|answer| answer.floor);
     let top = floors.chain(answers.iter().map(|answer| answer.epoch)).max().unwrap_or_default();
     let top = top.max(certified);
@@ -67,7 +67,7 @@ pub fn decide(answers: &[Standing], known: Option<&Certificate>) -> Outcome {
         return Outcome::Decided(top, primary);
     }
     if top == logged.next()
-        && let Some(primary) = by_votes(&members, electorate, top, known)
+        && let Some(primary) = by_votes(&members, electorate, top, shown)
     {
         return Outcome::Decided(top, primary);
     }

@@ -187,28 +187,30 @@ fn successor(
     }
 }
 
-/// The successor in a switchover that is under way: requested and not yet confirmed, or begun and not ended.
-/// In a restart, this is the instance that restarts.
-pub fn under_way(group: &Group, view: &GroupView, now: Time) -> Option<InstanceName> {
-    if let Some((_, progress)) = view.changing(group, now) {
-        return Some(progress.to.clone());
+/// The switchover or restart that is under way: requested and not yet confirmed, or begun and not ended.
+pub fn under_way(group: &Group, view: &GroupView, now: Time) -> Option<PlannedChange> {
+    if let Some((reporter, progress)) = view.changing(group, now) {
+        return Some(progress.change(reporter));
     }
     let primary = view.current(group).1?;
-    let (wish, asked) = view.hand_over(group)?;
+    let (wish, asked_at) = view.hand_over(group)?;
     let progress = view.progress(wish.change.actor(primary));
     let ended =
         progress.is_some_and(|progress| progress.ticket == wish.ticket) || view.was_begun(wish.ticket);
-    (!ended && now < asked + HAND_OVER_PATIENCE).then(|| wish.change.target().clone())
+    (!ended && now < asked_at + HAND_OVER_PATIENCE).then(|| wish.change.clone())
 }
 
 /// Refuses a request while another switchover or restart of the group is under way.
 pub fn refuse_second(group: &Group, view: &GroupView, now: Time) -> Result<(), Refused> {
-    let Some(to) = under_way(group, view, now) else { return Ok(()) };
-    let heard = view.changing(group, now).map(|(who, progress)| *who == progress.to);
-    let restart =
-        heard.unwrap_or_else(|| view.hand_over(group).is_some_and(|(wish, _)| wish.change.is_restart()));
-    let group = group.name.to_string();
-    Err(if restart { Refused::Restarting { group, instance: to } } else { Refused::UnderWay { group, to } })
+    match under_way(group, view, now) {
+        None => Ok(()),
+        Some(PlannedChange::Switchover { to }) => {
+            Err(Refused::UnderWay { group: group.name.to_string(), to })
+        }
+        Some(PlannedChange::Restart { instance }) => {
+            Err(Refused::Restarting { group: group.name.to_string(), instance })
+        }
+    }
 }
 
 fn target(
@@ -299,8 +301,9 @@ pub fn candidates(group: &Group) -> impl Iterator<Item = &InstanceName> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Switching {
     pub ticket: u64,
+    /// The instance that stops.
     pub from: InstanceName,
-    pub to: InstanceName,
+    pub planned: PlannedChange,
     pub step: Step,
     /// Why it was called off; empty otherwise.
     pub why: String,
@@ -321,7 +324,7 @@ impl Switching {
             Some(progress) if progress.step.under_way() && ticket != Some(progress.ticket) => Switching {
                 ticket: progress.ticket,
                 from: report.instance.clone(),
-                to: progress.to.clone(),
+                planned: progress.change(&report.instance),
                 step: progress.step,
                 why: String::new(),
                 began: now,
@@ -334,8 +337,8 @@ impl Switching {
             change.go_on(report, now);
         }
         let passes = report.leased && report.role == Role::Primary;
-        let moves = change.from != change.to && change.step != Step::CalledOff;
-        let has_moved = report.instance == change.to && moves && change.held.is_some();
+        let is_successor = change.planned.successor() == Some(&report.instance);
+        let has_moved = is_successor && change.step != Step::CalledOff && change.held.is_some();
         let has_ended = matches!(change.step, Step::CalledOff | Step::Restarted);
         let has_stayed = report.instance == change.from && has_ended && change.held.is_some();
         if passes && (has_moved || has_stayed) {
@@ -350,12 +353,12 @@ impl Switching {
             && progress.ticket == self.ticket
         {
             (self.step, self.why) = (progress.step, progress.why.clone());
-            self.to.clone_from(&progress.to); // a stop from outside replaces a stalled successor
+            self.planned = progress.change(&self.from); // a stop from outside replaces a stalled successor
             // The restart of a standby holds no commits.
             if progress.step.holds() && report.claims.is_some() {
                 self.held.get_or_insert(now);
             }
-        } else if self.step.under_way() && (report.claims.is_some() || self.from == self.to) {
+        } else if self.step.under_way() && (report.claims.is_some() || self.planned.is_restart()) {
             // A new agent does not know what its predecessor had begun. If that one had already stepped down,
             // the switchover still ends with the next vote.
             (self.step, self.why) = (Step::CalledOff, "its agent was restarted meanwhile".to_owned());

@@ -78,20 +78,20 @@ impl Access {
         self.clients.iter().any(Rule::lets_in)
     }
 
-    /// The rules for clients that get in here, and would not get in `there` in the same way.
-    pub fn missing_in(&self, there: &Access) -> Vec<Rule> {
+    /// The rules for clients that get in here, and would not get into `other` in the same way.
+    pub fn missing_in(&self, other: &Access) -> Vec<Rule> {
         let mut missing: Vec<Rule> = Vec::new();
-        if self.clients == there.clients {
+        if self.clients == other.clients {
             return missing;
         }
-        if !self.has_all_rules && !there.clients.iter().all(Rule::lets_in) {
+        if !self.has_all_rules && !other.clients.iter().all(Rule::lets_in) {
             // The same rules may reject clients here.
-            let clients = there.clients.iter().filter(|rule| rule.lets_in()).cloned().collect();
-            return self.missing_in(&Access { clients, ..there.clone() });
+            let clients = other.clients.iter().filter(|rule| rule.lets_in()).cloned().collect();
+            return self.missing_in(&Access { clients, ..other.clone() });
         }
-        for clients in self.clients_to_try(there) {
+        for clients in self.clients_to_try(other) {
             let Some(rule) = self.deciding(&clients).filter(|rule| rule.lets_in()) else { continue };
-            let is_served = there.deciding(&clients).is_some_and(|other| other.accepts(&rule.method));
+            let is_served = other.deciding(&clients).is_some_and(|deciding| deciding.accepts(&rule.method));
             if !is_served && !missing.iter().any(|known| known.covers(&clients)) {
                 missing.push(Rule { method: rule.method.clone(), ..clients });
             }
@@ -99,19 +99,19 @@ impl Access {
         missing
     }
 
-    /// The clients of each rule, and those parts of them for which `there` has a rule of its own.
+    /// The clients of each rule, and those parts of them for which `other` has a rule of its own.
     ///
     /// The agent lets all of its `networks` in, which does not say that they have clients. An operator's own rules need
     /// not do the same. They are compared with the clients that were seen instead.
-    fn clients_to_try(&self, there: &Access) -> Vec<Rule> {
+    fn clients_to_try(&self, other: &Access) -> Vec<Rule> {
         let mut all = Vec::new();
-        for rule in self.clients.iter().filter(|rule| !there.is_adopted || !self.made.contains(rule)) {
+        for rule in self.clients.iter().filter(|rule| !other.is_adopted || !self.made.contains(rule)) {
             all.push(rule.clone());
-            all.extend(there.clients.iter().filter_map(|other| rule.shared_with(other)));
+            all.extend(other.clients.iter().filter_map(|other_rule| rule.shared_with(other_rule)));
         }
-        if there.is_adopted {
+        if other.is_adopted {
             let remote = self.seen.iter().filter(|client| !client.address.is_this_machine());
-            all.extend(remote.filter(|client| !there.may_let_in(client)).cloned());
+            all.extend(remote.filter(|client| !other.may_let_in(client)).cloned());
         }
         all
     }

@@ -119,13 +119,13 @@ mod tests {
 
     #[test]
     fn a_parameter_that_is_too_low_is_named() {
-        let (here, there) = (Capacity([100, 8, 16, 0, 64]), Capacity([300, 8, 10, 2, 64]));
+        let (here, on_primary) = (Capacity([100, 8, 16, 0, 64]), Capacity([300, 8, 10, 2, 64]));
         let named = |low: Vec<TooLow>| low.iter().map(ToString::to_string).collect::<Vec<_>>();
         assert_eq!(
-            named(here.too_low_for(&there)),
+            named(here.too_low_for(&on_primary)),
             ["max_connections is 100, and 300 is needed", "max_prepared_transactions is 0, and 2 is needed"]
         );
-        assert_eq!(named(there.too_low_for(&here)), ["max_wal_senders is 10, and 16 is needed"]);
+        assert_eq!(named(on_primary.too_low_for(&here)), ["max_wal_senders is 10, and 16 is needed"]);
         assert_eq!(named(here.too_low_for(&here)), Vec::<String>::new());
     }
 }

@@ -13,18 +13,18 @@ pub struct Schedule {
 
 impl Schedule {
     /// Makes a group due at that time, unless it is due before.
-    pub fn add(&mut self, group: &GroupName, at: Time) {
+    pub fn add(&mut self, group: &GroupName, time: Time) {
         match self.of.get_mut(group) {
-            Some(known) if *known <= at => return,
+            Some(known) if *known <= time => return,
             Some(known) => {
                 self.due.remove(&(*known, group.clone()));
-                *known = at;
+                *known = time;
             }
             None => {
-                self.of.insert(group.clone(), at);
+                self.of.insert(group.clone(), time);
             }
         }
-        self.due.insert((at, group.clone()));
+        self.due.insert((time, group.clone()));
     }
 
     pub fn next(&self) -> Option<Time> {

@@ -21,12 +21,12 @@ impl Look<'_> {
     /// Why commits are not confirmed as the mode requires. `None` if they are.
     pub fn unconfirmed(&self) -> Option<Problem> {
         let terms = &self.group.terms;
-        let (asked, there) = (terms.mode.count(), self.group.succession.len());
-        if there >= asked && (asked == 0 || self.group.in_force()) {
+        let (needed, members) = (terms.mode.count(), self.group.succession.len());
+        if members >= needed && (needed == 0 || self.group.in_force()) {
             return None;
         }
-        let is_alone = self.group.offered == 0 && there == 0;
-        let (kind, text) = match (self.group.in_force(), there, terms.policy) {
+        let is_alone = self.group.offered == 0 && members == 0;
+        let (kind, text) = match (self.group.in_force(), members, terms.policy) {
             (false, _, Policy::Proceed) if is_alone => (
                 ProblemKind::PrimaryAlone,
                 "the primary acknowledges commits alone until a standby has caught up".to_owned(),
@@ -46,7 +46,7 @@ impl Look<'_> {
                 ProblemKind::Degraded,
                 "DEGRADED: no standby confirms commits, only the primary has the newest ones".to_owned(),
             ),
-            _ => (ProblemKind::TooFewConfirm, format!("{there} of {asked} standbys confirm commits")),
+            _ => (ProblemKind::TooFewConfirm, format!("{members} of {needed} standbys confirm commits")),
         };
         Some(Problem::new(kind, text))
     }

@@ -59,13 +59,13 @@ fn of_link(region: &str, link: &LinkReport, found: &mut Vec<Problem>) {
         }
         Some(_) => found.extend(of_live_link(region, link)),
     }
-    if let (Some(kept), Some(room)) = (link.kept_bytes, link.room_bytes)
-        && room < kept / 3
+    if let (Some(kept_bytes), Some(room)) = (link.kept_bytes, link.room_bytes)
+        && room < kept_bytes / 3
     {
         let text = format!(
             "{} MiB of WAL are kept for {region}, near max_slot_wal_keep_size. Beyond it, nothing is lost, but \
              catching up takes longer: repair the link, or raise the limit",
-            kept >> 20
+            kept_bytes >> 20
         );
         found.push(Problem::new(ProblemKind::UnionSlotNearLimit, text));
     }

@@ -206,8 +206,8 @@ impl Witness {
         if let Some(witness) = self.groups.get_mut(group) {
             act(witness, now, out);
             witness.decide(now, out);
-            if let Some(at) = witness.wake_at(now) {
-                self.timers.add(group, at);
+            if let Some(time) = witness.wake_at(now) {
+                self.timers.add(group, time);
             }
         }
     }

@@ -21,8 +21,8 @@ impl GroupWitness {
         );
         let mut ttl = self.durable.group.terms.ttl;
         self.promise_until(epoch, &report.instance, now + ttl);
-        if let Some(asked) = report.away {
-            ttl = ttl.max(self.wait_for(report, epoch, asked, now, out));
+        if let Some(request) = report.away {
+            ttl = ttl.max(self.wait_for(report, epoch, request, now, out));
         }
         ToAgent::Promised {
             group: report.group.clone(),

@@ -198,9 +198,9 @@ impl Monitor {
         self.facts.locked().warnings.insert(about, warning);
     }
 
-    /// `of` is the server that they were found for: its successor has taken them over.
-    pub fn set_pending_restart(&self, of: Option<i32>, parameters: Vec<String>) {
-        self.facts.locked().pending_restart = (of, parameters);
+    /// `postmaster` is the server that they were found for: its successor has taken them over.
+    pub fn set_pending_restart(&self, postmaster: Option<i32>, parameters: Vec<String>) {
+        self.facts.locked().pending_restart = (postmaster, parameters);
     }
 
     /// Notes a stop that another program has begun. Nothing takes such a stop back.
@@ -427,7 +427,7 @@ impl Observer {
     /// `None` when nothing can be said: the server runs, but has never answered.
     async fn observe(&mut self, mut facts: Facts) -> Option<Observation> {
         facts.following.take_if(|followed| followed.name != self.server.own_name());
-        let at = Time(boottime_ns());
+        let began = Time(boottime_ns());
         let mut seen = self.server.observe().await;
         // A running server does not lose its gate. After its end, no observation has one.
         seen.gate_armed |=
@@ -440,7 +440,7 @@ impl Observer {
                 facts
                     .warnings
                     .insert(About::Copies, self.copies.warning(&seen.standbys, self.server.names()));
-                let mut observed = running(seen, recovering, facts, self.server.names(), at);
+                let mut observed = running(seen, recovering, facts, self.server.names(), began);
                 self.nearness.note(&observed.standbys);
                 observed.supply = supply;
                 observed.streaming &= supply != Supply::Removed;

@@ -19,11 +19,11 @@ pub(super) fn stopped(cluster: &postgres::Cluster, wal_end: Option<&WalEnd>) -> 
     let last = cluster.last_wal().0;
     // After any other end there may be more WAL. An end that was found before a rewind or a copy is void.
     let read = wal_end.filter(|(of, _)| of == cluster).map_or(0, |(_, end)| end.0);
-    let at = Lsn(last.max(cluster.min_recovery_end.0).max(read));
+    let end = Lsn(last.max(cluster.min_recovery_end.0).max(read));
     Observation {
         role: Role::Stopped,
         was_primary: !cluster.was_standby(),
-        position: Position { timeline: cluster.timeline, received: at, flushed: at, replayed: at },
+        position: Position { timeline: cluster.timeline, received: end, flushed: end, replayed: end },
         system_id: Some(cluster.system_id),
         ..Observation::default()
     }
@@ -125,13 +125,13 @@ fn comes_from(stream: &postgres::Streaming, followed: Option<&Followed>) -> bool
 fn waits_in_vain(seen: &postgres::Observation) -> Option<String> {
     let value = seen.synchronous.as_deref().filter(|value| !postgres::is_own(value))?;
     let confirms = |one: &&postgres::Standby| ["sync", "quorum"].contains(&one.sync_state.as_str());
-    let (there, wanted) = (seen.standbys.iter().filter(confirms).count(), postgres::wanted(value));
+    let (confirming, needed) = (seen.standbys.iter().filter(confirms).count(), postgres::wanted(value));
     // A server that refuses the agent's login does not show its standbys.
     let shown = seen.in_recovery == Some(false) && seen.locked_out.is_none();
-    (shown && there < wanted).then(|| {
+    (shown && confirming < needed).then(|| {
         format!(
             "commits hang: synchronous_standby_names is `{value}`, which only Regent should set, and \
-             {there} of {wanted} such standbys are there; remove it from PostgreSQL's configuration (`alter \
+             {confirming} of {needed} such standbys are confirming; remove it from PostgreSQL's configuration (`alter \
              system reset synchronous_standby_names`), reload it, and choose a mode with `regent group set`"
         )
     })
@@ -228,10 +228,10 @@ mod tests {
             let found = (cluster.clone(), postgres::Lsn(END));
             let rewound = Cluster { fresh_copy: true, ..cluster.clone() };
             let void = (rewound, postgres::Lsn(END));
-            for (wal_end, at) in [(None, at), (Some(&found), END), (Some(&void), at)] {
+            for (wal_end, end) in [(None, at), (Some(&found), END), (Some(&void), at)] {
                 let seen = stopped(&cluster, wal_end);
-                let at = Lsn(at);
-                let position = Position { timeline: 3, received: at, flushed: at, replayed: at };
+                let end = Lsn(end);
+                let position = Position { timeline: 3, received: end, flushed: end, replayed: end };
                 assert_eq!((seen.position, seen.was_primary), (position, was_primary), "{state}");
             }
         }

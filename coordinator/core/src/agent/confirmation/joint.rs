@@ -32,25 +32,25 @@ impl Confirmation {
         if self.offer_is_open(primary.decisions) {
             return;
         }
-        let Some(wanted) = self.wanted_configuration(count, primary) else {
+        let Some(desired) = self.wanted_configuration(count, primary) else {
             let confirmers = self.confirmers.as_mut().filter(|of| proceeds(of, primary.decisions));
             if let Some(confirmers) = confirmers {
                 confirmers.joint.clear(); // never offered
             }
             return;
         };
-        if !self.begin_joint(&wanted) {
+        if !self.begin_joint(&desired) {
             return;
         }
         self.give_places(primary.decisions);
-        if !self.holds_for_what_came_before(&wanted, primary.decisions) {
+        if !self.holds_for_what_came_before(&desired, primary.decisions) {
             return;
         }
         if let Some(confirmers) = &mut self.confirmers {
             confirmers.offer = Offer {
                 version: next_version(&mut self.offered, confirmers.offer.version),
-                count: Some(wanted.count),
-                members: wanted.members,
+                count: Some(desired.count),
+                members: desired.members,
                 tightened: self.tightened,
             };
         }

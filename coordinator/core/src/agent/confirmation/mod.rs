@@ -522,10 +522,10 @@ impl Confirmation {
         Words([0, 1].map(|place| words.get(place).copied().unwrap_or(0)))
     }
 
-    fn word(&self, of: &Configuration) -> u64 {
-        match of.count {
+    fn word(&self, configuration: &Configuration) -> u64 {
+        match configuration.count {
             0 => 0,
-            count => self.bits(&of.members) | u64::from(count) << NUMBER,
+            count => self.bits(&configuration.members) | u64::from(count) << NUMBER,
         }
     }
 

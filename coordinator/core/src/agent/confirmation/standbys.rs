@@ -73,9 +73,9 @@ impl Standbys {
             self.streamed.insert(name.clone(), now);
         }
         for (name, flushed) in &seen.standbys {
-            let (before, at) = self.progress.entry(name.clone()).or_insert((*flushed, now));
+            let (before, since) = self.progress.entry(name.clone()).or_insert((*flushed, now));
             if flushed > before || *flushed >= seen.position.flushed {
-                (*before, *at) = (*flushed, now);
+                (*before, *since) = (*flushed, now);
                 self.lost.remove(name);
             }
         }

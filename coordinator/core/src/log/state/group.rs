@@ -141,12 +141,12 @@ impl Group {
         Applied::Group(self.name.clone(), self.revision)
     }
 
-    pub(super) fn register(&mut self, name: &InstanceName, at: &Instance) -> Result<Applied, Rejected> {
-        if self.instances.get(name) == Some(at) {
+    pub(super) fn register(&mut self, name: &InstanceName, place: &Instance) -> Result<Applied, Rejected> {
+        if self.instances.get(name) == Some(place) {
             return Ok(Applied::Unchanged);
         }
-        self.accepts(name, at)?;
-        self.instances.insert(name.clone(), at.clone());
+        self.accepts(name, place)?;
+        self.instances.insert(name.clone(), place.clone());
         Ok(self.changed())
     }
 

@@ -28,12 +28,12 @@ impl Group {
     }
 
     /// Whether an instance may register at that place.
-    pub fn accepts(&self, name: &InstanceName, at: &Instance) -> Result<(), Rejected> {
+    pub fn accepts(&self, name: &InstanceName, place: &Instance) -> Result<(), Rejected> {
         match self.instances.get(name) {
-            Some(there) if there.region != at.region => Err(Rejected::InstanceElsewhere {
+            Some(there) if there.region != place.region => Err(Rejected::InstanceElsewhere {
                 instance: name.clone(),
                 registered: there.region.clone(),
-                got: at.region.clone(),
+                got: place.region.clone(),
             }),
             _ => self.admits(name),
         }
