@@ -150,6 +150,7 @@ impl Action {
                     ticket,
                     wait: WAIT,
                     is_forced: false,
+                    has_to_stay: false,
                 };
                 let message = ToAgent::HandOver { group: group(), wish };
                 play.host_steps(*at, agent::Event::Heard(node(0), message));

@@ -211,6 +211,7 @@ mutants! {
     RestartEndsWithEpoch: "A restart is called off when its primary gets a new epoch.",
     StopsUninspected: "A restart stops a PostgreSQL that does not start again, if its files were changed a moment before.",
     RestartLosesSlots: "A primary whose restart takes long steps down, although its subscribers lose their slots by that.",
+    RestartYieldsToDoubt: "A primary whose restart takes long steps down for an heir that would not serve its clients.",
     SupplyIgnored: "A standby that only needs some seconds to turn to a new timeline is stopped for a rewind.",
     StuckForEver: "A standby whose replay has stopped for a low parameter is not restarted with a higher one.",
     ReplayingTakenForStray: "A standby that still replays WAL counts as diverged, and is restarted again and again.",

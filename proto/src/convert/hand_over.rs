@@ -20,6 +20,7 @@ pub(super) fn asked_of(group: GroupName, wish: HandOver) -> v1::HandOver {
         wait_us: micros(wish.wait),
         restart: wish.change.is_restart(),
         is_forced: wish.is_forced,
+        has_to_stay: wish.has_to_stay,
     }
 }
 
@@ -36,6 +37,7 @@ pub(super) fn hand_over(asked: v1::HandOver) -> Result<ToAgent, ConvertError> {
         // An older leader does not send this field.
         wait: if asked.wait_us == 0 { WAIT } else { span("wait_us", asked.wait_us)? },
         is_forced: asked.is_forced,
+        has_to_stay: asked.has_to_stay,
     };
     Ok(ToAgent::HandOver { group: name("group", asked.group)?, wish })
 }

@@ -329,7 +329,8 @@ fn hand_over() -> impl Strategy<Value = HandOver> {
         change: change,
         ticket: any::<u64>(),
         wait: span(),
-        is_forced: any::<bool>()
+        is_forced: any::<bool>(),
+        has_to_stay: any::<bool>()
     })
 }
 

@@ -359,6 +359,7 @@ impl Agent {
             ticket: now.0,
             wait: WAIT,
             is_forced: false,
+            has_to_stay: false,
         };
         self.planned_stop.request(wish, &self.decisions, &self.postgres, now, out);
     }

@@ -1,13 +1,14 @@
 //! Plans the restart of an instance: how it is done, about how long commits wait, why it is refused, and when
 //! it is over.
 
-use crate::fitness::{Doubt, let_go, outgrown};
+use crate::fitness::{Doubt, doubts, let_go, outgrown};
 use crate::ids::{Epoch, InstanceName, NodeId, RegionName};
 use crate::leader::forecast;
 use crate::leader::plan::HAND_OVER_PATIENCE;
 use crate::leader::view::GroupView;
 use crate::log::state::Group;
 use crate::message::{HandOver, PlannedChange, Role, Step};
+use crate::mutant::{self, Mutant};
 use crate::planned::switchover::{self, Refused, refuse_second};
 use crate::postgres::archive;
 use crate::postgres::setup::Setup;
@@ -86,6 +87,7 @@ pub fn check(
         ticket: now.0,
         wait: wish.wait,
         is_forced: false,
+        has_to_stay: primary == Some(instance) && has_doubtful_heir(group, view),
     };
     let mut pause = forecast::restart(group, view, instance, region_of, now);
     if primary != Some(instance) {
@@ -111,6 +113,14 @@ pub fn check(
             Ok(Plan { how: How::InPlace, wish: restart, pause: Some(pause), pending })
         }
     }
+}
+
+/// Whether a switchover to the heir would be refused, because something would not work afterwards.
+/// Rule "A restart in place stays in place" in `docs/protocol.md`.
+fn has_doubtful_heir(group: &Group, view: &GroupView) -> bool {
+    let Some(heir) = group.succession.first() else { return false };
+    doubts(group, view, heir).iter().any(Doubt::refuses_switchover)
+        && !mutant::on(Mutant::RestartYieldsToDoubt)
 }
 
 /// Whether a switchover would be worse than a longer pause. Subscribers would lose their slots by it. And a standby

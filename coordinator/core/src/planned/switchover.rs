@@ -166,6 +166,7 @@ pub fn check(
             ticket: now.0,
             wait: wish.wait,
             is_forced: wish.is_forced,
+            has_to_stay: false,
         },
     })
 }

@@ -223,7 +223,7 @@ fn plan_restart(state: &State, view: &View, name: &str, now: Time) -> Result<Res
 }
 
 fn hand_over(change: PlannedChange, ticket: u64) -> HandOver {
-    HandOver { epoch: Epoch(1), change, ticket, wait: WAIT, is_forced: false }
+    HandOver { epoch: Epoch(1), change, ticket, wait: WAIT, is_forced: false, has_to_stay: false }
 }
 
 /// The obstacle as users see it.

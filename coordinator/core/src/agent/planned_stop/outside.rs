@@ -51,6 +51,7 @@ impl PlannedStop {
                 ticket: now.0,
                 wait: WAIT,
                 is_forced: false,
+                has_to_stay: false,
             };
             self.begin(wish, Step::Stopping, now, out);
         }

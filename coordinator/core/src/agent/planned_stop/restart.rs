@@ -21,7 +21,8 @@
 //! If the start only takes long, it depends on whether the heir has everything. The heir is asked, like the
 //! successor of a switchover. If it has said so, this instance steps down as soon as that is quicker, and no
 //! WAL is lost. If it has not, or there is no heir, this instance may be the only one with some commits. They
-//! are not given up for speed: the start may take as long as any. Neither are the slots of subscribers.
+//! are not given up for speed: the start may take as long as any. Neither are the slots of subscribers,
+//! or clients that the heir would not serve.
 //!
 //! The time behind the shut gate is not held against PostgreSQL (`probe`).
 //!
@@ -67,12 +68,12 @@ fn has_role_of(epoch: Epoch, decisions: &Decisions, postgres: &Postgres) -> bool
 }
 
 /// For how long a primary keeps its role in a restart, although its heir could take over. The plan has counted the
-/// time for the archive, and has chosen a restart in place for the slots of subscribers.
-fn announced_stay(seen: &Observation) -> Duration {
+/// time for the archive, and has chosen a restart in place for the slots of subscribers, or for a doubtful heir.
+fn announced_stay(wish: &HandOver, seen: &Observation) -> Duration {
     let archiving = seen.archive.as_ref().map_or(Duration::ZERO, Archive::in_a_stop);
     if mutant::on(Mutant::RestartLosesSlots) {
         Duration::ZERO
-    } else if stay_behind(seen.subscribers()) {
+    } else if wish.has_to_stay || stay_behind(seen.subscribers()) {
         START_PATIENCE
     } else {
         archiving + RESTART_PATIENCE
@@ -101,7 +102,7 @@ impl PlannedStop {
         if is_near && self.delay(parts).is_none() {
             self.hold(parts.decisions, now, out);
             if let Some(request) = &mut self.request {
-                request.stays_until = now + announced_stay(parts.postgres.seen());
+                request.stays_until = now + announced_stay(&request.wish, parts.postgres.seen());
             }
             next = Next::CloseGate("PostgreSQL is to be restarted");
         }
