@@ -181,7 +181,7 @@ pub struct HandOver {
     pub wait: Duration,
     /// The switchover waits neither for the archive nor for subscribers.
     pub is_forced: bool,
-    /// In the restart of a primary: its heir would not serve all clients, so a slow start is no reason to step down.
+    /// In the restart of a primary: a switchover to its heir would do harm, so a slow start is no reason to step down.
     pub has_to_stay: bool,
 }
 

@@ -1,5 +1,5 @@
 //! Seeded bugs. Each variant switches off one rule in a build for tests, to prove that the checks notice.
-//! `docs/protocol.md` explains the rules of witnesses and agents, and lists the mutants of each.
+//! `docs/protocol/` explains the rules of witnesses and agents, and lists the mutants of each.
 //!
 //! The code of a rule calls `mutant::on`. Without the cargo feature `mutants` that is the constant `false`, and the compiler
 //! removes the call. No shipped crate enables the feature (`chaos/tests/layers.rs`), and a release build with it fails. With the
@@ -211,7 +211,7 @@ mutants! {
     RestartEndsWithEpoch: "A restart is called off when its primary gets a new epoch.",
     StopsUninspected: "A restart stops a PostgreSQL that does not start again, if its files were changed a moment before.",
     RestartLosesSlots: "A primary whose restart takes long steps down, although its subscribers lose their slots by that.",
-    RestartYieldsToDoubt: "A primary whose restart takes long steps down for an heir that would not serve its clients.",
+    RestartYieldsToDoubt: "A primary whose restart takes long steps down for an heir to which a switchover is refused.",
     SupplyIgnored: "A standby that only needs some seconds to turn to a new timeline is stopped for a rewind.",
     StuckForEver: "A standby whose replay has stopped for a low parameter is not restarted with a higher one.",
     ReplayingTakenForStray: "A standby that still replays WAL counts as diverged, and is restarted again and again.",

@@ -16,7 +16,6 @@ use crate::postgres::service::{Comparison, Difference, Lack, READ_ONLY, listed};
 use crate::postgres::setup::{ARCHIVE_PARAMETERS, Replay, Setup, TooLow};
 use crate::status::{Degree, ProblemKind};
 use crate::time::Time;
-use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -84,12 +83,6 @@ impl Doubt {
     /// Whether an instance without such a doubt is the better primary.
     pub fn weighs(&self) -> bool {
         weight(&Obstacle::Doubtful(self.clone()), Purpose::Succession, true) != Weight::Ignored
-    }
-
-    /// Whether a switchover to an instance with such a doubt is refused, unless it is forced.
-    pub(crate) fn refuses_switchover(&self) -> bool {
-        let purpose = Purpose::PlannedChange { drained: &BTreeSet::new() };
-        weight(&Obstacle::Doubtful(self.clone()), purpose, true) == Weight::Excludes
     }
 
     pub(crate) fn of_start(obstacles: &[String]) -> Option<Doubt> {

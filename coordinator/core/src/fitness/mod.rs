@@ -179,6 +179,22 @@ pub fn fitness(
     judge(reasons::Case::new(group, view, instance, now, purpose).reasons(), purpose, is_member)
 }
 
+/// Whether a member of the succession has a reason that a failover accepts, and a switchover does not. Other reasons
+/// pass in a moment, or cost it its place.
+pub(crate) fn is_last_resort(
+    group: &Group,
+    view: &GroupView,
+    member: &InstanceName,
+    now: Time,
+    drained: &BTreeSet<RegionName>,
+) -> bool {
+    let purpose = Purpose::PlannedChange { drained };
+    reasons::Case::new(group, view, member, now, purpose).reasons().any(|reason| {
+        weight(&reason, purpose, true) == Weight::Excludes
+            && weight(&reason, Purpose::Failover, true) == Weight::Ignored
+    })
+}
+
 /// Whether a witness can name a successor for `epoch`.
 ///
 /// A witness has no [`GroupView`], but only the reports that have reached it. Its state of the group may be older than

@@ -1,7 +1,7 @@
 //! Plans the restart of an instance: how it is done, about how long commits wait, why it is refused, and when
 //! it is over.
 
-use crate::fitness::{Doubt, doubts, let_go, outgrown};
+use crate::fitness::{Doubt, is_last_resort, let_go, outgrown};
 use crate::ids::{Epoch, InstanceName, NodeId, RegionName};
 use crate::leader::forecast;
 use crate::leader::plan::HAND_OVER_PATIENCE;
@@ -87,7 +87,7 @@ pub fn check(
         ticket: now.0,
         wait: wish.wait,
         is_forced: false,
-        has_to_stay: primary == Some(instance) && has_doubtful_heir(group, view),
+        has_to_stay: primary == Some(instance) && has_to_stay(group, view, instance, wish, now),
     };
     let mut pause = forecast::restart(group, view, instance, region_of, now);
     if primary != Some(instance) {
@@ -99,7 +99,7 @@ pub fn check(
         return Err(Refused::NotRunning { instance: instance.clone(), why });
     }
     pause += archive::pause(view, instance);
-    let may_move = pause > IN_PLACE && !view.setup(instance).is_some_and(has_to_stay);
+    let may_move = pause > IN_PLACE && !view.setup(instance).is_some_and(loses_by_moving);
     let away = may_move.then(|| switchover::check(group, view, wish, region_of, now).ok()).flatten();
     match away {
         Some(plan) => Ok(Plan {
@@ -115,17 +115,24 @@ pub fn check(
     }
 }
 
-/// Whether a switchover to the heir would be refused, because something would not work afterwards.
-/// Rule "A restart in place stays in place" in `docs/protocol.md`.
-fn has_doubtful_heir(group: &Group, view: &GroupView) -> bool {
-    let Some(heir) = group.succession.first() else { return false };
-    doubts(group, view, heir).iter().any(Doubt::refuses_switchover)
-        && !mutant::on(Mutant::RestartYieldsToDoubt)
+/// Whether the primary keeps its role during a slow start, because a switchover would do harm.
+/// Rule "A restart in place stays in place" in `docs/protocol/availability.md`.
+fn has_to_stay(
+    group: &Group,
+    view: &GroupView,
+    primary: &InstanceName,
+    wish: switchover::Wish<'_>,
+    now: Time,
+) -> bool {
+    let heir = group.succession.first();
+    let is_refused = heir.is_some_and(|heir| is_last_resort(group, view, heir, now, wish.drained));
+    (is_refused && !mutant::on(Mutant::RestartYieldsToDoubt))
+        || view.setup(primary).is_some_and(loses_by_moving)
 }
 
 /// Whether a switchover would be worse than a longer pause. Subscribers would lose their slots by it. And a standby
 /// keeps the capacity of its primary, so that can fall only in a restart in place.
-fn has_to_stay(primary: &Setup) -> bool {
+fn loses_by_moving(primary: &Setup) -> bool {
     stay_behind(&primary.subscribers) || !primary.next_capacity.too_low_for(&primary.capacity).is_empty()
 }
 

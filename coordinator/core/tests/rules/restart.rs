@@ -238,6 +238,20 @@ fn a_planned_stop_waits_for_an_inspection_of_the_files() {
     }
 }
 
+/// A reason that passes in a moment must not stretch a hanging start to minutes.
+#[test]
+fn a_slow_restart_stays_only_for_what_a_failover_would_accept() {
+    for (streaming, is_leaving) in [(true, false), (false, false), (true, true), (false, true)] {
+        let mut state = begun();
+        if is_leaving {
+            state.groups.get_mut(&group()).expect("the group exists").removed.insert(instance("b"));
+        }
+        let view = view_since(&state, NOW, &[report_of("a"), Report { streaming, ..report_of("b") }]);
+        let plan = plan_restart(&state, &view, "a", NOW).expect("a can be restarted");
+        assert_eq!((plan.how, plan.wish.has_to_stay), (How::InPlace, is_leaving), "streaming: {streaming}");
+    }
+}
+
 /// A primary is restarted in place if commits can wait for it, or if no instance could take over. There is
 /// one planned change at a time.
 #[test]

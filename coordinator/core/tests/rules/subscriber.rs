@@ -150,7 +150,8 @@ fn a_slow_restart_stays_in_place_for_slots_and_for_a_capacity_that_falls() {
     ] {
         let mut seen = view(&state, [primary, usual(), usual()]);
         seen.report(&Report { started_in: Some(Duration::from_secs(1)), ..said("a", None) }, NOW);
-        let plan = plan_restart(&state, &seen, "a", NOW);
-        assert_eq!(plan.map(|plan| plan.how), Ok(expected));
+        let plan = plan_restart(&state, &seen, "a", NOW).expect("a can be restarted");
+        assert_eq!(plan.how, expected);
+        assert_eq!(plan.wish.has_to_stay, expected == How::InPlace);
     }
 }

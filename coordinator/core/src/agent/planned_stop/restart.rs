@@ -21,8 +21,8 @@
 //! If the start only takes long, it depends on whether the heir has everything. The heir is asked, like the
 //! successor of a switchover. If it has said so, this instance steps down as soon as that is quicker, and no
 //! WAL is lost. If it has not, or there is no heir, this instance may be the only one with some commits. They
-//! are not given up for speed: the start may take as long as any. Neither are the slots of subscribers,
-//! or clients that the heir would not serve.
+//! are not given up for speed: the start may take as long as any. The primary also stays if a switchover
+//! would do harm ([`HandOver::has_to_stay`]).
 //!
 //! The time behind the shut gate is not held against PostgreSQL (`probe`).
 //!
@@ -68,7 +68,7 @@ fn has_role_of(epoch: Epoch, decisions: &Decisions, postgres: &Postgres) -> bool
 }
 
 /// For how long a primary keeps its role in a restart, although its heir could take over. The plan has counted the
-/// time for the archive, and has chosen a restart in place for the slots of subscribers, or for a doubtful heir.
+/// time for the archive, and says whether a switchover would do harm. A subscriber may have come since then.
 fn announced_stay(wish: &HandOver, seen: &Observation) -> Duration {
     let archiving = seen.archive.as_ref().map_or(Duration::ZERO, Archive::in_a_stop);
     if mutant::on(Mutant::RestartLosesSlots) {
