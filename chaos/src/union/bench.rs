@@ -4,7 +4,7 @@ use super::stage::{ALL, Layout, Stage, UNION, connect, until};
 use crate::bench::report::quantile;
 use crate::cluster::topology::RoundTrips;
 use crate::wait::Wait;
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use nix::sys::signal::Signal;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -209,14 +209,14 @@ async fn first_row_after_failover(stage: &mut Stage, freezes: bool) -> anyhow::R
     } else {
         stage.kill(old)?
     }
-    let (mark, deadline) = (rand::random::<u64>(), Instant::now() + Duration::from_secs(60));
-    while session.batch_execute(&format!("update shared set name = '{mark}' where id = 2")).await.is_err() {
-        ensure!(Instant::now() < deadline, "the standby does not take over");
+    let (mark, wait) = (rand::random::<u64>(), Wait::up_to(Duration::from_secs(60)).every_ms(2));
+    wait.until("the standby takes over", async || {
         if session.is_closed() {
-            session = until("the standby runs again", async || connect(&heir).await).await?;
+            session = connect(&heir).await?;
         }
-        sleep(Duration::from_millis(2)).await;
-    }
+        Ok(session.batch_execute(&format!("update shared set name = '{mark}' where id = 2")).await?)
+    })
+    .await?;
     let start = Instant::now();
     for reader in &readers {
         has_row(reader, &format!("select from shared where id = 2 and name = '{mark}'")).await?;

@@ -12,7 +12,7 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use nix::errno::Errno;
@@ -26,6 +26,7 @@ pub use mounts::{remove_all_under, thaw_all_under};
 
 use super::processes;
 use super::run_dir::{User, give};
+use crate::wait::Wait;
 
 /// Room for a small database, the WAL that PostgreSQL keeps by itself, and a copy of this WAL. Blocks that
 /// were never written take no memory.
@@ -40,7 +41,7 @@ const OWN: i64 = 14 << 20;
 /// The room on the tmpfs beside the disk's file.
 const SPARE: u64 = 1 << 20;
 /// How long a killed process may still use a disk.
-const BUSY: Duration = Duration::from_secs(20);
+const WHILE_BUSY: Wait = Wait::up_to(Duration::from_secs(20)).every_ms(1);
 /// EXT4_GOING_FLAGS_NOLOGFLUSH: the journal is not written either.
 const WITHOUT_LOG: u32 = 2;
 
@@ -132,17 +133,16 @@ impl Disk {
     /// From now on flushes fail for data in blocks that were never written before: the tmpfs below has no
     /// room. The kernel drops data that it could not write, so the *next* flush of it succeeds.
     pub fn fail(&self) -> anyhow::Result<()> {
-        let start = Instant::now();
-        loop {
+        WHILE_BUSY.block_until("the tmpfs under the disk shrinks", || {
             let now = statvfs(&self.store)?;
             let used = (now.blocks() - now.blocks_free()) * now.fragment_size();
             match self.mount_store(MsFlags::MS_REMOUNT, used) {
-                Ok(()) => return Ok(()),
+                Ok(()) => Ok(true),
                 // The tmpfs has grown since `used` was read.
-                Err(Errno::EINVAL) if start.elapsed() < BUSY => {}
-                Err(error) => return Err(error).context("cannot shrink the tmpfs under the disk"),
+                Err(Errno::EINVAL) => Ok(false),
+                Err(error) => Err(error).context("cannot shrink the tmpfs under the disk"),
             }
-        }
+        })
     }
 
     /// The disk keeps new data again.
@@ -179,14 +179,14 @@ impl Disk {
     }
 
     fn unplug(&self) -> anyhow::Result<()> {
-        let start = Instant::now();
-        loop {
+        let mount = self.mount.display();
+        WHILE_BUSY.block_until(&format!("no process uses {mount}"), || {
             match umount2(&self.mount, MntFlags::empty()) {
-                Ok(()) => return Ok(()),
-                Err(Errno::EBUSY) if start.elapsed() < BUSY => std::thread::sleep(Duration::from_millis(1)),
-                Err(error) => bail!("cannot unmount {}: {error}", self.mount.display()),
+                Ok(()) => Ok(true),
+                Err(Errno::EBUSY) => Ok(false),
+                Err(error) => bail!("cannot unmount {mount}: {error}"),
             }
-        }
+        })
     }
 
     /// Mounts the disk like a boot does: the ext4 replays its journal. Does nothing if the disk is mounted.

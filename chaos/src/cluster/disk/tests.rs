@@ -74,12 +74,14 @@ fn a_full_disk_takes_nothing_until_room_is_made() {
     assert_eq!(full.kind(), io::ErrorKind::StorageFull);
     disk.free().unwrap();
     // The kernel discards the removed file's blocks in the background, and gives them to others afterwards.
-    let start = Instant::now();
-    while let Err(error) = fs::write(disk.path().join("more"), vec![1; 1 << 16]) {
-        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
-        assert!(start.elapsed() < BUSY, "there is still no room after {BUSY:?}");
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    let room = WHILE_BUSY.block_until("there is room again", || {
+        match fs::write(disk.path().join("more"), vec![1; 1 << 16]) {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    });
+    room.unwrap();
 }
 
 #[test]
