@@ -41,7 +41,7 @@ pub fn faults(config: &Config) -> Vec<String> {
     faults
 }
 
-/// What may be meant like that.
+/// Unusual settings. The configuration may be right nevertheless.
 pub fn hints(config: &Config) -> Vec<String> {
     let mut hints = Vec::new();
     if config.data_dir.starts_with("~") {

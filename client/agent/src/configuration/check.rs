@@ -29,7 +29,7 @@ pub enum Finding {
     Refusal(String),
     /// The agent starts, because a running PostgreSQL is better off with it. But something will not work.
     Fault(String),
-    /// It may be meant like that.
+    /// The configuration may be right nevertheless.
     Hint(String),
 }
 

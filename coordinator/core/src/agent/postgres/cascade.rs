@@ -139,7 +139,7 @@ impl Postgres {
         }
     }
 
-    /// Whether the standby has replayed all that it has, and asks for more.
+    /// Whether the standby has replayed all local WAL, and asks an upstream for more.
     pub(super) fn asks(&self) -> bool {
         self.seen.asks || mutant::on(Mutant::ReplayingTakenForStray)
     }

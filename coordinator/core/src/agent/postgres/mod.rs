@@ -281,7 +281,7 @@ impl Postgres {
 
     /// The epoch below which this standby surely receives from no primary any more; 0 if it may receive from
     /// any.
-    /// Rule "Only detached standbys answer" in `docs/protocol.md`.
+    /// Rule "Only detached standbys answer" in `docs/protocol/agent.md`.
     pub fn detached(&self, decisions: &Decisions) -> Epoch {
         let turned = self.seen.turned && self.follows(decisions);
         if turned || mutant::on(Mutant::AttachedAnswers) { decisions.seen() } else { Epoch(0) }
