@@ -76,7 +76,12 @@ impl Takeover {
 
 /// An instance stops, which takes a primary a round trip to its heir, and starts again.
 pub fn restart(round_trip: Duration, last_start: Option<Duration>, first_commit: Duration) -> Duration {
-    STOP + round_trip + last_start.unwrap_or(START) + RECONNECT + first_commit
+    STOP + round_trip + start(last_start) + RECONNECT + first_commit
+}
+
+/// Until a stopped PostgreSQL runs again.
+pub fn start(last_start: Option<Duration>) -> Duration {
+    last_start.unwrap_or(START)
 }
 
 /// How a standby reaches a new primary.

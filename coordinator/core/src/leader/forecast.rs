@@ -170,7 +170,10 @@ pub fn pause(
     let ways =
         witnesses.filter_map(|id| Some((round_trip(view, *id, from)? + round_trip(view, *id, to)?) / 2));
     let vote = of_majority(ways, group.electorate.len())?;
-    let first_commit = after_change(group, view, to, &region_of, None, false, now)?;
+    let mut first_commit = after_change(group, view, to, &region_of, None, false, now)?;
+    if needs_old_primary(group, view, from, to, now) {
+        first_commit += budget::start(view.last_report(from)?.0.started_in);
+    }
     let (heir, _) = view.last_report(to)?;
     Some(Takeover { vote, unreplayed: heir.position.unreplayed(), first_commit }.switchover(distance))
 }

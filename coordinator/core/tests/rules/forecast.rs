@@ -173,6 +173,22 @@ fn the_forecast_and_the_pause_include_what_the_heir_has_to_replay() {
     }
 }
 
+#[test]
+fn the_pause_includes_the_start_of_an_old_primary_that_has_to_confirm() {
+    let state = begun();
+    let mut synchronous = state.groups[&group()].clone();
+    (synchronous.terms.mode, synchronous.terms.policy) = (Mode::Sync { count: 1 }, Policy::Block);
+    for (heard, more) in [(&["a", "b", "c"][..], 0), (&["a", "b"], 900)] {
+        let [quick, slow] = [100, 1_000].map(|start| {
+            let view =
+                view_of(&state, heard, |report| report.started_in = Some(Duration::from_millis(start)));
+            pause(&synchronous, view.group(&group()), &instance("a"), &instance("b"), region_of, NOW)
+                .expect("the round trips are known")
+        });
+        assert_eq!((slow - quick).as_millis(), more, "{heard:?}");
+    }
+}
+
 /// After the loss of one region, the loss of another leaves no majority. Then no instance is promoted.
 #[test]
 fn a_witness_that_is_not_heard_any_more_does_not_vote_in_the_forecast() {
