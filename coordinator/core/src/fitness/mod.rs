@@ -179,8 +179,8 @@ pub fn fitness(
     judge(reasons::Case::new(group, view, instance, now, purpose).reasons(), purpose, is_member)
 }
 
-/// Whether a member of the succession has a reason that a failover accepts, and a switchover does not. Other reasons
-/// pass in a moment, or cost it its place.
+/// Whether a member of the succession has a lasting reason that a failover accepts, and a switchover does not. Other
+/// reasons pass in a moment, or cost it its place.
 pub(crate) fn is_last_resort(
     group: &Group,
     view: &GroupView,
@@ -192,6 +192,7 @@ pub(crate) fn is_last_resort(
     reasons::Case::new(group, view, member, now, purpose).reasons().any(|reason| {
         weight(&reason, purpose, true) == Weight::Excludes
             && weight(&reason, Purpose::Failover, true) == Weight::Ignored
+            && !matches!(reason, Obstacle::ReplaysLong { .. })
     })
 }
 
