@@ -98,6 +98,8 @@ pub struct Postgres {
     pub ends: Option<u64>,
     /// How long it takes from its last WAL to its end, in nanoseconds.
     pub archives_for: u64,
+    /// Whether its agent sees an archive, in which no file waits.
+    pub has_archive: bool,
     /// Whether the next server that it is copied from or rewound to dies right after that.
     pub source_dies: bool,
     /// It neither works nor answers, and does not die.
@@ -155,6 +157,7 @@ impl Postgres {
             told_to_stop: false,
             ends: None,
             archives_for: 0,
+            has_archive: false,
             source_dies: false,
             hung: false,
             disk_stuck: false,
@@ -197,6 +200,7 @@ impl Postgres {
             waits: Some(self.waits.clone()),
             room: matches!(self.files, Filed::Refused(_)).then_some(0),
             setup: self.setup.clone().filter(|_| self.runs()).map(Box::new),
+            archive: (self.has_archive && self.role == Role::Primary).then(Default::default),
             ..Observation::default()
         }
     }

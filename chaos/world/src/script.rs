@@ -134,6 +134,7 @@ impl World {
             ["postgres", who, "dies"] => self.postgres_dies(self.host(who)),
             ["postgres", who, "is", "stopped"] => self.postgres_is_stopped(self.host(who)),
             ["postgres", who, "archives", "for", time] => self.postgres(who).archives_for = span(time),
+            ["postgres", who, "has", "an", "archive"] => self.postgres(who).has_archive = true,
             ["postgres", who, "breaks"] => self.postgres(who).broken = true,
             ["postgres", who, "hangs"] => self.postgres(who).hung = true,
             ["postgres", who, "goes", "on"] => self.postgres(who).hung = false,

@@ -212,6 +212,7 @@ mutants! {
     StopsUninspected: "A restart stops a PostgreSQL that does not start again, if its files were changed a moment before.",
     RestartLosesSlots: "A primary whose restart takes long steps down, although its subscribers lose their slots by that.",
     RestartYieldsToDoubt: "A primary whose restart takes long steps down for an heir to which a switchover is refused.",
+    FilledFileUnawaited: "A switchover cuts off a standby that still receives the filled WAL file, and commits then wait for it.",
     SupplyIgnored: "A standby that only needs some seconds to turn to a new timeline is stopped for a rewind.",
     StuckForEver: "A standby whose replay has stopped for a low parameter is not restarted with a higher one.",
     ReplayingTakenForStray: "A standby that still replays WAL counts as diverged, and is restarted again and again.",

@@ -40,7 +40,14 @@ use crate::agent::interface::Output;
 use crate::agent::postgres::Postgres;
 use crate::ids::{Epoch, InstanceName};
 use crate::message::{HandOver, Role, Step};
+use crate::mutant::{self, Mutant};
 use crate::time::Time;
+use std::time::Duration;
+
+/// How long the other standbys may take for the filled WAL file. As much must then be left of the request's time.
+const FILLED_FILE: Duration = Duration::from_millis(500);
+/// How many bytes clients may write meanwhile: half of the room in that file. The stop would pad the next one.
+const SPARE_ROOM: u64 = 128 << 10;
 
 /// The step that a requested switchover begins with; none if this instance cannot take it up.
 pub(super) fn first_step(wish: &HandOver, decisions: &Decisions, postgres: &Postgres) -> Option<Step> {
@@ -62,7 +69,8 @@ impl PlannedStop {
         }
         let mut next = Next::Nothing;
         let is_near = self.at(Step::CatchUp) && self.successor_is_near(LAG_TO_HOLD, parts);
-        if is_near && self.delay(parts).is_none() && self.may_step_down(parts) {
+        let is_delayed = self.delay(parts).is_some() || self.awaits_other_standbys(parts, now);
+        if is_near && !is_delayed && self.may_step_down(parts) {
             self.hold(parts.decisions, now, out);
             next = Next::CloseGate("another instance is to take over");
         }
@@ -79,6 +87,23 @@ impl PlannedStop {
     /// The instance that is to take over, while a switchover is under way.
     pub fn successor(&self) -> Option<&InstanceName> {
         self.running()?.wish.change.successor()
+    }
+
+    /// Whether a standby still receives the WAL file that was filled for the archive. The stop would end its stream, and
+    /// the first commit of the successor would wait until it has received that file again.
+    /// Rule "All standbys get the filled file" in `docs/protocol/availability.md`.
+    fn awaits_other_standbys(&self, parts: &Parts<'_>, now: Time) -> bool {
+        let (Some(request), Some(group)) = (self.running(), parts.decisions.group()) else { return false };
+        let seen = parts.postgres.seen();
+        let has_time = now < request.since + FILLED_FILE && now + FILLED_FILE < request.until;
+        let has_room = seen.position.received.0.saturating_sub(request.proof.0) < SPARE_ROOM;
+        has_time
+            && has_room
+            && !parts.ends_anyway
+            && seen.archive.is_some()
+            && group.terms.mode.waits_for_standbys()
+            && seen.standbys.values().any(|flushed| *flushed < request.proof)
+            && !mutant::on(Mutant::FilledFileUnawaited)
     }
 
     /// Whether a majority would surely follow a release to the successor.
