@@ -31,10 +31,24 @@ impl Agent {
         let seen = self.postgres.seen();
         match (self.group(), &seen.setup) {
             (Some(group), Some(setup)) if seen.role != Role::Primary => {
-                spares(group, self.decisions.me(), &setup.capacity)
+                let mut spares = spares(group, self.decisions.me(), &setup.capacity);
+                if spares.pairs > 0 {
+                    spares.to.extend(self.unfollowed_primary(group));
+                }
+                spares
             }
             _ => Spares::default(),
         }
+    }
+
+    /// The primary of the log, while this standby still has to turn to it. A Raft leader may record a change before
+    /// the connections to the new primary are used.
+    fn unfollowed_primary(&self, group: &Group) -> Option<Upstream> {
+        let next = self.postgres.upstream(&self.decisions)?;
+        let present = self.postgres.seen().following.as_ref()?;
+        let is_primary =
+            group.primary.as_ref() == Some(&next.instance) && next.instance != *self.decisions.me();
+        (is_primary && present.instance != next.instance).then_some(next)
     }
 
     /// Whether commits of a new primary may wait for this instance. PostgreSQL begins to stream from that one only

@@ -159,6 +159,30 @@ fn an_heir_keeps_its_connections_until_it_is_promoted() {
     assert_eq!(agent.spares().to, []);
 }
 
+#[test]
+fn a_standby_keeps_its_connections_to_a_new_primary_until_it_follows() {
+    let mut logged = begun().groups[&group()].clone();
+    (logged.terms.mode, logged.succession) = (Mode::Sync { count: 1 }, names(&["b"]));
+    let mut agent = agent_in("c", &logged);
+    let [follows_a, follows_b] = ["a", "b"].map(|name| {
+        let address = logged.instances[&instance(name)].address.clone();
+        let following = Some(agent::Upstream { instance: instance(name), address });
+        let setup = Setup { capacity: Capacity([100, 8, 16, 0, 64]), ..Setup::default() };
+        agent::Event::Observed(Observation { following, setup: Some(Box::new(setup)), ..standby() })
+    });
+    agent.step(follows_a, Time::ZERO);
+    let before = agent.spares();
+    assert_eq!(before.to.len(), 1);
+    agent.step(decided(&logged, 2, "b", 2), Time::ZERO);
+    assert_eq!(agent.spares(), before);
+    (logged.epoch, logged.primary, logged.revision) = (Epoch(2), Some(instance("b")), logged.revision.next());
+    logged.succession.clear();
+    agent.step(knows(&logged), Time::ZERO);
+    assert_eq!(agent.spares(), before, "the log has the change");
+    agent.step(follows_b, Time::ZERO);
+    assert_eq!(agent.spares().to, []);
+}
+
 /// More reports would only make the answers later. Then no lease could begin again on busy nodes.
 #[test]
 fn an_agent_whose_answers_come_too_late_for_a_lease_reports_less_often() {
