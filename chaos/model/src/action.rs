@@ -151,6 +151,7 @@ impl Action {
                     wait: WAIT,
                     is_forced: false,
                     has_to_stay: false,
+                    expects_start: true,
                 };
                 let message = ToAgent::HandOver { group: group(), wish };
                 play.host_steps(*at, agent::Event::Heard(node(0), message));

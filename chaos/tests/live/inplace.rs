@@ -83,6 +83,11 @@ fn a_restart_right_after_a_wrong_edit_stops_no_server() {
             // A busy machine may give the nodes another reason to refuse.
             let refusal = || {
                 let output = stage.regent(&["restart", &instance(region), "--yes"]).ok()?;
+                println!(
+                    "{}{}",
+                    String::from_utf8_lossy(&output.stdout),
+                    String::from_utf8_lossy(&output.stderr)
+                );
                 (output.status.success() || contains(&output.stderr, "would not start again"))
                     .then_some(output)
             };

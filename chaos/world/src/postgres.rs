@@ -233,6 +233,11 @@ impl Postgres {
         self.setup.get_or_insert_default().service = Some(Service { parameters, ..Service::default() });
     }
 
+    /// From now on its agent observes the present mistake in the configuration.
+    pub fn inspect_regularly(&mut self) {
+        self.setup.get_or_insert_default().start_obstacles = Vec::from_iter(self.mistake.map(str::to_owned));
+    }
+
     /// A subscriber is connected, and confirms nothing.
     pub fn hang_subscriber(&mut self) {
         let hung =

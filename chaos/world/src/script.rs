@@ -148,6 +148,7 @@ impl World {
             ["configuration", "of", who, state @ ("breaks" | "works")] => {
                 self.postgres(who).mistake = (state == "breaks").then_some("a line is wrong")
             }
+            ["configuration", "of", who, "is", "inspected"] => self.postgres(who).inspect_regularly(),
             ["postgres", who, "commits", "in", time] => self.postgres(who).commit_takes = span(time),
             ["stream", "of", who, "breaks"] => self.postgres(who).deaf = true,
             ["stream", "of", who, "goes", "on"] => self.postgres(who).deaf = false,

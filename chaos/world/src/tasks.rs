@@ -222,7 +222,7 @@ impl World {
         }
     }
 
-    /// Only an inspection on request finds a mistake: the world has no regular ones.
+    /// An inspection on request. Only scripts make regular ones.
     pub(crate) fn inspect(&mut self, host: HostId, ticket: u64) {
         let obstacles = Vec::from_iter(self.hosts[host].postgres.mistake.map(str::to_owned));
         let answer = Mail::Agent(Event::Inspected { ticket, obstacles });

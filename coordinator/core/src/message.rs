@@ -183,6 +183,8 @@ pub struct HandOver {
     pub is_forced: bool,
     /// In the restart of a primary: a switchover to its heir would do harm, so a slow start is no reason to step down.
     pub has_to_stay: bool,
+    /// The plan counts on PostgreSQL starting again, so a mistake in its files calls the request off.
+    pub expects_start: bool,
 }
 
 /// What a [`HandOver`] asks for.

@@ -103,7 +103,7 @@ impl Handle {
     }
 
     /// Requests a restart. The main loop of the Raft leader checks the request and begins to ask the
-    /// instance, unless a switchover has to come first.
+    /// instance.
     pub async fn restart(&self, wish: Restart) -> Result<Result<restart::Plan, Refused>, Stopping> {
         let (reply, answer) = oneshot::channel();
         self.send(Input::Restart { wish, reply }).await?;

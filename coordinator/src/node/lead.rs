@@ -177,9 +177,7 @@ impl Node {
 
     pub(super) fn restart(&mut self, wish: &Restart, now: Time) -> Result<restart::Plan, Refused> {
         let plan = self.knowledge.plan_restart(wish, now)?;
-        if plan.wish.change.is_restart() {
-            self.begin_hand_over(&wish.group, &plan.wish, now);
-        }
+        self.begin_hand_over(&wish.group, &plan.wish, now);
         Ok(plan)
     }
 

@@ -8,8 +8,8 @@ use super::admin::Service;
 use super::stopping;
 use super::switchover::refused;
 use crate::node::Knowledge;
-use regent_core::planned::restart::{Awaited, How, Plan};
-use regent_proto::api::{Restart, RestartPlan, Switchover};
+use regent_core::planned::restart::{Awaited, Plan};
+use regent_proto::api::{Restart, RestartPlan};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -32,13 +32,7 @@ impl Service {
     ) -> Result<RestartPlan, Status> {
         self.group(&wish.group)?;
         let plan = self.node.restart(wish.clone()).await.map_err(stopping)?.map_err(refused)?;
-        let awaited = if let How::AfterSwitchover(to) = &plan.how {
-            let away = Switchover { group: wish.group.clone(), to: Some(to.clone()), wait: wish.wait };
-            Awaited::Stream { since: self.switch(away.into(), deadline).await?.epoch }
-        } else {
-            Awaited::Report { ticket: plan.wish.ticket, epoch: plan.wish.epoch }
-        };
-        self.wait_for(&wish, awaited, deadline).await?;
+        self.wait_for(&wish, Awaited::of(&plan.wish), deadline).await?;
         Ok(answer(wish, plan))
     }
 

@@ -21,6 +21,7 @@ pub(super) fn asked_of(group: GroupName, wish: HandOver) -> v1::HandOver {
         restart: wish.change.is_restart(),
         is_forced: wish.is_forced,
         has_to_stay: wish.has_to_stay,
+        expects_start: wish.expects_start,
     }
 }
 
@@ -38,6 +39,7 @@ pub(super) fn hand_over(asked: v1::HandOver) -> Result<ToAgent, ConvertError> {
         wait: if asked.wait_us == 0 { WAIT } else { span("wait_us", asked.wait_us)? },
         is_forced: asked.is_forced,
         has_to_stay: asked.has_to_stay,
+        expects_start: asked.expects_start,
     };
     Ok(ToAgent::HandOver { group: name("group", asked.group)?, wish })
 }

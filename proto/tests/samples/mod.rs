@@ -330,7 +330,8 @@ fn hand_over() -> impl Strategy<Value = HandOver> {
         ticket: any::<u64>(),
         wait: span(),
         is_forced: any::<bool>(),
-        has_to_stay: any::<bool>()
+        has_to_stay: any::<bool>(),
+        expects_start: any::<bool>()
     })
 }
 

@@ -360,6 +360,7 @@ impl Agent {
             wait: WAIT,
             is_forced: false,
             has_to_stay: false,
+            expects_start: false,
         };
         self.planned_stop.request(wish, &self.decisions, &self.postgres, now, out);
     }

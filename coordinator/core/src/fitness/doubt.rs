@@ -89,6 +89,10 @@ impl Doubt {
         (!obstacles.is_empty()).then(|| Doubt::WouldNotStart { why: obstacles.join("; ") })
     }
 
+    pub(crate) fn of_reported_start(view: &GroupView, instance: &InstanceName) -> Option<Doubt> {
+        Doubt::of_start(&view.setup(instance)?.start_obstacles)
+    }
+
     pub fn degree(&self) -> Degree {
         if matches!(self, Doubt::OtherTuning { .. }) { Degree::Note } else { Degree::Problem }
     }
@@ -213,7 +217,7 @@ pub fn doubts(group: &Group, view: &GroupView, name: &InstanceName) -> Vec<Doubt
             doubts.extend(archive_doubt(primary, on_primary, here));
         }
     }
-    doubts.extend(view.setup(name).and_then(|setup| Doubt::of_start(&setup.start_obstacles)));
+    doubts.extend(Doubt::of_reported_start(view, name));
     doubts
 }
 

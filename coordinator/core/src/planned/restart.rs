@@ -77,7 +77,7 @@ pub fn check(
         });
         return Err(Refused::NotRunning { instance: instance.clone(), why });
     };
-    if let Some(doubt) = view.setup(instance).and_then(|setup| Doubt::of_start(&setup.start_obstacles)) {
+    if let Some(doubt) = Doubt::of_reported_start(view, instance) {
         return Err(Refused::NotRunning { instance: instance.clone(), why: doubt.to_string() });
     }
     let pending = report.pending_restart.clone();
@@ -88,6 +88,7 @@ pub fn check(
         wait: wish.wait,
         is_forced: false,
         has_to_stay: primary == Some(instance) && has_to_stay(group, view, instance, wish, now),
+        expects_start: true,
     };
     let mut pause = forecast::restart(group, view, instance, region_of, now);
     if primary != Some(instance) {
@@ -162,11 +163,19 @@ fn expect_high_standbys(
 pub enum Awaited {
     /// The instance reports the end of the request with this ticket, which was made in this epoch.
     Report { ticket: u64, epoch: Epoch },
-    /// It has handed over, and receives WAL from the primary of this epoch.
-    Stream { since: Epoch },
+    /// It has handed over by the request with this ticket, which ends this epoch, and receives WAL.
+    Stream { ticket: u64, epoch: Epoch },
 }
 
 impl Awaited {
+    pub fn of(request: &HandOver) -> Awaited {
+        let HandOver { ticket, epoch, .. } = *request;
+        match request.change {
+            PlannedChange::Restart { .. } => Awaited::Report { ticket, epoch },
+            PlannedChange::Switchover { .. } => Awaited::Stream { ticket, epoch },
+        }
+    }
+
     /// `None` while the restart continues. An error says why it was called off.
     pub fn outcome(
         self,
@@ -177,10 +186,14 @@ impl Awaited {
     ) -> Option<Result<(), String>> {
         let (present_epoch, primary) = view.current(group);
         match self {
+            Awaited::Stream { ticket, epoch } if present_epoch <= epoch => {
+                view.called_off(instance, ticket, now).map(Err)
+            }
             // Its agent was restarted meanwhile.
-            Awaited::Stream { since } if present_epoch >= since && primary == Some(instance) => Some(Err(
-                format!("{instance} has become the primary again: see `regent history {}`", group.name),
-            )),
+            Awaited::Stream { .. } if primary == Some(instance) => Some(Err(format!(
+                "{instance} has become the primary again: see `regent history {}`",
+                group.name
+            ))),
             Awaited::Stream { .. } => {
                 let (report, _) = view.last_report(instance)?;
                 (report.role == Role::Standby && report.streaming).then_some(Ok(()))

@@ -167,6 +167,7 @@ pub fn check(
             wait: wish.wait,
             is_forced: wish.is_forced,
             has_to_stay: false,
+            expects_start: !wish.is_forced && Doubt::of_reported_start(view, primary).is_none(),
         },
     })
 }
@@ -180,7 +181,7 @@ fn successor(
     now: Time,
 ) -> Result<InstanceName, Refused> {
     let to = target(group, view, primary, wish, now)?;
-    match view.setup(primary).and_then(|setup| Doubt::of_start(&setup.start_obstacles)) {
+    match Doubt::of_reported_start(view, primary) {
         Some(why) if !wish.is_forced && needs_old_primary(group, view, primary, &to, now) => {
             Err(Refused::NeededAgain { instance: primary.clone(), why })
         }

@@ -223,7 +223,15 @@ fn plan_restart(state: &State, view: &View, name: &str, now: Time) -> Result<Res
 }
 
 fn hand_over(change: PlannedChange, ticket: u64) -> HandOver {
-    HandOver { epoch: Epoch(1), change, ticket, wait: WAIT, is_forced: false, has_to_stay: false }
+    HandOver {
+        epoch: Epoch(1),
+        change,
+        ticket,
+        wait: WAIT,
+        is_forced: false,
+        has_to_stay: false,
+        expects_start: true,
+    }
 }
 
 /// The obstacle as users see it.

@@ -201,18 +201,19 @@ fn a_planned_stop_waits_for_an_inspection_of_the_files() {
     let mistake = || vec!["a line is wrong".to_owned()];
     let (restart, switchover) =
         (PlannedChange::Restart { instance: instance("a") }, PlannedChange::Switchover { to: instance("b") });
-    // The change, whether it is forced, the obstacles in the last report, and whether the files are inspected.
-    for (change, is_forced, reported, is_inspected) in [
-        (&restart, false, Vec::new(), true),
+    // The change, whether the leader expects a start, what the agent has found before, and whether it inspects the files.
+    for (change, expects_start, found, is_inspected) in [
+        (&restart, true, Vec::new(), true),
         (&restart, false, mistake(), true),
-        (&switchover, false, Vec::new(), true),
+        (&switchover, true, Vec::new(), true),
+        (&switchover, true, mistake(), true),
         (&switchover, false, mistake(), false),
-        (&switchover, true, Vec::new(), false),
+        (&switchover, false, Vec::new(), false),
     ] {
-        let setup = Setup { start_obstacles: reported, ..Setup::default() };
+        let setup = Setup { start_obstacles: found, ..Setup::default() };
         let (mut agent, _) = in_office(Observation { setup: Some(Box::new(setup)), ..streamed() });
         let mut effects =
-            agent.step(asks_for(HandOver { is_forced, ..hand_over(change.clone(), 7) }), Time::ZERO);
+            agent.step(asks_for(HandOver { expects_start, ..hand_over(change.clone(), 7) }), Time::ZERO);
         assert_eq!(inspects(&effects), is_inspected.then_some(7), "{change:?}");
         let checkpoint = starts(&effects).expect("it does not wait for the inspection");
         effects.extend(agent.step(agent::Event::Inspected { ticket: 6, obstacles: Vec::new() }, Time::ZERO));
@@ -383,5 +384,31 @@ fn the_call_for_a_restart_ends_by_the_reports_of_its_instance() {
         let (awaited, now) = (Awaited::Report { ticket: 7, epoch: Epoch(1) }, Time(seconds * 1_000 * MS));
         let outcome = awaited.outcome(&state.groups[&group()], view.group(&group()), &instance("a"), now);
         assert_eq!(outcome, expected, "epoch {epoch}, {steps:?}, after {seconds} s");
+    }
+}
+
+#[test]
+fn a_restart_by_a_switchover_ends_when_that_is_called_off_or_the_instance_streams() {
+    let again = "a has become the primary again: see `regent history g`";
+    // The primary of the next epoch, the step in the report of a, and whether a streams as a standby.
+    for (next, step, streaming, expected) in [
+        (None, Step::CatchUp, false, None),
+        (None, Step::CalledOff, false, Some(Err("why".to_owned()))),
+        (Some("b"), Step::Released, false, None),
+        (Some("b"), Step::Released, true, Some(Ok(()))),
+        (Some("a"), Step::Released, false, Some(Err(again.to_owned()))),
+    ] {
+        let mut state = begun();
+        if let Some(next) = next {
+            state.apply(&record(majority(&state.groups[&group()], 2, next, 1), None)).expect("a majority");
+        }
+        let progress = Progress { ticket: 7, to: instance("b"), step, why: "why".to_owned() };
+        let role = if streaming { Role::Standby } else { Role::Primary };
+        let mut view = View::default();
+        view.report(&Report { role, streaming, hand_over: Some(progress), ..report("a", 1) }, Time::ZERO);
+        let awaited = Awaited::of(&hand_over(PlannedChange::Switchover { to: instance("b") }, 7));
+        let outcome =
+            awaited.outcome(&state.groups[&group()], view.group(&group()), &instance("a"), Time::ZERO);
+        assert_eq!(outcome, expected, "{next:?}, {step}");
     }
 }

@@ -239,6 +239,20 @@ fn a_server_that_would_not_start_again_is_not_stopped_where_commits_need_it() {
     assert!(plan(&state, &seen, true).is_ok());
 }
 
+#[test]
+fn a_switchover_expects_a_start_unless_it_is_forced_or_its_plan_names_the_mistake() {
+    let state = begun();
+    let broken = Setup { start_obstacles: vec!["a line is wrong".into()], ..usual() };
+    for (primary, is_forced, expects_start) in
+        [(usual(), false, true), (usual(), true, false), (broken, false, false)]
+    {
+        let view = view(&state, [primary, usual(), usual()]);
+        let wish = Wish { is_forced, ..wish_for(None) };
+        let plan = switchover::check(&state.groups[&group()], view.group(&group()), wish, |_| None, NOW);
+        assert_eq!(plan.expect("b can take over").wish.expects_start, expects_start, "forced: {is_forced}");
+    }
+}
+
 /// The primary and c go on by 100 bytes a second. Each row has what b has stored and replayed in a second.
 #[test]
 fn a_standby_that_stands_still_comes_last() {

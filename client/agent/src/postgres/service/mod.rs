@@ -22,8 +22,9 @@ use certificates::Handshake;
 /// reload.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a planned stop waits for PostgreSQL's opinion of `pg_hba.conf`. The question may wait for a lock.
-const RULES_PATIENCE: Duration = Duration::from_secs(1);
+/// How long a planned stop waits for PostgreSQL's opinion of `pg_hba.conf`. The question may wait for a lock. The stop
+/// goes on without an answer, so a busy machine must not use this time up.
+const RULES_PATIENCE: Duration = Duration::from_secs(3);
 
 /// What an inspection has found.
 #[derive(Debug, Clone, PartialEq, Eq)]

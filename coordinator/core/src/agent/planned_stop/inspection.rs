@@ -6,17 +6,18 @@
 //! Rule "A planned stop inspects the files first" in `docs/protocol.md`.
 
 use super::PlannedStop;
-use crate::agent::interface::{Effect, Observation, Output};
+use crate::agent::interface::{Effect, Output};
 use crate::fitness::Doubt;
 use crate::mutant::{self, Mutant};
 
 impl PlannedStop {
-    /// A switchover may be the way to leave a server with wrong files. The leader has weighed those that were reported.
-    pub(super) fn order_inspection(&mut self, seen: &Observation, out: &mut Output) {
+    /// A switchover may be the way to leave a server with wrong files. Only the request says whether the leader has
+    /// weighed that: what this agent has found may not have reached the leader yet.
+    pub(super) fn order_inspection(&mut self, out: &mut Output) {
         let Some(request) = &mut self.request else { return };
-        let is_reported = seen.setup.as_ref().is_some_and(|setup| !setup.start_obstacles.is_empty());
-        let is_accepted = !request.wish.change.is_restart() && (is_reported || request.wish.is_forced);
-        if !is_accepted && !mutant::on(Mutant::StopsUninspected) {
+        // A released leader never sets `expects_start`.
+        let has_to_start = request.wish.expects_start || request.wish.change.is_restart();
+        if has_to_start && !mutant::on(Mutant::StopsUninspected) {
             request.awaits_inspection = true;
             out.push(Effect::Inspect { ticket: request.wish.ticket });
         }

@@ -236,7 +236,7 @@ impl PlannedStop {
         };
         if let Some(step) = first {
             self.begin(wish, step, now, out);
-            self.order_inspection(postgres.seen(), out);
+            self.order_inspection(out);
         }
     }
 

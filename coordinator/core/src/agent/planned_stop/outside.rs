@@ -52,6 +52,7 @@ impl PlannedStop {
                 wait: WAIT,
                 is_forced: false,
                 has_to_stay: false,
+                expects_start: false,
             };
             self.begin(wish, Step::Stopping, now, out);
         }
