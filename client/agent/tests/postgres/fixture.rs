@@ -165,6 +165,8 @@ pub async fn start_copy(server: &Server, upstream: &Server) {
     server.start(&Role::Standby { upstream: Some(at(upstream)) }).await.unwrap();
     accepts(server).await;
     server.follow(&at(upstream)).await.unwrap();
+    // The stream under the name of a copy is still there for a moment, and then there is none.
+    streams_as(upstream, &server.settings().instance).await;
     streams_from(server, upstream).await;
 }
 
