@@ -210,6 +210,7 @@ mutants! {
     DeathsAddPatience: "A standby that cannot follow is rewound minutes late if its PostgreSQL has died several times before.",
     RestartEndsWithEpoch: "A restart is called off when its primary gets a new epoch.",
     StopsUninspected: "A restart stops a PostgreSQL that does not start again, if its files were changed a moment before.",
+    OldRequestRepeated: "A switchover that was called off is carried out when its node leads Raft again.",
     RestartLosesSlots: "A primary whose restart takes long steps down, although its subscribers lose their slots by that.",
     RestartYieldsToDoubt: "A primary whose restart takes long steps down for an heir to which a switchover is refused.",
     FilledFileUnawaited: "A switchover cuts off a standby that still receives the filled WAL file, and commits then wait for it.",

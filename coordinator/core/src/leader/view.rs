@@ -15,6 +15,7 @@ use crate::log::tail::Tail;
 use crate::majority::quorum::majority;
 use crate::majority::vote::Certificate;
 use crate::message::{HandOver, Progress, Report, Role, Solicit, Standing, Step};
+use crate::mutant::{self, Mutant};
 use crate::planned::switchover::Switching;
 use crate::postgres::setup::Setup;
 use crate::time::Time;
@@ -81,6 +82,8 @@ pub struct GroupView {
     was_well: bool,
     solicited: Option<Solicited>,
     hand_over: Option<(HandOver, Time)>,
+    /// The ticket of the last request of this node that an agent has reported.
+    begun_ticket: Option<u64>,
     switching: Option<Switching>,
     /// Since when the log has had its present primary, as seen here.
     primary_since: Option<(Epoch, Time)>,
@@ -213,6 +216,7 @@ impl View {
         view.note_fit(report, now);
         view.note_setup(report);
         view.note_flow(report, now);
+        view.note_begun(report);
         view.switching = Switching::after(view.switching.take(), report, now);
         let is_new = match &report.setup {
             Some(_) => view.keep(&Report { setup: None, ..report.clone() }, now),
@@ -541,10 +545,20 @@ impl GroupView {
         self.switching.as_ref()
     }
 
-    /// Whether an agent has begun the switchover or restart with this ticket, as far as this node has
-    /// heard. Its later reports may not say so: an agent that restarts does not know of it any more.
+    fn note_begun(&mut self, report: &Report) {
+        let (Some((wish, _)), Some(progress)) = (&self.hand_over, &report.hand_over) else { return };
+        if progress.ticket == wish.ticket {
+            self.begun_ticket = Some(wish.ticket);
+        } else if mutant::on(Mutant::OldRequestRepeated) {
+            self.begun_ticket = None;
+        }
+    }
+
+    /// Whether an agent has begun this node's request with this ticket. Its later reports may not say so: it forgets a
+    /// request when it restarts, and when another leader sends the next one.
+    /// Rule "A request that was begun is not repeated" in `docs/protocol/availability.md`.
     pub fn was_begun(&self, ticket: u64) -> bool {
-        self.switching.as_ref().is_some_and(|switching| switching.ticket == ticket)
+        self.begun_ticket == Some(ticket)
     }
 
     /// Why an instance will not carry out the request with this ticket, once that is known.
