@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use super::report::{Row, quantile};
 use crate::clock::{ms_between, now_ns};
 use crate::cluster::Cluster;
-use crate::cluster::admin::{Admin, group};
+use crate::cluster::admin::group;
 use crate::cluster::certificates::Caller;
 use crate::cluster::topology::{REGIONS, RoundTrips};
 use crate::demo::setup;
@@ -74,10 +74,9 @@ pub async fn measure(watchers: usize, trials: usize) -> anyhow::Result<Vec<Figur
     for _ in 0..trials {
         let view = cluster.until_whole("calm", PATIENCE).await?;
         let to = view.heir.context("a whole group has an heir")?;
-        let admin = Admin::of(&cluster)?;
         let progress = Progress::begin(format!("{watchers} watchers, primary to {}", REGIONS[to]));
         let since_ns = now_ns();
-        wait::until("moving the primary", PATIENCE, async || admin.switchover(to).await).await?;
+        wait::until("moving the primary", PATIENCE, async || cluster.switchover(to).await).await?;
         let times = times(&mut told, watchers, view.epoch).await?;
         tokio::time::sleep(AUDITED).await;
         let done = of_decision(&cluster, since_ns, times)?;

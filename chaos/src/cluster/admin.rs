@@ -11,6 +11,7 @@ use regent_client::{Options, Status, Switchover};
 use regent_core::log::replication::{Mode, Policy};
 use regent_core::log::state::Change;
 use regent_core::message::Role;
+use regent_core::planned::switchover;
 
 use super::Cluster;
 use super::certificates::Caller;
@@ -161,11 +162,6 @@ impl Admin {
         Ok(())
     }
 
-    pub async fn switchover(&self, to: usize) -> anyhow::Result<()> {
-        self.client.switchover(&Switchover::new(group()?, Some(name(to)?))).await?;
-        Ok(())
-    }
-
     /// Lets the nodes of these regions govern the group. Waits a short time for the change.
     pub async fn set_electorate(&self, regions: &[usize]) -> anyhow::Result<()> {
         let nodes = regions.iter().map(|region| NodeId(*region as u64 + 1)).collect();
@@ -204,6 +200,14 @@ fn name(region: usize) -> anyhow::Result<InstanceName> {
 }
 
 impl Cluster {
+    /// Moves the primary. The call has the time that `regent switchover` gives it. The usual limit would end it before
+    /// the agent gives up and says why.
+    pub async fn switchover(&self, to: usize) -> anyhow::Result<()> {
+        let admin = Admin::with_limit(self, &self.living(), switchover::WAIT + CALL)?;
+        admin.client.switchover(&Switchover::new(group()?, Some(name(to)?))).await?;
+        Ok(())
+    }
+
     pub async fn until_whole(&mut self, what: &str, limit: Duration) -> anyhow::Result<View> {
         self.until(what, limit, View::is_whole).await
     }

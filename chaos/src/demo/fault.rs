@@ -117,7 +117,7 @@ impl Fault {
             return cluster.inject(self.kind(), self.region(heir));
         }
         let at_ns = now_ns();
-        Admin::of(cluster)?.switchover(heir).await?;
+        cluster.switchover(heir).await?;
         Ok(Loss { at_ns, processes: 0 })
     }
 }
@@ -139,7 +139,7 @@ pub async fn arrange(
     let at_home = async || {
         let view = admin.view().await?;
         if view.primary != Some(primary) {
-            admin.switchover(primary).await?;
+            cluster.switchover(primary).await?;
         }
         if view.leader != Some(leader) {
             admin.transfer_leader(leader).await?;

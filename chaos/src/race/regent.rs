@@ -59,7 +59,7 @@ impl Contestant for Regent {
     fn arrange(&mut self, fault: Fault, state: &State) -> anyhow::Result<()> {
         let admin = Admin::of(&self.cluster)?;
         if state.primary != Some(HOME) {
-            block_on(admin.switchover(HOME))?;
+            block_on(self.cluster.switchover(HOME))?;
         }
         if state.leader != Some(fault.leader()) {
             block_on(admin.transfer_leader(fault.leader()))?;
@@ -72,7 +72,7 @@ impl Contestant for Regent {
             Fault::Cut => self.cluster.cut(&Ways::Around(HOME)),
             Fault::Switchover => {
                 let heir = self.view()?.heir.context("a whole group has an heir")?;
-                block_on(Admin::of(&self.cluster)?.switchover(heir))
+                block_on(self.cluster.switchover(heir))
             }
             _ => self.cluster.inject(fault.kind(), HOME).map(drop),
         }

@@ -162,7 +162,7 @@ impl Today {
         let admin = Admin::of(&testbed.cluster)?;
         let switch_over = async || {
             if admin.view().await?.primary != Some(HOME) {
-                admin.switchover(HOME).await?;
+                testbed.cluster.switchover(HOME).await?;
             }
             Ok(())
         };

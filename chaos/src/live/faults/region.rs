@@ -54,7 +54,7 @@ pub async fn inject(cluster: &mut Cluster, fault: &Fault, region: usize) -> anyh
         Kind::LoseWal => without_agent(cluster, region, Cluster::lose_wal)?,
         Kind::ExchangeDatabase => without_agent(cluster, region, Cluster::exchange_database)?,
         Kind::TransferLeader => Admin::of(cluster)?.transfer_leader(region).await?,
-        Kind::Switchover => Admin::of(cluster)?.switchover(region).await?,
+        Kind::Switchover => cluster.switchover(region).await?,
         _ => inject_disk_or_resource_fault(cluster, fault, region)?,
     }
     Ok(None)
