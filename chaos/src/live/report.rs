@@ -75,7 +75,7 @@ pub fn skipped(run: &Run, why: &str) {
     println!("  {}  {}: {why}", bold("skipped"), run.scenario.name);
 }
 
-/// A random fault that found no target, a refused request, or a part of an ordinary day that was not possible.
+/// A random fault that found no target, or a part of an ordinary day that was not possible.
 pub fn missed(what: &str) {
     println!("  {}  {what}", dim("missed "));
 }

@@ -14,7 +14,7 @@ use crate::scenario::place::{Place, Roles};
 
 /// A fault that has begun, with everything that its end needs.
 pub struct Ongoing {
-    pub kind: Kind,
+    kind: Kind,
     regions: Vec<usize>,
     ways: Vec<Ways>,
     injected: Vec<Injected>,

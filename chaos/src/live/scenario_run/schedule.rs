@@ -13,7 +13,7 @@ use crate::cluster::admin::View;
 use crate::cluster::faults::NothingThere;
 use crate::live::choice::Run;
 use crate::record::FaultRecord;
-use crate::scenario::fault::{Fault, Kind};
+use crate::scenario::fault::Fault;
 use crate::scenario::place::Roles;
 use crate::scenario::random::Shift;
 use crate::scenario::{Begins, Ends, Planned};
@@ -22,9 +22,6 @@ use crate::wan::terms::Change;
 
 /// A promotion that has not happened within this time will not happen.
 const NEVER: Duration = Duration::from_secs(40);
-/// How often a scenario repeats a request that was refused or called off over bad links.
-const REPEATS: usize = 3;
-const BEFORE_REPEAT: Duration = Duration::from_secs(2);
 
 pub(super) struct ActiveFault {
     fault: Ongoing,
@@ -90,13 +87,7 @@ impl ScenarioRun<'_> {
         }
         let words = format!("{} ({place})", fault.words());
         let (from_ns, timeline) = (now_ns(), self.history.newest_timeline());
-        let mut begun = faults::inject(self.testbed, &fault, place, &roles, self.view.epoch).await;
-        for _ in 0..self.repeats() {
-            let Some(why) = begun.as_ref().err().filter(|why| is_refused(why)) else { break };
-            report::missed(&format!("{words}: {why:#}"));
-            tokio::time::sleep(BEFORE_REPEAT).await;
-            begun = faults::inject(self.testbed, &fault, place, &roles, self.view.epoch).await;
-        }
+        let begun = faults::inject(self.testbed, &fault, place, &roles, self.view.epoch).await;
         let (name, regions) = (fault.row().name.to_owned(), roles.regions(place));
         let ongoing = match begun {
             Ok(ongoing) => ongoing,
@@ -119,13 +110,6 @@ impl ScenarioRun<'_> {
         };
         self.active.push(ActiveFault { fault: ongoing, record, until, waits });
         Ok(())
-    }
-
-    /// One lost packet at the wrong moment calls a switchover off, and that is correct. The links stay bad during the
-    /// repeats, because no fault ends meanwhile.
-    fn repeats(&self) -> usize {
-        let has_bad_links = self.active.iter().any(|active| active.fault.kind == Kind::Link);
-        if has_bad_links && !self.run.scenario.by_chance { REPEATS } else { 0 }
     }
 
     fn end_what_is_over(&mut self) -> anyhow::Result<()> {
@@ -160,10 +144,6 @@ impl ScenarioRun<'_> {
 /// Whether a fault found no target, or was a request that Regent did not answer or had to refuse.
 fn is_missed(why: &anyhow::Error) -> bool {
     why.downcast_ref::<NothingThere>().is_some() || why.downcast_ref::<regent_client::Error>().is_some()
-}
-
-fn is_refused(why: &anyhow::Error) -> bool {
-    matches!(why.downcast_ref(), Some(regent_client::Error::Refused { .. }))
 }
 
 /// The planned faults in the order of time. Chance delays each a little, unless the scenario is exact.
