@@ -1,7 +1,7 @@
 # Builds with PGXS, in place or elsewhere:
 #   make -C BUILD_DIR -f /path/to/client/gate/Makefile VPATH=/path/to/client/gate PG_CONFIG=...
 MODULE_big = regent_gate
-OBJS = regent_gate.o lease.o callers.o confirm.o bound.o origin.o restored.o start.o commits.o agent_wal.o subscription.o wait.o hooks.o read_only.o
+OBJS = regent_gate.o lease.o callers.o confirm.o bound.o origin.o restored.o start.o commits.o agent_wal.o subscription.o link.o wait.o hooks.o read_only.o
 EXTENSION = regent
 DATA = regent--1.0.sql
 PGFILEDESC = "regent_gate - no commit is acknowledged without a lease"

@@ -11,6 +11,7 @@
  *	commits.c		tells the agent whether clients' commits succeed
  *	agent_wal.c		WAL without content: tests of the disk, and the rest of a file
  *	subscription.c	what an apply worker reports to its publisher
+ *	link.c			a changed link of a union starts at once
  *	wait.c			waits for a lease and confirmation, refuses, ends sessions
  *	hooks.c			the hooks in PostgreSQL that call the gate
  *	read_only.c		tells clients that this server takes no writes
@@ -130,6 +131,10 @@ extern void write_for_agent(void);
 /* ---------- subscription.c ---------- */
 
 extern void gate_subscription(void);
+
+/* ---------- link.c ---------- */
+
+extern void forget_attempts_of_link(Oid subscription);
 
 /* ---------- wait.c ---------- */
 

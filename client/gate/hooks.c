@@ -1,6 +1,7 @@
 /*
  * hooks.c - the hooks that call the gate: at the events of a transaction, at
- * COMMIT PREPARED, at the end of a read, and at the end of a session.
+ * COMMIT PREPARED, at the end of a read or a session, and when a subscription
+ * changes.
  */
 #include "postgres.h"
 
@@ -8,6 +9,7 @@
 #include "access/xact.h"
 #include "access/xlog.h"
 #include "catalog/objectaccess.h"
+#include "catalog/pg_subscription.h"
 #include "executor/executor.h"
 #include "executor/instrument.h"
 #include "miscadmin.h"
@@ -213,12 +215,14 @@ gate_ExecutorRun(QueryDesc *queryDesc, ScanDirection direction, uint64 count
 		require_lease("read");
 }
 
-/* Thousands of temporary tables take seconds, and the commit would be refused afterwards. */
 static void
 gate_object_access(ObjectAccessType access, Oid classId, Oid objectId, int subId, void *arg)
 {
+	/* Thousands of temporary tables take seconds, and the commit would be refused afterwards. */
 	if (access == OAT_DROP && commits_are_gated() && ends_behind_closed_gate())
 		require_lease("removal of temporary tables");
+	if (access == OAT_POST_ALTER && classId == SubscriptionRelationId)
+		forget_attempts_of_link(objectId);
 	if (prev_object_access)
 		prev_object_access(access, classId, objectId, subId, arg);
 }

@@ -32,6 +32,7 @@ mod commits;
 mod copies;
 mod first_look;
 mod lease_file;
+mod link;
 mod promoted;
 mod read_only;
 mod reads;
