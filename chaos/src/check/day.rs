@@ -4,6 +4,7 @@
 
 use regent_core::log::state::Change;
 use regent_core::majority::vote::Reason;
+use regent_core::status::ProblemKind;
 
 use super::{Finding, excuse_for_excess};
 use crate::clock::ms_between;
@@ -218,7 +219,9 @@ fn events<'a>(record: &'a Record, name: &'a str) -> impl Iterator<Item = &'a Eve
 /// The warning of the status that the heir might not do, if there was one.
 fn warning(day: &DayRecord) -> Option<String> {
     let Some(heir) = &day.forecast.heir else { return Some("no standby could take over".to_owned()) };
-    let named = day.forecast.problems.iter().find(|problem| problem.instance.as_ref() == Some(heir));
+    let mut of_heir = day.forecast.problems.iter().filter(|problem| problem.instance.as_ref() == Some(heir));
+    // Another archive concerns backups. It gives no reason to expect that a client would wait.
+    let named = of_heir.find(|problem| problem.kind != ProblemKind::OtherArchive.word());
     // After any other event the old primary is there to confirm.
     let waits = day.forecast.waits && day.event.event.ends_region();
     let text = named.map(|problem| problem.text.clone());

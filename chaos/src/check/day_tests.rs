@@ -175,6 +175,15 @@ fn a_warning_without_need_is_a_false_alarm() {
 }
 
 #[test]
+fn another_archive_is_neither_an_excuse_nor_a_false_alarm() {
+    let mut record = damaged(warn_of_heir);
+    day(&mut record).forecast.problems[0].kind = "other_archive".to_owned();
+    assert_eq!(verdict(&record).false_alarm, None);
+    silence(&mut record, Some(Caller::Tls), 10 * S, 12 * S);
+    assert_eq!(broken(&record), ["the forecast comes true"]);
+}
+
+#[test]
 fn a_planned_change_keeps_what_was_announced() {
     let refused =
         |has_cause| PlannedRecord { refused: Some("no".to_owned()), has_cause, ..PlannedRecord::default() };
