@@ -49,8 +49,16 @@ create table regent.journal (
     -- These are not sent: the order in this region, and the transaction that brought the row here.
     place bigserial,
     transaction xid8 not null default pg_current_xact_id()
+) with (
+    -- A queue needs its vacuum soon, however long it is. To truncate it would hold up every writer.
+    autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_insert_scale_factor = 0, vacuum_truncate = false
 );
 create index on regent.journal (transaction);
+-- For the usual statistics ANALYZE reads 30,000 pages. A new primary lacks their hint bits, and would write them all
+-- into its WAL.
+alter table regent.journal alter transaction set statistics 1, alter place set statistics 1, alter sender set statistics 1,
+    alter recipient set statistics 1, alter format set statistics 1, alter kind set statistics 1, alter writer set statistics 1,
+    alter written_at set statistics 1, alter table_number set statistics 1, alter content set statistics 0;
 
 -- States that have arrived and are not applied yet.
 create table regent.waiting (
