@@ -105,12 +105,12 @@ impl Files<'_> {
             ),
             false => ("link_password = \"demo\"".to_owned(), String::new()),
         };
-        // A rewind copies all WAL, so the servers keep little of it.
+        // A rewind copies all WAL, so the servers keep only about as much as it needs.
         format!(
             "[postgres]\nbin_dir = {:?}\ndata_dir = \"{dir}/postgres\"\nlisten_address = \"{}\"\nport = {}\nsocket_dir = \"{dir}\"\n\
              gate_library = {:?}\nrun_dir = {:?}\nlog_file = \"{dir}/postgres.log\"\nnetworks = [\"127.0.0.0/8\"]\n\
              replication_password = \"demo\"\n{login}\n[postgres.parameters]\nwal_level = \"logical\"\n\
-             dynamic_shared_memory_type = \"mmap\"\nwal_keep_size = \"64MB\"\nmin_wal_size = \"32MB\"\n{tls}",
+             dynamic_shared_memory_type = \"mmap\"\nwal_keep_size = \"256MB\"\nmin_wal_size = \"32MB\"\n{tls}",
             self.postgres_bin,
             machine.address.ip(),
             machine.address.port(),

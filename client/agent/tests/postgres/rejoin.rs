@@ -18,13 +18,17 @@ pub async fn diverged() -> (Bench, Server, Server) {
 pub async fn diverged_on(bench: &Bench) -> (Server, Server) {
     let a = bench.primary("a").await;
     let b = bench.standby("b", &a).await;
+    diverge(&a, &b).await;
+    (a, b)
+}
+
+async fn diverge(a: &Server, b: &Server) {
     b.detach().await.unwrap();
     until("it is alone", || async { a.observe().await.standbys.is_empty() }).await;
-    sql(&a, "insert into t values (1)").await;
-    kill_server(&a).await;
-    promote(&b).await;
-    sql(&b, "insert into t values (2), (3)").await;
-    (a, b)
+    sql(a, "insert into t values (1)").await;
+    kill_server(a).await;
+    promote(b).await;
+    sql(b, "insert into t values (2), (3)").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,6 +102,33 @@ async fn a_rewound_server_has_no_wal_of_its_own_to_fall_back_on() {
     assert!(!bench.path("a/pg_wal").join(former).exists(), "it has the row that only a had");
     start_standby(&a, &b).await;
     shows_rows(&a, 2).await;
+}
+
+/// The last common checkpoint began in one WAL file and ended in the next. The new primary has only the second.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rewound_server_without_its_first_wal_is_copied_at_once() {
+    let (bench, a) = lone_primary().await;
+    let b = new_standby(bench.settings_with("b", &LITTLE_WAL), &a).await;
+    until("a checkpoint spans two files", || async {
+        sql(&a, "drop table if exists filler; create table filler as select generate_series(1, 200000)")
+            .await;
+        let switch = sql(&a, "select pg_sleep(random() / 50), txid_current(), pg_switch_wal()");
+        tokio::join!(sql(&a, "checkpoint"), switch);
+        value(&a, "select redo_wal_file < pg_walfile_name(checkpoint_lsn) from pg_control_checkpoint()").await
+    })
+    .await;
+    let first: String = value(&a, "select redo_wal_file from pg_control_checkpoint()").await;
+    sql(&a, "insert into t values (0)").await;
+    shows_rows(&b, 1).await;
+    diverge(&a, &b).await;
+    b.checkpoint().await.unwrap();
+
+    let error = a.rewind_from(&at(&b)).await.unwrap_err().to_string();
+    assert!(error.contains(&first) && error.contains("copied again"), "{error}");
+    assert!(a.half_rewound());
+    a.clone_from(&at(&b), &mut |_| ()).await.unwrap();
+    start_standby(&a, &b).await;
+    shows_rows(&a, 3).await;
 }
 
 /// As on Debian. The old primary was killed, so it has to recover with its configuration before the rewind.

@@ -5,14 +5,15 @@
 //! whatever WAL it gets. PostgreSQL refuses to start it, or waits for ever. This module detects that and
 //! marks the directory, so that it is cloned again.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::configuration::own_files::OwnFiles;
 use super::error::PostgresError;
-use super::lineage::contains;
-use super::lsn::timeline_of_segment;
+use super::lineage::{contains, segment};
+use super::lsn::{Lsn, timeline_of_segment};
 use super::settings::Upstream;
-use super::{Server, files, process};
+use super::{Server, files, process, tail};
 
 /// Interval of checking a server that is not consistent yet.
 const LOOK: Duration = Duration::from_secs(3);
@@ -29,7 +30,36 @@ fn replayed_file(title: &str) -> Option<String> {
     Some(name[8..].to_owned())
 }
 
+/// Where the recovery of a rewound server begins, if it has no WAL file with that position.
+fn missing_start(data_dir: &Path) -> Result<Option<Lsn>, PostgresError> {
+    let path = data_dir.join("backup_label");
+    let label = std::fs::read_to_string(&path).map_err(PostgresError::file("read", &path))?;
+    let start =
+        label.strip_prefix("START WAL LOCATION: ").and_then(|rest| rest.split(' ').next()?.parse().ok());
+    let (names, size) = tail::listed(&data_dir.join("pg_wal"))?;
+    let holds = |name: &String, position| {
+        timeline_of_segment(name).is_some_and(|timeline| *name == segment(timeline, position, size))
+    };
+    Ok(start.filter(|start| !names.iter().any(|name| holds(name, *start))))
+}
+
 impl Server {
+    /// Fails for a rewound server that cannot get its first WAL, and marks its directory for replacement.
+    ///
+    /// It replays from the beginning of the last common checkpoint. `pg_rewind` removes that WAL here if the upstream
+    /// has removed it, and still succeeds.
+    pub(super) async fn expect_first_wal(&self, upstream: &Upstream) -> Result<(), PostgresError> {
+        let data_dir = self.data_dir().to_owned();
+        let Some(start) = files::off_thread(move || missing_start(&data_dir)).await? else { return Ok(()) };
+        // An upstream that does not answer proves nothing.
+        let Ok(Some(name)) = self.unobtainable(upstream, start).await else { return Ok(()) };
+        let why = format!(
+            "it has removed the WAL file {name}, which this server needs after its rewind, and no archive has it \
+             (a higher wal_keep_size prevents that)"
+        );
+        Err(self.give_up_copy(upstream, why).await)
+    }
+
     /// Fails for a copy that cannot become consistent with its upstream, and marks its directory for
     /// replacement.
     pub async fn expect_reachable(&self, upstream: &Upstream) -> Result<(), PostgresError> {

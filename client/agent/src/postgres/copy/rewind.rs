@@ -103,7 +103,11 @@ impl Server {
         if cluster.was_standby() && !cluster.is_clean() {
             self.shut_down_cleanly().await?;
         }
-        self.rewind_to(upstream, &cluster, parted, there).await
+        let rewind = self.rewind_to(upstream, &cluster, parted, there).await?;
+        if let Rewind::Rewound { .. } = rewind {
+            self.expect_first_wal(upstream).await?;
+        }
+        Ok(rewind)
     }
 
     /// Makes a directory that was shut down as a primary start as a standby.
