@@ -165,7 +165,8 @@ mod on_stage {
     async fn end(stage: &Stage) -> anyhow::Result<()> {
         says(stage, "union delete shop", 6, "still shares tables").await?;
         says(stage, "union unshare shop users", 6, "unshare public.post first").await?;
-        for table in ["post", "users", "account", "payment", "bag", "stock"] {
+        says(stage, "union unshare shop account --wait 2m", 0, "its rules again: balance=counter").await?;
+        for table in ["post", "users", "payment", "bag", "stock"] {
             stage.succeed(&format!("union unshare shop {table} --wait 2m")).await?;
         }
         stage.succeed("union delete shop").await?;

@@ -238,7 +238,16 @@ impl Run<'_, '_> {
 
     async fn unshare(&mut self, table: TableOfUnion, wait: Wait) -> Outcome {
         let name = clean(&table.table).into_owned();
+        let before = self.client.unions().await?.into_iter().map(|status| status.union);
         let union = self.client.unshare_table(table).await?;
+        // Nothing else has the rules from now on, and a counter that is shared again without its rule loses increments.
+        for (name, table) in before.filter(|former| former.id == union.id).flat_map(|former| former.tables) {
+            if !union.tables.contains_key(&name) {
+                let (rules, name) = (TableView::new(&name, &table).rules(), clean(&name));
+                self.session
+                    .remark(&format!("regent: to share {name} again, name its rules again: {rules}"))?;
+            }
+        }
         let is_followed = |status: &UnionStatus| {
             status.union.revision >= union.revision
                 && in_all_regions(status, |report| {
