@@ -1,6 +1,6 @@
 //! `regent-chaos union`: all regions write while links are cut, servers crash, primaries change and clocks are wrong.
 
-use super::load::{ROWS, TABLES, Writer, share_all};
+use super::load::{RATE, ROWS, TABLES, Writer, share_all};
 use super::stage::{ALL, Layout, Stage, group, until};
 use super::verdict::judge;
 use crate::cluster::topology::{REGIONS, RoundTrips};
@@ -24,6 +24,9 @@ pub struct Args {
     /// These faults, each once and in this order. By default, random ones follow each other all the time
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<Fault>,
+    /// Transactions a second, in each region. On two slow processors, long runs need a lower rate
+    #[arg(long, default_value_t = RATE, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    rate: u32,
     /// The number of nodes in each region
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=3))]
     nodes: u64,
@@ -73,8 +76,8 @@ async fn play(stage: &mut Stage, args: &Args) -> anyhow::Result<String> {
     stage.create_union().await?;
     share_all(stage).await?;
     let (mut random, start) = (StdRng::seed_from_u64(args.seed.into()), Instant::now());
-    let (writers, length) =
-        (ALL.map(|region| Writer::start(stage, region, args.seed.into())), Duration::from_secs(args.seconds));
+    let writers = ALL.map(|region| Writer::at_rate(stage, region, args.seed.into(), args.rate));
+    let length = Duration::from_secs(args.seconds);
     let mut planned = args.faults.iter();
     loop {
         sleep(Duration::from_millis(random.random_range(500..4_000))).await;

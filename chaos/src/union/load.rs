@@ -29,7 +29,7 @@ const SHARED: [&str; 5] = [
     "post",
 ];
 /// Transactions a second, in each region.
-const RATE: u32 = 100;
+pub const RATE: u32 = 100;
 
 /// What the clients were told.
 #[derive(Default, Debug)]
