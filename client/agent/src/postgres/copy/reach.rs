@@ -36,11 +36,12 @@ fn missing_start(data_dir: &Path) -> Result<Option<Lsn>, PostgresError> {
     let label = std::fs::read_to_string(&path).map_err(PostgresError::file("read", &path))?;
     let start =
         label.strip_prefix("START WAL LOCATION: ").and_then(|rest| rest.split(' ').next()?.parse().ok());
+    let Some(start) = start else { return Ok(None) };
     let (names, size) = tail::listed(&data_dir.join("pg_wal"))?;
-    let holds = |name: &String, position| {
-        timeline_of_segment(name).is_some_and(|timeline| *name == segment(timeline, position, size))
-    };
-    Ok(start.filter(|start| !names.iter().any(|name| holds(name, *start))))
+    let is_present = names.iter().any(|name| {
+        timeline_of_segment(name).is_some_and(|timeline| *name == segment(timeline, start, size))
+    });
+    Ok((!is_present).then_some(start))
 }
 
 impl Server {
