@@ -1,4 +1,4 @@
-//! Writes files of the data directory: whole, flushed, and owned by the user that PostgreSQL runs as.
+//! Lists files of the data directory, and writes them: whole, flushed, and owned by the user that PostgreSQL runs as.
 //!
 //! These functions block for as long as the disk does, so they are called in `off_thread`.
 
@@ -32,6 +32,17 @@ pub(crate) async fn off_thread<T: Send + 'static>(
         Ok(result) => result,
         Err(failed) => std::panic::resume_unwind(failed.into_panic()),
     }
+}
+
+/// What is in a directory, as far as it can be read.
+pub(crate) fn entries(dir: PathBuf) -> impl Iterator<Item = PathBuf> {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+/// The directories in all tablespaces: one for each database, and one for the files of running queries.
+pub(crate) fn directories_of_tablespaces(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
+    let tablespaces = entries(data_dir.join("pg_tblspc")).flat_map(entries);
+    tablespaces.chain([data_dir.join("base")]).flat_map(entries)
 }
 
 /// The free bytes on the file system of this file or directory.

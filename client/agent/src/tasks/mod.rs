@@ -35,6 +35,8 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 const CLEAN_STOP: Duration = Duration::from_secs(5);
 /// The same for an immediate stop.
 const HARD_STOP: Duration = Duration::from_secs(1);
+/// Most planned changes have ended this long after their checkpoint.
+const PLANNED_CHANGE: Duration = Duration::from_secs(15);
 /// The time between questions to a PostgreSQL that starts or is promoted.
 const POLL: Duration = Duration::from_millis(3);
 /// How long a start or a promotion may take.
@@ -294,6 +296,7 @@ impl Runner {
             }
             Task::Checkpoint { within } => {
                 self.checkpoint(*within).await?;
+                self.server.hold_temporary_files(PLANNED_CHANGE).await;
                 self.server.end_slow_streams(&known.instances).await;
                 self.server.fill_last_wal_file().await;
                 Ok(())

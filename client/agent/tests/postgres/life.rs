@@ -1,6 +1,7 @@
 //! A single server: made, started, killed, adopted, stopped.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -310,4 +311,25 @@ async fn the_gate_is_armed_whatever_alter_system_says() {
     start_primary(&server).await;
     let seen = server.observe().await;
     assert!(seen.gate_armed && seen.pending_restart.is_empty(), "{seen:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_frees_no_temporary_file_that_is_held() {
+    let (_bench, server) = lone_primary().await;
+    let client = connect(&server).await;
+    client.batch_execute("create temp table notes (id int primary key)").await.unwrap();
+    let index = client.query_one("select pg_relation_filepath('notes_pkey')", &[]).await.unwrap();
+    let file = server.settings().data_dir.join(index.get::<_, &str>(0)).canonicalize().unwrap();
+
+    server.hold_temporary_files(3 * PATIENCE).await;
+    until("the file is held", || async { is_open(&file) }).await;
+    server.stop(Mode::Fast, PATIENCE).await.unwrap();
+    server.start(&Role::Primary).await.unwrap();
+    accepts(&server).await;
+    assert!(is_open(Path::new(&format!("{} (deleted)", file.display()))));
+}
+
+fn is_open(file: &Path) -> bool {
+    let mut descriptors = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+    descriptors.any(|descriptor| descriptor.path().read_link().is_ok_and(|target| target == file))
 }

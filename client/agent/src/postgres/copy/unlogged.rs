@@ -1,12 +1,12 @@
 //! Counts the UNLOGGED tables of a primary. PostgreSQL empties them when it starts as a standby, and a
 //! standby never has their rows.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use tokio_postgres::Row;
 
 use super::error::PostgresError;
+use super::files::{directories_of_tablespaces, entries};
 use super::settings::Settings;
 use super::{login, session};
 
@@ -27,15 +27,9 @@ pub(crate) async fn count(data_dir: &Path, running: Option<&Settings>) -> Option
 }
 
 fn exist(data_dir: &Path) -> bool {
-    let tablespaces = entries(data_dir.join("pg_tblspc")).flat_map(entries);
-    let databases = tablespaces.chain([data_dir.join("base")]).flat_map(entries);
-    databases
+    directories_of_tablespaces(data_dir)
         .flat_map(entries)
         .any(|file| file.as_os_str().as_encoded_bytes().ends_with(EMPTY_COPY.as_bytes()))
-}
-
-fn entries(dir: PathBuf) -> impl Iterator<Item = PathBuf> {
-    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
 async fn count_by_sql(settings: &Settings) -> Result<i64, PostgresError> {
@@ -57,6 +51,8 @@ async fn ask(settings: &Settings, database: &str, question: &str) -> Result<Vec<
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -21,6 +21,7 @@ pub(super) mod session;
 pub(super) mod setup;
 pub(super) mod stop;
 pub(super) mod streams;
+mod temporary;
 pub(super) mod tool;
 pub mod unit;
 pub(super) mod user;
