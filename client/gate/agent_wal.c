@@ -16,8 +16,11 @@
 
 /* The size of each record that fills a WAL file. */
 #define FILL_RECORD (32 * 1024)
-/* The room that stays for the commits until the stop. */
-#define FILL_ROOM (256 * 1024)
+/*
+ * The room that stays for the WAL until the stop.  A checkpoint has just been
+ * made, so each page that a session changes is logged whole.
+ */
+#define FILL_ROOM (1024 * 1024)
 
 bool		is_test_commit = false;
 bool		fills_wal_file = false;

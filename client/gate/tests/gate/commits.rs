@@ -131,7 +131,7 @@ async fn only_a_server_that_archives_fills_its_last_wal_file_and_leaves_room() {
     const FILL: &str = "SELECT set_config('regent.fill_wal_file', 'on', true)";
     const END: &str = "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint";
     const FILE: i64 = 16 << 20;
-    for (archives, room) in [("on", 200 << 10..300 << 10), ("off", 15 << 20..FILE + 1)] {
+    for (archives, room) in [("on", 968 << 10..1068 << 10), ("off", 15 << 20..FILE + 1)] {
         let settings = format!("archive_mode = {archives}\narchive_command = true");
         let server = Server::start_with(Build::Real, &settings).await;
         server.lease().open_until(2, until(LONG));
