@@ -76,6 +76,10 @@ impl Client {
         longest
     }
 
+    fn has_row_before(&self, at_ns: u64) -> bool {
+        self.times.first().is_some_and(|first_ns| *first_ns < at_ns)
+    }
+
     fn is_served_until(&self, at_ns: u64) -> bool {
         self.longest_pause(at_ns.saturating_sub(BEFORE_NS), at_ns).ms() < 1000.0
     }
@@ -96,13 +100,17 @@ pub(super) fn judge(record: &Record, day: &DayRecord) -> Vec<Finding> {
 /// A warning about the heir that was not necessary: every client was served again in time. `None` if there was no
 /// warning, or if the day does not show that.
 pub(super) fn false_alarm(record: &Record, day: &DayRecord) -> Option<String> {
-    let (heir, clients) = (day.forecast.heir.as_deref()?, clients(record, day));
-    let took_over = moves(record).iter().any(|one| one.change.primary.as_str() == heir);
-    let mut pauses = pauses(&clients, day.event.from_ns, day.event.to_ns).into_iter();
-    if !took_over
-        || day.event.event == DayEvent::None
-        || pauses.any(|(_, pause)| pause.ms() > allowed_ms(day))
-    {
+    let heir = day.forecast.heir.as_deref()?;
+    let event = &day.event;
+    // If it took over only after the event, the old primary has served the clients.
+    let took_over =
+        moves(record).iter().any(|one| one.change.primary.as_str() == heir && one.closed_ns < event.to_ns);
+    // A client that an action held up just before the event needs the heir, too.
+    let has_late_client = clients(record, day)
+        .iter()
+        .filter(|client| !client.is_lost && client.has_row_before(event.from_ns))
+        .any(|client| client.longest_pause(event.from_ns, event.to_ns).ms() > allowed_ms(day));
+    if !took_over || event.event == DayEvent::None || has_late_client {
         return None;
     }
     warning(day)

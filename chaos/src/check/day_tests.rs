@@ -175,6 +175,30 @@ fn a_warning_without_need_is_a_false_alarm() {
 }
 
 #[test]
+fn a_false_alarm_needs_an_heir_that_serves_every_earlier_client() {
+    // The event begins at 10 s.
+    for (case, from_s, to_s, is_false) in [
+        ("held up before the event, and then served", 5, 10, true),
+        ("held up before the event, and then refused", 5, 20, false),
+        ("never served by any primary", 0, 20, true),
+    ] {
+        let mut record = damaged(warn_of_heir);
+        silence(&mut record, Some(Caller::Tls), from_s * S, to_s * S);
+        assert_eq!(verdict(&record).false_alarm.is_some(), is_false, "{case}");
+    }
+}
+
+#[test]
+fn a_takeover_after_the_event_shows_no_false_alarm() {
+    let mut record = damaged(warn_of_heir);
+    let event = &mut day(&mut record).event;
+    event.event = DayEvent::AgentRestarted;
+    event.from_ns = 4 * S;
+    event.to_ns = 8 * S;
+    assert_eq!(verdict(&record).false_alarm, None);
+}
+
+#[test]
 fn another_archive_is_neither_an_excuse_nor_a_false_alarm() {
     let mut record = damaged(warn_of_heir);
     day(&mut record).forecast.problems[0].kind = "other_archive".to_owned();
