@@ -4,7 +4,7 @@
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use nix::sys::statvfs::statvfs;
@@ -120,7 +120,19 @@ pub(crate) fn close_to_others(data_dir: &Path) {
     }
 }
 
-/// Gives a path to the user that PostgreSQL runs as.
+/// Opens a file for appending, creates it if necessary, and gives it to the user that PostgreSQL runs as.
+///
+/// PostgreSQL may remove or rename a signal file as soon as it exists. So the name is used only once.
+pub(crate) fn open_owned(path: &Path, owner: Option<RunAs>) -> Result<File, PostgresError> {
+    let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path);
+    let file = file.map_err(PostgresError::file("open", path))?;
+    if let Some(RunAs { uid, gid }) = owner {
+        fchown(&file, Some(uid), Some(gid)).map_err(PostgresError::file("change the owner of", path))?;
+    }
+    Ok(file)
+}
+
+/// Gives a path to the user that PostgreSQL runs as. For a file that a running server may remove, use [`open_owned`].
 pub(crate) fn own(path: &Path, owner: Option<RunAs>) -> Result<(), PostgresError> {
     match owner {
         Some(RunAs { uid, gid }) => std::os::unix::fs::chown(path, Some(uid), Some(gid))
@@ -147,4 +159,27 @@ pub(crate) fn copy_mark(data_dir: &Path) -> PathBuf {
 /// remove it.
 pub(crate) fn rewind_mark(data_dir: &Path) -> PathBuf {
     sibling(data_dir, "rewinding")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use nix::unistd::{getegid, geteuid};
+
+    use super::*;
+
+    #[test]
+    fn a_signal_file_may_be_removed_as_soon_as_it_exists() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("promote");
+        let owner = Some(RunAs { uid: geteuid().as_raw(), gid: getegid().as_raw() });
+        thread::scope(|scope| {
+            let agent = scope.spawn(|| (0..5000).try_for_each(|_| open_owned(&path, owner).map(drop)));
+            while !agent.is_finished() {
+                if_found(fs::remove_file(&path)).unwrap();
+            }
+            agent.join().unwrap().unwrap();
+        });
+    }
 }

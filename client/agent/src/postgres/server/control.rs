@@ -26,12 +26,8 @@ impl Server {
         let postmaster = self.expect_running()?;
         let path = self.data_dir().join("promote");
         let owner = self.settings.run_as;
-        files::off_thread(move || {
-            // Not flushed: it is needed only until the signal below.
-            std::fs::write(&path, "").map_err(PostgresError::file("write", &path))?;
-            files::own(&path, owner)
-        })
-        .await?;
+        // Not flushed: it is needed only until the next signal, which may also come from a process of PostgreSQL.
+        files::off_thread(move || files::open_owned(&path, owner).map(drop)).await?;
         postmaster.signal(Signal::SIGUSR1);
         Ok(())
     }

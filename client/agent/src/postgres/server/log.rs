@@ -1,21 +1,11 @@
 //! The file with the server's output.
 
 use std::collections::HashMap;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use super::error::PostgresError;
-use super::settings::RunAs;
-use super::{config, files, tool};
-
-pub(crate) fn open(path: &Path, owner: Option<RunAs>) -> Result<File, PostgresError> {
-    let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path);
-    let file = file.map_err(PostgresError::file("open", path))?;
-    files::own(path, owner)?;
-    Ok(file)
-}
+use super::{config, tool};
 
 /// The present length of the file; 0 if it does not exist.
 pub(crate) fn length(path: &Path) -> u64 {

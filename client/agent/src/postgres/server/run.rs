@@ -408,7 +408,7 @@ fn spawn(
     program: &std::path::Path,
     given: &[(String, String)],
 ) -> Result<std::process::Child, PostgresError> {
-    let log = log::open(&settings.log_file, settings.run_as)?;
+    let log = files::open_owned(&settings.log_file, settings.run_as)?;
     let errors = log.try_clone().map_err(PostgresError::file("open", &settings.log_file))?;
     let mut command = Command::new(program);
     environment::withhold(&mut command);

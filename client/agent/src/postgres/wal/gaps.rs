@@ -212,10 +212,7 @@ fn before_promotion(pg_wal: &Path, lineage: &Lineage, size: u64) -> Vec<String> 
 
 fn mark(pg_wal: &Path, name: &str, owner: Option<RunAs>) -> Result<(), PostgresError> {
     let status = pg_wal.join("archive_status");
-    let ready = status.join(format!("{name}.ready"));
-    let marked = File::options().create(true).append(true).open(&ready);
-    marked.map_err(PostgresError::file("write", &ready))?;
-    files::own(&ready, owner)?;
+    files::open_owned(&status.join(format!("{name}.ready")), owner)?;
     files::remove_if_there(&status.join(format!("{name}.done")))
 }
 
