@@ -17,13 +17,14 @@
 /* The size of each record that fills a WAL file. */
 #define FILL_RECORD (32 * 1024)
 /*
- * The room that stays for the WAL until the stop.  A checkpoint has just been
+ * The room that stays beyond what the agent expects.  A checkpoint has just been
  * made, so each page that a session changes is logged whole.
  */
 #define FILL_ROOM (1024 * 1024)
 
 bool		is_test_commit = false;
 bool		fills_wal_file = false;
+int			expected_wal_bytes = 0;
 
 /*
  * With archive_timeout, PostgreSQL archives a whole WAL file as soon as it has one
@@ -54,7 +55,10 @@ fill_wal_file(void)
 
 	if (!XLogArchivingActive())
 		return;
-	while (end + FILL_RECORD + FILL_ROOM < file_end)
+	/* Clients would begin the next file.  If they need most of a file, filling gains nothing. */
+	if (end + expected_wal_bytes / 2 > file_end && expected_wal_bytes < wal_segment_size / 2)
+		file_end += wal_segment_size;
+	while (end + FILL_RECORD + FILL_ROOM + expected_wal_bytes < file_end)
 		end = insert_empty_record(FILL_RECORD);
 	XLogFlush(XactLastRecEnd);
 }

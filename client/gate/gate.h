@@ -126,6 +126,7 @@ extern void commit_ends(XLogRecPtr end);
 
 extern bool is_test_commit;
 extern bool fills_wal_file;
+extern int	expected_wal_bytes;
 extern void write_for_agent(void);
 
 /* ---------- subscription.c ---------- */

@@ -158,6 +158,10 @@ _PG_init(void)
 							 "The agent prepares a stop with this transaction.",
 							 NULL, &fills_wal_file, false, PGC_SUSET,
 							 GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE, NULL, NULL, NULL);
+	DefineCustomIntVariable("regent.expected_wal",
+							"How much WAL the agent expects from clients until the stop.",
+							NULL, &expected_wal_bytes, 0, 0, PG_INT32_MAX, PGC_SUSET,
+							GUC_UNIT_BYTE | GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE, NULL, NULL, NULL);
 #if PG_VERSION_NUM >= 150000
 	MarkGUCPrefixReserved("regent");
 #else

@@ -135,6 +135,7 @@ impl World {
             ["postgres", who, "is", "stopped"] => self.postgres_is_stopped(self.host(who)),
             ["postgres", who, "archives", "for", time] => self.postgres(who).archives_for = span(time),
             ["postgres", who, "has", "an", "archive"] => self.postgres(who).has_archive = true,
+            ["postgres", who, "writes", "a", "megabyte"] => self.postgres(who).lsn += 1_000_000,
             ["postgres", who, "breaks"] => self.postgres(who).broken = true,
             ["postgres", who, "hangs"] => self.postgres(who).hung = true,
             ["postgres", who, "goes", "on"] => self.postgres(who).hung = false,

@@ -116,6 +116,7 @@ pub struct Server {
     reads_lock: Arc<Mutex<()>>,
     /// The streams from this server at the last observation.
     streams: std::sync::Mutex<streams::Streams>,
+    wal_rate: std::sync::Mutex<server::wal_rate::WalRate>,
     /// Keeps other agents away from the data directory.
     claim: claim::Claim,
     /// The replication password from before a change of the configuration. It is used until the other
@@ -150,6 +151,7 @@ impl Server {
             takes_histories: AtomicBool::new(false),
             reads_lock: Arc::default(),
             streams: Default::default(),
+            wal_rate: Default::default(),
             claim: claim::Claim::default(),
             former_password,
             checked_password: Default::default(),

@@ -35,8 +35,6 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 const CLEAN_STOP: Duration = Duration::from_secs(5);
 /// The same for an immediate stop.
 const HARD_STOP: Duration = Duration::from_secs(1);
-/// Most planned changes have ended this long after their checkpoint.
-const PLANNED_CHANGE: Duration = Duration::from_secs(15);
 /// The time between questions to a PostgreSQL that starts or is promoted.
 const POLL: Duration = Duration::from_millis(3);
 /// How long a start or a promotion may take.
@@ -294,13 +292,7 @@ impl Runner {
                 self.monitor.set_upstream(None);
                 Ok(())
             }
-            Task::Checkpoint { within } => {
-                self.checkpoint(*within).await?;
-                self.server.hold_temporary_files(PLANNED_CHANGE).await;
-                self.server.end_slow_streams(&known.instances).await;
-                self.server.fill_last_wal_file().await;
-                Ok(())
-            }
+            Task::Checkpoint { within } => self.prepare_stop(*within, &known.instances).await,
             Task::StopImmediately => self.stop(Mode::Immediate, HARD_STOP).await,
             Task::StopCleanly => self.stop(Mode::Fast, CLEAN_STOP).await,
             Task::StopFor { without, subscribers } => {
@@ -600,16 +592,6 @@ impl Runner {
             }
             tokio::time::sleep(POLL).await;
         }
-    }
-
-    async fn checkpoint(&self, within: Duration) -> Result<(), PostgresError> {
-        tokio::time::timeout(within, self.server.checkpoint()).await.unwrap_or_else(|_| {
-            Err(PostgresError::Tool {
-                program: "postgres".into(),
-                status: format!("CHECKPOINT has not ended within {} ms", within.as_millis()),
-                output: "it goes on in the background: try again later, or allow more time".into(),
-            })
-        })
     }
 }
 

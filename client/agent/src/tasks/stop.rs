@@ -12,8 +12,37 @@ use std::time::Duration;
 /// How long ending the streams of standbys may take. After that, the stop begins and waits for these
 /// standbys.
 const END_STREAMS_LIMIT: Duration = Duration::from_millis(100);
+/// How long it may take to fill a WAL file.
+const FILL_LIMIT: Duration = Duration::from_millis(500);
+/// Most planned changes have ended this long after their checkpoint.
+const PLANNED_CHANGE: Duration = Duration::from_secs(15);
 
 impl Runner {
+    /// Does what makes the stop of a primary short, while commits still pass.
+    pub(super) async fn prepare_stop(
+        &self,
+        within: Duration,
+        instances: &[InstanceName],
+    ) -> Result<(), PostgresError> {
+        self.checkpoint(within).await?;
+        self.server.hold_temporary_files(PLANNED_CHANGE).await;
+        self.server.end_slow_streams(instances).await;
+        if let Ok(Err(error)) = tokio::time::timeout(FILL_LIMIT, self.server.fill_last_wal_file()).await {
+            tracing::info!("the last WAL file is not filled, so the stop may take longer: {error}");
+        }
+        Ok(())
+    }
+
+    async fn checkpoint(&self, within: Duration) -> Result<(), PostgresError> {
+        tokio::time::timeout(within, self.server.checkpoint()).await.unwrap_or_else(|_| {
+            Err(PostgresError::Tool {
+                program: "postgres".into(),
+                status: format!("CHECKPOINT has not ended within {} ms", within.as_millis()),
+                output: "it goes on in the background: try again later, or allow more time".into(),
+            })
+        })
+    }
+
     pub(super) async fn stop(&self, mode: Mode, patience: Duration) -> Result<(), PostgresError> {
         if mode == Mode::Fast && self.server.in_recovery().await.unwrap_or(false) {
             // A checkpoint before the stop leaves a standby less to write during it. A primary makes its

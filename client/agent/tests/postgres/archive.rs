@@ -250,3 +250,18 @@ async fn what_waits_for_the_archive_is_seen() {
     reconfigure(&a, "archive_command = ''").await;
     until("nothing is archived", || async { seen().await.is_none() }).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_gate_is_told_how_much_wal_clients_write() {
+    let bench = Bench::new();
+    let a = start_new(bench.settings_with("a", &[("log_statement", "all")])).await;
+    until("more than 10 kB are expected", || async {
+        sql(&a, "select pg_logical_emit_message(true, 'import', repeat('x', 100000))").await;
+        a.observe().await;
+        a.fill_last_wal_file().await.unwrap();
+        let log = std::fs::read_to_string(&a.settings().log_file).unwrap();
+        let parameter = log.rsplit_once("$1 = '").and_then(|(_, rest)| rest.split_once('\''));
+        parameter.is_some_and(|(bytes, _)| bytes.parse().is_ok_and(|bytes: u32| bytes > 10_000))
+    })
+    .await;
+}

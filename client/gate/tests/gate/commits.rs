@@ -126,23 +126,50 @@ async fn a_test_commit_flushes_wal_and_is_no_reason_to_archive() {
     assert!(file().await <= idle + 1, "test commits have ended WAL files");
 }
 
+const FILL: &str = "SELECT set_config('regent.fill_wal_file', 'on', true)";
+const END: &str = "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint";
+const FILE: i64 = 16 << 20;
+
 #[tokio::test]
 async fn only_a_server_that_archives_fills_its_last_wal_file_and_leaves_room() {
-    const FILL: &str = "SELECT set_config('regent.fill_wal_file', 'on', true)";
-    const END: &str = "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint";
-    const FILE: i64 = 16 << 20;
-    for (archives, room) in [("on", 968 << 10..1068 << 10), ("off", 15 << 20..FILE + 1)] {
+    for (archives, expected_bytes, room) in [
+        ("on", 0, 968 << 10..1068 << 10),
+        ("on", 4000 << 10, 4968 << 10..5068 << 10),
+        ("on", i32::MAX, 15 << 20..FILE + 1),
+        ("off", 0, 15 << 20..FILE + 1),
+    ] {
         let settings = format!("archive_mode = {archives}\narchive_command = true");
         let server = Server::start_with(Build::Real, &settings).await;
         server.lease().open_until(2, until(LONG));
         let agent = server.connect().await;
+        sql(&agent, &format!("SET regent.expected_wal = {expected_bytes}")).await.unwrap();
         sql(&agent, "SELECT pg_switch_wal()").await.unwrap();
         sql(&agent, INSERT).await.unwrap();
         let file_end = (number(&agent, END).await / FILE + 1) * FILE;
         for _ in 0..2 {
             sql(&agent, FILL).await.unwrap();
             let left = file_end - number(&agent, END).await;
-            assert!(room.contains(&left), "archive_mode = {archives}: {left} bytes are left");
+            assert!(
+                room.contains(&left),
+                "archive_mode = {archives}, {expected_bytes} expected: {left} bytes are left"
+            );
         }
+    }
+}
+
+#[tokio::test]
+async fn the_next_wal_file_is_filled_if_clients_would_begin_it() {
+    let server = Server::start_with(Build::Real, "archive_mode = on\narchive_command = true").await;
+    server.lease().open_until(2, until(LONG));
+    let agent = server.connect().await;
+    sql(&agent, "SELECT pg_switch_wal()").await.unwrap();
+    sql(&agent, INSERT).await.unwrap();
+    sql(&agent, FILL).await.unwrap();
+    let start = number(&agent, END).await / FILE * FILE;
+    for (expected, filled_mib) in [("1MB", 15), ("8MB", 15), ("4MB", 27)] {
+        sql(&agent, &format!("SET regent.expected_wal = '{expected}'")).await.unwrap();
+        sql(&agent, FILL).await.unwrap();
+        let filled = number(&agent, END).await - start;
+        assert!(filled.abs_diff(filled_mib << 20) < 100 << 10, "{expected} expected: filled to {filled}");
     }
 }

@@ -7,6 +7,7 @@ pub(super) mod command_line;
 pub(super) mod control;
 pub(super) mod environment;
 mod hba;
+mod last_file;
 pub(super) mod locked_out;
 pub(super) mod lockfile;
 pub(super) mod log;
@@ -25,6 +26,7 @@ mod temporary;
 pub(super) mod tool;
 pub mod unit;
 pub(super) mod user;
+pub(super) mod wal_rate;
 
 // The names that the files here share with the other directories.
 use super::*;

@@ -223,6 +223,9 @@ impl Server {
         let physical = seen.standbys.iter().map(stream).collect();
         let streams = Streams { written: seen.written, physical, logical: row.get("subscribers") };
         *self.streams.locked() = streams;
+        if let Some(written) = seen.written {
+            self.wal_rate.locked().record(written, std::time::Instant::now());
+        }
         seen.synchronous = Some(row.get("synchronous"));
         seen.gate_armed = gate_armed(&self.settings, &checked);
         // A parameter on the command line can differ from the file for ever: a restart does not change that.

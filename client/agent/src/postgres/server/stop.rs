@@ -26,7 +26,7 @@ use super::lsn::Lsn;
 use super::process::{Postmaster, end_senders, kill_leftovers, senders};
 use super::run::{Mode, Stopped};
 use super::streams::{Sender, Stream, Streams};
-use super::{ControlState, Directory, Server, lockfile, login, session};
+use super::{ControlState, Directory, Server, lockfile};
 use crate::tasks::work;
 
 /// The time between looks at the control file of a PostgreSQL that stops.
@@ -37,8 +37,8 @@ const KEEPS_UP: Duration = Duration::from_millis(100);
 const SUBSCRIBER_KEEPS_UP: Duration = Duration::from_millis(400);
 /// How long a receiver may take for WAL that the agent learns of during the stop. That may be a whole file.
 const CATCHES_UP: Duration = Duration::from_millis(300);
-/// How long it may take to fill a WAL file.
-const FILLS: Duration = Duration::from_millis(500);
+/// How long WAL may be on its way to a healthy standby: a round trip to another continent, and a flush.
+const IN_TRANSIT: Duration = Duration::from_millis(500);
 /// How long a receiver may take to confirm the last WAL.
 const CONFIRMS: Duration = Duration::from_secs(1);
 /// How long the archive may take for one file in a stop.
@@ -83,28 +83,10 @@ impl Server {
         }
     }
 
-    /// Fills most of the last WAL file of a server that archives, while commits still pass. Otherwise the stop pads
-    /// it, and commits wait until the standbys have received that. Without this the stop only takes longer.
-    pub async fn fill_last_wal_file(&self) {
-        const FILL: &str = "select set_config('regent.fill_wal_file', 'on', true)
-            where current_setting('regent.fill_wal_file', true) is not null";
-        let status = self.data_dir().join("pg_wal/archive_status");
-        let fill = async {
-            // A change that waits for the archive is tried again and again. Each attempt would add a file.
-            if off_thread(move || Ok(files_to_archive(&status))).await? == 0 {
-                let (client, _driver) = login::connect(&self.settings).await?;
-                client.batch_execute(FILL).await.map_err(|error| session::failed(&self.settings, &error))?;
-            }
-            Ok::<(), PostgresError>(())
-        };
-        if let Ok(Err(error)) = tokio::time::timeout(FILLS, fill).await {
-            tracing::debug!("the last WAL file is not filled before the stop: {error}");
-        }
-    }
-
     /// Whether this instance had nearly all WAL at the last observation.
     pub fn keeps_up(&self, instance: &InstanceName) -> bool {
-        self.observed_streams().keeps_up(&self.names().of(instance))
+        let in_transit = self.wal_rate.locked().bytes_in(IN_TRANSIT);
+        self.observed_streams().keeps_up(&self.names().of(instance), in_transit)
     }
 
     fn observed_streams(&self) -> Streams {
@@ -283,7 +265,7 @@ fn says_shut_down(control: &Path) -> bool {
     read.is_ok() && start[STATE_AT..] == SHUT_DOWN.to_ne_bytes()
 }
 
-fn files_to_archive(status: &Path) -> usize {
+pub(super) fn files_to_archive(status: &Path) -> usize {
     let entries = fs::read_dir(status).into_iter().flatten().flatten();
     entries.filter(|entry| entry.file_name().to_string_lossy().ends_with(".ready")).count()
 }

@@ -55,10 +55,12 @@ impl Sender {
 }
 
 impl Streams {
-    /// Whether the receiver of this name has nearly all WAL.
-    pub(crate) fn keeps_up(&self, name: &str) -> bool {
+    /// Whether the receiver of this name has nearly all WAL, apart from this many bytes.
+    pub(crate) fn keeps_up(&self, name: &str, in_transit: u64) -> bool {
         let flushed = self.physical.iter().find(|stream| stream.name == name).and_then(|one| one.flushed);
-        self.written.zip(flushed).is_some_and(|(written, flushed)| written.0.saturating_sub(flushed.0) < NEAR)
+        self.written
+            .zip(flushed)
+            .is_some_and(|(written, flushed)| written.0.saturating_sub(flushed.0) < NEAR + in_transit)
     }
 
     /// Adds what the titles of the senders tell beyond this observation.
@@ -137,9 +139,9 @@ mod tests {
 
     #[test]
     fn a_standby_keeps_up_while_it_lacks_little() {
-        for (name, lacks, expected) in [("b", NEAR - 1, true), ("b", NEAR, false), ("c", 0, false)] {
+        for (name, lacks, expected) in [("b", NEAR + 999, true), ("b", NEAR + 1000, false), ("c", 0, false)] {
             let streams = Streams { written: Some(Lsn(0x100 + lacks)), ..observed() };
-            assert_eq!(streams.keeps_up(name), expected, "{name} lacks {lacks}");
+            assert_eq!(streams.keeps_up(name, 1000), expected, "{name} lacks {lacks}");
         }
     }
 }

@@ -46,8 +46,6 @@ use std::time::Duration;
 
 /// How long the other standbys may take for the filled WAL file. As much must then be left of the request's time.
 const FILLED_FILE: Duration = Duration::from_millis(500);
-/// How many bytes clients may write meanwhile: half of the room in that file. The stop would pad the next one.
-const SPARE_ROOM: u64 = 128 << 10;
 
 /// The step that a requested switchover begins with; none if this instance cannot take it up.
 pub(super) fn first_step(wish: &HandOver, decisions: &Decisions, postgres: &Postgres) -> Option<Step> {
@@ -96,9 +94,7 @@ impl PlannedStop {
         let (Some(request), Some(group)) = (self.running(), parts.decisions.group()) else { return false };
         let seen = parts.postgres.seen();
         let has_time = now < request.since + FILLED_FILE && now + FILLED_FILE < request.until;
-        let has_room = seen.position.received.0.saturating_sub(request.proof.0) < SPARE_ROOM;
         has_time
-            && has_room
             && !parts.ends_anyway
             && seen.archive.is_some()
             && group.terms.mode.waits_for_standbys()
