@@ -254,7 +254,8 @@ async fn what_waits_for_the_archive_is_seen() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_gate_is_told_how_much_wal_clients_write() {
     let bench = Bench::new();
-    let a = start_new(bench.settings_with("a", &[("log_statement", "all")])).await;
+    // The agent's sessions switch `log_statement` off.
+    let a = start_new(bench.settings_with("a", &[("log_transaction_sample_rate", "1")])).await;
     until("more than 10 kB are expected", || async {
         sql(&a, "select pg_logical_emit_message(true, 'import', repeat('x', 100000))").await;
         a.observe().await;
