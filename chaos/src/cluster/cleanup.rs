@@ -69,9 +69,9 @@ fn is_left(run: &Path) -> Option<Held> {
     Flock::lock(lock, FlockArg::LockExclusiveNonblock).ok()
 }
 
-/// The directory of a run's lease files, on tmpfs.
+/// The directory of a run's lease files, on tmpfs. Its name differs from the run's, which may be there too.
 pub(super) fn leases(run: &Path) -> PathBuf {
-    Path::new("/dev/shm").join(run.file_name().unwrap_or_default())
+    Path::new("/dev/shm").join(run.file_name().unwrap_or_default()).with_extension("leases")
 }
 
 fn end(run: &Path, leases: &Path) -> anyhow::Result<()> {

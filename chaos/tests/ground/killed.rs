@@ -88,7 +88,7 @@ fn left(run: &Path, harness: u32) -> Option<String> {
     let names = fs::read_dir("/run/netns").into_iter().flatten().flatten();
     let mut names = names.map(|name| name.file_name().to_string_lossy().into_owned());
     let named = names.find(|name| name.starts_with(&format!("regent-wan-{harness}-")));
-    let leases = Path::new("/dev/shm").join(run.file_name().unwrap());
+    let leases = Path::new("/dev/shm").join(run.file_name().unwrap()).with_extension("leases");
     let found = [
         (!alive.is_empty()).then(|| format!("processes {alive:?}")),
         mounts(run).pop(),
