@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::unistd::{Pid, setsid};
 
 use super::run_dir::User;
 use crate::wait::Wait;
@@ -46,7 +46,7 @@ pub fn printed(output: &Output) -> String {
     [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes)).concat()
 }
 
-/// Starts `program` in `dir`, in its own process group. Its output is appended to `log`.
+/// Starts `program` in `dir`, in its own session. Its output is appended to `log`.
 pub fn spawn(
     program: &Path,
     args: &[&str],
@@ -71,7 +71,11 @@ pub fn spawn_command(
     output: File,
     user: Option<&User>,
 ) -> anyhow::Result<Child> {
-    command.current_dir(dir).process_group(0);
+    command.current_dir(dir);
+    // Linux may share the processors equally among sessions, and each process of PostgreSQL has its own. In the
+    // session of the harness, all nodes and agents together would get the share of one backend.
+    // SAFETY: `setsid` is a plain system call, which is allowed between fork and exec.
+    unsafe { command.pre_exec(|| setsid().map(drop).map_err(io::Error::from)) };
     command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
     // These variables override the configuration of programs that a user runs here. They are not meant for
     // these processes.
@@ -202,6 +206,17 @@ mod tests {
             end(&mut Some(child));
             assert!(ended);
         }
+    }
+
+    #[test]
+    fn a_started_program_has_its_own_session() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = dir.path().join("log");
+        let child = spawn(Path::new("/bin/sleep"), &["600"], dir.path(), &log, None).unwrap();
+        let pid = Pid::from_raw(child.id() as i32);
+        let session = nix::unistd::getsid(Some(pid));
+        end(&mut Some(child));
+        assert_eq!(session, Ok(pid));
     }
 
     #[test]

@@ -41,7 +41,8 @@ pub async fn run_scenario(testbed: &mut Testbed, run: &Run, dir: &Path) -> anyho
     testbed.cluster.forget_lateness();
     let flushes = Flushes::start(dir).with_context(|| format!("cannot write in {}", dir.display()))?;
     let pressure = Pressure::start().context("cannot watch the processors")?;
-    let before = Table::rows(testbed.cluster.postgres(HOME), &testbed.account).await?;
+    let before = Table::rows(testbed.cluster.postgres(HOME), &testbed.account).await;
+    let before = before.context("cannot read the rows of the primary before the scenario")?;
     let last_id = before.last().copied().unwrap_or(0).max(testbed.last_id);
     let unanswered = testbed.unanswered.clone();
     let history = History::after(last_id, &dir.join("history.jsonl"))?;
