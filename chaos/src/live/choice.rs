@@ -27,7 +27,7 @@ pub struct Args {
     /// All scenarios
     #[arg(long)]
     pub all: bool,
-    /// The scenarios that every change is tested with; they take about three minutes
+    /// The scenarios that every change is tested with; they take two to three minutes
     #[arg(long)]
     pub ci: bool,
     /// Random faults of all classes, which may overlap
