@@ -86,3 +86,16 @@ fn end(run: &Path, leases: &Path) -> anyhow::Result<()> {
     }
     fs::remove_dir_all(run).with_context(|| format!("cannot remove {}", run.display()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The loss of a region removes its lease files, and must keep its data.
+    #[test]
+    fn lease_files_are_outside_the_directory_of_their_run() {
+        for run in ["/tmp/regent-a1", "/dev/shm/regent-a1", "/dev/shm/regent-test-b2/regent-a1"] {
+            assert!(!leases(Path::new(run)).starts_with(run), "{run}");
+        }
+    }
+}

@@ -44,6 +44,7 @@ fn nothing_is_left_after_a_kill_of_the_harness() {
     for with_reaper in [false, true] {
         let (mut harness, run) = harness();
         assert_eq!(mounts(&run).len(), 6, "a disk in each region, and what it lies on");
+        assert!(leases(&run).exists(), "the lease files are not in {}", leases(&run).display());
         if with_reaper {
             let reaper = reaper_of(&run);
             kill(Pid::from_raw(reaper), Signal::SIGKILL).unwrap();
@@ -88,7 +89,7 @@ fn left(run: &Path, harness: u32) -> Option<String> {
     let names = fs::read_dir("/run/netns").into_iter().flatten().flatten();
     let mut names = names.map(|name| name.file_name().to_string_lossy().into_owned());
     let named = names.find(|name| name.starts_with(&format!("regent-wan-{harness}-")));
-    let leases = Path::new("/dev/shm").join(run.file_name().unwrap()).with_extension("leases");
+    let leases = leases(run);
     let found = [
         (!alive.is_empty()).then(|| format!("processes {alive:?}")),
         mounts(run).pop(),
@@ -97,6 +98,10 @@ fn left(run: &Path, harness: u32) -> Option<String> {
         leases.exists().then(|| leases.display().to_string()),
     ];
     found.into_iter().flatten().next()
+}
+
+fn leases(run: &Path) -> PathBuf {
+    Path::new("/dev/shm").join(run.file_name().unwrap()).with_extension("leases")
 }
 
 fn mounts(run: &Path) -> Vec<String> {
