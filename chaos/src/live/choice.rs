@@ -8,7 +8,7 @@ use clap::ArgGroup;
 
 use crate::cluster::topology::RoundTrips;
 use crate::scenario::action::{self, GENERATED, NONE};
-use crate::scenario::day::{Choices, DayEvent};
+use crate::scenario::day::{Choices, DayEvent, LONGEST_ROUND_TRIP_MS};
 use crate::scenario::ordinary::{self, OrdinaryFile};
 use crate::scenario::{self, Scenario, Setting, day, random};
 use crate::terminal::shell_word;
@@ -172,7 +172,7 @@ fn wanted(args: &Args) -> anyhow::Result<Vec<Scenario>> {
         return Ok(all);
     }
     if args.ci {
-        return Ok(all.into_iter().filter(|scenario| scenario.ci).collect());
+        return Ok(all.into_iter().filter(|scenario| scenario.ci && !is_too_far(scenario, args)).collect());
     }
     if let Some(class) = &args.class {
         let of_class: Vec<_> =
@@ -203,8 +203,20 @@ fn changed(scenario: Scenario, args: &Args) -> anyhow::Result<Scenario> {
     if regions != given.regions() {
         bail!("{}: it has {regions} regions, --rtt is for three", scenario.name);
     }
+    ensure!(
+        !is_too_far(&scenario, args),
+        "{}: round trips of {} ms are too long for an ordinary day: new connections would miss its limit of one \
+         second. Use at most {LONGEST_ROUND_TRIP_MS} ms, or leave out --rtt",
+        scenario.name,
+        given.words()
+    );
     scenario.setting.round_trips = given;
     Ok(scenario)
+}
+
+/// Whether the requested distances alone could break a rule of the scenario.
+fn is_too_far(scenario: &Scenario, args: &Args) -> bool {
+    scenario.day.is_some() && args.rtt.is_some_and(|given| given.longest_ms() > LONGEST_ROUND_TRIP_MS)
 }
 
 /// Groups runs that can share a cluster. The groups are in the order of their first runs.
@@ -275,6 +287,27 @@ mod tests {
                 format!("regent-chaos live --ordinary --seed 2 --only {only} --event drain")
             );
         }
+    }
+
+    #[test]
+    fn days_are_refused_at_distances_that_their_rules_cannot_judge() {
+        for days in ["--ordinary", "harmless-changes", "--class ordinary"] {
+            let runs = chosen(&format!("{days} --rtt 40,40,40")).unwrap();
+            assert_eq!(runs[0].scenario.setting.round_trips.ms(), [40.0; 3], "{days}");
+            for round_trips in ["40.1,1,1", "1,1,40.1", "60,80,140"] {
+                let error = chosen(&format!("{days} --rtt {round_trips}")).unwrap_err();
+                assert!(error.contains("Use at most 40 ms"), "{days}, {round_trips}: {error}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_faults_of_ci_run_at_any_distance() {
+        let near = chosen("--ci --rtt 40,40,40").unwrap();
+        let far = chosen("--ci --rtt 60,80,140").unwrap();
+        let faults = near.iter().filter(|run| run.scenario.day.is_none()).count();
+        assert!(0 < faults && faults < near.len());
+        assert_eq!(far.len(), faults);
     }
 
     #[test]

@@ -86,6 +86,10 @@ impl Display for DayEvent {
     }
 }
 
+/// The longest round trip at which the rules can judge a day. A row in a new connection takes up to eight round
+/// trips. After a change of primary, a refused attempt and a good one must fit into the second that the rules allow.
+pub const LONGEST_ROUND_TRIP_MS: u64 = 40;
+
 /// The cluster of an ordinary day. Its regions are near each other, because a day asks how long people wait for
 /// Regent, and not for the network.
 pub fn setting() -> Setting {
