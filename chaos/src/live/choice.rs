@@ -60,7 +60,8 @@ pub struct Args {
     /// Keep the record of every run, not only of those that went wrong
     #[arg(long)]
     pub keep: bool,
-    /// Round trips in ms for scenarios with three regions: first to second, first to third, second to third
+    /// Round trips in ms for scenarios with three regions: first to second, first to third, second to third.
+    /// Above 40 ms, ordinary days are refused, and --ci runs without its day
     #[arg(long, value_name = "A,B,C", value_parser = RoundTrips::parse)]
     pub rtt: Option<RoundTrips>,
     /// Multiply every planned time by this number: `calm --stretch 60` is half an hour without a fault

@@ -1,7 +1,5 @@
 //! The primary is moved on purpose.
 
-use std::time::Duration;
-
 use anyhow::{Context, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -9,7 +7,6 @@ use regent_chaos::clock::now_ns;
 use regent_chaos::cluster::processes;
 use regent_chaos::cluster::topology::{GROUP, REGIONS, instance};
 use regent_chaos::timeline::Event;
-use regent_chaos::wait::Wait;
 
 use super::stage::{HOME, Stage, play};
 
@@ -58,7 +55,7 @@ fn a_switchover_whose_successor_falls_back_is_called_off_and_no_commit_waits() {
         ensure!(dry.contains(&instance(to)) && dry.contains("nothing was changed"), "regent said: {dry}");
         let writing = stage.start_following().await?;
         let since_ns = now_ns();
-        let said = switch_to_frozen_receiver(stage, to)?;
+        let said = switch_to_frozen_receiver(stage, to).await?;
         ensure!(said.contains("called off") && said.contains(&instance(to)), "regent said: {said}");
         let after = stage.judge(writing).await?;
         ensure!((after.epoch, after.primary) == (before.epoch, before.primary), "{before:?}, then {after:?}");
@@ -70,7 +67,7 @@ fn a_switchover_whose_successor_falls_back_is_called_off_and_no_commit_waits() {
 
 /// The answer to a switchover that began while the successor's receiver was frozen. A slow request arrives after the
 /// leader has noticed the stall. Then no switchover begins, and the request is repeated.
-fn switch_to_frozen_receiver(stage: &Stage, to: usize) -> anyhow::Result<String> {
+async fn switch_to_frozen_receiver(stage: &Stage, to: usize) -> anyhow::Result<String> {
     let dry_run = ["switchover", GROUP, "--to", REGIONS[to], "--dry-run"];
     for _ in 0..3 {
         let receiver = receiver(stage, to)?;
@@ -82,8 +79,7 @@ fn switch_to_frozen_receiver(stage: &Stage, to: usize) -> anyhow::Result<String>
         if answer.contains("called off") || !answer.contains("it has stored no WAL") {
             return Ok(answer);
         }
-        let wait = Wait::up_to(Duration::from_secs(30));
-        ensure!(wait.comes_true(|| Ok(stage.regent(&dry_run)?.status.success()))?, "the stall did not end");
+        stage.carried_out(&dry_run).await?;
     }
     anyhow::bail!("each request arrived after the leader had noticed the stall")
 }
