@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use regent_chaos::clock::now_ns;
+use regent_chaos::clock::{ms_between, now_ns};
 use regent_chaos::cluster::admin::{self, Admin, View};
 use regent_chaos::cluster::topology::{GROUP, RoundTrips, instance};
 use regent_chaos::cluster::{Cluster, Process, lost_wal, processes};
@@ -88,7 +88,9 @@ pub fn play(scenario: impl AsyncFnOnce(&mut Stage) -> anyhow::Result<()>) {
             Some(stage) => stage,
             None => Stage::build().await?,
         };
+        let began_ns = now_ns();
         if let Err(error) = stage.played(scenario).await {
+            stage.print_circumstances(began_ns);
             stage.cluster.keep_files();
             let dir = stage.cluster.run_dir().path().display();
             return Err(error.context(format!("its files are kept in {dir}")));
@@ -133,6 +135,19 @@ impl Stage {
         // These clients live on the scenario's runtime, and end with it.
         self.readers = Readers::start(readers::PAUSE, &self.cluster, &admin::group()?)?;
         scenario(self).await
+    }
+
+    /// For a failed test whose files are gone with its machine: the votes, and how late the machine was.
+    fn print_circumstances(&self, since_ns: u64) {
+        for vote in self.events(since_ns).into_iter().filter(|event| event.event == "vote") {
+            let (epoch, instance) = (vote.epoch.unwrap_or_default(), vote.instance.unwrap_or_default());
+            let (seconds, reason) = (ms_between(since_ns, vote.t_ns) / 1e3, vote.reason.unwrap_or_default());
+            println!("at {seconds:.1} s, {} voted for {instance} in epoch {epoch}: {reason}", vote.region);
+        }
+        println!(
+            "since the stage was built, its links were up to {:.0} ms late",
+            self.cluster.lateness().max_ms
+        );
     }
 
     /// Waits until the state that the nodes report satisfies `done`. Fails when a process ends that the test
@@ -387,7 +402,21 @@ impl Stage {
 
     /// Waits until `regent status` finds nothing wrong with the group. Returns its output.
     pub async fn is_well(&self, what: &str) -> anyhow::Result<String> {
-        self.seen(what, || self.regent_ends(0, &["status", GROUP]).ok()).await
+        let (start, mut printed_at) = (Instant::now(), Instant::now());
+        // Each look starts a program. Without a longer pause, that takes one of two processors from the cluster.
+        let status = Wait::up_to(LONG).every_ms(250).until_some(what, || {
+            let status = self.regent_ends(0, &["status", GROUP]);
+            if let Err(error) = &status
+                && printed_at.elapsed() > SOON
+            {
+                println!("{error}");
+                printed_at = Instant::now();
+            }
+            status.ok()
+        });
+        let status = status.await;
+        waited(start, what);
+        status
     }
 
     /// Moves the primary. Returns all that `regent` said.
