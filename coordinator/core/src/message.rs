@@ -376,8 +376,8 @@ pub enum ToAgent {
         wish: HandOver,
     },
     /// The position of another instance, which no longer receives from a primary of any epoch below `epoch`.
-    /// The witness passes it on to the instance named for its floor: that one may have to gather positions
-    /// before it is promoted.
+    /// The witness passes it on to the instance named for its floor: that one may have to gather positions,
+    /// or to fetch WAL, before it is promoted.
     Detached {
         group: GroupName,
         instance: InstanceName,

@@ -207,6 +207,7 @@ mutants! {
     HeirAwaitsLog: "The heir does not take over before the log has recorded its certificate.",
     DeathCostsEpoch: "A PostgreSQL that dies at every start uses up an epoch each time, although no standby can take over.",
     DivergedStartedForEver: "A diverged standby that fails to start is started again and again, and never rewound.",
+    HeirStaysBehind: "An heir is promoted with less WAL than the standby that its commits wait for, which then needs a rewind.",
     DeathsAddPatience: "A standby that cannot follow is rewound minutes late if its PostgreSQL has died several times before.",
     RestartEndsWithEpoch: "A restart is called off when its primary gets a new epoch.",
     StopsUninspected: "A restart stops a PostgreSQL that does not start again, if its files were changed a moment before.",

@@ -5,6 +5,9 @@
 //! promoted no sooner. It waits without limit until enough others have answered, and reports which ones are
 //! missing. Then it receives what it lacks from the furthest. Only if that fails does it step down, in favour
 //! of the furthest if possible.
+//!
+//! In `sync` and `bounded` an heir waits for no position. It fetches WAL only if a witness has told it of a standby
+//! that is ahead, and only for a short time.
 
 use super::decisions::Decisions;
 use super::hindrance::Hindrance;
@@ -58,6 +61,11 @@ fn configuration(decisions: &Decisions) -> Option<&Configuration> {
 /// How many members have to answer, this instance included.
 fn needed(configuration: &Configuration) -> usize {
     configuration.to_gather() - usize::from(mutant::on(Mutant::GathersOneTooFew))
+}
+
+/// The task that makes this standby receive from another one, unless it does so already.
+fn fetch(from: Upstream, why: &'static str, seen: &Observation) -> Option<(Task, &'static str)> {
+    (seen.following.as_ref() != Some(&from)).then_some((Task::Follow(from), why))
 }
 
 impl Gathering {
@@ -125,6 +133,16 @@ impl Gathering {
         decisions.locate(name)
     }
 
+    /// The furthest of the standbys whose WAL continues that of this instance.
+    /// Rule "An heir catches up with its standbys" in `docs/protocol.md`.
+    fn furthest_on_timeline(&self, decisions: &Decisions, seen: &Observation) -> Option<Upstream> {
+        let ahead = self.heard.iter().filter(|(_, (_, position))| {
+            position.timeline == seen.position.timeline && position.flushed > seen.position.flushed
+        });
+        let (name, _) = ahead.max_by_key(|(_, (_, position))| position.flushed)?;
+        decisions.locate(name)
+    }
+
     /// The next task of an heir that holds its lease, while its PostgreSQL is a standby.
     pub fn next_task(
         &self,
@@ -135,18 +153,31 @@ impl Gathering {
     ) -> Option<(Task, &'static str)> {
         let promote = promotion(epoch, decisions, seen.position.timeline)
             .map(|task| (task, "this instance was chosen and holds its lease"));
-        let Some(of) = configuration(decisions) else { return promote };
+        let late = self.enough_since(decisions).is_some_and(|since| now >= since + OPTIONAL_FETCH);
+        let Some(of) = configuration(decisions) else {
+            return match self.furthest_on_timeline(decisions, seen) {
+                Some(ahead) if !late => fetch(ahead, "it has more WAL, and would need a rewind", seen),
+                _ => promote,
+            };
+        };
         let (answers, passed) = self.answers(of, decisions, seen);
         if answers < needed(of) {
             return None;
         }
         let Some(ahead) = self.furthest(of, decisions, seen) else { return promote };
-        let late = self.enough_since(decisions).is_some_and(|since| now >= since + OPTIONAL_FETCH);
         if late && passed >= needed(of) {
             return promote;
         }
-        let follows = seen.following.as_ref() == Some(&ahead);
-        (!follows).then_some((Task::Follow(ahead), "it may have acknowledged commits that are missing here"))
+        fetch(ahead, "it may have acknowledged commits that are missing here", seen)
+    }
+
+    /// This instance could not turn to another one. Returns whether it is an heir that does without that WAL.
+    pub fn give_up_fetching(&mut self, decisions: &Decisions) -> bool {
+        let is_optional = decisions.own_epoch().is_some() && configuration(decisions).is_none();
+        if is_optional {
+            self.heard.clear();
+        }
+        is_optional
     }
 
     fn enough_since(&self, decisions: &Decisions) -> Option<Time> {

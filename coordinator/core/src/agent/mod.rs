@@ -333,6 +333,9 @@ impl Agent {
             (task, Ok(())) => self.postgres.succeeded(task, now),
             (task, Err(why)) => {
                 out.note(Note::Failed(task.clone(), why.clone()));
+                if matches!(task, Task::Follow(_)) && self.gathering.give_up_fetching(&self.decisions) {
+                    return; // the pause after a failure would delay the promotion
+                }
                 self.postgres.failed(&task, why, now);
                 match task {
                     Task::StartPrimary => self.step_down_after_death(SymptomKind::TaskFailed, now, out),

@@ -1,8 +1,9 @@
 //! The connections that a standby keeps to the instances that may become the primary. After a failover, it can
-//! confirm commits through them at once.
+//! confirm commits through them at once. An heir also keeps some to the standbys from which it may fetch WAL.
 
 use super::Agent;
 use super::interface::Upstream;
+use crate::budget::{needs_standby, proceeds_alone};
 use crate::ids::InstanceName;
 use crate::log::replication::Mode;
 use crate::log::state::Group;
@@ -82,12 +83,14 @@ fn spares(group: &Group, me: &InstanceName, capacity: &Capacity) -> Spares {
     if !group.terms.mode.waits_for_standbys() || pairs == 0 || !standbys.contains(&me) {
         return Spares::default();
     }
-    let heirs = group
-        .succession
-        .iter()
-        .take(STANDBYS_WITH_SPARES)
-        .filter(|name| *name != me && Some(*name) != primary);
-    let to = heirs.filter_map(|name| {
+    let is_heir = group.succession.contains(me) || group.primary.as_ref() == Some(me);
+    let has_to_wait = needs_standby(&group.terms) && !proceeds_alone(&group.terms, false);
+    // In `quorum` these standbys are in the succession anyway.
+    let may_fetch = is_heir && has_to_wait && !group.terms.mode.heir_gathers();
+    let sources = standbys.into_iter().filter(|name| {
+        *name != me && (group.succession.contains(name) || (may_fetch && !never_promoted(group, name)))
+    });
+    let to = sources.filter_map(|name| {
         let address = group.instances.get(name)?.address.clone();
         Some(Upstream { instance: name.clone(), address })
     });

@@ -6,7 +6,6 @@ use super::withdrawal::Withdrawal;
 use super::{Effect, absence, life};
 use crate::ids::{Epoch, InstanceName, Life, Lsn, NodeId};
 use crate::log::level::Level;
-use crate::log::replication::Configuration;
 use crate::log::state::Group;
 use crate::majority::lease::{Absence, Promise};
 use crate::majority::vote::{Certificate, Vote};
@@ -306,20 +305,6 @@ impl GroupWitness {
             owner_report.role == Role::Primary && owner_report.claims == Some(floor)
         });
         if works { floor } else { Epoch(0) }
-    }
-
-    /// Passes the position of a detached standby on to the heir. The heir may need it before it can be
-    /// promoted, and standbys report only to witnesses.
-    fn pass_on(&self, report: &Report, out: &mut Vec<Effect>) {
-        let Some(heir) = self.owner().filter(|heir| **heir != report.instance) else { return };
-        let promoted = self.heard.get(heir).is_some_and(|heard| heard.report.role == Role::Primary);
-        let asks = self.durable.group.configuration.as_ref().is_some_and(Configuration::must_gather);
-        if asks && !promoted && report.detached >= self.floor() {
-            let Report { group, instance, detached, position, .. } = report;
-            let (group, instance) = (group.clone(), instance.clone());
-            let word = ToAgent::Detached { group, instance, epoch: *detached, position: *position };
-            out.push(Effect::Tell(heir.clone(), word));
-        }
     }
 
     /// Silence ends when the owner claims its epoch here. It also ends when the log's primary reports that it

@@ -18,6 +18,7 @@ mod absence;
 mod basis;
 mod group;
 mod life;
+mod positions;
 mod promise;
 mod voting;
 mod withdrawal;

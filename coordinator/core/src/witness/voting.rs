@@ -61,6 +61,7 @@ impl GroupWitness {
             out.push(self.persist());
         }
         out.push(Effect::Voted(vote.clone()));
+        self.tell_of_standbys_ahead(&vote, now, out); // first: the vote may begin the promotion
         out.push(Effect::Tell(named.clone(), ToAgent::Vote(vote.clone())));
         out.push(Effect::Nodes(ToNode::Vote(vote.clone())));
         self.count(vote, out);

@@ -96,7 +96,7 @@ fn standbys_keep_as_many_connections_as_there_is_room_for() {
     let table: [Row; 8] = [
         (Mode::Async, &["b", "c"], 16, "b", &[], 0),
         (Mode::Sync { count: 1 }, &["b"], 16, "c", &["b"], 2),
-        (Mode::Sync { count: 1 }, &["b"], 16, "b", &[], 2),
+        (Mode::Sync { count: 1 }, &["b"], 16, "b", &["c"], 2),
         (Mode::Quorum { count: 1 }, &["b", "c"], 16, "b", &["c"], 2),
         (Mode::Sync { count: 1 }, &["b"], 10, "c", &["b"], 1),
         (Mode::Sync { count: 1 }, &["b"], 8, "c", &[], 0),

@@ -245,6 +245,37 @@ fn an_heir_that_is_behind_fetches_from_the_furthest() {
     assert!(matches!(heir.hears(&[("c", 2, 2, 50)]), Some(Task::Follow(_))));
 }
 
+/// Here the heir has every commit, as in `sync`.
+#[test]
+fn an_heir_fetches_wal_that_it_does_not_need_only_on_its_timeline_and_for_a_second() {
+    for (timeline, flushed) in [(1, 100), (1, 99), (2, 101)] {
+        let task = Standby::new("b", of(&["b"], 1)).hears(&[("c", 1, timeline, flushed)]);
+        assert!(matches!(task, Some(Task::Promote { .. })), "{flushed} on timeline {timeline}: {task:?}");
+    }
+    // How far the heir gets, and after how many steps of 60 ms it is promoted.
+    for (flushed, expected) in [(101, 0), (100, 14)] {
+        let mut heir = Standby::new("b", of(&["b"], 1));
+        assert_eq!(heir.hears(&[("c", 1, 1, 101)]), Some(Task::Follow(upstream("c"))));
+        heir.see(|seen| seen.following = Some(upstream("c")));
+        heir.agent.step(agent::Event::Done(Task::Follow(upstream("c")), Ok(())), heir.now);
+        let steps = (0..20).position(|_| {
+            let task = starts(&heir.see(|seen| seen.position.flushed = Lsn(flushed)));
+            matches!(task, Some(Task::Promote { .. }))
+        });
+        assert_eq!(steps, Some(expected));
+    }
+}
+
+#[test]
+fn an_heir_that_cannot_fetch_is_promoted_at_once_only_if_it_has_every_commit() {
+    for (members, expected) in [(&["b"][..], true), (&["b", "c"][..], false)] {
+        let mut heir = Standby::new("b", of(members, 1));
+        let follow = heir.hears(&[("c", 2, 1, 101)]).expect("it turns to c");
+        let task = starts(&heir.agent.step(agent::Event::Done(follow, Err("refused".to_owned())), heir.now));
+        assert_eq!(matches!(task, Some(Task::Promote { .. })), expected, "{members:?}: {task:?}");
+    }
+}
+
 #[test]
 fn a_standby_answers_when_it_receives_from_the_heir_alone() {
     let mut other = Standby::new("c", of(&["b", "c"], 1));

@@ -147,8 +147,8 @@ impl Standbys {
     /// standbys that have caught up do. One that seems to be lost confirms only if there is no other.
     ///
     /// The nearest standby is preferred for two reasons. Commits wait for it. And when the primary is lost,
-    /// standbys that are further away are behind it, and can follow it. A standby that is ahead must be
-    /// rewound first, and may be the only one left to confirm commits of the new primary.
+    /// standbys that are further away are behind it, and can follow it. Otherwise the heir has to fetch
+    /// their WAL first.
     pub fn choose(
         &self,
         count: usize,
