@@ -137,7 +137,7 @@ impl Stage {
         scenario(self).await
     }
 
-    /// For a failed test whose files are gone with its machine: the votes, and how late the machine was.
+    /// Prints the votes, and how late the links were. CI does not keep the files of a failed test.
     fn print_circumstances(&self, since_ns: u64) {
         for vote in self.events(since_ns).into_iter().filter(|event| event.event == "vote") {
             let (epoch, instance) = (vote.epoch.unwrap_or_default(), vote.instance.unwrap_or_default());

@@ -133,7 +133,7 @@ impl Gathering {
         decisions.locate(name)
     }
 
-    /// The furthest of the standbys whose WAL continues that of this instance.
+    /// The furthest standby that has more WAL on the timeline of this instance.
     /// Rule "An heir catches up with its standbys" in `docs/protocol.md`.
     fn furthest_on_timeline(&self, decisions: &Decisions, seen: &Observation) -> Option<Upstream> {
         let ahead = self.heard.iter().filter(|(_, (_, position))| {
