@@ -67,26 +67,32 @@ create trigger receive before insert on regent.journal for each row when (new.se
 alter table regent.journal enable replica trigger receive;
 
 -- Joins the states that wait, for a moment. The one that was not tried for the longest time comes first.
-create function regent.retry() returns void language plpgsql set lock_timeout = '2ms' as $$
+-- Returns whether another call is useful: this one has joined states, and has reached one of its limits.
+create function regent.retry() returns boolean language plpgsql set lock_timeout = '2ms' as $$
 declare
     attempt record;
     outcome text;
     failure text;
+    attempts_left int := 2000;
+    has_joined boolean := false;
 begin
     for attempt in
         select * from regent.waiting
         where format <= {{format}} and table_number in (select number from regent.shared)
             and (reason <> 'error' or tried_at not between now() - interval '1 s' and now())
-        order by tried_at limit 2000
+        order by tried_at limit attempts_left
     loop
         select * into outcome, failure from regent.try_to_join(attempt.table_number, attempt.state);
         if outcome in ('joined', 'known') then
             delete from regent.waiting where id = attempt.id;
+            has_joined := true;
         else
             update regent.waiting set reason = outcome, error = failure, tried_at = clock_timestamp() where id = attempt.id;
         end if;
-        exit when clock_timestamp() > now() + interval '100 ms';
+        attempts_left := attempts_left - 1;
+        if attempts_left = 0 or clock_timestamp() > now() + interval '100 ms' then return has_joined; end if;
     end loop;
+    return false;
 end $$;
 
 create function regent.loss(kind text, lost jsonb, winning_stamp bigint) returns jsonb language sql stable as $$

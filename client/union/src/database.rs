@@ -6,7 +6,7 @@ use regent_core::union::orders::{Membership, SLOT_PREFIX};
 use regent_core::union::report::Report;
 use regent_core::union::{FORMAT, KEY_STEP, RegionNumber, TableNumber, Union};
 use serde::de::DeserializeOwned;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, GenericClient};
 
@@ -144,9 +144,17 @@ impl Database {
         Ok(self.client.query_one("select regent.write_beat($1, $2)", &[&linked, &listening]).await?.get(0))
     }
 
-    /// Joins the states that wait.
-    pub async fn retry(&self) -> Result<(), Error> {
-        Ok(self.client.batch_execute("select regent.retry()").await?)
+    /// Joins the states that wait, in short transactions. Returns whether the time has ended before the work.
+    pub async fn retry(&self, time_limit: Duration) -> Result<bool, Error> {
+        // The function of an earlier schema returns nothing.
+        const RETRY: &str = "select regent.retry()::text = 'true'";
+        let began = Instant::now();
+        while self.client.query_one(RETRY, &[]).await?.get(0) {
+            if began.elapsed() >= time_limit {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Brings back the deleted rows that children refer to.

@@ -1,6 +1,6 @@
 //! Plays the cases of `cases.txt`, with the right rules and with wrong ones.
 
-use crate::regions::{ALL, Mutant, Regions};
+use crate::regions::{ALL, Mutant, Regions, answer};
 use crate::server::Server;
 use std::time::Duration;
 
@@ -189,6 +189,33 @@ async fn a_locked_row_stops_no_other_one_and_the_report_names_its_client() {
 }
 
 #[tokio::test]
+async fn waiting_states_are_tried_for_as_long_as_some_of_them_are_joined() {
+    const WAITING: &str = "select count(*) from regent.waiting";
+    const SLOW_JOINS: &str = "
+        create function public.slow() returns trigger language plpgsql as 'begin perform pg_sleep(0.11); return new; end';
+        create trigger slow after update on public.item for each row execute function public.slow();
+        alter table public.item enable replica trigger slow";
+    let Some(server) = Server::start().await else { return };
+    let mut regions = Regions::new(&server, None).await;
+    for region in ALL {
+        regions.sql(region, "create table item (id int primary key, name text)").await;
+        regions.sql(region, "insert into item select generate_series(1, 5)").await;
+    }
+    regions.share("item", "").await.unwrap();
+    let client = server.connect(&regions.region(2).name).await;
+    client.batch_execute("begin; select from item for update").await.unwrap();
+    regions.sql(1, "update item set name = 'new'").await;
+    regions.carry(1, 2).await;
+    let (agent, long) = (&regions.region(2).agent, Duration::from_secs(60));
+    let retry = async |limit| (agent.retry(limit).await.unwrap(), answer(&client, WAITING).await);
+    assert_eq!(retry(long).await, (false, "5".to_owned()), "locked rows do not keep the agent busy");
+    client.batch_execute("commit").await.unwrap();
+    agent.client().batch_execute(SLOW_JOINS).await.unwrap();
+    assert_eq!(retry(Duration::ZERO).await, (true, "4".to_owned()));
+    assert_eq!(retry(long).await, (false, "0".to_owned()));
+}
+
+#[tokio::test]
 async fn a_table_is_an_ordinary_one_in_a_restored_dump_and_after_it_was_unshared() {
     let Some(server) = Server::start().await else { return };
     let mut regions = Regions::new(&server, None).await;
@@ -204,7 +231,7 @@ async fn a_table_is_an_ordinary_one_in_a_restored_dump_and_after_it_was_unshared
     regions.region(1).agent.unshare(1).await.unwrap();
     for client in [&copy, &regions.region(1).application] {
         let ordinary = "alter table item add extra int; update item set high = 1; select high, (select count(*) from pg_trigger where tgrelid = 'item'::regclass) from item";
-        assert_eq!(crate::regions::answer(client, ordinary).await, "1|0");
+        assert_eq!(answer(client, ordinary).await, "1|0");
     }
     regions.region(1).agent.remove().await.unwrap();
     assert_eq!(

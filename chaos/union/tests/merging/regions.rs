@@ -182,7 +182,7 @@ impl<'a> Regions<'a> {
         let due = "update regent.waiting set tried_at = tried_at - interval '2 s'";
         // On a busy machine, the time of one call may suffice for only one state.
         for _ in 0..agent.client().execute(due, &[]).await.unwrap() {
-            agent.retry().await.unwrap();
+            agent.retry(std::time::Duration::ZERO).await.unwrap();
         }
         agent.send_rows(1_000).await.unwrap();
     }

@@ -143,7 +143,8 @@ impl Keeper {
             }
         }
         let database = &session.database;
-        self.failures.note("waiting states cannot be tried", database.retry().await);
+        let has_more = self.failures.note("waiting states cannot be tried", database.retry(BEAT).await);
+        look.is_pressing |= has_more.unwrap_or(false);
         let report = database.report().await?;
         let waiting = report.tables.iter().flat_map(|table| &table.waiting);
         look.is_pressing |= waiting.into_iter().any(|waiting| waiting.reason == WaitReason::Unknown);
