@@ -116,6 +116,7 @@ pub struct Server {
     reads_lock: Arc<Mutex<()>>,
     /// The streams from this server at the last observation.
     streams: std::sync::Mutex<streams::Streams>,
+    near_receivers: std::sync::Mutex<streams::NearReceivers>,
     wal_rate: std::sync::Mutex<server::wal_rate::WalRate>,
     /// Keeps other agents away from the data directory.
     claim: claim::Claim,
@@ -151,6 +152,7 @@ impl Server {
             takes_histories: AtomicBool::new(false),
             reads_lock: Arc::default(),
             streams: Default::default(),
+            near_receivers: Default::default(),
             wal_rate: Default::default(),
             claim: claim::Claim::default(),
             former_password,

@@ -13,7 +13,7 @@ use super::lsn::Lsn;
 use super::own::Kept;
 use super::session::Session;
 use super::settings::Settings;
-use super::streams::{Stream, Streams};
+use super::streams::{IN_TRANSIT, Stream, Streams};
 use super::{Server, config, recovery, restore, session};
 use regent_proto::lock::Lock;
 
@@ -222,9 +222,11 @@ impl Server {
             |to: &Standby| Stream { pid: to.pid, name: to.application_name.clone(), flushed: to.flushed };
         let physical = seen.standbys.iter().map(stream).collect();
         let streams = Streams { written: seen.written, physical, logical: row.get("subscribers") };
+        let (in_transit, now) = (self.wal_rate.locked().bytes_in(IN_TRANSIT), std::time::Instant::now());
+        self.near_receivers.locked().record(&streams, in_transit, now);
         *self.streams.locked() = streams;
         if let Some(written) = seen.written {
-            self.wal_rate.locked().record(written, std::time::Instant::now());
+            self.wal_rate.locked().record(written, now);
         }
         seen.synchronous = Some(row.get("synchronous"));
         seen.gate_armed = gate_armed(&self.settings, &checked);

@@ -31,14 +31,12 @@ use crate::tasks::work;
 
 /// The time between looks at the control file of a PostgreSQL that stops.
 const LOOK: Duration = Duration::from_millis(3);
-/// How long a receiver may take for the WAL that is there when the stop begins. One that keeps up has it already.
+/// How long a receiver may take for the WAL that is there when the stop begins. Most have it already.
 const KEEPS_UP: Duration = Duration::from_millis(100);
 /// The same for a subscriber that would not get the rest. It has to confirm the changes, and may be on another continent.
 const SUBSCRIBER_KEEPS_UP: Duration = Duration::from_millis(400);
 /// How long a receiver may take for WAL that the agent learns of during the stop. That may be a whole file.
 const CATCHES_UP: Duration = Duration::from_millis(300);
-/// How long WAL may be on its way to a healthy standby: a round trip to another continent, and a flush.
-const IN_TRANSIT: Duration = Duration::from_millis(500);
 /// How long a receiver may take to confirm the last WAL.
 const CONFIRMS: Duration = Duration::from_secs(1);
 /// How long the archive may take for one file in a stop.
@@ -83,10 +81,9 @@ impl Server {
         }
     }
 
-    /// Whether this instance had nearly all WAL at the last observation.
+    /// Whether this instance had nearly all WAL at the last observation, or was flushing a burst.
     pub fn keeps_up(&self, instance: &InstanceName) -> bool {
-        let in_transit = self.wal_rate.locked().bytes_in(IN_TRANSIT);
-        self.observed_streams().keeps_up(&self.names().of(instance), in_transit)
+        self.near_receivers.locked().keeps_up(&self.names().of(instance))
     }
 
     fn observed_streams(&self) -> Streams {

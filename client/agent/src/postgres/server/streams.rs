@@ -3,10 +3,48 @@
 //! A server that stops answers no queries, and the last observation may be older than a stream. So the titles of its
 //! processes complete that observation.
 
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
 use super::lsn::Lsn;
 
 /// A standby that lacks fewer bytes than this keeps up.
 const NEAR: u64 = 128 << 10;
+/// How long WAL may be on its way to a healthy standby: a round trip to another continent, and a flush.
+pub(crate) const IN_TRANSIT: Duration = Duration::from_millis(500);
+/// How long it may lack more while it flushes. The file that is filled before a stop puts every standby behind.
+const BURST: Duration = Duration::from_secs(2);
+
+/// The receivers that have nearly all WAL, or had it a moment ago.
+#[derive(Debug, Default)]
+pub(crate) struct NearReceivers(BTreeMap<String, LastNear>);
+
+#[derive(Debug)]
+struct LastNear {
+    at: Instant,
+    flushed: Lsn,
+    keeps_up: bool,
+}
+
+impl NearReceivers {
+    /// `in_transit` is the number of bytes that clients write in [`IN_TRANSIT`].
+    pub(crate) fn record(&mut self, streams: &Streams, in_transit: u64, now: Instant) {
+        let mut before = std::mem::take(&mut self.0);
+        for stream in &streams.physical {
+            let (Some(written), Some(flushed)) = (streams.written, stream.flushed) else { continue };
+            if written.0.saturating_sub(flushed.0) < NEAR + in_transit {
+                self.0.insert(stream.name.clone(), LastNear { at: now, flushed, keeps_up: true });
+            } else if let Some(last) = before.remove(&stream.name).filter(|last| now < last.at + BURST) {
+                // On a quiet primary, a frozen standby is near too.
+                self.0.insert(stream.name.clone(), LastNear { keeps_up: flushed > last.flushed, ..last });
+            }
+        }
+    }
+
+    pub(crate) fn keeps_up(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|last| last.keeps_up)
+    }
+}
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Streams {
@@ -55,14 +93,6 @@ impl Sender {
 }
 
 impl Streams {
-    /// Whether the receiver of this name has nearly all WAL, apart from this many bytes.
-    pub(crate) fn keeps_up(&self, name: &str, in_transit: u64) -> bool {
-        let flushed = self.physical.iter().find(|stream| stream.name == name).and_then(|one| one.flushed);
-        self.written
-            .zip(flushed)
-            .is_some_and(|(written, flushed)| written.0.saturating_sub(flushed.0) < NEAR + in_transit)
-    }
-
     /// Adds what the titles of the senders tell beyond this observation.
     ///
     /// A title does not name the receiver. So a new stream with the role of the instances is left out: it may be an
@@ -138,10 +168,27 @@ mod tests {
     }
 
     #[test]
-    fn a_standby_keeps_up_while_it_lacks_little() {
-        for (name, lacks, expected) in [("b", NEAR + 999, true), ("b", NEAR + 1000, false), ("c", 0, false)] {
-            let streams = Streams { written: Some(Lsn(0x100 + lacks)), ..observed() };
-            assert_eq!(streams.keeps_up(name, 1000), expected, "{name} lacks {lacks}");
+    fn a_standby_keeps_up_while_it_lacks_little_or_flushes_a_burst() {
+        const FILE: u64 = 16 << 20;
+        // How far WAL is written and flushed, second by second.
+        for (what, positions, expected) in [
+            ("near", &[(NEAR + 999, 0)][..], true),
+            ("behind", &[(NEAR + 1000, 0)], false),
+            ("flushes a burst", &[(0, 0), (FILE, 1)], true),
+            ("frozen", &[(0, 0), (FILE, 0)], false),
+            ("too slow", &[(0, 0), (FILE, 1), (FILE, 2)], false),
+            ("has caught up", &[(FILE, 0), (FILE, FILE)], true),
+        ] {
+            let (mut near, mut now, mut streams) = (NearReceivers::default(), Instant::now(), observed());
+            for (written, flushed) in positions {
+                now += Duration::from_secs(1);
+                streams.written = Some(Lsn(*written));
+                streams.physical[0].flushed = Some(Lsn(*flushed));
+                near.record(&streams, 1000, now);
+            }
+            assert_eq!((near.keeps_up("b"), near.keeps_up("c")), (expected, false), "{what}");
+            near.record(&Streams::default(), 1000, now);
+            assert!(!near.keeps_up("b"), "{what}, and then without a stream");
         }
     }
 }

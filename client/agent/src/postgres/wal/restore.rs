@@ -339,12 +339,15 @@ fn started_by(script: i32, replay: Option<i32>, all: &Processes) -> Vec<i32> {
 
 /// A script that runs the operator's command, with the names put in as PostgreSQL does. It refuses histories
 /// while they are held, and everything while the archive is closed.
+///
+/// It overwrites its last call with a line of the same length. Truncating the file would wait for a busy disk, several
+/// times in each promotion.
 pub(crate) fn script(command: &str) -> String {
     format!(
         "# Written by regent-agent whenever it starts a standby: change restore_command instead.\n\
          is_closed() {{ test pg_wal/{PROMOTES} -nt pg_wal/{ASKED} || test pg_wal/{CLOSED} -nt pg_wal/{ASKED}; }}\n\
          case $1 in *.history) test ! -d pg_wal/{HELD} || exit 1;; esac\n\
-         {{ echo \"$$ $1\" > pg_wal/{ASKED}; }} 2> /dev/null\n\
+         {{ printf '%-63s\\n' \"$$ $1\" 1<> pg_wal/{ASKED}; }} 2> /dev/null\n\
          case $1 in *.history) ;; *) ! is_closed || exit 1;; esac\n\
          (\ntest $# -lt 4 || {{ eval \"$4\"; exit $?; }}\n{}\nexit $?\n)\n\
          status=$?\n\
@@ -430,6 +433,23 @@ mod tests {
             let mut shell = std::process::Command::new("sh");
             shell.args([ARCHIVE_FILE, "file", "path", "point"]).args(given).current_dir(dir.path());
             assert_eq!(shell.status().unwrap().code(), Some(expected), "{given:?} {is_closed}");
+        }
+    }
+
+    #[test]
+    fn each_call_replaces_the_last_one_completely() {
+        let dir = tempfile::tempdir().unwrap();
+        let pg_wal = dir.path().join("pg_wal");
+        fs::create_dir(&pg_wal).unwrap();
+        fs::write(dir.path().join(ARCHIVE_FILE), script("true")).unwrap();
+        for (name, segment) in [
+            ("000000010000000000000003.00000028.backup", None),
+            ("000000010000000000000003", Some("0000000000000003")),
+            ("00000002.history", None),
+        ] {
+            let mut shell = std::process::Command::new("sh");
+            assert!(shell.args([ARCHIVE_FILE, name]).current_dir(dir.path()).status().unwrap().success());
+            assert_eq!(read_call(&pg_wal).map(|call| call.segment).as_deref(), segment, "{name}");
         }
     }
 
