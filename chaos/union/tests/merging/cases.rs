@@ -195,11 +195,15 @@ async fn waiting_states_are_tried_for_as_long_as_some_of_them_are_joined() {
         create function public.slow() returns trigger language plpgsql as 'begin perform pg_sleep(0.11); return new; end';
         create trigger slow after update on public.item for each row execute function public.slow();
         alter table public.item enable replica trigger slow";
+    const EARLIER_SCHEMA: &str = "
+        drop function regent.retry();
+        create function regent.retry() returns void language plpgsql as 'begin end'";
     let Some(server) = Server::start().await else { return };
     let mut regions = Regions::new(&server, None).await;
     for region in ALL {
         regions.sql(region, "create table item (id int primary key, name text)").await;
-        regions.sql(region, "insert into item select generate_series(1, 5)").await;
+        // Each locked row takes 2 ms, so these use up the time of a transaction.
+        regions.sql(region, "insert into item select generate_series(1, 55)").await;
     }
     regions.share("item", "").await.unwrap();
     let client = server.connect(&regions.region(2).name).await;
@@ -208,11 +212,13 @@ async fn waiting_states_are_tried_for_as_long_as_some_of_them_are_joined() {
     regions.carry(1, 2).await;
     let (agent, long) = (&regions.region(2).agent, Duration::from_secs(60));
     let retry = async |limit| (agent.retry(limit).await.unwrap(), answer(&client, WAITING).await);
-    assert_eq!(retry(long).await, (false, "5".to_owned()), "locked rows do not keep the agent busy");
+    assert_eq!(retry(long).await, (false, "55".to_owned()), "locked rows do not keep the agent busy");
     client.batch_execute("commit").await.unwrap();
     agent.client().batch_execute(SLOW_JOINS).await.unwrap();
-    assert_eq!(retry(Duration::ZERO).await, (true, "4".to_owned()));
+    assert_eq!(retry(Duration::ZERO).await, (true, "54".to_owned()));
     assert_eq!(retry(long).await, (false, "0".to_owned()));
+    agent.client().batch_execute(EARLIER_SCHEMA).await.unwrap();
+    assert!(!agent.retry(long).await.unwrap());
 }
 
 #[tokio::test]
