@@ -10,12 +10,23 @@ end $$;
 select regent.list_tables();
 
 -- The same in a subtransaction. An error becomes a reason to wait.
-create function regent.try_to_join(table_number int, state jsonb, out outcome text, out error text) language plpgsql as $$
+-- The short timeout must end with this function: anywhere else it would abort the whole transaction.
+create function regent.try_to_join(table_number int, state jsonb, is_patient boolean, out outcome text, out error text)
+language plpgsql set lock_timeout = '2ms' as $$
 begin
+    if is_patient then perform set_config('lock_timeout', '400ms', true); end if;
     outcome := regent.join_state(table_number, state);
 exception
     when lock_not_available or deadlock_detected then outcome := 'lock';
     when others then outcome := 'error'; error := sqlerrm;
+end $$;
+
+-- After a change of primary, all regions send states again at once, in long transactions with largely the same rows.
+-- Side by side, each would put aside the states of all rows that another one has locked. Therefore they take turns.
+-- A sender gives up a connection that is not read for 10 s. Before that the worker ends, with no work to lose.
+create function regent.wait_for_turn() returns void language plpgsql set lock_timeout = '5s' as $$
+begin
+    perform pg_advisory_xact_lock('regent.waiting'::regclass::oid::int, 0);
 end $$;
 
 -- A subtransaction for each state would be expensive, so a state that fails ends its apply worker. PostgreSQL starts
@@ -31,6 +42,7 @@ begin
         perform regent.prepare_session();
         careful_until := regent.be_careful();
     end if;
+    if new.recipient <> 0 then perform regent.wait_for_turn(); end if;
     if new.kind = 'beat' then
         perform regent.hear(new.writer, new.written_at, new.content);
         return null;
@@ -41,8 +53,8 @@ begin
         null;
     elsif date_part('epoch', now()) < careful_until then
         -- While one state waits for a lock, no other one holds the link up.
-        perform set_config('lock_timeout', case when exists (select from regent.waiting where reason = 'lock') then '2ms' else '400ms' end, true);
-        select * into outcome, error from regent.try_to_join(new.table_number, new.content);
+        select * into outcome, error
+        from regent.try_to_join(new.table_number, new.content, is_patient => not exists (select from regent.waiting where reason = 'lock'));
         if outcome in ('lock', 'error') then perform regent.be_careful(); end if;
     else
         outcome := regent.join_state(new.table_number, new.content);
@@ -68,7 +80,7 @@ alter table regent.journal enable replica trigger receive;
 
 -- Joins the states that wait, for a moment. The one that was not tried for the longest time comes first.
 -- Returns whether another call is useful: this one has joined states, and has reached one of its limits.
-create function regent.retry() returns boolean language plpgsql set lock_timeout = '2ms' as $$
+create function regent.retry() returns boolean language plpgsql as $$
 declare
     attempt record;
     outcome text;
@@ -76,13 +88,15 @@ declare
     attempts_left int := 2000;
     has_joined boolean := false;
 begin
+    -- It needs a turn too: a state that is sent again may already wait here. The agent has other work, so it does not queue.
+    if not pg_try_advisory_xact_lock('regent.waiting'::regclass::oid::int, 0) then return false; end if;
     for attempt in
         select * from regent.waiting
         where format <= {{format}} and table_number in (select number from regent.shared)
             and (reason <> 'error' or tried_at not between now() - interval '1 s' and now())
         order by tried_at limit attempts_left
     loop
-        select * into outcome, failure from regent.try_to_join(attempt.table_number, attempt.state);
+        select * into outcome, failure from regent.try_to_join(attempt.table_number, attempt.state, is_patient => false);
         if outcome in ('joined', 'known') then
             delete from regent.waiting where id = attempt.id;
             has_joined := true;

@@ -160,68 +160,6 @@ async fn each_wrong_rule_is_noticed() {
 }
 
 #[tokio::test]
-async fn a_locked_row_stops_no_other_one_and_the_report_names_its_client() {
-    let Some(server) = Server::start().await else { return };
-    let mut regions = Regions::new(&server, None).await;
-    for region in ALL {
-        regions
-            .sql(
-                region,
-                "create table item (id int primary key, name text); insert into item values (1), (2)",
-            )
-            .await;
-    }
-    regions.share("item", "").await.unwrap();
-    let client = server.connect(&regions.region(2).name).await;
-    client.batch_execute("begin; select from item where id = 1 for update").await.unwrap();
-    regions.sql(1, "update item set name = 'new'").await;
-    regions.carry(1, 2).await;
-    assert_eq!(regions.sql(2, "select name from item order by id").await, "null, new");
-    let report = regions.region(2).agent.report().await.unwrap();
-    let pid: i32 = client.query_one("select pg_backend_pid()", &[]).await.unwrap().get(0);
-    assert_eq!(
-        report.tables[0].waiting[0].detail,
-        format!("key {{\"id\": \"1\"}}, locked by process {pid} of user postgres (test)")
-    );
-    client.batch_execute("commit").await.unwrap();
-    regions.heal().await;
-    assert_eq!(regions.differences().await, [""; 0]);
-}
-
-#[tokio::test]
-async fn waiting_states_are_tried_for_as_long_as_some_of_them_are_joined() {
-    const WAITING: &str = "select count(*) from regent.waiting";
-    const SLOW_JOINS: &str = "
-        create function public.slow() returns trigger language plpgsql as 'begin perform pg_sleep(0.11); return new; end';
-        create trigger slow after update on public.item for each row execute function public.slow();
-        alter table public.item enable replica trigger slow";
-    const EARLIER_SCHEMA: &str = "
-        drop function regent.retry();
-        create function regent.retry() returns void language plpgsql as 'begin end'";
-    let Some(server) = Server::start().await else { return };
-    let mut regions = Regions::new(&server, None).await;
-    for region in ALL {
-        regions.sql(region, "create table item (id int primary key, name text)").await;
-        // Each locked row takes 2 ms, so these use up the time of a transaction.
-        regions.sql(region, "insert into item select generate_series(1, 55)").await;
-    }
-    regions.share("item", "").await.unwrap();
-    let client = server.connect(&regions.region(2).name).await;
-    client.batch_execute("begin; select from item for update").await.unwrap();
-    regions.sql(1, "update item set name = 'new'").await;
-    regions.carry(1, 2).await;
-    let (agent, long) = (&regions.region(2).agent, Duration::from_secs(60));
-    let retry = async |limit| (agent.retry(limit).await.unwrap(), answer(&client, WAITING).await);
-    assert_eq!(retry(long).await, (false, "55".to_owned()), "locked rows do not keep the agent busy");
-    client.batch_execute("commit").await.unwrap();
-    agent.client().batch_execute(SLOW_JOINS).await.unwrap();
-    assert_eq!(retry(Duration::ZERO).await, (true, "54".to_owned()));
-    assert_eq!(retry(long).await, (false, "0".to_owned()));
-    agent.client().batch_execute(EARLIER_SCHEMA).await.unwrap();
-    assert!(!agent.retry(long).await.unwrap());
-}
-
-#[tokio::test]
 async fn a_table_is_an_ordinary_one_in_a_restored_dump_and_after_it_was_unshared() {
     let Some(server) = Server::start().await else { return };
     let mut regions = Regions::new(&server, None).await;

@@ -7,6 +7,7 @@
 
 mod beats;
 mod cases;
+mod locks;
 mod model;
 mod refusals;
 mod regions;

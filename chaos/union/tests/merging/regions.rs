@@ -157,14 +157,8 @@ impl<'a> Regions<'a> {
         rows.iter().map(|row| row.get(1)).collect()
     }
 
-    /// Applies rows of a journal in one transaction, as a worker that has just started.
     pub async fn deliver(&self, to: u8, rows: &[String]) {
-        let worker = &self.region(to).worker;
-        worker.batch_execute("set regent_union.careful_until = ''").await.unwrap();
-        let insert = "insert into regent.journal (sender, recipient, format, kind, writer, written_at, table_number, content)
-            select sender, recipient, format, kind, writer, written_at, table_number, content
-            from unnest($1::text[]) as text, jsonb_populate_record(null::regent.journal, text::jsonb)";
-        worker.execute(insert, &[&rows]).await.unwrap();
+        apply(&self.region(to).worker, rows).await;
     }
 
     /// Returns how many rows it has carried.
@@ -268,6 +262,15 @@ impl<'a> Regions<'a> {
         self.region(from).agent.begin_run(to).await.unwrap();
         self.take(from, to).await;
     }
+}
+
+/// Applies rows of a journal in one transaction, as a worker that has just started.
+pub async fn apply(worker: &Client, rows: &[String]) {
+    worker.batch_execute("set regent_union.careful_until = ''").await.unwrap();
+    let insert = "insert into regent.journal (sender, recipient, format, kind, writer, written_at, table_number, content)
+        select sender, recipient, format, kind, writer, written_at, table_number, content
+        from unnest($1::text[]) as text, jsonb_populate_record(null::regent.journal, text::jsonb)";
+    worker.execute(insert, &[&rows]).await.unwrap();
 }
 
 pub async fn answer(client: &Client, statements: &str) -> String {
