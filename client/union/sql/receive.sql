@@ -23,7 +23,7 @@ end $$;
 
 -- After a change of primary, all regions send states again at once, in long transactions with largely the same rows.
 -- Side by side, each would put aside the states of all rows that another one has locked. Therefore they take turns.
--- A sender gives up a connection that is not read for 10 s. Before that the worker ends, with no work to lose.
+-- A sender's tcp_user_timeout closes a connection that is not read for 10 s. Before that the worker ends, with no work to lose.
 create function regent.wait_for_turn() returns void language plpgsql set lock_timeout = '5s' as $$
 begin
     perform pg_advisory_xact_lock('regent.waiting'::regclass::oid::int, 0);
@@ -88,7 +88,7 @@ declare
     attempts_left int := 2000;
     has_joined boolean := false;
 begin
-    -- It needs a turn too: a state that is sent again may already wait here. The agent has other work, so it does not queue.
+    -- The retry needs a turn too: a state that is sent again may already wait here. The agent has other work, so it does not queue.
     if not pg_try_advisory_xact_lock('regent.waiting'::regclass::oid::int, 0) then return false; end if;
     for attempt in
         select * from regent.waiting

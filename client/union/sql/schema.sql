@@ -131,7 +131,7 @@ create function regent.prepare_session() returns void language sql as $$
         ('lc_monetary', 'C'), ('xmloption', 'content'), ('array_nulls', 'on'),
         -- A shadow begins empty. A plan from that time would read all of it for each row.
         ('enable_seqscan', 'off'), ('jit', 'off'),
-        -- Both end before the deadlock_timeout of a client, so it is never the client that gets the error.
+        -- Both end before the deadlock_timeout of a client, so a single wait never causes an error for the client.
         ('lock_timeout', '400ms'), ('deadlock_timeout', '20ms')
     ) as settings (name, setting)
 $$;

@@ -2,9 +2,17 @@
 
 use crate::regions::{ALL, Mutant, Regions, answer, apply};
 use crate::server::Server;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const WAITING: &str = "select count(*) from regent.waiting";
+
+async fn until(what: &str, condition: impl AsyncFn() -> bool) {
+    let began = Instant::now();
+    while !condition().await {
+        assert!(began.elapsed() < Duration::from_secs(60), "waited in vain until {what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
 
 async fn with_items(server: &Server, count: u32, mutant: Option<Mutant>) -> Regions<'_> {
     let mut regions = Regions::new(server, mutant).await;
@@ -20,7 +28,7 @@ async fn with_items(server: &Server, count: u32, mutant: Option<Mutant>) -> Regi
 async fn missed_write(regions: &mut Regions<'_>, from: u8, write: &str) -> Vec<String> {
     regions.sql(from, write).await;
     regions.new_slot(from, 2).await;
-    while regions.region(from).agent.beat(&ALL, &ALL).await.unwrap() {}
+    until("the region answers", async || !regions.region(from).agent.beat(&ALL, &ALL).await.unwrap()).await;
     regions.take(from, 2).await
 }
 
@@ -98,9 +106,8 @@ async fn answers_with_the_same_row_take_turns() {
         other_worker.batch_execute("set session_replication_role = replica; begin").await.unwrap();
         apply(&other_worker, &first).await;
         tokio::join!(regions.deliver(2, &second), async {
-            while regions.sql(2, &format!("select ({QUEUED}) + ({WAITING})")).await == "0" {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
+            let query = format!("select ({QUEUED}) + ({WAITING})");
+            until("the second answer has met the first", async || regions.sql(2, &query).await == "1").await;
             other_worker.batch_execute("commit").await.unwrap();
         });
         assert_eq!(regions.sql(2, WAITING).await, put_aside);
