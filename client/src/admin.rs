@@ -13,8 +13,8 @@ use regent_core::majority::quorum::Electorate;
 use regent_core::message::Role;
 use regent_proto::api::{
     Assignment, Drain, GroupStatus, Halt, History, InstanceStatus, NewElectorate, NewGroup, NewMode,
-    NewParameters, NewPause, NewTerms, NodeStatus, Removal, Restart, RestartPlan, Status, Switchover,
-    SwitchoverOrder, SwitchoverPlan,
+    NewParameters, NewPause, NewTerms, NodeStatus, Removal, Restart, RestartOrder, RestartPlan, Status,
+    Switchover, SwitchoverOrder, SwitchoverPlan,
 };
 use std::time::Duration;
 
@@ -125,7 +125,15 @@ impl Client {
     /// [`Error::Refused`] says why it cannot be done, or why it was called off; [`Error::NotFound`] names
     /// what exists.
     pub async fn restart(&self, wish: &Restart) -> Result<RestartPlan, Error> {
-        self.connection.write(|attempt| wire::restart(attempt, wish.clone())).await
+        self.order_restart(&wish.clone().into()).await
+    }
+
+    /// A restart in the way that [`plan_restart`](Self::plan_restart) has answered.
+    ///
+    /// # Errors
+    /// As for [`restart`](Self::restart). It is also refused if that way is no longer possible.
+    pub async fn order_restart(&self, order: &RestartOrder) -> Result<RestartPlan, Error> {
+        self.connection.write(|attempt| wire::restart(attempt, order.clone())).await
     }
 
     /// What a restart would do. Nothing is changed.
@@ -133,7 +141,7 @@ impl Client {
     /// # Errors
     /// [`Error::Refused`] says why it would be refused; [`Error::NotFound`] names what exists.
     pub async fn plan_restart(&self, wish: &Restart) -> Result<RestartPlan, Error> {
-        self.connection.read(|attempt| wire::plan_restart(attempt, wish.clone())).await
+        self.connection.read(|attempt| wire::plan_restart(attempt, wish.clone().into())).await
     }
 
     /// Marks a region as drained, or removes the mark. Returns all drained regions when the change is in the

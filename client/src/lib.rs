@@ -80,7 +80,7 @@ pub use regent_core::union::rule::{Rule, Rules};
 pub use regent_core::union::{SharedTable, Union};
 pub use regent_proto::api::{
     Assignment, Consistency, Forecast, GroupStatus, History, InstanceStatus, NewGroup, NewMode,
-    NewParameters, NewTerms, NewUnion, NodeStatus, Primary, Restart, RestartPlan, Sharing, Status, Switching,
-    Switchover, SwitchoverOrder, SwitchoverPlan, TableOfUnion, UnionStatus,
+    NewParameters, NewTerms, NewUnion, NodeStatus, Primary, Restart, RestartOrder, RestartPlan, Sharing,
+    Status, Switching, Switchover, SwitchoverOrder, SwitchoverPlan, TableOfUnion, UnionStatus,
 };
 pub use regent_proto::transport::{Tls, TlsError, TlsFiles, TlsMode};

@@ -8,7 +8,7 @@ use regent_core::union::comparison::Comparison;
 use regent_core::union::{SharedTable, Union};
 use regent_proto::api::{
     Assignment, Drain, GroupStatus, Halt, History, NewElectorate, NewGroup, NewMode, NewParameters, NewPause,
-    NewTerms, NewUnion, NodeStatus, PrimaryQuery, Removal, Restart, RestartPlan, Sharing, Status,
+    NewTerms, NewUnion, NodeStatus, PrimaryQuery, Removal, RestartOrder, RestartPlan, Sharing, Status,
     SwitchoverOrder, SwitchoverPlan, TableOfUnion, Told, UnionStatus, WatchQuery,
 };
 use regent_proto::convert::{ConvertError, regions};
@@ -90,8 +90,8 @@ calls! {
     admin.create_group(NewGroup) -> Group;
     admin.switchover(SwitchoverOrder) -> Assignment;
     admin.plan_switchover(SwitchoverOrder) -> SwitchoverPlan;
-    admin.restart(Restart) -> RestartPlan;
-    admin.plan_restart(Restart) -> RestartPlan;
+    admin.restart(RestartOrder) -> RestartPlan;
+    admin.plan_restart(RestartOrder) -> RestartPlan;
     admin.set_terms(NewTerms) -> Group;
     admin.set_parameters(NewParameters) -> GroupStatus;
     admin.set_removed(Removal) -> Group;

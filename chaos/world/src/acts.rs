@@ -119,7 +119,7 @@ impl World {
         let Some(known) = peer.state.groups.get(&me.group) else { return };
         let wish = Wish { to: None, wait: WAIT, drained: &peer.state.drained, is_forced: false };
         let region_of = |id| peer.state.nodes.get(&id).map(|node| node.region.clone());
-        match restart::check(known, peer.view.group(&me.group), &me.instance, wish, region_of, now) {
+        match restart::check(known, peer.view.group(&me.group), &me.instance, None, wish, region_of, now) {
             Ok(plan) => peer.view.ask_hand_over(&me.group, plan.wish, now),
             Err(why) => self.say(|_| format!("refused: {why}")),
         }

@@ -105,7 +105,7 @@ impl PlannedChange<'_, '_> {
             )));
         }
         self.session.remark(&words_of(&plan))?;
-        self.carry_out(&wish).await.map(drop)
+        self.carry_out(wish, &plan).await.map(drop)
     }
 
     async fn known(&self, name: &GroupName) -> Result<GroupStatus, Failure> {

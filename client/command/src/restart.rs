@@ -7,7 +7,7 @@ use super::print::{Failure, Outcome};
 use regent_client::Error;
 use regent_core::ids::{GroupName, InstanceName};
 use regent_core::planned::restart::{How, IN_PLACE};
-use regent_proto::api::{Restart, RestartPlan};
+use regent_proto::api::{Restart, RestartOrder, RestartPlan};
 use regent_status::view::RestartView;
 use regent_status::words;
 use std::time::Duration;
@@ -38,7 +38,7 @@ impl PlannedChange<'_, '_> {
         if !self.confirm(&words_of(&plan), &view, confirmation)? {
             return Ok(Exit::Ok);
         }
-        let (done, waited) = self.carry_out(&wish).await?;
+        let (done, waited) = self.carry_out(wish, &plan).await?;
         let words = || {
             let waited = waited.map(|waited| format!("; commits waited for about {}", words::span(waited)));
             format!("{} is restarted{}\n", done.instance, waited.unwrap_or_default())
@@ -46,10 +46,15 @@ impl PlannedChange<'_, '_> {
         self.session.answer(&RestartView::of(&done, waited), words)
     }
 
-    /// Restarts an instance, and prints the steps. Returns what was done, and how long commits waited.
-    pub async fn carry_out(&mut self, wish: &Restart) -> Result<(RestartPlan, Option<Duration>), Failure> {
+    /// Restarts an instance as planned, and prints the steps. Returns what was done, and how long commits waited.
+    pub async fn carry_out(
+        &mut self,
+        wish: Restart,
+        plan: &RestartPlan,
+    ) -> Result<(RestartPlan, Option<Duration>), Failure> {
         let patient = self.patient;
-        let done = self.show_steps_until(&wish.group, patient.restart(wish)).await?;
+        let order = RestartOrder { wish, announced: Some(plan.how.clone()) };
+        let done = self.show_steps_until(&order.wish.group, patient.order_restart(&order)).await?;
         let waited = if done.how == How::AsStandby { None } else { self.commits_waited(&done).await? };
         Ok((done, waited))
     }

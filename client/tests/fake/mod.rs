@@ -53,6 +53,8 @@ pub struct Inner {
     pub decided: Option<String>,
     /// Whether the restart of a primary is a switchover to the first other instance.
     pub restarts_slowly: bool,
+    /// The announced way of each restart.
+    pub announced: Vec<Option<v1::RestartHow>>,
 }
 
 impl Inner {
@@ -292,6 +294,7 @@ impl Admin for Service {
         self.inner().switching = true;
         self.until_shown().await;
         let mut inner = self.inner();
+        inner.announced.push(wish.how.is_some().then(|| wish.how()));
         let plan = inner.plan_restart(wish);
         if let Some(heir) = &plan.to {
             inner.status.groups[0].primary.clone_from(heir);

@@ -214,6 +214,7 @@ mutants! {
     OldRequestRepeated: "A switchover that was called off is carried out when its node leads Raft again.",
     RestartLosesSlots: "A primary whose restart takes long steps down, although its subscribers lose their slots by that.",
     RestartYieldsToDoubt: "A primary whose restart takes long steps down for an heir to which a switchover is refused.",
+    RestartPlannedAnew: "A restart that was announced as one in place moves the primary, because the forecast has changed.",
     FilledFileUnawaited: "A switchover cuts off a standby that still receives the filled WAL file, and commits then wait for it.",
     SupplyIgnored: "A standby that only needs some seconds to turn to a new timeline is stopped for a rewind.",
     StuckForEver: "A standby whose replay has stopped for a low parameter is not restarted with a higher one.",

@@ -11,7 +11,7 @@ use regent_core::message::ToWitness;
 use regent_core::planned::restart;
 use regent_core::planned::switchover::{Plan, Refused};
 use regent_core::time::Time;
-use regent_proto::api::{Protection, Restart, SwitchoverOrder};
+use regent_proto::api::{Protection, RestartOrder, SwitchoverOrder};
 use regent_proto::convert::FromNode;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub(crate) enum Input {
         reply: oneshot::Sender<Result<Plan, Refused>>,
     },
     Restart {
-        wish: Restart,
+        wish: RestartOrder,
         reply: oneshot::Sender<Result<restart::Plan, Refused>>,
     },
     Proposed(Subject, Ending),
@@ -104,7 +104,7 @@ impl Handle {
 
     /// Requests a restart. The main loop of the Raft leader checks the request and begins to ask the
     /// instance.
-    pub async fn restart(&self, wish: Restart) -> Result<Result<restart::Plan, Refused>, Stopping> {
+    pub async fn restart(&self, wish: RestartOrder) -> Result<Result<restart::Plan, Refused>, Stopping> {
         let (reply, answer) = oneshot::channel();
         self.send(Input::Restart { wish, reply }).await?;
         answer.await.map_err(|_| Stopping)

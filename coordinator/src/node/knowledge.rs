@@ -16,7 +16,7 @@ use regent_core::planned::switchover::{self, Plan, Refused, Wish};
 use regent_core::status::FirstSeen;
 use regent_core::time::Time;
 use regent_core::witness::Witness;
-use regent_proto::api::{Protection, Restart, SwitchoverOrder};
+use regent_proto::api::{Protection, RestartOrder, SwitchoverOrder};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::watch;
@@ -81,7 +81,8 @@ impl Knowledge {
     }
 
     /// What a restart would do, as this node sees it.
-    pub fn plan_restart(&self, wish: &Restart, now: Time) -> Result<restart::Plan, Refused> {
+    pub fn plan_restart(&self, order: &RestartOrder, now: Time) -> Result<restart::Plan, Refused> {
+        let RestartOrder { wish, announced } = order;
         let state = self.state();
         let group = state.group(&wish.group)?;
         let wanted = Wish {
@@ -91,7 +92,15 @@ impl Knowledge {
             is_forced: false,
         };
         let region_of = |id| state.nodes.get(&id).map(|node| node.region.clone());
-        restart::check(group, self.view.group(&wish.group), &wish.instance, wanted, region_of, now)
+        restart::check(
+            group,
+            self.view.group(&wish.group),
+            &wish.instance,
+            announced.as_ref(),
+            wanted,
+            region_of,
+            now,
+        )
     }
 
     /// The nodes as the log should have them.

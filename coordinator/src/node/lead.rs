@@ -15,7 +15,7 @@ use regent_core::message::{HandOver, Solicit, ToAgent, ToNode};
 use regent_core::planned::restart;
 use regent_core::planned::switchover::{Plan, Refused};
 use regent_core::time::Time;
-use regent_proto::api::{Restart, SwitchoverOrder};
+use regent_proto::api::{RestartOrder, SwitchoverOrder};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -175,9 +175,9 @@ impl Node {
         Ok(plan)
     }
 
-    pub(super) fn restart(&mut self, wish: &Restart, now: Time) -> Result<restart::Plan, Refused> {
-        let plan = self.knowledge.plan_restart(wish, now)?;
-        self.begin_hand_over(&wish.group, &plan.wish, now);
+    pub(super) fn restart(&mut self, order: &RestartOrder, now: Time) -> Result<restart::Plan, Refused> {
+        let plan = self.knowledge.plan_restart(order, now)?;
+        self.begin_hand_over(&order.wish.group, &plan.wish, now);
         Ok(plan)
     }
 

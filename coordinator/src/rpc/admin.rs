@@ -19,8 +19,8 @@ use regent_core::log::replication::{Policy, check_change};
 use regent_core::log::state::{Group, Rejected, State};
 use regent_core::majority::quorum::Electorate;
 use regent_proto::api::{
-    self, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms, Removal, Restart,
-    SwitchoverOrder,
+    self, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms, Removal,
+    RestartOrder, SwitchoverOrder,
 };
 use regent_proto::convert::{name, node_id, outdated, rejection};
 use regent_proto::transport::{is_of_transport, is_unsent, reason};
@@ -131,14 +131,14 @@ impl Admin for Service {
     }
 
     async fn restart(&self, request: Request<v1::RestartRequest>) -> Reply<v1::RestartPlan> {
-        match self.turn(request, Restart::try_from).await? {
+        match self.turn(request, RestartOrder::try_from).await? {
             Turn::Pass(mut leader, request) => heard(leader.restart(request).await),
             Turn::Here(wish, deadline) => reply(self.carry_out_restart(wish, deadline).await?),
         }
     }
 
     async fn plan_restart(&self, request: Request<v1::RestartRequest>) -> Reply<v1::RestartPlan> {
-        match self.turn(request, Restart::try_from).await? {
+        match self.turn(request, RestartOrder::try_from).await? {
             Turn::Pass(mut leader, request) => heard(leader.plan_restart(request).await),
             Turn::Here(wish, _) => reply(self.look_at_restart(wish).await?),
         }

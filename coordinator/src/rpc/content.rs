@@ -58,7 +58,7 @@ without_secrets! {
     CreateGroupRequest { group, ttl_ms, suspicion_ms, mode, max_promotion_lag, first, electorate, policy }
     DeleteGroupRequest { group }
     SwitchoverRequest { group, to, wait_ms, force }
-    RestartRequest { group, instance, wait_ms }
+    RestartRequest { group, instance, wait_ms, how, to }
     SetDrainedRequest { region, drained }
     SetElectorateRequest { group, electorate }
     SetModeRequest { group, mode, policy }

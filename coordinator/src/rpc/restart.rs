@@ -9,7 +9,7 @@ use super::stopping;
 use super::switchover::refused;
 use crate::node::Knowledge;
 use regent_core::planned::restart::{Awaited, Plan};
-use regent_proto::api::{Restart, RestartPlan};
+use regent_proto::api::{Restart, RestartOrder, RestartPlan};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -18,20 +18,21 @@ use tonic::Status;
 const LOOK: Duration = Duration::from_millis(20);
 
 impl Service {
-    pub(super) async fn look_at_restart(&self, wish: Restart) -> Result<RestartPlan, Status> {
-        let asked = wish.clone();
-        let look = move |knowledge: &Knowledge, now| knowledge.plan_restart(&asked, now);
+    pub(super) async fn look_at_restart(&self, order: RestartOrder) -> Result<RestartPlan, Status> {
+        let wish = order.wish.clone();
+        let look = move |knowledge: &Knowledge, now| knowledge.plan_restart(&order, now);
         let plan = self.node.ask(look).await.map_err(stopping)?.map_err(refused)?;
         Ok(answer(wish, plan))
     }
 
     pub(super) async fn carry_out_restart(
         &self,
-        wish: Restart,
+        order: RestartOrder,
         deadline: Instant,
     ) -> Result<RestartPlan, Status> {
+        let wish = order.wish.clone();
         self.group(&wish.group)?;
-        let plan = self.node.restart(wish.clone()).await.map_err(stopping)?.map_err(refused)?;
+        let plan = self.node.restart(order).await.map_err(stopping)?.map_err(refused)?;
         self.wait_for(&wish, Awaited::of(&plan.wish), deadline).await?;
         Ok(answer(wish, plan))
     }

@@ -177,7 +177,7 @@ async fn an_instance_is_restarted_as_what_it_is() {
     let follower = cluster.nodes.iter().find(|node| node.id != leader).unwrap();
     let admin = follower.admin();
     let ask = async |of: &str| {
-        let request = RestartRequest { group: "g".into(), instance: of.into(), wait_ms: None };
+        let request = RestartRequest { group: "g".into(), instance: of.into(), ..RestartRequest::default() };
         led(|| async { admin.clone().restart(request.clone()).await }).await
     };
     assert_eq!(ask("c").await.unwrap().how(), RestartHow::AsStandby);
@@ -188,6 +188,11 @@ async fn an_instance_is_restarted_as_what_it_is() {
     assert_eq!(off.code(), tonic::Code::FailedPrecondition);
     assert_eq!(off.message(), "the restart of c was called off: it will not stop");
     assert_eq!(ask("x").await.unwrap_err().code(), tonic::Code::NotFound);
+    let how = Some(RestartHow::AsStandby.into());
+    let outdated =
+        RestartRequest { group: "g".into(), instance: "a".into(), how, ..RestartRequest::default() };
+    let refusal = led(|| async { admin.clone().restart(outdated.clone()).await }).await.unwrap_err();
+    assert!(refusal.message().contains("its role has changed"), "{refusal}");
     assert_eq!(follower.group().await.unwrap().epoch, 1, "no instance was promoted");
 
     agents[0].say(|words| words.starts_in = Duration::from_secs(1));

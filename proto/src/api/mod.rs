@@ -10,7 +10,7 @@ mod union;
 pub use answer::{Assignment, History, Primary, RestartPlan, SwitchoverPlan, Told};
 pub use request::{
     Consistency, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms,
-    PrimaryQuery, Removal, Restart, Switchover, SwitchoverOrder, WatchQuery,
+    PrimaryQuery, Removal, Restart, RestartOrder, Switchover, SwitchoverOrder, WatchQuery,
 };
 pub use status::{
     Forecast, GroupStatus, InstanceStatus, NodeStatus, Protection, RoundTrip, Status, Switching,

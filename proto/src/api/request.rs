@@ -4,6 +4,7 @@ use regent_core::ids::{Epoch, GroupName, InstanceName, RegionName};
 use regent_core::log::command::Terms;
 use regent_core::log::replication::{Mode, Policy};
 use regent_core::majority::quorum::Electorate;
+use regent_core::planned::restart::How;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -120,6 +121,20 @@ pub struct Restart {
     pub instance: InstanceName,
     /// How long the checkpoint before the restart may take while commits still pass. Default: 5 s.
     pub wait: Option<Duration>,
+}
+
+/// A restart as a node is asked for it. Like a [`Switchover`], a [`Restart`] cannot get another field.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RestartOrder {
+    pub wish: Restart,
+    /// The way of an earlier plan. The restart is done in this way, or refused. Without it, the node chooses.
+    pub announced: Option<How>,
+}
+
+impl From<Restart> for RestartOrder {
+    fn from(wish: Restart) -> RestartOrder {
+        RestartOrder { wish, announced: None }
+    }
 }
 
 /// A change of whether a region is drained of primaries.

@@ -154,17 +154,33 @@ impl TryFrom<v1::SwitchoverPlan> for SwitchoverPlan {
     }
 }
 
+/// The fields `how` and `to`.
+pub(super) fn way_to_wire(how: How) -> (i32, Option<String>) {
+    let (how, to) = match how {
+        How::AsStandby => (v1::RestartHow::AsStandby, None),
+        How::InPlace => (v1::RestartHow::InPlace, None),
+        How::AfterSwitchover(to) => (v1::RestartHow::AfterSwitchover, Some(to.into())),
+    };
+    (how.into(), to)
+}
+
+pub(super) fn way(how: i32, to: Option<String>) -> Result<How, ConvertError> {
+    let unknown = |_| ConvertError::new("how", "a way of 0 to 2", how);
+    let to = optional_name("to", to)?;
+    Ok(match v1::RestartHow::try_from(how).map_err(unknown)? {
+        v1::RestartHow::AsStandby => How::AsStandby,
+        v1::RestartHow::InPlace => How::InPlace,
+        v1::RestartHow::AfterSwitchover => How::AfterSwitchover(required("to", to)?),
+    })
+}
+
 impl From<RestartPlan> for v1::RestartPlan {
     fn from(plan: RestartPlan) -> v1::RestartPlan {
-        let (how, to) = match plan.how {
-            How::AsStandby => (v1::RestartHow::AsStandby, None),
-            How::InPlace => (v1::RestartHow::InPlace, None),
-            How::AfterSwitchover(to) => (v1::RestartHow::AfterSwitchover, Some(to.into())),
-        };
+        let (how, to) = way_to_wire(plan.how);
         v1::RestartPlan {
             group: plan.group.into(),
             instance: plan.instance.into(),
-            how: how.into(),
+            how,
             to,
             pause_ms: plan.pause.map(millis),
             pending: plan.pending,
@@ -175,13 +191,7 @@ impl From<RestartPlan> for v1::RestartPlan {
 impl TryFrom<v1::RestartPlan> for RestartPlan {
     type Error = ConvertError;
     fn try_from(wire: v1::RestartPlan) -> Result<RestartPlan, ConvertError> {
-        let unknown = |_| ConvertError::new("how", "a way of 0 to 2", wire.how);
-        let to = optional_name("to", wire.to)?;
-        let how = match v1::RestartHow::try_from(wire.how).map_err(unknown)? {
-            v1::RestartHow::AsStandby => How::AsStandby,
-            v1::RestartHow::InPlace => How::InPlace,
-            v1::RestartHow::AfterSwitchover => How::AfterSwitchover(required("to", to)?),
-        };
+        let how = way(wire.how, wire.to)?;
         Ok(RestartPlan {
             group: name("group", wire.group)?,
             instance: name("instance", wire.instance)?,

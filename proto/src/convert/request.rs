@@ -5,11 +5,12 @@ use super::field::{
     ConvertError, at_most, electorate, epoch, name, number, optional_name, quoted, real_electorate,
 };
 use super::group::{mode, pause_length, policy};
+use super::hand_over::{way, way_to_wire};
 use super::vote::ids;
 use crate::api::json::millis;
 use crate::api::{
     Consistency, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms,
-    PrimaryQuery, Removal, Restart, Switchover, SwitchoverOrder, WatchQuery,
+    PrimaryQuery, Removal, Restart, RestartOrder, Switchover, SwitchoverOrder, WatchQuery,
 };
 use crate::v1;
 use regent_core::planned::switchover::MOST_WAIT;
@@ -135,21 +136,28 @@ impl TryFrom<v1::SwitchoverRequest> for SwitchoverOrder {
     }
 }
 
-impl From<Restart> for v1::RestartRequest {
-    fn from(wish: Restart) -> v1::RestartRequest {
-        let wait_ms = wish.wait.map(millis);
-        v1::RestartRequest { group: wish.group.into(), instance: wish.instance.into(), wait_ms }
+impl From<RestartOrder> for v1::RestartRequest {
+    fn from(RestartOrder { wish, announced }: RestartOrder) -> v1::RestartRequest {
+        let (how, to) = announced.map(way_to_wire).unzip();
+        v1::RestartRequest {
+            group: wish.group.into(),
+            instance: wish.instance.into(),
+            wait_ms: wish.wait.map(millis),
+            how,
+            to: to.flatten(),
+        }
     }
 }
 
-impl TryFrom<v1::RestartRequest> for Restart {
+impl TryFrom<v1::RestartRequest> for RestartOrder {
     type Error = ConvertError;
-    fn try_from(wish: v1::RestartRequest) -> Result<Restart, ConvertError> {
-        Ok(Restart {
-            group: name("group", wish.group)?,
-            instance: name("instance", wish.instance)?,
-            wait: wait(wish.wait_ms)?,
-        })
+    fn try_from(wire: v1::RestartRequest) -> Result<RestartOrder, ConvertError> {
+        let wish = Restart {
+            group: name("group", wire.group)?,
+            instance: name("instance", wire.instance)?,
+            wait: wait(wire.wait_ms)?,
+        };
+        Ok(RestartOrder { wish, announced: wire.how.map(|how| way(how, wire.to)).transpose()? })
     }
 }
 

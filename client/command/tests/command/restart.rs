@@ -37,6 +37,10 @@ async fn a_restart_says_what_it_will_do_and_asks() {
     pending.expect(Exit::Ok, "orders-us-east is restarted\n");
     let calls = ["restart orders-us-west, wait Some(5000)", "restart orders-us-east, wait Some(1000)"];
     assert_eq!(asked(&node), calls);
+    assert_eq!(
+        node.inner.lock().unwrap().announced,
+        [v1::RestartHow::AsStandby, v1::RestartHow::InPlace].map(Some)
+    );
 }
 
 /// The command shows the steps that the nodes report, and finally how long commits waited.

@@ -45,10 +45,14 @@ pub struct Plan {
 }
 
 /// Checks a request for a restart and plans it. `region_of` gives the region of each witness.
+///
+/// `announced` is the way that the operator was told. The plan has that way, or the request is refused.
+/// Rule "A restart is done as it was announced" in `docs/protocol/availability.md`.
 pub fn check(
     group: &Group,
     view: &GroupView,
     instance: &InstanceName,
+    announced: Option<&How>,
     wish: switchover::Wish<'_>,
     region_of: impl Fn(NodeId) -> Option<RegionName> + Copy,
     now: Time,
@@ -80,6 +84,10 @@ pub fn check(
     if let Some(doubt) = Doubt::of_reported_start(view, instance) {
         return Err(Refused::NotRunning { instance: instance.clone(), why: doubt.to_string() });
     }
+    let announced = if mutant::on(Mutant::RestartPlannedAnew) { None } else { announced };
+    if announced.is_some_and(|how| (*how == How::AsStandby) == (primary == Some(instance))) {
+        return Err(outdated(instance, "its role has changed"));
+    }
     let pending = report.pending_restart.clone();
     let restart = HandOver {
         epoch,
@@ -100,8 +108,17 @@ pub fn check(
         return Err(Refused::NotRunning { instance: instance.clone(), why });
     }
     pause += archive::pause(view, instance);
-    let may_move = pause > IN_PLACE && !view.setup(instance).is_some_and(loses_by_moving);
-    let away = may_move.then(|| switchover::check(group, view, wish, region_of, now).ok()).flatten();
+    let may_move = !view.setup(instance).is_some_and(loses_by_moving);
+    let away = match announced {
+        Some(How::AfterSwitchover(to)) if may_move => {
+            Some(switchover::check(group, view, switchover::Wish { to: Some(to), ..wish }, region_of, now)?)
+        }
+        Some(How::AfterSwitchover(_)) => {
+            return Err(outdated(instance, "it has got a subscriber or a lower limit"));
+        }
+        None if may_move && pause > IN_PLACE => switchover::check(group, view, wish, region_of, now).ok(),
+        Some(How::InPlace | How::AsStandby) | None => None,
+    };
     match away {
         Some(plan) => Ok(Plan {
             how: How::AfterSwitchover(plan.wish.change.target().clone()),
@@ -114,6 +131,11 @@ pub fn check(
             Ok(Plan { how: How::InPlace, wish: restart, pause: Some(pause), pending })
         }
     }
+}
+
+fn outdated(instance: &InstanceName, change: &str) -> Refused {
+    let why = format!("{change} since the restart was planned. Ask again for a new plan");
+    Refused::NotRunning { instance: instance.clone(), why }
 }
 
 /// Whether the primary keeps its role during a slow start, because a switchover would do harm.

@@ -219,7 +219,7 @@ fn wish_for(to: Option<&InstanceName>) -> Wish<'_> {
 
 fn plan_restart(state: &State, view: &View, name: &str, now: Time) -> Result<RestartPlan, Refused> {
     let (known, seen) = (&state.groups[&group()], view.group(&group()));
-    check_restart(known, seen, &instance(name), wish_for(None), |_| None, now)
+    check_restart(known, seen, &instance(name), None, wish_for(None), |_| None, now)
 }
 
 fn hand_over(change: PlannedChange, ticket: u64) -> HandOver {

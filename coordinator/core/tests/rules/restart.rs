@@ -253,31 +253,58 @@ fn a_slow_restart_stays_only_for_what_a_failover_would_accept() {
     }
 }
 
+fn after_starts(ms: u64, trouble: &str) -> View {
+    let mut view = View::default();
+    for name in ["a", "b", "c"] {
+        let mut report = report_of(name);
+        report.started_in = Some(Duration::from_millis(ms));
+        report.troubles = Trouble::from_text(if name == "a" { "" } else { trouble });
+        report.pending_restart = vec!["shared_buffers".to_owned()];
+        view.report(&report, NOW);
+    }
+    view
+}
+
+#[test]
+fn a_restart_is_done_as_it_was_announced_or_refused() {
+    let state = begun();
+    // The instance, its last start in ms, the trouble of the standbys, the announced way, and a part of the refusal.
+    let cases = [
+        ("a", 631, "", How::InPlace, None),
+        ("a", 630, "", How::AfterSwitchover(instance("b")), None),
+        ("a", 631, "", How::AfterSwitchover(instance("c")), None),
+        ("b", 631, "", How::AsStandby, None),
+        ("a", 631, "ill", How::AfterSwitchover(instance("b")), Some("ill")),
+        ("a", 100, "", How::AsStandby, Some("its role has changed")),
+        ("b", 100, "", How::InPlace, Some("its role has changed")),
+        ("b", 631, "", How::AfterSwitchover(instance("c")), Some("its role has changed")),
+    ];
+    for (name, start_ms, trouble, announced, refusal) in cases {
+        let view = after_starts(start_ms, trouble);
+        let (orders, seen) = (&state.groups[&group()], view.group(&group()));
+        match check_restart(orders, seen, &instance(name), Some(&announced), wish_for(None), |_| None, NOW) {
+            Ok(plan) => assert_eq!((plan.how, None), (announced, refusal)),
+            Err(why) => {
+                assert!(refusal.is_some_and(|part| why.to_string().contains(part)), "{announced:?}: {why}")
+            }
+        }
+    }
+}
+
 /// A primary is restarted in place if commits can wait for it, or if no instance could take over. There is
 /// one planned change at a time.
 #[test]
 fn a_primary_that_would_keep_commits_waiting_for_too_long_is_moved_first() {
     let mut state = begun();
-    let started = |ms: u64, trouble: &str| {
-        let mut view = View::default();
-        for name in ["a", "b", "c"] {
-            let mut report = report_of(name);
-            report.started_in = Some(Duration::from_millis(ms));
-            report.troubles = Trouble::from_text(if name == "a" { "" } else { trouble });
-            report.pending_restart = vec!["shared_buffers".to_owned()];
-            view.report(&report, NOW);
-        }
-        view
-    };
     let plan = |state: &State, view: &View, of: &str| plan_restart(state, view, of, NOW);
     let how = |view: &View, of: &str| plan(&state, view, of).expect("as it should be").how;
-    assert_eq!(how(&started(100, ""), "b"), How::AsStandby);
-    assert_eq!(how(&started(630, ""), "a"), How::InPlace);
-    assert_eq!(how(&started(631, ""), "a"), How::AfterSwitchover(instance("b")));
-    assert_eq!(how(&started(631, "ill"), "a"), How::InPlace, "no standby could take over");
-    assert_eq!(plan(&state, &started(1, ""), "a").expect("as it should be").pending, ["shared_buffers"]);
+    assert_eq!(how(&after_starts(100, ""), "b"), How::AsStandby);
+    assert_eq!(how(&after_starts(630, ""), "a"), How::InPlace);
+    assert_eq!(how(&after_starts(631, ""), "a"), How::AfterSwitchover(instance("b")));
+    assert_eq!(how(&after_starts(631, "ill"), "a"), How::InPlace, "no standby could take over");
+    assert_eq!(plan(&state, &after_starts(1, ""), "a").expect("as it should be").pending, ["shared_buffers"]);
 
-    let mut view = started(100, "");
+    let mut view = after_starts(100, "");
     let first = plan(&state, &view, "a").expect("as it should be").wish;
     view.ask_hand_over(&group(), first.clone(), NOW);
     let second = plan(&state, &view, "b").expect_err("one at a time").to_string();
@@ -292,9 +319,9 @@ fn a_primary_that_would_keep_commits_waiting_for_too_long_is_moved_first() {
         assert_eq!(plan(&state, &view, "b").is_ok(), free, "{step}");
     }
     state.groups.get_mut(&group()).expect("as it should be").succession.clear();
-    assert!(matches!(plan(&state, &started(1, ""), "x"), Err(Refused::UnknownTarget { .. })));
+    assert!(matches!(plan(&state, &after_starts(1, ""), "x"), Err(Refused::UnknownTarget { .. })));
     assert!(matches!(plan(&state, &View::default(), "b"), Err(Refused::NotRunning { .. })));
-    let mut unleased = started(1, "");
+    let mut unleased = after_starts(1, "");
     unleased.report(&Report { role: Role::Primary, leased: false, ..report("a", 2) }, NOW);
     let why = plan(&state, &unleased, "a").expect_err("no witness promises").to_string();
     let words = "a cannot be restarted now: it is the primary and holds no lease; see `regent status`";
