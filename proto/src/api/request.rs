@@ -127,7 +127,8 @@ pub struct Restart {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RestartOrder {
     pub wish: Restart,
-    /// The way of an earlier plan. The restart is done in this way, or refused. Without it, the node chooses.
+    /// The way of an earlier plan. The restart begins in this way, or is refused. Without it, the node chooses.
+    /// Nodes of earlier releases ignore it.
     pub announced: Option<How>,
 }
 

@@ -19,6 +19,8 @@ use std::time::Duration;
 /// A restart in place may keep commits waiting for this long. If more is expected and another instance can
 /// take over, a switchover is done instead: the gate refuses commits that have waited for a second.
 pub const IN_PLACE: Duration = Duration::from_millis(700);
+/// The default of `regent.commit_wait`.
+const COMMIT_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum How {
@@ -47,7 +49,7 @@ pub struct Plan {
 /// Checks a request for a restart and plans it. `region_of` gives the region of each witness.
 ///
 /// `announced` is the way that the operator was told. The plan has that way, or the request is refused.
-/// Rule "A restart is done as it was announced" in `docs/protocol/availability.md`.
+/// Rule "A restart begins as it was announced" in `docs/protocol/availability.md`.
 pub fn check(
     group: &Group,
     view: &GroupView,
@@ -109,15 +111,27 @@ pub fn check(
     }
     pause += archive::pause(view, instance);
     let may_move = !view.setup(instance).is_some_and(loses_by_moving);
-    let away = match announced {
-        Some(How::AfterSwitchover(to)) if may_move => {
-            Some(switchover::check(group, view, switchover::Wish { to: Some(to), ..wish }, region_of, now)?)
+    let to = if let Some(How::AfterSwitchover(to)) = announced { Some(to) } else { wish.to };
+    let switchover = switchover::check(group, view, switchover::Wish { to, ..wish }, region_of, now);
+    let away = match (announced, switchover) {
+        (Some(How::AfterSwitchover(_)), _) if !may_move => {
+            return Err(outdated(
+                instance,
+                "a switchover would now lose a subscriber's slot or keep a limit from falling",
+            ));
         }
-        Some(How::AfterSwitchover(_)) => {
-            return Err(outdated(instance, "it has got a subscriber or a lower limit"));
+        (Some(How::AfterSwitchover(to)), Err(_)) => {
+            return Err(outdated(instance, &format!("the switchover to {to} is no longer possible")));
         }
-        None if may_move && pause > IN_PLACE => switchover::check(group, view, wish, region_of, now).ok(),
-        Some(How::InPlace | How::AsStandby) | None => None,
+        (Some(How::InPlace), Ok(_)) if may_move && pause > COMMIT_WAIT => {
+            return Err(outdated(
+                instance,
+                "in place it would make commits fail, and a switchover is possible",
+            ));
+        }
+        (Some(How::AfterSwitchover(_)), Ok(plan)) => Some(plan),
+        (None, Ok(plan)) if may_move && pause > IN_PLACE => Some(plan),
+        _ => None,
     };
     match away {
         Some(plan) => Ok(Plan {
@@ -134,7 +148,7 @@ pub fn check(
 }
 
 fn outdated(instance: &InstanceName, change: &str) -> Refused {
-    let why = format!("{change} since the restart was planned. Ask again for a new plan");
+    let why = format!("{change}. Run the command again for a new plan");
     Refused::NotRunning { instance: instance.clone(), why }
 }
 

@@ -74,6 +74,7 @@ pub enum Refused {
         raise: String,
     },
     /// The instance to restart does not run or would not start, or it is the primary and holds no lease.
+    /// Or the announced plan of its restart is outdated.
     #[error("{instance} cannot be restarted now: {why}")]
     NotRunning {
         instance: InstanceName,

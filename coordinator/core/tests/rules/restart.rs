@@ -266,7 +266,7 @@ fn after_starts(ms: u64, trouble: &str) -> View {
 }
 
 #[test]
-fn a_restart_is_done_as_it_was_announced_or_refused() {
+fn a_restart_begins_as_it_was_announced_or_is_refused() {
     let state = begun();
     // The instance, its last start in ms, the trouble of the standbys, the announced way, and a part of the refusal.
     let cases = [
@@ -274,7 +274,16 @@ fn a_restart_is_done_as_it_was_announced_or_refused() {
         ("a", 630, "", How::AfterSwitchover(instance("b")), None),
         ("a", 631, "", How::AfterSwitchover(instance("c")), None),
         ("b", 631, "", How::AsStandby, None),
-        ("a", 631, "ill", How::AfterSwitchover(instance("b")), Some("ill")),
+        (
+            "a",
+            631,
+            "ill",
+            How::AfterSwitchover(instance("b")),
+            Some("to b is no longer possible. Run the command again"),
+        ),
+        ("a", 930, "", How::InPlace, None),
+        ("a", 931, "", How::InPlace, Some("would make commits fail")),
+        ("a", 931, "ill", How::InPlace, None),
         ("a", 100, "", How::AsStandby, Some("its role has changed")),
         ("b", 100, "", How::InPlace, Some("its role has changed")),
         ("b", 631, "", How::AfterSwitchover(instance("c")), Some("its role has changed")),

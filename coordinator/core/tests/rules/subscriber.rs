@@ -153,5 +153,11 @@ fn a_slow_restart_stays_in_place_for_slots_and_for_a_capacity_that_falls() {
         let plan = plan_restart(&state, &seen, "a", NOW).expect("a can be restarted");
         assert_eq!(plan.how, expected);
         assert_eq!(plan.wish.has_to_stay, expected == How::InPlace);
+        let (orders, seen) = (&state.groups[&group()], seen.group(&group()));
+        for announced in [How::InPlace, How::AfterSwitchover(instance("b"))] {
+            let plan =
+                check_restart(orders, seen, &instance("a"), Some(&announced), wish_for(None), |_| None, NOW);
+            assert_eq!(plan.is_ok(), announced == expected, "{announced:?}: {plan:?}");
+        }
     }
 }
