@@ -220,11 +220,13 @@ struct Progress {
 impl Progress {
     /// The event for the caller, unless the caller knows it already.
     fn take(&mut self, told: Told) -> Option<Event> {
-        let Told { assignment, present, jumped, reason } = told;
+        let Told { assignment, present, mut jumped, reason } = told;
         let seen = self.query.from.get(&assignment.group);
         if seen.is_some_and(|seen| assignment.epoch <= *seen) {
             return None;
         }
+        // Nodes of earlier releases count from their own last event, which may be older than the caller's.
+        jumped.retain(|epoch| Some(epoch) > seen);
         self.query.from.insert(assignment.group.clone(), assignment.epoch);
         Some(if present { Event::Present(assignment) } else { Event::Changed { assignment, jumped, reason } })
     }

@@ -7,6 +7,7 @@ mod fake;
 use fake::{Inner, Node, Script, assignment, event, until};
 use futures::StreamExt;
 use regent_client::{Client, Consistency, Error, Event, GroupName, NewGroup, NodeId, Options, Switchover};
+use regent_core::ids::Epoch;
 use regent_core::log::level::Outdated;
 use regent_proto::convert::outdated;
 use regent_proto::transport::Host;
@@ -103,6 +104,17 @@ async fn hanging_and_slow() -> (Client, [Node; 2]) {
 async fn each_node_has_the_whole_time_of_a_read() {
     let (client, _nodes) = hanging_and_slow().await;
     assert_eq!(client.primary(&orders(), Consistency::Linearizable).await.unwrap().epoch.0, 7);
+}
+
+#[tokio::test]
+async fn an_epoch_that_the_caller_has_seen_is_not_named_as_jumped() {
+    let mut change = event(9, "west", false);
+    change.jumped = vec![6, 7, 8];
+    let node = Node::start(Inner { greeting: vec![event(7, "east", true), change], ..scripted([]) }).await;
+    let mut events = client(&[&node]).watch([orders()]);
+    assert_eq!(present(&next(&mut events).await), (7, true));
+    let Event::Changed { jumped, .. } = next(&mut events).await else { panic!("no change") };
+    assert_eq!(jumped, [Epoch(8)]);
 }
 
 #[tokio::test]

@@ -273,7 +273,7 @@ fn no_primary(group: &Group) -> Told {
 }
 
 /// Rule "A watch names the epochs that it skips" in `docs/protocol.md`.
-fn jumped(from: Epoch, to: Epoch) -> Vec<Epoch> {
+pub(crate) fn jumped(from: Epoch, to: Epoch) -> Vec<Epoch> {
     let first = to.0.saturating_sub(JUMPS).max(from.0 + 1);
     (first..to.0).map(Epoch).collect()
 }

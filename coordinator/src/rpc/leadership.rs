@@ -4,8 +4,8 @@ use super::guard::Permit;
 use super::{Reply, patience, stopping};
 use crate::node::{Handle, Knowledge};
 use crate::reads::{ReadError, Reads};
-use crate::watch::{Hub, Watch, WatchError};
-use regent_core::ids::GroupName;
+use crate::watch::{Hub, Watch, WatchError, jumped};
+use regent_core::ids::{Epoch, GroupName};
 use regent_core::time::Time;
 use regent_proto::api::{Assignment, Consistency, PrimaryQuery, Told, WatchQuery};
 use regent_proto::convert::rejection;
@@ -120,9 +120,7 @@ fn events(
     let Watch { first, mut news, mut awaited } = watch;
     async_stream::stream! {
         for told in first {
-            if query.awaits_writes {
-                query.from.insert(told.assignment.group.clone(), told.assignment.epoch);
-            }
+            advance(&mut query, &told.assignment);
             yield Ok(Told::clone(&told).into());
         }
         loop {
@@ -157,28 +155,86 @@ fn events(
     }
 }
 
-/// A watcher that waits for writes may have had no first event of the group, or one that the node had not announced.
+/// The watcher's previous event need not be this node's: it may come from another node, or from the log. A watcher that
+/// waits for writes may have had none.
 fn for_watcher(event: &Told, query: &mut WatchQuery, awaited: &mut BTreeSet<GroupName>) -> Told {
     let mut event = event.clone();
-    if query.awaits_writes {
-        let last = query.from.insert(event.assignment.group.clone(), event.assignment.epoch);
-        event.present = awaited.remove(&event.assignment.group);
-        event.jumped.retain(|epoch| !event.present && Some(*epoch) > last);
+    let last = advance(query, &event.assignment);
+    event.present = awaited.remove(&event.assignment.group);
+    match last {
+        _ if event.present => event.jumped.clear(),
+        // The first epoch of a group is above those of a deleted group, and does not skip them.
+        None | Some(Epoch(0)) => {}
+        Some(last) => event.jumped = jumped(last, event.assignment.epoch),
     }
     event
+}
+
+/// Stores the watcher's last epoch, and returns the one before. Nothing is stored for a watcher that gets exactly this
+/// node's events: thousands of them may watch thousands of groups.
+fn advance(query: &mut WatchQuery, assignment: &Assignment) -> Option<Epoch> {
+    if !query.awaits_writes && !query.from.contains_key(&assignment.group) {
+        return None;
+    }
+    query.from.insert(assignment.group.clone(), assignment.epoch)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::watch::testing::{begun, group, record, tell};
-    use regent_core::ids::Epoch;
+    use crate::watch::testing::{begun, certificate, group, record, tell};
     use tokio_stream::StreamExt;
     use tonic::Code;
 
     fn query(from: Option<u64>) -> WatchQuery {
         let from = from.map(|epoch| (group(), Epoch(epoch))).into_iter().collect();
         WatchQuery { from, ..WatchQuery::default() }
+    }
+
+    /// All events of a watch that has ended, each as its epoch and the epochs that it skips.
+    async fn heard(watch: Watch, query: WatchQuery) -> Vec<(u64, Vec<u64>)> {
+        let events = events(watch, query, CancellationToken::new()).map(Result::unwrap);
+        events.map(|event| (event.assignment.unwrap().epoch, event.jumped)).collect().await
+    }
+
+    #[tokio::test]
+    async fn a_node_that_is_behind_its_watcher_skips_only_what_the_watcher_has_not_seen() {
+        let cases = [
+            (2, vec![(4, vec![3]), (7, vec![5, 6])]),
+            (3, vec![(4, vec![]), (7, vec![5, 6])]),
+            (4, vec![(7, vec![5, 6])]),
+            (5, vec![(7, vec![6])]),
+        ];
+        for (from, expected) in cases {
+            for awaits_writes in [false, true] {
+                let (hub, state) = (Hub::default(), begun());
+                tell(&hub, &state);
+                let query = WatchQuery { awaits_writes, ..query(Some(from)) };
+                let watch = hub.watch(&query).unwrap();
+                for epoch in [4, 7] {
+                    hub.decided(&certificate(&state, epoch));
+                    hub.opened(&group(), Epoch(epoch));
+                }
+                drop(hub);
+                let events = heard(watch, query).await;
+                assert_eq!(events, expected, "from {from}, awaits writes: {awaits_writes}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn an_announced_epoch_that_the_log_left_out_is_skipped_for_a_returning_watcher() {
+        let (hub, mut state) = (Hub::default(), begun());
+        tell(&hub, &state);
+        hub.decided(&certificate(&state, 2));
+        hub.opened(&group(), Epoch(2));
+        record(&mut state, 3);
+        tell(&hub, &state);
+        let query = WatchQuery { awaits_writes: true, ..query(Some(1)) };
+        let watch = hub.watch(&query).unwrap();
+        hub.opened(&group(), Epoch(3));
+        drop(hub);
+        assert_eq!(heard(watch, query).await, [(3, vec![2])]);
     }
 
     #[tokio::test]
