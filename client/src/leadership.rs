@@ -12,6 +12,7 @@ use regent_core::ids::{Epoch, GroupName, NodeId};
 use regent_core::time::in_words;
 use regent_proto::api::{Assignment, Consistency, PrimaryQuery, Told, WatchQuery};
 use regent_proto::transport::{Dialer, Tls};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::sleep;
 
@@ -36,8 +37,8 @@ pub enum Event {
         /// The reason, in words.
         reason: String,
     },
-    /// The watch was interrupted for so long that changes were missed which no node keeps any more. It begins
-    /// anew: the present state of every group follows.
+    /// The watch was interrupted and cannot resume: the node lacks the missed changes or, in a watch of all groups, one
+    /// of the groups. It begins anew: the present state of every group follows. No epoch goes back.
     Compacted,
     /// No node can be reached. The watch goes on trying. When an attempt succeeds, the missed changes follow
     /// first, then the new ones.
@@ -152,7 +153,7 @@ impl Client {
     }
 
     fn watch_for(&self, query: WatchQuery) -> BoxStream<'static, Result<Event, Error>> {
-        watch(Arc::clone(&self.connection), Progress { query }).boxed()
+        watch(Arc::clone(&self.connection), Progress { query, floors: BTreeMap::new() }).boxed()
     }
 }
 
@@ -189,6 +190,11 @@ fn watch(
             }
             for (verdict, endpoint) in failures {
                 let problem = match verdict {
+                    // The group may be deleted. The caller has not named it, and still wants the others.
+                    Verdict::Final(Error::NotFound { .. }) if query.groups.is_empty() && progress.forget() => {
+                        yield Ok(Event::Compacted);
+                        continue 'watch;
+                    }
                     Verdict::Final(error) => {
                         yield Err(error);
                         return;
@@ -215,6 +221,8 @@ fn watch(
 /// What the caller has been told already.
 struct Progress {
     query: WatchQuery,
+    /// The last epochs from before the watch began anew, until each group has had its event. The node may be behind them.
+    floors: BTreeMap<GroupName, Epoch>,
 }
 
 impl Progress {
@@ -225,6 +233,10 @@ impl Progress {
         if seen.is_some_and(|seen| assignment.epoch <= *seen) {
             return None;
         }
+        if self.floors.get(&assignment.group).is_some_and(|floor| assignment.epoch < *floor) {
+            return None;
+        }
+        let present = self.floors.remove(&assignment.group).is_some() || present;
         // Nodes of earlier releases count from their own last event, which may be older than the caller's.
         jumped.retain(|epoch| Some(epoch) > seen);
         self.query.from.insert(assignment.group.clone(), assignment.epoch);
@@ -233,7 +245,9 @@ impl Progress {
 
     /// Begins anew. Returns whether there was anything to forget.
     fn forget(&mut self) -> bool {
-        !std::mem::take(&mut self.query.from).is_empty()
+        let has_events = !self.query.from.is_empty();
+        self.floors.append(&mut self.query.from);
+        has_events
     }
 }
 

@@ -314,6 +314,39 @@ async fn a_compacted_watch_says_so_and_begins_anew() {
     assert_eq!(node.inner.lock().unwrap().watched[2], [].into());
 }
 
+/// A watch that has seen epoch 5, and resumes at a node that refuses once and then tells of epochs 4 to 6.
+async fn refused_resume(
+    groups: Vec<GroupName>,
+    refusal: Status,
+) -> (Node, impl StreamExt<Item = Result<Event, Error>> + Unpin) {
+    let node = Node::start(Inner { greeting: vec![event(5, "east", true)], ..Inner::default() }).await;
+    let mut events = client(&[&node]).watch(groups);
+    assert_eq!(present(&next(&mut events).await), (5, true));
+    node.inner.lock().unwrap().script.push_back(Script::Say(refusal));
+    node.inner.lock().unwrap().greeting =
+        vec![event(4, "west", true), event(5, "east", false), event(6, "west", false)];
+    node.tell(Err(Status::unavailable("restarting")));
+    assert!(matches!(next(&mut events).await, Event::Lost { .. }));
+    (node, events)
+}
+
+#[tokio::test]
+async fn a_watch_of_all_groups_that_cannot_resume_begins_anew_without_an_older_epoch() {
+    for refusal in [Status::out_of_range("COMPACTED: of another group"), Status::not_found("no group other")]
+    {
+        let (_node, mut events) = refused_resume(Vec::new(), refusal).await;
+        assert_eq!(next(&mut events).await, Event::Compacted);
+        assert_eq!(present(&next(&mut events).await), (5, true));
+        assert_eq!(present(&next(&mut events).await), (6, false));
+    }
+}
+
+#[tokio::test]
+async fn a_watch_that_names_a_deleted_group_ends_when_it_resumes() {
+    let (_node, mut events) = refused_resume(vec![orders()], Status::not_found("no group orders")).await;
+    assert!(matches!(events.next().await, Some(Err(Error::NotFound { .. }))));
+}
+
 #[tokio::test]
 async fn epochs_of_a_watch_strictly_increase() {
     let node = Node::start(Inner { greeting: vec![event(5, "east", true)], ..Inner::default() }).await;

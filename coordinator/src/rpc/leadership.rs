@@ -155,23 +155,23 @@ fn events(
     }
 }
 
-/// The watcher's previous event need not be this node's: it may come from another node, or from the log. A watcher that
-/// waits for writes may have had none.
+/// The watcher's previous event may differ from the one that this node sent last. A watcher that waits for writes may
+/// have had no event of the group.
 fn for_watcher(event: &Told, query: &mut WatchQuery, awaited: &mut BTreeSet<GroupName>) -> Told {
     let mut event = event.clone();
     let last = advance(query, &event.assignment);
     event.present = awaited.remove(&event.assignment.group);
     match last {
         _ if event.present => event.jumped.clear(),
-        // The first epoch of a group is above those of a deleted group, and does not skip them.
+        // A watcher that has seen no epoch has not missed those of a deleted group of that name.
         None | Some(Epoch(0)) => {}
         Some(last) => event.jumped = jumped(last, event.assignment.epoch),
     }
     event
 }
 
-/// Stores the watcher's last epoch, and returns the one before. Nothing is stored for a watcher that gets exactly this
-/// node's events: thousands of them may watch thousands of groups.
+/// Stores the watcher's last epoch, and returns the previous epoch. Nothing is stored for a watcher that gets exactly this
+/// node's events: thousands of watchers may watch thousands of groups.
 fn advance(query: &mut WatchQuery, assignment: &Assignment) -> Option<Epoch> {
     if !query.awaits_writes && !query.from.contains_key(&assignment.group) {
         return None;
@@ -192,7 +192,7 @@ mod tests {
     }
 
     /// All events of a watch that has ended, each as its epoch and the epochs that it skips.
-    async fn heard(watch: Watch, query: WatchQuery) -> Vec<(u64, Vec<u64>)> {
+    async fn collect_events(watch: Watch, query: WatchQuery) -> Vec<(u64, Vec<u64>)> {
         let events = events(watch, query, CancellationToken::new()).map(Result::unwrap);
         events.map(|event| (event.assignment.unwrap().epoch, event.jumped)).collect().await
     }
@@ -216,7 +216,7 @@ mod tests {
                     hub.opened(&group(), Epoch(epoch));
                 }
                 drop(hub);
-                let events = heard(watch, query).await;
+                let events = collect_events(watch, query).await;
                 assert_eq!(events, expected, "from {from}, awaits writes: {awaits_writes}");
             }
         }
@@ -234,7 +234,7 @@ mod tests {
         let watch = hub.watch(&query).unwrap();
         hub.opened(&group(), Epoch(3));
         drop(hub);
-        assert_eq!(heard(watch, query).await, [(3, vec![2])]);
+        assert_eq!(collect_events(watch, query).await, [(3, vec![2])]);
     }
 
     #[tokio::test]
