@@ -38,7 +38,8 @@ pub enum Event {
         reason: String,
     },
     /// The watch was interrupted and cannot resume: the node lacks the missed changes or, in a watch of all groups, one
-    /// of the groups. It begins anew: the present state of every group follows. No epoch goes back.
+    /// of the groups. It begins anew: the present state of each group follows, once its epoch is at least the
+    /// last one seen. Only here may an epoch repeat.
     Compacted,
     /// No node can be reached. The watch goes on trying. When an attempt succeeds, the missed changes follow
     /// first, then the new ones.

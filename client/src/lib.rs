@@ -24,7 +24,7 @@
 //!         Event::Present(assignment) | Event::Changed { assignment, .. } => {
 //!             println!("now epoch {}", assignment.epoch);
 //!         }
-//!         Event::Compacted => println!("changes were missed; the present state follows"),
+//!         Event::Compacted => println!("the watch begins anew; the present state follows"),
 //!         Event::Lost { tried } => println!("no node can be reached: {} were tried", tried.len()),
 //!         _ => {}
 //!     }

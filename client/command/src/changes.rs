@@ -97,7 +97,7 @@ pub fn event(event: &Event, now_unix_ms: u64) -> String {
             format!("{} ({}{past})", assignment(at), clean(reason))
         }
         Event::Compacted => {
-            "some changes were missed, and no node keeps them any more; the present state follows".to_owned()
+            "changes may have been missed, or a group was deleted; the present state follows".to_owned()
         }
         Event::Lost { tried } => format!("no node can be reached, still trying: {}", clean(&list(tried))),
         _ => "an event that this release does not know".to_owned(),
