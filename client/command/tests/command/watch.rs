@@ -3,11 +3,13 @@
 use super::fake::{Inner, Node, event, until};
 use super::fixture::{golden, regent};
 use regent_command::Exit;
+use std::time::Duration;
+use tokio::time::timeout;
 use tonic::Status;
 
 async fn watched(format: &str) -> String {
     let node = Node::start(Inner { greeting: vec![event(5, "east", true)], ..Inner::default() }).await;
-    let args = ["watch", "-o", format];
+    let args = ["watch", "orders", "-o", format];
     let telling = async {
         until("the watch is open", || !node.inner.lock().unwrap().watchers.is_empty()).await;
         let mut changed = event(7, "west", false);
@@ -15,7 +17,8 @@ async fn watched(format: &str) -> String {
         node.tell(Ok(changed));
         node.tell(Err(Status::not_found("no group orders: there is none yet")));
     };
-    let (ran, ()) = tokio::join!(regent(&node, &args), telling);
+    let (ran, ()) = tokio::join!(timeout(Duration::from_secs(60), regent(&node, &args)), telling);
+    let ran = ran.expect("the end of the watch within 60 s");
     assert_eq!(ran.exit, Exit::NotFound);
     assert_eq!(ran.err, "regent: no group orders: there is none yet\n");
     ran.out
