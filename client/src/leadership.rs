@@ -132,7 +132,7 @@ impl Client {
 
     /// Watches these groups, or all groups if none is named. The epochs of a group strictly increase. When a
     /// node fails, the watch goes on at another one, without losing or repeating a change. When it cannot, it
-    /// says so.
+    /// reports `Compacted`, and then the last epoch may repeat.
     ///
     /// The stream ends only after an error that another attempt would not cure: [`Error::NotFound`],
     /// [`Error::Invalid`], [`Error::Refused`], [`Error::Malformed`], [`Error::Failed`].
