@@ -90,6 +90,7 @@ fn a_primary_and_its_standby_are_adopted_switched_and_released() {
     assert!(why.contains("archive_command") && why.contains("--force"), "{why}");
     let plan = bench.regent(0, &["switchover", "orders", "--to", "orders-us-west", "--yes", "--force"]);
     assert!(plan.contains("The archive may keep a gap"), "{plan}");
+    assert!(plan.contains("empties the unlogged tables"), "{plan}");
     bench.until("the new primary writes", || bench.try_sql(WEST, "insert into t values (3)").is_ok());
     bench.until("the old one follows", || bench.heir().as_deref() == Some("orders-us-east"));
     bench.until("the row is there", || bench.sql(EAST, "select count(*) from t") == "3");

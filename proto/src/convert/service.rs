@@ -19,6 +19,8 @@ pub(super) fn fits(service: &Service) -> bool {
         missing_locales,
         missing_libraries,
         at_limit,
+        // This list is not compared, so a part of it will do.
+        unlogged: _,
     } = service;
     let lists = [libraries, extensions, missing_locales, missing_libraries, at_limit];
     let mut lengths = lists.iter().map(|list| list.len()).chain([parameters.len(), missorted.len()]);
@@ -46,6 +48,7 @@ impl From<Service> for v1::Service {
             missing_locales: service.missing_locales.into_iter().map(fitting).collect(),
             missing_libraries: service.missing_libraries.into_iter().map(fitting).collect(),
             at_limit: service.at_limit.into_iter().map(fitting).collect(),
+            unlogged: service.unlogged.into_iter().take(MAX_ENTRIES).map(fitting).collect(),
         }
     }
 }
@@ -75,6 +78,7 @@ impl TryFrom<v1::Service> for Service {
             missing_locales: texts("service.missing_locales", service.missing_locales, MAX_ENTRIES)?,
             missing_libraries: texts("service.missing_libraries", service.missing_libraries, MAX_ENTRIES)?,
             at_limit: texts("service.at_limit", service.at_limit, MAX_ENTRIES)?,
+            unlogged: texts("service.unlogged", service.unlogged, MAX_ENTRIES)?,
         })
     }
 }

@@ -273,7 +273,8 @@ fn service() -> impl Strategy<Value = Service> {
         missorted: btree_map(".{0,20}", ".{0,9}", 0..2),
         missing_locales: names(),
         missing_libraries: names(),
-        at_limit: names()
+        at_limit: names(),
+        unlogged: names()
     })
 }
 

@@ -27,6 +27,7 @@ mod server;
 mod service;
 mod settings;
 mod union;
+mod unlogged;
 mod wal;
 
 use std::hash::{DefaultHasher, Hash, Hasher};

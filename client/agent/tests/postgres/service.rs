@@ -98,6 +98,22 @@ async fn libraries_that_sessions_or_functions_lack_are_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn databases_with_unlogged_tables_are_named() {
+    let (_bench, a) = lone_primary().await;
+    for (statement, expected) in [
+        ("create table cart (id serial primary key)", &[][..]),
+        ("alter table cart set unlogged", &["postgres"]),
+        ("alter table cart set logged", &[]),
+        ("create unlogged table cache (line text)", &["postgres"]),
+        ("create database shop", &["postgres"]),
+        ("drop table cache", &[]),
+    ] {
+        sql(&a, statement).await;
+        assert_eq!(Vec::from_iter(service_of(&a).await.unlogged), expected, "{statement}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_command_that_a_promotion_waits_for_needs_a_time_limit() {
     let (_bench, a) = lone_primary().await;
     for (lines, unlimited) in [

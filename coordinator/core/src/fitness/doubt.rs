@@ -71,6 +71,8 @@ pub enum Doubt {
     OtherArchive { primary: InstanceName, parameters: Vec<&'static str> },
     /// On the primary.
     ArchiveFails,
+    /// On the primary: no standby has the rows of unlogged tables, so none is better than another.
+    Unlogged { databases: Vec<String> },
     /// On the primary: the replication role lacks rights. All instances have the role by replication, so no
     /// other is better.
     MissingRights {
@@ -93,8 +95,16 @@ impl Doubt {
         Doubt::of_start(&view.setup(instance)?.start_obstacles)
     }
 
+    pub(crate) fn of_unlogged(primary: &Setup) -> Option<Doubt> {
+        let databases: Vec<String> = primary.service.as_ref()?.unlogged.iter().cloned().collect();
+        (!databases.is_empty()).then_some(Doubt::Unlogged { databases })
+    }
+
     pub fn degree(&self) -> Degree {
-        if matches!(self, Doubt::OtherTuning { .. }) { Degree::Note } else { Degree::Problem }
+        match self {
+            Doubt::OtherTuning { .. } | Doubt::Unlogged { .. } => Degree::Note,
+            _ => Degree::Problem,
+        }
     }
 
     pub fn kind(&self) -> ProblemKind {
@@ -114,6 +124,7 @@ impl Doubt {
             Doubt::HeldUp { .. } => ProblemKind::ReplayHeldUp,
             Doubt::OtherArchive { .. } => ProblemKind::OtherArchive,
             Doubt::ArchiveFails => ProblemKind::ArchiveFails,
+            Doubt::Unlogged { .. } => ProblemKind::UnloggedTables,
             Doubt::MissingRights { .. } => ProblemKind::MissingRights,
         }
     }
@@ -187,6 +198,12 @@ impl fmt::Display for Doubt {
             Doubt::ArchiveFails => {
                 f.write_str("archive_command fails, and PostgreSQL keeps all WAL until it works")
             }
+            Doubt::Unlogged { databases } => write!(
+                f,
+                "every change of primary empties the unlogged tables and sequences of these databases: {}. \
+                 To keep one, use `ALTER TABLE ... SET LOGGED`",
+                listed(databases)
+            ),
             Doubt::MissingRights { grant } => write!(
                 f,
                 "the replication role lacks rights, so an old primary could not come back after a failover. \
@@ -205,6 +222,7 @@ pub fn doubts(group: &Group, view: &GroupView, name: &InstanceName) -> Vec<Doubt
         doubts.extend(agent_doubt(group, view, name));
         doubts.extend(primary_doubts(view, name));
         doubts.extend(primary_lacks(group, view, name).into_iter().map(Doubt::Lacks));
+        doubts.extend(view.setup(name).and_then(Doubt::of_unlogged));
     } else if !never_promoted(group, name) {
         doubts.extend(agent_doubt(group, view, name));
         doubts.extend(stall_doubt(view, name));

@@ -154,6 +154,7 @@ fn weight(reason: &Obstacle, purpose: Purpose<'_>, is_member: bool) -> Weight {
             | Doubt::OtherTuning { .. }
             | Doubt::WouldNotStart { .. }
             | Doubt::ArchiveFails
+            | Doubt::Unlogged { .. }
             | Doubt::MissingRights { .. }
         )                                          => [NO,      NO,      NO,      NO,  NO,       NO],
     };

@@ -48,6 +48,7 @@ pub(crate) fn remarks(
     }
     let Some(setup) = view.setup(from) else { return remarks };
     remarks.extend(Doubt::of_start(&setup.start_obstacles).map(|doubt| Remark::Doubt(from.clone(), doubt)));
+    remarks.extend(Doubt::of_unlogged(setup).map(|doubt| Remark::Doubt(from.clone(), doubt)));
     for subscriber in setup.subscribers.iter().filter(|subscriber| !subscriber.has_failover_slot) {
         let behind = report.position.flushed.0.saturating_sub(subscriber.confirmed.0);
         remarks.push(Remark::Subscriber { slot: subscriber.slot.clone(), behind, is_awaited: !is_forced });

@@ -91,6 +91,7 @@ kinds! {
     WouldNotStart = "would_not_start",
     SlotsMissing = "slots_missing",
     PromotionUnlimited = "promotion_unlimited",
+    UnloggedTables = "unlogged_tables",
 
     // Reported by an agent: what keeps its instance from its work.
     OtherDatabase = "other_database",

@@ -12,7 +12,6 @@ pub(super) mod recovery;
 pub(super) mod rewind;
 pub(super) mod survey;
 pub(super) mod takeover;
-pub(super) mod unlogged;
 
 // The names that the files here share with the other directories.
 use super::*;

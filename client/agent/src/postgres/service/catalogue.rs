@@ -39,6 +39,8 @@ select current_setting('ssl')::bool as has_ssl, current_setting('shared_preload_
   array(select distinct unnest(array[datcollate::text, datctype::text]) from pg_database where datallowconn)
     as locales";
 
+const DATABASES: &str = "select oid, datname::text from pg_database";
+
 /// A line of `pg_hba.conf` with a type has a remark, and no mistake.
 const WRONG_RULE: &str = "
 select format('line %s of pg_hba.conf is wrong: %s', line_number, error) from pg_hba_file_rules
@@ -90,9 +92,11 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Answer {
-    /// Without what only the machine knows: its TLS, and the locales and libraries that it lacks.
+    /// Without what only the machine knows: its TLS, its unlogged tables, and the locales and libraries that it lacks.
     pub(super) service: Service,
     pub(super) has_ssl: bool,
+    /// The names of the databases, by OID.
+    pub(super) databases: BTreeMap<u32, String>,
     /// The locales of the databases.
     pub(super) locales: Vec<String>,
     /// The libraries that sessions load or functions need.
@@ -127,7 +131,8 @@ pub(super) async fn ask(client: &Client) -> Result<Answer, Error> {
         ..Service::default()
     };
     let (has_ssl, locales) = (machine.get("has_ssl"), machine.get("locales"));
-    Ok(Answer { service, has_ssl, locales, libraries, wrong_rule: wrong_rule(client).await? })
+    let databases = client.query(DATABASES, &[]).await?.iter().map(|row| (row.get(0), row.get(1))).collect();
+    Ok(Answer { service, has_ssl, databases, locales, libraries, wrong_rule: wrong_rule(client).await? })
 }
 
 pub(super) async fn wrong_rule(client: &Client) -> Result<Option<String>, Error> {

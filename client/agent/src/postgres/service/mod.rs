@@ -14,7 +14,7 @@ use regent_core::postgres::service::filled::FilledLimits;
 use regent_proto::lock::Lock;
 use tokio::task::JoinHandle;
 
-use super::{Server, Settings, login};
+use super::{Server, Settings, login, unlogged};
 use catalogue::Answer;
 use certificates::Handshake;
 
@@ -48,6 +48,7 @@ pub struct Inspector {
     /// Questions that wait for a lock. Their backend would stay if they were given up, and each next one with it.
     waiting: Option<JoinHandle<Option<Answer>>>,
     filled: FilledLimits,
+    unlogged: unlogged::Search,
 }
 
 /// A postmaster, and when it has loaded its configuration.
@@ -79,8 +80,16 @@ impl Server {
             let missing_locales = self.missing_locales(answer.locales).await;
             let missing_libraries = self.absent_libraries(answer.libraries).await;
             let at_limit = inspector.filled.note(&answer.service.at_limit);
-            inspection.service =
-                Some(Service { tls, missing_locales, missing_libraries, at_limit, ..answer.service });
+            let oids = inspector.unlogged.databases(&self.settings.data_dir).await;
+            let unlogged = oids.iter().filter_map(|oid| answer.databases.get(oid).cloned()).collect();
+            inspection.service = Some(Service {
+                tls,
+                missing_locales,
+                missing_libraries,
+                at_limit,
+                unlogged,
+                ..answer.service
+            });
             inspection.start_obstacles.extend(answer.wrong_rule);
         }
         Some(inspection)

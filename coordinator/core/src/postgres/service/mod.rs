@@ -41,6 +41,8 @@ pub struct Service {
     pub missing_libraries: BTreeSet<String>,
     /// The roles and databases whose sessions have filled their limit for some time, as in `role shop`.
     pub at_limit: BTreeSet<String>,
+    /// The databases with unlogged tables or sequences. No other instance has their contents.
+    pub unlogged: BTreeSet<String>,
 }
 
 /// What a client gets that asks for TLS.

@@ -1,12 +1,14 @@
-//! Counts the UNLOGGED tables of a primary. PostgreSQL empties them when it starts as a standby, and a
+//! Finds the UNLOGGED tables of a server. PostgreSQL empties them when it starts as a standby, and a
 //! standby never has their rows.
 
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use tokio_postgres::Row;
 
 use super::error::PostgresError;
-use super::files::{directories_of_tablespaces, entries};
+use super::files::{directories_of_tablespaces, entries, off_thread};
 use super::settings::Settings;
 use super::{login, session};
 
@@ -17,18 +19,49 @@ const DATABASES: &str =
     "select datname::text from pg_database where datallowconn and datconnlimit <> -2 order by datname";
 const TABLES: &str = "select count(*) from pg_class where relpersistence = 'u' and relkind = 'r'";
 
+/// A server may have millions of files. The pause after a search is this many times as long as the search.
+const PAUSE_FACTOR: u32 = 100;
+/// A disk that has hung once must not end the searches for hours.
+const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+
+/// A repeated search in the files. A session in each database would be in the way of `DROP DATABASE`.
+#[derive(Debug, Default)]
+pub(super) struct Search {
+    found: BTreeSet<u32>,
+    next: Option<Instant>,
+}
+
+impl Search {
+    /// The OIDs of the databases with unlogged tables or sequences. Searches again if that is due.
+    pub(super) async fn databases(&mut self, data_dir: &Path) -> &BTreeSet<u32> {
+        let start = Instant::now();
+        if self.next.is_none_or(|next| next <= start) {
+            let data_dir = data_dir.to_owned();
+            self.found = off_thread(move || Ok(databases_in(&data_dir))).await.unwrap_or_default();
+            self.next = Some(Instant::now() + (start.elapsed() * PAUSE_FACTOR).min(LONGEST_PAUSE));
+        }
+        &self.found
+    }
+}
+
 /// `running` has what is needed to connect, if the server runs. `None` if there are such tables, and their
 /// number is not known.
 pub(crate) async fn count(data_dir: &Path, running: Option<&Settings>) -> Option<i64> {
-    if !exist(data_dir) {
+    if databases_in(data_dir).is_empty() {
         return Some(0);
     }
     count_by_sql(running?).await.ok()
 }
 
-fn exist(data_dir: &Path) -> bool {
+fn databases_in(data_dir: &Path) -> BTreeSet<u32> {
     directories_of_tablespaces(data_dir)
-        .flat_map(entries)
+        .filter(|directory| has_empty_copy(directory))
+        .filter_map(|directory| directory.file_name()?.to_str()?.parse().ok())
+        .collect()
+}
+
+fn has_empty_copy(directory: &Path) -> bool {
+    entries(directory.to_owned())
         .any(|file| file.as_os_str().as_encoded_bytes().ends_with(EMPTY_COPY.as_bytes()))
 }
 
@@ -62,9 +95,18 @@ mod tests {
             let path = dir.path().join(file);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path.with_file_name("16385"), "").unwrap();
-            assert!(!exist(dir.path()), "{file}");
+            assert!(databases_in(dir.path()).is_empty(), "{file}");
             fs::write(&path, "").unwrap();
-            assert!(exist(dir.path()), "{file}");
+            assert_eq!(databases_in(dir.path()), [5].into(), "{file}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_result_is_kept_until_the_next_search_is_due() {
+        let empty = tempfile::tempdir().unwrap();
+        for (pause, is_kept) in [(LONGEST_PAUSE, true), (Duration::ZERO, false)] {
+            let mut search = Search { found: [5].into(), next: Some(Instant::now() + pause) };
+            assert_eq!(search.databases(empty.path()).await.contains(&5), is_kept);
         }
     }
 }
