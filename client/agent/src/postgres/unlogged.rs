@@ -10,7 +10,7 @@ use tokio_postgres::Row;
 use super::error::PostgresError;
 use super::files::{directories_of_tablespaces, entries, off_thread};
 use super::settings::Settings;
-use super::{login, session};
+use super::{encoding, login, session};
 
 /// The end of a file's name that only unlogged tables, indexes and sequences have: their empty copy.
 const EMPTY_COPY: &str = "_init";
@@ -68,7 +68,7 @@ fn has_empty_copy(directory: &Path) -> bool {
 async fn count_by_sql(settings: &Settings) -> Result<i64, PostgresError> {
     let mut tables = 0;
     for database in ask(settings, &settings.database, DATABASES).await? {
-        let counted = ask(settings, database.get(0), TABLES).await?;
+        let counted = ask(settings, &encoding::column(&database, 0), TABLES).await?;
         tables += counted.iter().map(|row| row.get::<_, i64>(0)).sum::<i64>();
     }
     Ok(tables)

@@ -9,6 +9,8 @@ use regent_core::union::orders::SLOT_PREFIX;
 use tokio_postgres::types::PgLsn;
 use tokio_postgres::{Client, Error, Row};
 
+use super::encoding::column;
+
 /// The clients that are connected over TCP, except for other instances.
 const CONNECTED: &str = "
 select distinct case when s.ssl then 'hostssl' else 'hostnossl' end, a.datname::text, a.usename::text,
@@ -66,7 +68,7 @@ pub(super) async fn connected(client: &Client, user: &str) -> Result<Vec<Rule>, 
 
 fn rule(row: &Row) -> Rule {
     let address = row.get::<_, String>(3).into();
-    Rule { kind: row.get(0), database: row.get(1), user: row.get(2), address, method: String::new() }
+    Rule { kind: row.get(0), database: column(row, 1), user: column(row, 2), address, method: String::new() }
 }
 
 /// `are_slots_fetched`: the standbys fetch failover slots.

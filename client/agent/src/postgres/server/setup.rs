@@ -13,6 +13,7 @@ use tokio_postgres::{Client, Row};
 
 use super::blockers::{self, HoldUp};
 use super::clients::{self, Seen};
+use super::encoding::AnyText;
 use super::files::off_thread;
 use super::lsn::Lsn;
 use super::service::digest;
@@ -54,12 +55,12 @@ pub struct SetupMemory {
 impl SetupMemory {
     /// A primary goes by the rules that it has loaded. A standby goes by its file, because it loads that as the primary.
     fn rules(&mut self, row: &Row) -> Option<Vec<Rule>> {
-        let (loaded, filed): (SystemTime, Option<&str>) = (row.get("loaded"), row.get("rules"));
+        let (loaded, filed): (SystemTime, Option<AnyText>) = (row.get("loaded"), row.get("rules"));
         // A new session has the time of the postmaster, which is a little earlier than that of an old one.
         self.loaded_rules.take_if(|(before, _)| *before < loaded);
-        let filed = filed?;
-        let (_, in_force) = self.loaded_rules.get_or_insert_with(|| (loaded, filed.to_owned()));
-        read_rules(if row.get("recovering") { filed } else { in_force.as_str() }, row.get("md5"))
+        let AnyText(filed) = filed?;
+        let (_, in_force) = self.loaded_rules.get_or_insert_with(|| (loaded, filed.clone()));
+        read_rules(if row.get("recovering") { filed.as_str() } else { in_force.as_str() }, row.get("md5"))
     }
 }
 
@@ -206,8 +207,8 @@ fn read_address(address: String, netmask: Option<&str>) -> Address {
 fn archive_parameters(row: &Row, filed: Option<&BTreeMap<String, String>>) -> [u64; 4] {
     // A standby runs with a `restore_command` of the agent, which calls the operator's.
     let restore = filed.map(|filed| filed.get("restore_command").cloned().unwrap_or_default());
-    let running: Vec<String> = row.get("archive");
-    let mut values = running.into_iter().map(Some).chain([restore]);
+    let running: Vec<AnyText> = row.get("archive");
+    let mut values = running.into_iter().map(|value| Some(value.0)).chain([restore]);
     ARCHIVE_PARAMETERS.map(|_| values.next().flatten().map_or(0, |value| digest(&value)))
 }
 

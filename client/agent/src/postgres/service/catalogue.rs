@@ -9,6 +9,7 @@ use regent_core::postgres::service::{Service, command};
 use tokio_postgres::{Client, Error, Row};
 
 use super::{digest, spelling};
+use crate::postgres::encoding::column;
 use crate::postgres::files::off_thread;
 use crate::postgres::tool::Tool;
 use crate::postgres::{Server, items};
@@ -124,25 +125,27 @@ pub(super) async fn ask(client: &Client) -> Result<Answer, Error> {
     libraries.retain(|library| !is_searched || library.contains('/'));
     let service = Service {
         parameters,
-        libraries: items(machine.get("libraries")).map(library).collect(),
+        libraries: items(&column(&machine, "libraries")).map(library).collect(),
         extensions: machine.get::<_, Vec<String>>("extensions").into_iter().collect(),
         missorted: versions(client, if is_before_15 { MISSORTED_BEFORE_15 } else { MISSORTED }).await,
-        at_limit: client.query(AT_LIMIT, &[]).await?.iter().map(|row| row.get(0)).collect(),
+        at_limit: client.query(AT_LIMIT, &[]).await?.iter().map(|row| column(row, 0)).collect(),
         ..Service::default()
     };
     let (has_ssl, locales) = (machine.get("has_ssl"), machine.get("locales"));
-    let databases = client.query(DATABASES, &[]).await?.iter().map(|row| (row.get(0), row.get(1))).collect();
+    // A database in SQL_ASCII refuses to send a name that is no UTF-8. That must not cost the rest of the answer.
+    let databases = client.query(DATABASES, &[]).await.unwrap_or_default();
+    let databases = databases.iter().map(|row| (row.get(0), column(row, 1))).collect();
     Ok(Answer { service, has_ssl, databases, locales, libraries, wrong_rule: wrong_rule(client).await? })
 }
 
 pub(super) async fn wrong_rule(client: &Client) -> Result<Option<String>, Error> {
-    Ok(client.query_opt(WRONG_RULE, &[]).await?.map(|row| row.get(0)))
+    Ok(client.query_opt(WRONG_RULE, &[]).await?.map(|row| column(&row, 0)))
 }
 
 async fn needed_libraries(client: &Client) -> Result<BTreeSet<String>, Error> {
     let mut libraries = BTreeSet::new();
     for row in client.query(NEEDED_LIBRARIES, &[]).await? {
-        for name in items(row.get(1)) {
+        for name in items(&column(&row, 1)) {
             let directory: &str = if name.contains('/') { "" } else { row.get(0) };
             libraries.insert(format!("{directory}{name}"));
         }
@@ -153,14 +156,14 @@ async fn needed_libraries(client: &Client) -> Result<BTreeSet<String>, Error> {
 /// The question fails on a machine without a library or a locale that it concerns. It has no version of it then.
 async fn versions(client: &Client, question: &str) -> BTreeMap<String, String> {
     let rows = client.query(question, &[]).await.unwrap_or_default();
-    rows.iter().filter_map(|row| Some((row.get(0), row.get::<_, Option<String>>(1)?))).collect()
+    rows.iter().filter_map(|row| Some((column(row, 0), row.get::<_, Option<String>>(1)?))).collect()
 }
 
 /// `None` for a parameter that is set to its default.
 fn parameter(row: &Row) -> Option<(String, Parameter)> {
-    let (name, category): (String, &str) = (row.get("name"), row.get("category"));
+    let (name, category): (String, &str) = (column(row, "name"), row.get("category"));
     let (kind, unit) = (row.get("vartype"), row.get("unit"));
-    let value = spelling::canonical(row.get("value"), kind, unit);
+    let value = spelling::canonical(&column(row, "value"), kind, unit);
     if value == spelling::canonical(row.get("usual"), kind, unit) {
         return None;
     }
