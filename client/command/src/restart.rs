@@ -4,6 +4,7 @@
 use super::exit::Exit;
 use super::planned_change::{Confirmation, POLL, PlannedChange};
 use super::print::{Failure, Outcome};
+use super::switchover::lines_of;
 use regent_client::Error;
 use regent_core::ids::{GroupName, InstanceName};
 use regent_core::planned::restart::{How, IN_PLACE};
@@ -97,7 +98,7 @@ impl PlannedChange<'_, '_> {
 }
 
 pub fn words_of(plan: &RestartPlan) -> String {
-    let RestartPlan { group, instance, how, pause, pending } = plan;
+    let RestartPlan { group, instance, how, pause, pending, remarks } = plan;
     let long = pause.is_some_and(|pause| pause > IN_PLACE);
     let wait = pause.map(|pause| format!(" for about {}", words::span(pause))).unwrap_or_default();
     let what = match how {
@@ -124,5 +125,5 @@ pub fn words_of(plan: &RestartPlan) -> String {
     } else {
         format!(" It is needed for {}.", words::clean(&words::list(pending)))
     };
-    format!("{group}: {what}{pending}")
+    format!("{group}: {what}{pending}{}", lines_of(remarks))
 }

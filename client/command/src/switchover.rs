@@ -111,6 +111,10 @@ impl PlannedChange<'_, '_> {
     }
 }
 
+pub fn lines_of(remarks: &[String]) -> String {
+    remarks.iter().map(|remark| format!("\n  {}.", words::clean(remark))).collect()
+}
+
 pub fn words_of(plan: &SwitchoverPlan) -> String {
     let SwitchoverPlan { group, from, to, lag_bytes, pause, archive, remarks } = plan;
     let behind = match lag_bytes {
@@ -121,7 +125,7 @@ pub fn words_of(plan: &SwitchoverPlan) -> String {
     let refused = if long { ", and those that wait for longer than a second are refused" } else { "" };
     let pause = pause.map(|pause| format!(" for about {}", words::span(pause))).unwrap_or_default();
     let archive = if archive.is_empty() { String::new() } else { format!(" {}.", words::clean(archive)) };
-    let remarks: String = remarks.iter().map(|remark| format!("\n  {}.", words::clean(remark))).collect();
+    let remarks = lines_of(remarks);
     format!(
         "{group}: the primary moves from {from} to {to} ({behind}). Commits wait{pause} meanwhile{refused}; \
          none is lost.{archive}{remarks}"

@@ -159,6 +159,8 @@ pub struct RestartView {
     commits_wait_ms: Option<u64>,
     commits_waited_ms: Option<u64>,
     pending: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    remarks: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -406,6 +408,7 @@ impl RestartView {
             commits_wait_ms: plan.pause.map(millis),
             commits_waited_ms: waited.map(millis),
             pending: plan.pending.clone(),
+            remarks: plan.remarks.clone(),
         }
     }
 }

@@ -448,5 +448,6 @@ fn restart(wish: v1::RestartRequest) -> v1::RestartPlan {
         to: None,
         pause_ms: primary.then_some(420),
         pending: if primary { vec!["shared_buffers".into()] } else { Vec::new() },
+        remarks: Vec::new(),
     }
 }

@@ -69,6 +69,7 @@ impl Service {
 }
 
 fn answer(wish: Restart, plan: Plan) -> RestartPlan {
-    let Plan { how, pause, pending, .. } = plan;
-    RestartPlan { group: wish.group, instance: wish.instance, how, pause, pending }
+    let Plan { how, pause, pending, remarks, .. } = plan;
+    let remarks = remarks.iter().map(ToString::to_string).collect();
+    RestartPlan { group: wish.group, instance: wish.instance, how, pause, pending, remarks }
 }

@@ -62,6 +62,8 @@ pub struct RestartPlan {
     pub pause: Option<Duration>,
     /// Changed parameters that wait for the restart.
     pub pending: Vec<String>,
+    /// [`SwitchoverPlan::remarks`], if the primary moves.
+    pub remarks: Vec<String>,
 }
 
 /// An event for a watcher.

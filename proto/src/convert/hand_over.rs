@@ -184,6 +184,7 @@ impl From<RestartPlan> for v1::RestartPlan {
             to,
             pause_ms: plan.pause.map(millis),
             pending: plan.pending,
+            remarks: plan.remarks,
         }
     }
 }
@@ -198,6 +199,7 @@ impl TryFrom<v1::RestartPlan> for RestartPlan {
             how,
             pause: wire.pause_ms.map(Duration::from_millis),
             pending: wire.pending,
+            remarks: wire.remarks,
         })
     }
 }

@@ -200,8 +200,8 @@ impl fmt::Display for Doubt {
             }
             Doubt::Unlogged { databases } => write!(
                 f,
-                "every change of primary empties the unlogged tables and sequences of these databases: {}. \
-                 To keep one, use `ALTER TABLE ... SET LOGGED`",
+                "every change of primary empties the unlogged tables, and resets such sequences, in these databases: {}. \
+                 `ALTER TABLE ... SET LOGGED` prevents that",
                 listed(databases)
             ),
             Doubt::MissingRights { grant } => write!(

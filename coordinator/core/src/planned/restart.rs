@@ -9,6 +9,7 @@ use crate::leader::view::GroupView;
 use crate::log::state::Group;
 use crate::message::{HandOver, PlannedChange, Role, Step};
 use crate::mutant::{self, Mutant};
+use crate::planned::remark::Remark;
 use crate::planned::switchover::{self, Refused, refuse_second};
 use crate::postgres::archive;
 use crate::postgres::setup::Setup;
@@ -44,6 +45,8 @@ pub struct Plan {
     pub pause: Option<Duration>,
     /// Changed parameters that take effect with this restart.
     pub pending: Vec<String>,
+    /// Those of the switchover, if there is one.
+    pub remarks: Vec<Remark>,
 }
 
 /// Checks a request for a restart and plans it. `region_of` gives the region of each witness.
@@ -103,7 +106,13 @@ pub fn check(
     let mut pause = forecast::restart(group, view, instance, region_of, now);
     if primary != Some(instance) {
         let confirms = group.terms.mode.waits_for_standbys() && group.succession.contains(instance);
-        return Ok(Plan { how: How::AsStandby, wish: restart, pause: confirms.then_some(pause), pending });
+        return Ok(Plan {
+            how: How::AsStandby,
+            wish: restart,
+            pause: confirms.then_some(pause),
+            pending,
+            remarks: Vec::new(),
+        });
     }
     if !view.well(group, now) {
         let why = "it is the primary and holds no lease; see `regent status`".to_owned();
@@ -139,10 +148,11 @@ pub fn check(
             wish: plan.wish,
             pause: plan.pause,
             pending,
+            remarks: plan.remarks,
         }),
         None => {
             expect_high_standbys(group, view, instance, now)?;
-            Ok(Plan { how: How::InPlace, wish: restart, pause: Some(pause), pending })
+            Ok(Plan { how: How::InPlace, wish: restart, pause: Some(pause), pending, remarks: Vec::new() })
         }
     }
 }
