@@ -40,7 +40,10 @@ async fn a_standby_that_was_away_comes_back_to_the_primary_and_to_a_new_one() {
     let bench = Bench::new();
     let [a, b, c] = ["a", "b", "c"].map(|name| only_slots(&bench, name, "4GB"));
     let a = new_primary(a).await;
-    let (b, c) = (new_standby(b, &a).await, new_standby(c, &a).await);
+    let b = new_standby(b, &a).await;
+    // The copy of c begins with a checkpoint. Without a slot, that removes WAL that a slow b still needs.
+    a.keep_slots(&[owner(&b).await]).await.unwrap();
+    let c = new_standby(c, &a).await;
     sql(&a, "select pg_create_physical_replication_slot('mine')").await;
     for (on, others) in [(&a, [&b, &c]), (&b, [&a, &c])] {
         let owners = [owner(others[0]).await, owner(others[1]).await];
