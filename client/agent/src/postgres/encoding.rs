@@ -1,15 +1,11 @@
 //! Files and names of the operator in any encoding. PostgreSQL does not mind a Latin-1 comment, so the agent must
 //! not either, and must write back what it has read.
 
-use std::error::Error;
-use std::fmt::Display;
+use std::ffi::OsString;
 use std::fs;
 use std::io;
+use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
-
-use tokio_postgres::Row;
-use tokio_postgres::row::RowIndex;
-use tokio_postgres::types::{FromSql, Type};
 
 /// Bytes that are no UTF-8 are read as the characters from here on. Nobody else uses these characters. A file that
 /// has them all the same is read byte by byte there.
@@ -47,22 +43,13 @@ pub(crate) fn bytes(text: &str) -> Vec<u8> {
     bytes
 }
 
-/// A text from a server. PostgreSQL does not convert what all databases share: their names, roles, settings and rules.
-pub(super) struct AnyText(pub(super) String);
-
-impl FromSql<'_> for AnyText {
-    fn from_sql(_: &Type, raw: &[u8]) -> Result<AnyText, Box<dyn Error + Sync + Send>> {
-        Ok(AnyText(text(raw)))
-    }
-
-    fn accepts(kind: &Type) -> bool {
-        <String as FromSql>::accepts(kind)
-    }
+pub(crate) fn text_of_path(path: &Path) -> String {
+    text(path.as_os_str().as_encoded_bytes())
 }
 
-/// Reads a column as [`AnyText`].
-pub(super) fn column(row: &Row, index: impl RowIndex + Display) -> String {
-    row.get::<_, AnyText>(index).0
+/// The [`bytes`] of a text, as a path or an argument.
+pub(crate) fn os_string(text: &str) -> OsString {
+    OsString::from_vec(bytes(text))
 }
 
 #[cfg(test)]

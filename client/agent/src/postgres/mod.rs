@@ -17,6 +17,7 @@
 //!
 //! Archives belong to the operator (`restore_command` in `parameters`).
 
+mod columns;
 mod configuration;
 mod copy;
 mod encoding;

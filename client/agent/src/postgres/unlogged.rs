@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 
 use tokio_postgres::Row;
 
+use super::columns::Columns;
 use super::error::PostgresError;
 use super::files::{directories_of_tablespaces, entries, off_thread};
 use super::settings::Settings;
-use super::{encoding, login, session};
+use super::{login, session};
 
 /// The end of a file's name that only unlogged tables, indexes and sequences have: their empty copy.
 const EMPTY_COPY: &str = "_init";
@@ -68,8 +69,8 @@ fn has_empty_copy(directory: &Path) -> bool {
 async fn count_by_sql(settings: &Settings) -> Result<i64, PostgresError> {
     let mut tables = 0;
     for database in ask(settings, &settings.database, DATABASES).await? {
-        let counted = ask(settings, &encoding::column(&database, 0), TABLES).await?;
-        tables += counted.iter().map(|row| row.get::<_, i64>(0)).sum::<i64>();
+        let counted = ask(settings, &database.column::<String>(0), TABLES).await?;
+        tables += counted.iter().map(|row| row.column::<i64>(0)).sum::<i64>();
     }
     Ok(tables)
 }
@@ -105,8 +106,10 @@ mod tests {
     async fn a_result_is_kept_until_the_next_search_is_due() {
         let empty = tempfile::tempdir().unwrap();
         for (pause, is_kept) in [(LONGEST_PAUSE, true), (Duration::ZERO, false)] {
-            let mut search = Search { found: [5].into(), next: Some(Instant::now() + pause) };
+            let next = Some(Instant::now() + pause);
+            let mut search = Search { found: [5].into(), next };
             assert_eq!(search.databases(empty.path()).await.contains(&5), is_kept);
+            assert_eq!(search.next > next, !is_kept, "each search sets the time of the next");
         }
     }
 }

@@ -23,7 +23,7 @@ pub fn archive_in(bench: &Bench) -> PathBuf {
     archive
 }
 
-async fn promoted(server: &Server, timeline: u32) {
+pub async fn promoted(server: &Server, timeline: u32) {
     server.promote_onto(timeline).await.unwrap();
     becomes_primary(server).await;
     server.checkpoint().await.unwrap();

@@ -3,6 +3,8 @@
 
 // The fixture is not inside a test function, but is part of the tests.
 #![allow(clippy::unwrap_used)]
+// A test may panic at a column that it cannot read.
+#![allow(clippy::disallowed_methods)]
 
 mod agent_slots;
 mod archive;
@@ -11,6 +13,7 @@ mod certificates;
 mod closed_archive;
 mod copies;
 mod elsewhere;
+mod encodings;
 #[path = "../../../tests/fake/mod.rs"]
 mod fake;
 mod fence;

@@ -15,17 +15,17 @@ use super::certificates::{authority, issue};
 use super::fixture::*;
 use super::setup::seen;
 
-async fn service_of(server: &Server) -> Service {
+pub async fn service_of(server: &Server) -> Service {
     inspected(server).await.service.expect("the server answers")
 }
 
-async fn inspected(server: &Server) -> Inspection {
+pub async fn inspected(server: &Server) -> Inspection {
     server.observe().await; // opens the connection
     server.inspect(&mut Inspector::default()).await.expect("it is due")
 }
 
 /// Returns when new sessions have the values of the files.
-async fn reload(server: &Server) {
+pub async fn reload(server: &Server) {
     let loaded = async || value::<std::time::SystemTime>(server, "select pg_conf_load_time()").await;
     let before = loaded().await;
     sql(server, "select pg_reload_conf()").await;
@@ -111,25 +111,6 @@ async fn databases_with_unlogged_tables_are_named() {
         sql(&a, statement).await;
         assert_eq!(Vec::from_iter(service_of(&a).await.unlogged), expected, "{statement}");
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn names_and_values_that_are_no_utf8_end_no_inspection() {
-    let (_bench, a) = lone_primary().await;
-    let data_dir = &a.settings().data_dir;
-    fs::write(data_dir.join("postgresql.auto.conf"), b"shop.name = 'caf\xe9'\n").unwrap();
-    let rules = fs::read(data_dir.join("pg_hba.conf")).unwrap();
-    fs::write(data_dir.join("pg_hba.conf"), [&rules[..], b"host caf\xe9 all 10.0.0.0/8 md5\n"].concat())
-        .unwrap();
-    reload(&a).await;
-    sql(&a, "create database shop").await;
-    // A session in a Latin-1 database would give it the same name.
-    sql(&a, "update pg_database set datname = current_setting('shop.name') where datname = 'shop'").await;
-    sql(&a, "create unlogged table cache (line text)").await;
-    let service = service_of(&a).await;
-    assert!(service.parameters.contains_key("shop.name"));
-    assert_eq!(Vec::from_iter(service.unlogged), ["postgres"]);
-    assert!(a.setup(&mut SetupMemory::default()).await.expect("the server answers").1.access.is_some());
 }
 
 #[tokio::test(flavor = "multi_thread")]

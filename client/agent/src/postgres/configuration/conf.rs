@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::config::FILES;
-use super::encoding::read_text;
+use super::encoding::{os_string, read_text};
 use super::error::PostgresError;
 
 /// PostgreSQL's own limit for files that include files.
@@ -63,7 +63,7 @@ fn read_into(
     for (index, text) in text.lines().enumerate() {
         let line = index + 1;
         let Some((name, value)) = parse(text).map_err(|what| wrong(line, what))? else { continue };
-        let target = || path.parent().unwrap_or(Path::new("/")).join(&value);
+        let target = || path.parent().unwrap_or(Path::new("/")).join(os_string(&value));
         match name.as_str() {
             "include" | "include_if_exists" | "include_dir" if is_own(&value) => {}
             "include" => read_into(found, files, &target(), depth + 1)?,

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::encoding::read_text;
+use super::encoding::{os_string, read_text, text_of_path};
 use super::error::PostgresError;
 use super::restore::RESTORE;
 use super::settings::{RunAs, Settings};
@@ -19,15 +19,16 @@ const MAIN_FILE: &str = "postgresql.conf";
 const BY_DEFAULT: [&str; 5] = [own::AUTO_FILE, "pg_hba.conf", "pg_ident.conf", "server.crt", "server.key"];
 const NOTE: &str = "# of the server from which regent-agent has copied this file";
 
-/// The operator's files in a data directory, by their paths from there.
+/// The operator's files in a data directory, by their paths from there. The paths are texts, because JSON
+/// takes only UTF-8.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct OwnFiles(BTreeMap<PathBuf, Entry>);
+pub(crate) struct OwnFiles(BTreeMap<String, Entry>);
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Entry {
     Text(String),
-    Link(PathBuf),
+    Link(String),
     Directory,
 }
 
@@ -39,10 +40,10 @@ impl OwnFiles {
         paths.extend(BY_DEFAULT.map(|name| data_dir.join(name)));
         let filed = settings.filed(data_dir).unwrap_or_default();
         let named = filed.iter().filter(|(name, _)| name.ends_with("_file") && !name.starts_with("regent."));
-        paths.extend(named.map(|(_, path)| data_dir.join(path)));
+        paths.extend(named.map(|(_, path)| data_dir.join(os_string(path))));
         for (parameter, default) in [("hba_file", "pg_hba.conf"), ("ident_file", "pg_ident.conf")] {
-            paths
-                .extend(named_by_rules(&data_dir.join(filed.get(parameter).map_or(default, String::as_str))));
+            let rules = os_string(filed.get(parameter).map_or(default, String::as_str));
+            paths.extend(named_by_rules(&data_dir.join(rules)));
         }
         let mut entries = BTreeMap::new();
         let inside = paths.iter().filter_map(|path| path.strip_prefix(data_dir).ok());
@@ -50,7 +51,7 @@ impl OwnFiles {
             if name.file_name().is_some()
                 && let Some(entry) = Entry::read(data_dir, name)
             {
-                entries.insert(name.to_owned(), entry);
+                entries.insert(text_of_path(name), entry);
             }
         }
         OwnFiles(entries)
@@ -60,7 +61,6 @@ impl OwnFiles {
     /// rewind.
     pub(crate) fn save(settings: &Settings) -> Result<OwnFiles, PostgresError> {
         let own_files = OwnFiles::of(settings);
-        // Only a path that is no UTF-8 fails. The mark is needed all the same.
         let text = serde_json::to_string(&own_files).unwrap_or_default();
         files::write_whole(&files::rewind_mark(&settings.data_dir), &text, settings.run_as)?;
         Ok(own_files)
@@ -68,8 +68,8 @@ impl OwnFiles {
 
     /// A half rewound directory may have the files of the upstream. The mark of an earlier release is empty.
     fn of(settings: &Settings) -> OwnFiles {
-        match fs::read(files::rewind_mark(&settings.data_dir)) {
-            Ok(mark) => serde_json::from_slice(&mark).unwrap_or_default(),
+        match read_text(&files::rewind_mark(&settings.data_dir)) {
+            Ok(mark) => serde_json::from_str(&mark).unwrap_or_default(),
             Err(_) => OwnFiles::read(settings),
         }
     }
@@ -77,12 +77,12 @@ impl OwnFiles {
     /// Makes these the configuration in a directory.
     pub(crate) fn restore(&self, dir: &Path, owner: Option<RunAs>) -> Result<(), PostgresError> {
         for (name, entry) in &self.0 {
-            entry.write(&dir.join(name), owner)?;
+            entry.write(&dir.join(os_string(name)), owner)?;
         }
-        if self.0.contains_key(Path::new(MAIN_FILE)) {
+        if self.0.contains_key(MAIN_FILE) {
             // An `include_dir` would read the files of the upstream, too.
             for path in included(dir) {
-                if !self.0.keys().any(|name| dir.join(name) == path) {
+                if !self.0.keys().any(|name| dir.join(os_string(name)) == path) {
                     files::remove_if_there(&path)?;
                 }
             }
@@ -99,7 +99,7 @@ impl Entry {
             return None;
         }
         match fs::read_link(&path) {
-            Ok(target) => Some(Entry::Link(target)),
+            Ok(target) => Some(Entry::Link(text_of_path(&target))),
             Err(_) if path.is_dir() => Some(Entry::Directory),
             Err(_) => read_text(&path).ok().map(Entry::Text),
         }
@@ -117,7 +117,7 @@ impl Entry {
                     fs::remove_dir_all(path).map_err(PostgresError::file("remove", path))?;
                 }
                 files::remove_if_there(path)?;
-                symlink(target, path).map_err(PostgresError::file("make the link", path))
+                symlink(os_string(target), path).map_err(PostgresError::file("make the link", path))
             }
         }
     }
@@ -133,7 +133,7 @@ fn named_by_rules(rules: &Path) -> Vec<PathBuf> {
             ["include" | "include_if_exists" | "include_dir", name] => vec![name],
             _ => words.iter().filter_map(|word| word.strip_prefix('@')).collect(),
         };
-        for path in names.iter().filter_map(|name| Some(rules.parent()?.join(name))) {
+        for path in names.iter().filter_map(|name| Some(rules.parent()?.join(os_string(name)))) {
             paths.extend(conf::files_of(&path).unwrap_or_default());
             paths.push(path);
         }
@@ -192,6 +192,9 @@ fn disowned(text: &str, is_adopted: bool) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::ffi::OsStr;
+    use std::os::unix::ffi::OsStrExt;
+
     use super::*;
 
     #[test]
@@ -231,6 +234,8 @@ mod tests {
         fill(data_dir, &[("admins", "root"), (own::AUTO_FILE, "work_mem = '8MB'\n")]);
         fs::create_dir(data_dir.join("empty.d")).unwrap();
         symlink("/etc/renewed.crt", data_dir.join("server.crt")).unwrap();
+        let latin = OsStr::from_bytes(b"conf.d/caf\xe9.conf");
+        fs::write(data_dir.join(latin), b"# caf\xe9").unwrap();
         OwnFiles::save(&settings).unwrap();
 
         let upstream = [(MAIN_FILE, "port = 2\n"), ("conf.d/other.conf", "port = 2\n"), ("pg_hba.conf", "")];
@@ -251,6 +256,7 @@ mod tests {
             assert_eq!(fs::read_to_string(copy.join(name)).ok().as_deref(), expected, "{name}");
         }
         assert!(copy.join("empty.d").is_dir());
+        assert_eq!(fs::read(copy.join(latin)).unwrap(), b"# caf\xe9");
         assert_eq!(fs::read_link(copy.join("server.crt")).unwrap(), Path::new("/etc/renewed.crt"));
     }
 

@@ -19,6 +19,7 @@ use super::own::{LIBRARIES, items};
 use super::restore::{self, ARCHIVE_FILE, RESTORE};
 use super::settings::Settings;
 use super::{Server, config, configure};
+use crate::postgres::columns::Columns;
 
 /// A file that was changed less than this ago, in seconds, may not be complete.
 const SETTLED: i64 = 2;
@@ -88,14 +89,18 @@ impl Server {
         let (mut deadline, mut told_again) = (Instant::now() + READ_PATIENCE, false);
         loop {
             let read: bool = self
-                .query(|session| async move { Ok(session.client.query_one(READ, &[&since]).await?.get(0)) })
+                .query(
+                    |session| async move { Ok(session.client.query_one(READ, &[&since]).await?.column(0)) },
+                )
                 .await?;
             if read {
                 return Ok(None);
             }
             if Instant::now() > deadline {
                 let mistakes: Option<String> = self
-                    .query(|session| async move { Ok(session.client.query_one(MISTAKES, &[]).await?.get(0)) })
+                    .query(
+                        |session| async move { Ok(session.client.query_one(MISTAKES, &[]).await?.column(0)) },
+                    )
                     .await?;
                 if mistakes.is_some() || told_again {
                     return Ok(mistakes.or_else(|| Some("see its log".to_owned())));

@@ -11,6 +11,7 @@ use super::lockfile::{self, Holder};
 use super::own::{AUTO_FILE, Own};
 use super::settings::{Settings, sibling};
 use super::{Cluster, Server, config, directory, files, log, login, place, role, session, unlogged};
+use crate::postgres::columns::Columns;
 
 /// Parameters that the agent changes while the server runs. So no other file may win over the agent's for
 /// them.
@@ -256,14 +257,14 @@ async fn ask(client: &tokio_postgres::Client, settings: &Settings) -> Result<Liv
         .await?;
     let role = role::ask(client, &settings.replication_user).await?;
     Ok(Live {
-        clients: row.get(0),
-        standbys: row.get(1),
-        slots: row.get(2),
-        since_checkpoint: row.get(3),
-        values: values.iter().map(|row| (row.get(0), row.get(1))).collect(),
+        clients: row.column(0),
+        standbys: row.column(1),
+        slots: row.column(2),
+        since_checkpoint: row.column(3),
+        values: values.iter().map(|row| (row.column(0), row.column(1))).collect(),
         role: role.is_some(),
         lacks: role.map(|(role, _)| role.lacks).unwrap_or_default(),
-        admitted: row.get(4),
+        admitted: row.column(4),
         ..Live::default()
     })
 }

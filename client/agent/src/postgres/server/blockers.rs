@@ -11,6 +11,7 @@ use tokio_postgres::types::PgLsn;
 
 use super::Server;
 use super::process::wake_replay;
+use crate::postgres::columns::Columns;
 
 /// Whether the replay waits for a session, for which one, and where. That is one with a lock that the replay
 /// needs, or else the one with the oldest snapshot. PostgreSQL does not show the database of a conflict, so the
@@ -46,8 +47,8 @@ pub(super) struct HoldUp {
 
 pub(super) async fn hold_up(client: &Client) -> Result<Option<HoldUp>, tokio_postgres::Error> {
     let row = client.query_one(QUESTION, &[]).await?;
-    let found = || HoldUp { by: row.get("blocker"), replayed: row.get("replayed") };
-    Ok(row.get::<_, bool>("waits").then(found))
+    let found = || HoldUp { by: row.column("blocker"), replayed: row.column("replayed") };
+    Ok(row.column::<bool>("waits").then(found))
 }
 
 impl Server {

@@ -9,7 +9,7 @@ use regent_core::union::orders::SLOT_PREFIX;
 use tokio_postgres::types::PgLsn;
 use tokio_postgres::{Client, Error, Row};
 
-use super::encoding::column;
+use crate::postgres::columns::Columns;
 
 /// The clients that are connected over TCP, except for other instances.
 const CONNECTED: &str = "
@@ -67,8 +67,8 @@ pub(super) async fn connected(client: &Client, user: &str) -> Result<Vec<Rule>, 
 }
 
 fn rule(row: &Row) -> Rule {
-    let address = row.get::<_, String>(3).into();
-    Rule { kind: row.get(0), database: column(row, 1), user: column(row, 2), address, method: String::new() }
+    let address = row.column::<String>(3).into();
+    Rule { kind: row.column(0), database: row.column(1), user: row.column(2), address, method: String::new() }
 }
 
 /// `are_slots_fetched`: the standbys fetch failover slots.
@@ -77,12 +77,12 @@ pub(super) async fn subscribers(client: &Client, are_slots_fetched: bool) -> Res
     Ok(rows
         .iter()
         .map(|row| Subscriber {
-            slot: row.get(0),
-            unsent: row.get::<_, i64>(1).unsigned_abs(),
-            confirmed: Lsn(row.get::<_, PgLsn>(2).into()),
+            slot: row.column(0),
+            unsent: row.column::<i64>(1).unsigned_abs(),
+            confirmed: Lsn(row.column::<PgLsn>(2).into()),
             // The link of a union gets a new slot, and loses nothing.
-            has_failover_slot: (are_slots_fetched && row.get(3))
-                || row.get::<_, &str>(0).starts_with(SLOT_PREFIX),
+            has_failover_slot: (are_slots_fetched && row.column(3))
+                || row.column::<String>(0).starts_with(SLOT_PREFIX),
         })
         .collect())
 }

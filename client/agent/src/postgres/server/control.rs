@@ -11,6 +11,7 @@ use super::process::end_receiver;
 use super::settings::{Settings, Upstream};
 use super::synchronous::Synchronous;
 use super::{Server, config, conninfo, files, hostaddr, login, session};
+use crate::postgres::columns::Columns;
 use crate::relay::Shortcut;
 
 /// The parameter with the upstream of a standby.
@@ -194,7 +195,7 @@ impl Server {
         const STATEMENT: &str = "select setting, coalesce(sourcefile || ':' || sourceline, source) from pg_settings where name = $1";
         self.query(|session| async move {
             let row = session.client.query_one(STATEMENT, &[&parameter]).await?;
-            Ok((row.get(0), row.get(1)))
+            Ok((row.column(0), row.column(1)))
         })
         .await
     }
@@ -208,7 +209,7 @@ async fn release_waiting(settings: &Settings) -> Result<(), tokio_postgres::Erro
         select pg_logical_emit_message(true, 'regent', ''); commit";
     let (client, driver) = login::dial(settings).await?;
     let released = async {
-        if client.query_one(WAIT, &[]).await?.get(0) {
+        if client.query_one(WAIT, &[]).await?.column(0) {
             client.batch_execute(RECORD).await?;
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Finds the line of `pg_hba.conf` that decides about the agent's login. A locked-out agent cannot ask PostgreSQL for
 //! it, and a line that asks for a password leaves no trace in the answer.
 
-use super::encoding::read_text;
+use super::encoding::{os_string, read_text};
 use super::settings::Settings;
 
 /// Names that line, if the file has one.
@@ -9,7 +9,7 @@ pub(super) fn describe_line(settings: &Settings) -> Option<String> {
     let data_dir = &settings.data_dir;
     let configured = settings.filed(data_dir).ok().and_then(|mut filed| filed.remove("hba_file"));
     let beside_configuration = || settings.main_file(data_dir).with_file_name("pg_hba.conf");
-    let path = configured.map_or_else(beside_configuration, |path| data_dir.join(path));
+    let path = configured.map_or_else(beside_configuration, |path| data_dir.join(os_string(&path)));
     let (number, line) = first_match(&read_text(&path).ok()?, &settings.database, &settings.superuser)?;
     Some(format!("line {number} of {} (`{line}`)", path.display()))
 }

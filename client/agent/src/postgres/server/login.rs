@@ -22,6 +22,7 @@ use super::files::off_thread;
 use super::session::{sql, words};
 use super::settings::{RunAs, Settings};
 use super::{hba, lockfile};
+use crate::postgres::columns::Columns;
 
 type Driven = (Client, JoinHandle<()>);
 
@@ -136,7 +137,7 @@ async fn has_own_libraries(settings: &Settings) -> bool {
     let options = format!("{options} -c session_preload_libraries= -c local_preload_libraries=");
     config.options(options);
     let Ok((client, _)) = Box::pin(reach(settings, config)).await else { return false };
-    client.query_one(QUESTION, &[]).await.is_ok_and(|row| row.get(0))
+    client.query_one(QUESTION, &[]).await.is_ok_and(|row| row.column(0))
 }
 
 /// Why a server that answers elsewhere lets the agent wait.

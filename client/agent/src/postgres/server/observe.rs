@@ -15,6 +15,7 @@ use super::session::Session;
 use super::settings::Settings;
 use super::streams::{IN_TRANSIT, Stream, Streams};
 use super::{Server, config, recovery, restore, session};
+use crate::postgres::columns::Columns;
 use regent_proto::lock::Lock;
 
 /// The state of the server at one moment.
@@ -177,7 +178,7 @@ impl Server {
         let answer = self
             .query(|session| async move {
                 let row = session.client.query_one(&session.observation, &[]).await?;
-                let checked = check_settings(&session, row.get("loaded")).await?;
+                let checked = check_settings(&session, row.column("loaded")).await?;
                 Ok((row, checked, session))
             })
             .await;
@@ -201,34 +202,34 @@ impl Server {
     /// Whether the server is still a standby. Cheap enough for every 5 ms during a promotion.
     pub async fn in_recovery(&self) -> Result<bool, PostgresError> {
         self.query(
-            |session| async move { Ok(session.client.query_one(&session.recovery, &[]).await?.get(0)) },
+            |session| async move { Ok(session.client.query_one(&session.recovery, &[]).await?.column(0)) },
         )
         .await
     }
 
     fn fill(&self, seen: &mut Observation, row: &Row, checked: Checked) -> Result<(), PostgresError> {
-        let place = |name: &str| row.get::<_, Option<PgLsn>>(name).map(|lsn| Lsn(lsn.into()));
-        let timeline = row.get::<_, Option<&str>>("timeline");
-        seen.in_recovery = Some(row.get("recovering"));
-        seen.timeline = timeline.and_then(|hex| u32::from_str_radix(hex, 16).ok());
+        let place = |name: &str| row.column::<Option<PgLsn>>(name).map(|lsn| Lsn(lsn.into()));
+        let timeline = row.column::<Option<String>>("timeline");
+        seen.in_recovery = Some(row.column("recovering"));
+        seen.timeline = timeline.and_then(|hex| u32::from_str_radix(&hex, 16).ok());
         (seen.written, seen.flushed, seen.replayed) = (place("written"), place("flushed"), place("replayed"));
         seen.promoted_at = place("promoted_at");
         seen.streaming_from = streaming(row);
-        seen.whole = row.get("whole");
-        seen.asks = row.get::<_, bool>("asks") && !self.takes_histories.load(Ordering::Relaxed);
-        seen.standbys = serde_json::from_str(row.get("standbys"))
+        seen.whole = row.column("whole");
+        seen.asks = row.column::<bool>("asks") && !self.takes_histories.load(Ordering::Relaxed);
+        seen.standbys = serde_json::from_str(&row.column::<String>("standbys"))
             .map_err(|error| session::sql(&self.settings, format!("pg_stat_replication: {error}")))?;
         let stream =
             |to: &Standby| Stream { pid: to.pid, name: to.application_name.clone(), flushed: to.flushed };
         let physical = seen.standbys.iter().map(stream).collect();
-        let streams = Streams { written: seen.written, physical, logical: row.get("subscribers") };
+        let streams = Streams { written: seen.written, physical, logical: row.column("subscribers") };
         let (in_transit, now) = (self.wal_rate.locked().bytes_in(IN_TRANSIT), std::time::Instant::now());
         self.near_receivers.locked().record(&streams, in_transit, now);
         *self.streams.locked() = streams;
         if let Some(written) = seen.written {
             self.wal_rate.locked().record(written, now);
         }
-        seen.synchronous = Some(row.get("synchronous"));
+        seen.synchronous = Some(row.column("synchronous"));
         seen.gate_armed = gate_armed(&self.settings, &checked);
         // A parameter on the command line can differ from the file for ever: a restart does not change that.
         let fixed = config::required(&self.settings, &Kept::default());
@@ -249,10 +250,10 @@ async fn check_settings(session: &Session, loaded: f64) -> Result<Checked, tokio
     }
     let row = session.client.query_one(SETTINGS, &[]).await?;
     let checked = Checked {
-        preloaded: row.get(0),
-        lease_file: row.get(1),
-        pending_restart: row.get(2),
-        restored: row.get(3),
+        preloaded: row.column(0),
+        lease_file: row.column(1),
+        pending_restart: row.column(2),
+        restored: row.column(3),
     };
     *session.settings.locked() = Some((loaded, checked.clone()));
     Ok(checked)
@@ -267,9 +268,9 @@ pub(super) fn gate_armed(settings: &Settings, checked: &Checked) -> bool {
 
 fn streaming(row: &Row) -> Option<Streaming> {
     Some(Streaming {
-        status: row.get::<_, Option<String>>("status")?,
-        host: row.get::<_, Option<String>>("sender_host").unwrap_or_default(),
-        port: row.get::<_, Option<i32>>("sender_port")?.try_into().ok()?,
+        status: row.column::<Option<String>>("status")?,
+        host: row.column::<Option<String>>("sender_host").unwrap_or_default(),
+        port: row.column::<Option<i32>>("sender_port")?.try_into().ok()?,
     })
 }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 use super::error::PostgresError;
 use super::settings::Settings;
 use super::{Secret, Server, conf, config, conninfo, files, login, scram, session};
+use crate::postgres::columns::Columns;
 use regent_proto::lock::Lock;
 
 /// How long PostgreSQL may take to change the role. The gate refuses a commit without a lease after a second.
@@ -95,7 +96,7 @@ pub(crate) async fn ask(
     );
     let Some(row) = client.query_opt(&question, &[&user]).await? else { return Ok(None) };
     let (may_log_in, password, held): (bool, Option<String>, Vec<bool>) =
-        (row.get(0), row.get(1), row.get(2));
+        (row.column(0), row.column(1), row.column(2));
     let alter = (!may_log_in).then(|| format!("ALTER ROLE \"{user}\" LOGIN REPLICATION"));
     let missing = rights.iter().zip(held).filter(|(_, held)| !held).map(|((_, right), _)| grant(user, right));
     let lacks = alter.into_iter().chain(missing).collect();

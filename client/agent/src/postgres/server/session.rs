@@ -13,6 +13,8 @@ use super::error::PostgresError;
 use super::login::{self, connect};
 use super::settings::Settings;
 use super::{Server, observe};
+use crate::postgres::columns::Columns;
+use crate::postgres::encoding::os_string;
 
 /// A connection with prepared statements for frequent queries.
 #[derive(Debug)]
@@ -122,10 +124,10 @@ async fn open(settings: &Settings) -> Result<Session, PostgresError> {
         )
         .await
         .map_err(failed)?;
-    same_directory(settings, row.get(1))?;
+    same_directory(settings, &row.column::<String>(1))?;
     let observation = client.prepare_typed(observe::STATEMENT, &[] as &[Type]).await.map_err(failed)?;
     let recovery = client.prepare("select pg_is_in_recovery()").await.map_err(failed)?;
-    let (system_id, wal_segment) = (row.get::<_, i64>(0) as u64, row.get::<_, i64>(2) as u64);
+    let (system_id, wal_segment) = (row.column::<i64>(0) as u64, row.column::<i64>(2) as u64);
     Ok(Session {
         client,
         observation,
@@ -141,7 +143,7 @@ async fn open(settings: &Settings) -> Result<Session, PostgresError> {
 fn same_directory(settings: &Settings, answered: &str) -> Result<(), PostgresError> {
     let id = |path: &std::path::Path| std::fs::metadata(path).map(|found| (found.dev(), found.ino())).ok();
     let expected = &settings.data_dir;
-    if id(expected) == id(answered.as_ref()) {
+    if id(expected) == id(os_string(answered).as_ref()) {
         return Ok(());
     }
     let expected = expected.display();

@@ -13,12 +13,12 @@ use tokio_postgres::{Client, Row};
 
 use super::blockers::{self, HoldUp};
 use super::clients::{self, Seen};
-use super::encoding::AnyText;
 use super::files::off_thread;
 use super::lsn::Lsn;
 use super::service::digest;
 use super::wal::failover_slots;
 use super::{Directory, Server, Settings, capacity, role};
+use crate::postgres::columns::Columns;
 
 /// The functions for the replay fail if a promotion ends in the same moment. Then there is no answer.
 ///
@@ -55,12 +55,15 @@ pub struct SetupMemory {
 impl SetupMemory {
     /// A primary goes by the rules that it has loaded. A standby goes by its file, because it loads that as the primary.
     fn rules(&mut self, row: &Row) -> Option<Vec<Rule>> {
-        let (loaded, filed): (SystemTime, Option<AnyText>) = (row.get("loaded"), row.get("rules"));
+        let (loaded, filed): (SystemTime, Option<String>) = (row.column("loaded"), row.column("rules"));
         // A new session has the time of the postmaster, which is a little earlier than that of an old one.
         self.loaded_rules.take_if(|(before, _)| *before < loaded);
-        let AnyText(filed) = filed?;
+        let filed = filed?;
         let (_, in_force) = self.loaded_rules.get_or_insert_with(|| (loaded, filed.clone()));
-        read_rules(if row.get("recovering") { filed.as_str() } else { in_force.as_str() }, row.get("md5"))
+        read_rules(
+            if row.column("recovering") { filed.as_str() } else { in_force.as_str() },
+            row.column("md5"),
+        )
     }
 }
 
@@ -76,10 +79,10 @@ impl Server {
         let Answer { row, hold_up, missing_rights, connected, subscribers, failover_slots } =
             asked.ok()?.ok()?;
         let capacity = read_capacity(&row)?;
-        let replay = if row.get("paused") {
+        let replay = if row.column("paused") {
             self.pause(&capacity).await
-        } else if row.get("recovering") {
-            let at = row.get::<_, Option<PgLsn>>("replayed").map_or(Lsn(0), |lsn| Lsn(lsn.into()));
+        } else if row.column("recovering") {
+            let at = row.column::<Option<PgLsn>>("replayed").map_or(Lsn(0), |lsn| Lsn(lsn.into()));
             let by = hold_up.as_ref().and_then(|found| found.by?.try_into().ok());
             match held_since(&mut memory.held_up, hold_up.is_some(), at) {
                 Some(since) => Replay::HeldUp { by, lasts: since.elapsed() },
@@ -138,7 +141,7 @@ async fn ask(client: &Client, settings: &Settings) -> Result<Answer, tokio_postg
     // The agent of the primary makes a role that is missing.
     let missing_rights = role::ask(client, user).await?.map(|(role, _)| role.lacks).unwrap_or_default();
     let (mut connected, mut subscribers) = (Vec::new(), Vec::new());
-    if !row.get::<_, bool>("recovering") {
+    if !row.column::<bool>("recovering") {
         connected = clients::connected(client, user).await?;
         subscribers = clients::subscribers(client, settings.failover_slots).await?;
     }
@@ -159,7 +162,7 @@ fn access(rules: &[Rule], seen: Vec<Rule>, settings: &Settings) -> Access {
 }
 
 fn read_capacity(row: &Row) -> Option<Capacity> {
-    let values = row.get::<_, Vec<i32>>("capacity").into_iter().map(|value| u32::try_from(value).ok());
+    let values = row.column::<Vec<i32>>("capacity").into_iter().map(|value| u32::try_from(value).ok());
     values.collect::<Option<Vec<u32>>>()?.try_into().ok().map(Capacity)
 }
 
@@ -207,8 +210,8 @@ fn read_address(address: String, netmask: Option<&str>) -> Address {
 fn archive_parameters(row: &Row, filed: Option<&BTreeMap<String, String>>) -> [u64; 4] {
     // A standby runs with a `restore_command` of the agent, which calls the operator's.
     let restore = filed.map(|filed| filed.get("restore_command").cloned().unwrap_or_default());
-    let running: Vec<AnyText> = row.get("archive");
-    let mut values = running.into_iter().map(|value| Some(value.0)).chain([restore]);
+    let running: Vec<String> = row.column("archive");
+    let mut values = running.into_iter().map(Some).chain([restore]);
     ARCHIVE_PARAMETERS.map(|_| values.next().flatten().map_or(0, |value| digest(&value)))
 }
 

@@ -9,7 +9,7 @@ use regent_core::postgres::service::{Service, command};
 use tokio_postgres::{Client, Error, Row};
 
 use super::{digest, spelling};
-use crate::postgres::encoding::column;
+use crate::postgres::columns::Columns;
 use crate::postgres::files::off_thread;
 use crate::postgres::tool::Tool;
 use crate::postgres::{Server, items};
@@ -112,7 +112,7 @@ pub(super) async fn ask(client: &Client) -> Result<Answer, Error> {
     let mut parameters: BTreeMap<String, Parameter> =
         client.query(PARAMETERS, &[]).await?.iter().filter_map(parameter).collect();
     let machine = client.query_one(MACHINE, &[]).await?;
-    let version: String = machine.get("version");
+    let version: String = machine.column("version");
     let is_before_15 = version.starts_with("13") || version.starts_with("14");
     parameters
         .insert("server_version".into(), Parameter { value: Value::Shown(version), concern: Concern::Speed });
@@ -125,28 +125,28 @@ pub(super) async fn ask(client: &Client) -> Result<Answer, Error> {
     libraries.retain(|library| !is_searched || library.contains('/'));
     let service = Service {
         parameters,
-        libraries: items(&column(&machine, "libraries")).map(library).collect(),
-        extensions: machine.get::<_, Vec<String>>("extensions").into_iter().collect(),
+        libraries: items(&machine.column::<String>("libraries")).map(library).collect(),
+        extensions: machine.column::<Vec<String>>("extensions").into_iter().collect(),
         missorted: versions(client, if is_before_15 { MISSORTED_BEFORE_15 } else { MISSORTED }).await,
-        at_limit: client.query(AT_LIMIT, &[]).await?.iter().map(|row| column(row, 0)).collect(),
+        at_limit: client.query(AT_LIMIT, &[]).await?.iter().map(|row| row.column(0)).collect(),
         ..Service::default()
     };
-    let (has_ssl, locales) = (machine.get("has_ssl"), machine.get("locales"));
+    let (has_ssl, locales) = (machine.column("has_ssl"), machine.column("locales"));
     // A database in SQL_ASCII refuses to send a name that is no UTF-8. That must not cost the rest of the answer.
     let databases = client.query(DATABASES, &[]).await.unwrap_or_default();
-    let databases = databases.iter().map(|row| (row.get(0), column(row, 1))).collect();
+    let databases = databases.iter().map(|row| (row.column(0), row.column(1))).collect();
     Ok(Answer { service, has_ssl, databases, locales, libraries, wrong_rule: wrong_rule(client).await? })
 }
 
 pub(super) async fn wrong_rule(client: &Client) -> Result<Option<String>, Error> {
-    Ok(client.query_opt(WRONG_RULE, &[]).await?.map(|row| column(&row, 0)))
+    Ok(client.query_opt(WRONG_RULE, &[]).await?.map(|row| row.column(0)))
 }
 
 async fn needed_libraries(client: &Client) -> Result<BTreeSet<String>, Error> {
     let mut libraries = BTreeSet::new();
     for row in client.query(NEEDED_LIBRARIES, &[]).await? {
-        for name in items(&column(&row, 1)) {
-            let directory: &str = if name.contains('/') { "" } else { row.get(0) };
+        for name in items(&row.column::<String>(1)) {
+            let directory = if name.contains('/') { String::new() } else { row.column(0) };
             libraries.insert(format!("{directory}{name}"));
         }
     }
@@ -156,25 +156,25 @@ async fn needed_libraries(client: &Client) -> Result<BTreeSet<String>, Error> {
 /// The question fails on a machine without a library or a locale that it concerns. It has no version of it then.
 async fn versions(client: &Client, question: &str) -> BTreeMap<String, String> {
     let rows = client.query(question, &[]).await.unwrap_or_default();
-    rows.iter().filter_map(|row| Some((column(row, 0), row.get::<_, Option<String>>(1)?))).collect()
+    rows.iter().filter_map(|row| Some((row.column(0), row.column::<Option<String>>(1)?))).collect()
 }
 
 /// `None` for a parameter that is set to its default.
 fn parameter(row: &Row) -> Option<(String, Parameter)> {
-    let (name, category): (String, &str) = (column(row, "name"), row.get("category"));
-    let (kind, unit) = (row.get("vartype"), row.get("unit"));
-    let value = spelling::canonical(&column(row, "value"), kind, unit);
-    if value == spelling::canonical(row.get("usual"), kind, unit) {
+    let (name, category): (String, String) = (row.column("name"), row.column("category"));
+    let (kind, unit): (String, String) = (row.column("vartype"), row.column("unit"));
+    let value = spelling::canonical(&row.column::<String>("value"), &kind, &unit);
+    if value == spelling::canonical(&row.column::<String>("usual"), &kind, &unit) {
         return None;
     }
-    let value = match kind {
+    let value = match kind.as_str() {
         _ if name == AUTHORITY => Value::Shown("a file".to_owned()),
         "string" if !category.starts_with(OPEN_CATEGORY) => {
             command::limited(&name, &value).unwrap_or_else(|| Value::Hidden(digest(&value)))
         }
         _ => Value::Shown(value),
     };
-    Some((name, Parameter { value, concern: Concern::of_category(category) }))
+    Some((name, Parameter { value, concern: Concern::of_category(&category) }))
 }
 
 /// Machines have the same library in different places.

@@ -17,6 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
+use crate::postgres::encoding::os_string;
 use crate::postgres::files::off_thread;
 use crate::postgres::{Server, lockfile};
 
@@ -107,7 +108,7 @@ impl Server {
             ("postgres.link_parameters.sslrootcert", link.get("sslrootcert"), false),
             ("postgres.link_parameters.sslcert", link.get("sslcert"), true),
         ] {
-            let Some(path) = file.map(|file| self.data_dir().join(file)) else { continue };
+            let Some(path) = file.map(|file| self.data_dir().join(os_string(file))) else { continue };
             let name = path.display().to_string();
             let validity = off_thread(move || Ok(validity_of_file(&path, is_chain))).await.ok().flatten();
             let trouble = validity.and_then(|validity| validity.trouble(now()));

@@ -13,7 +13,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
 use super::spelling::is_on;
-use crate::postgres::encoding::read_text;
+use crate::postgres::encoding::{os_string, read_text};
 use crate::postgres::files::off_thread;
 use crate::postgres::own::LIBRARIES;
 use crate::postgres::tool::Tool;
@@ -48,7 +48,7 @@ impl Server {
         };
         let mut files = tls_files(&filed, self.data_dir());
         let beside = self.settings.main_file(self.data_dir()).with_file_name("pg_hba.conf");
-        let rules = filed.get(RULES).map_or(beside, |file| self.data_dir().join(file));
+        let rules = filed.get(RULES).map_or(beside, |file| self.data_dir().join(os_string(file)));
         // At a start, the agent writes its own lines into this file of a server that it has made, if it can.
         let is_adopted = self.settings.own.is_some();
         if is_adopted || tokio::fs::metadata(&rules).await.is_ok() {
@@ -99,7 +99,7 @@ fn tls_files(filed: &Filed, data_dir: &Path) -> BTreeMap<&'static str, PathBuf> 
     for (parameter, default) in FILES {
         let file = filed.get(parameter).map_or(default, String::as_str);
         if !file.is_empty() {
-            files.insert(parameter, data_dir.join(file));
+            files.insert(parameter, data_dir.join(os_string(file)));
         }
     }
     files

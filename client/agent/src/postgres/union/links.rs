@@ -1,5 +1,6 @@
 //! The slots from which other regions receive, and the subscriptions by which this region receives from them.
 
+use crate::postgres::columns::Columns;
 use std::collections::BTreeMap;
 
 use regent_core::union::RegionNumber;
@@ -46,11 +47,11 @@ pub(crate) struct Links<'a>(pub &'a Database);
 impl Links<'_> {
     pub async fn slots(&self) -> Result<BTreeMap<String, Slot>, Error> {
         let rows = self.0.client().query(SLOTS, &[&SLOT_PREFIX]).await?;
-        let slots = rows.iter().map(|row| match (row.get(1), row.get(2)) {
-            (_, true) => (row.get(0), Slot::Lost),
-            (true, false) if row.get(3) => (row.get(0), Slot::InUse),
-            (true, false) => (row.get(0), Slot::Ready),
-            (false, false) => (row.get(0), Slot::Starting),
+        let slots = rows.iter().map(|row| match (row.column(1), row.column(2)) {
+            (_, true) => (row.column(0), Slot::Lost),
+            (true, false) if row.column(3) => (row.column(0), Slot::InUse),
+            (true, false) => (row.column(0), Slot::Ready),
+            (false, false) => (row.column(0), Slot::Starting),
         });
         Ok(slots.collect())
     }
@@ -64,7 +65,7 @@ impl Links<'_> {
             .client()
             .query_one(query, &[&SLOT_PREFIX])
             .await?
-            .get::<_, Option<i64>>(0)
+            .column::<Option<i64>>(0)
             .map(i64::unsigned_abs))
     }
 
@@ -93,8 +94,11 @@ impl Links<'_> {
     pub async fn subscriptions(&self) -> Result<BTreeMap<RegionNumber, Subscription>, Error> {
         let rows = self.0.client().query(SUBSCRIPTIONS, &[&SUBSCRIPTION_PREFIX]).await?;
         let subscriptions = rows.iter().filter_map(|row| {
-            let region = row.get::<_, &str>(0).strip_prefix(SUBSCRIPTION_PREFIX)?.parse().ok()?;
-            Some((region, Subscription { slot: row.get(1), conninfo: row.get(2), is_enabled: row.get(3) }))
+            let region = row.column::<String>(0).strip_prefix(SUBSCRIPTION_PREFIX)?.parse().ok()?;
+            Some((
+                region,
+                Subscription { slot: row.column(1), conninfo: row.column(2), is_enabled: row.column(3) },
+            ))
         });
         Ok(subscriptions.collect())
     }

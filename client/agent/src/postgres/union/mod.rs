@@ -10,6 +10,7 @@ use regent_union::{Database, Error};
 pub(crate) use links::{Links, Slot};
 pub(crate) use role::LINK_USER;
 
+use super::columns::Columns;
 use super::settings::Settings;
 use super::{Server, login};
 
@@ -38,15 +39,15 @@ impl Server {
     pub(crate) async fn facts_for_union(&self, database: &Database) -> Result<admission::Server, Error> {
         let row = database.client().query_one(FACTS, &[&SLOT_PREFIX]).await?;
         let [free_workers, free_slots, retry_ms] =
-            [1, 2, 3].map(|index| u32::try_from(row.get::<_, i32>(index)).unwrap_or(0));
+            [1, 2, 3].map(|index| u32::try_from(row.column::<i32>(index)).unwrap_or(0));
         Ok(admission::Server {
             version: self.version(),
-            wal_level: row.get(0),
+            wal_level: row.column(0),
             free_workers,
             free_slots,
             retry_ms,
             has_login: self.settings.has_link_login(),
-            has_schema: row.get(4),
+            has_schema: row.column(4),
         })
     }
 

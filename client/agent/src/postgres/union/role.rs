@@ -2,6 +2,7 @@
 
 use regent_union::{Database, Error, identifier, literal};
 
+use crate::postgres::columns::Columns;
 use crate::postgres::settings::Upstream;
 use crate::postgres::{Server, conninfo, files, scram};
 
@@ -20,7 +21,7 @@ impl Server {
         let question = "select rolcanlogin and rolreplication, rolpassword, has_database_privilege(oid, $2::text, 'connect')
             from pg_authid where rolname = $1::text";
         let role = client.query_opt(question, &[&LINK_USER, &name]).await?;
-        let stored: Option<String> = role.as_ref().and_then(|role| role.get(1));
+        let stored: Option<String> = role.as_ref().and_then(|role| role.column(1));
         // `None` if the role has the right password already.
         let verifier = files::off_thread(move || {
             let Some(password) = password else {
@@ -34,13 +35,13 @@ impl Server {
         let mut statements = Vec::new();
         match &role {
             None => statements.push(format!("create role {LINK_USER} login replication")),
-            Some(role) if !role.get::<_, bool>(0) => {
+            Some(role) if !role.column::<bool>(0) => {
                 statements.push(format!("alter role {LINK_USER} login replication"))
             }
             Some(_) => {}
         }
         statements.extend(verifier.map(|verifier| format!("alter role {LINK_USER} password {verifier}")));
-        if role.is_none_or(|role| !role.get::<_, bool>(2)) {
+        if role.is_none_or(|role| !role.column::<bool>(2)) {
             statements.push(format!("grant connect on database {} to {LINK_USER}", identifier(name)));
         }
         Ok(client.batch_execute(&statements.join(";")).await?)

@@ -23,6 +23,8 @@ use super::restore::put_names;
 use super::timelines::{history_name, is_real, path_of, place};
 use super::tool::Tool;
 use super::{Server, files, session};
+use crate::postgres::columns::Columns;
+use crate::postgres::encoding::os_string;
 
 /// Holds the number up to which the archive has all histories. It is in the data directory, so copies and
 /// rewound servers have it too.
@@ -129,11 +131,11 @@ impl Server {
 
     async fn archive_of_primary(&self) -> Result<Archive, PostgresError> {
         let row = self.query(|session| async move { session.client.query_one(QUESTION, &[]).await }).await?;
-        let timeline = u32::from_str_radix(row.get(0), 16)
+        let timeline = u32::from_str_radix(&row.column::<String>(0), 16)
             .map_err(|error| session::sql(&self.settings, format!("the primary's timeline: {error}")))?;
         self.open_archive_of_primary().await?;
-        let command: String = row.get(3);
-        let by = match (row.get(2), row.get(4)) {
+        let command: String = row.column(3);
+        let by = match (row.column(2), row.column(4)) {
             (false, _) => By::Nothing,
             (true, true) => By::Library,
             (true, false) if command.is_empty() => By::Nothing,
@@ -141,13 +143,13 @@ impl Server {
         };
         Ok(Archive {
             timeline,
-            segment: row.get::<_, i64>(1).unsigned_abs(),
+            segment: row.column::<i64>(1).unsigned_abs(),
             by,
-            fetch: row.get(5),
-            stored: row.get(6),
-            stored_last: row.get(7),
-            failed: row.get(8),
-            now: row.get(9),
+            fetch: row.column(5),
+            stored: row.column(6),
+            stored_last: row.column(7),
+            failed: row.column(8),
+            now: row.column(9),
         })
     }
 
@@ -215,7 +217,9 @@ impl Server {
     pub(super) async fn runs(&self, command: &str, name: &str, path: &str) -> Result<bool, PostgresError> {
         let script = format!("cd \"$4\" && {{ {}; }}", put_names(command));
         let ran = Tool::of_the_operator("sh", self.settings.run_as)
-            .args(["-c", &script, "sh", name, path, name])
+            .arg("-c")
+            .arg(os_string(&script))
+            .args(["sh", name, path, name])
             .arg(self.data_dir())
             .timeout(PATIENCE)
             .run()

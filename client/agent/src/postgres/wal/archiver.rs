@@ -13,6 +13,7 @@ use regent_core::postgres::archive::Archive;
 use super::error::PostgresError;
 use super::lsn::timeline_of_segment;
 use super::{Server, files};
+use crate::postgres::columns::Columns;
 
 /// Whether anything is archived, whether the last attempt failed, and when the last one failed.
 const QUESTION: &str = "
@@ -27,7 +28,7 @@ impl Server {
     /// removes the marks that tell how long a file took.
     pub async fn archiver(&self, before: Option<Archive>) -> Result<Option<Archive>, PostgresError> {
         let row = self.query(|session| async move { session.client.query_one(QUESTION, &[]).await }).await?;
-        let (archives, fails, failed): (bool, bool, i64) = (row.get(0), row.get(1), row.get(2));
+        let (archives, fails, failed): (bool, bool, i64) = (row.column(0), row.column(1), row.column(2));
         if !archives {
             return Ok(None);
         }

@@ -6,6 +6,7 @@ use tokio_postgres::Client;
 use super::Server;
 use super::error::PostgresError;
 use super::settings::Upstream;
+use crate::postgres::columns::Columns;
 
 /// A standby holds a slot as a temporary one until the original has moved past the WAL that the standby has. A promotion
 /// drops it.
@@ -17,7 +18,7 @@ where failover and not synced and not active and pg_is_in_recovery()";
 
 /// The slots that subscribers can use on this server, or could after its promotion.
 pub(crate) async fn usable(client: &Client) -> Result<Vec<String>, tokio_postgres::Error> {
-    Ok(client.query(USABLE, &[]).await?.iter().map(|row| row.get(0)).collect())
+    Ok(client.query(USABLE, &[]).await?.iter().map(|row| row.column(0)).collect())
 }
 
 impl Server {
@@ -38,7 +39,7 @@ impl Server {
         }
         let successors = self.query_upstream(upstream, USABLE).await?;
         for row in former {
-            let name: String = row.get(0);
+            let name: String = row.column(0);
             if successors.lines().any(|successor| successor == name) {
                 tracing::info!(
                     "the slot {name} is dropped here, so that PostgreSQL fetches it from the primary"

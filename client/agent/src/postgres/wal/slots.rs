@@ -22,6 +22,7 @@ use super::lsn::Lsn;
 use super::service::digest;
 use super::settings::Upstream;
 use super::{Server, session};
+use crate::postgres::columns::Columns;
 
 /// The prefix of the agent's slots.
 pub(crate) const PREFIX: &str = "regent_";
@@ -149,7 +150,7 @@ impl Server {
         let (timeline, end) = self.replayed().await?;
         let troubles = self.take_steps(steps(owners, &self.slots().await?, timeline, end)).await?;
         let limit: i64 = self
-            .query(|session| async move { Ok(session.client.query_one(LIMIT, &[]).await?.get(0)) })
+            .query(|session| async move { Ok(session.client.query_one(LIMIT, &[]).await?.column(0)) })
             .await?;
         Ok(Slots { slots: self.slots().await?, end, limit: u64::try_from(limit).ok(), troubles })
     }
@@ -243,10 +244,10 @@ impl Server {
     async fn physical_slots(&self) -> Result<Vec<Slot>, PostgresError> {
         let rows = self.query(|session| async move { session.client.query(QUESTION, &[]).await }).await?;
         let slot = |row: &tokio_postgres::Row| Slot {
-            name: row.get(0),
-            active: row.get(1),
-            lost: row.get::<_, Option<bool>>(2).unwrap_or(false),
-            from: row.get::<_, Option<PgLsn>>(3).map(|lsn| Lsn(lsn.into())),
+            name: row.column(0),
+            active: row.column(1),
+            lost: row.column::<Option<bool>>(2).unwrap_or(false),
+            from: row.column::<Option<PgLsn>>(3).map(|lsn| Lsn(lsn.into())),
         };
         Ok(rows.iter().map(slot).collect())
     }
