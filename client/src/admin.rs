@@ -14,7 +14,7 @@ use regent_core::message::Role;
 use regent_proto::api::{
     Assignment, Drain, GroupStatus, Halt, History, InstanceStatus, NewElectorate, NewGroup, NewMode,
     NewParameters, NewPause, NewTerms, NodeStatus, Removal, Restart, RestartOrder, RestartPlan, Status,
-    Switchover, SwitchoverOrder, SwitchoverPlan,
+    Switchover, SwitchoverOrder, SwitchoverPlan, WithRemarks,
 };
 use std::time::Duration;
 
@@ -106,14 +106,14 @@ impl Client {
     /// # Errors
     /// [`Error::Refused`] says why it would be refused; [`Error::NotFound`] names what exists.
     pub async fn plan_switchover(&self, wish: &Switchover) -> Result<SwitchoverPlan, Error> {
-        self.plan_order(&wish.clone().into()).await
+        Ok(self.plan_order(&wish.clone().into()).await?.plan)
     }
 
     /// The same for a switchover that may be forced. The remarks of the plan say what that costs.
     ///
     /// # Errors
     /// As for [`plan_switchover`](Self::plan_switchover).
-    pub async fn plan_order(&self, order: &SwitchoverOrder) -> Result<SwitchoverPlan, Error> {
+    pub async fn plan_order(&self, order: &SwitchoverOrder) -> Result<WithRemarks<SwitchoverPlan>, Error> {
         self.connection.read(|attempt| wire::plan_switchover(attempt, order.clone())).await
     }
 
@@ -125,14 +125,14 @@ impl Client {
     /// [`Error::Refused`] says why it cannot be done, or why it was called off; [`Error::NotFound`] names
     /// what exists.
     pub async fn restart(&self, wish: &Restart) -> Result<RestartPlan, Error> {
-        self.order_restart(&wish.clone().into()).await
+        Ok(self.order_restart(&wish.clone().into()).await?.plan)
     }
 
     /// A restart in the way that [`plan_restart`](Self::plan_restart) has answered.
     ///
     /// # Errors
     /// As for [`restart`](Self::restart). It is also refused if that way is no longer possible.
-    pub async fn order_restart(&self, order: &RestartOrder) -> Result<RestartPlan, Error> {
+    pub async fn order_restart(&self, order: &RestartOrder) -> Result<WithRemarks<RestartPlan>, Error> {
         self.connection.write(|attempt| wire::restart(attempt, order.clone())).await
     }
 
@@ -141,6 +141,14 @@ impl Client {
     /// # Errors
     /// [`Error::Refused`] says why it would be refused; [`Error::NotFound`] names what exists.
     pub async fn plan_restart(&self, wish: &Restart) -> Result<RestartPlan, Error> {
+        Ok(self.plan_restart_with_remarks(wish).await?.plan)
+    }
+
+    /// The same, with the remarks of the switchover if the primary would move.
+    ///
+    /// # Errors
+    /// As for [`plan_restart`](Self::plan_restart).
+    pub async fn plan_restart_with_remarks(&self, wish: &Restart) -> Result<WithRemarks<RestartPlan>, Error> {
         self.connection.read(|attempt| wire::plan_restart(attempt, wish.clone().into())).await
     }
 

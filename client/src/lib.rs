@@ -81,6 +81,6 @@ pub use regent_core::union::{SharedTable, Union};
 pub use regent_proto::api::{
     Assignment, Consistency, Forecast, GroupStatus, History, InstanceStatus, NewGroup, NewMode,
     NewParameters, NewTerms, NewUnion, NodeStatus, Primary, Restart, RestartOrder, RestartPlan, Sharing,
-    Status, Switching, Switchover, SwitchoverOrder, SwitchoverPlan, TableOfUnion, UnionStatus,
+    Status, Switching, Switchover, SwitchoverOrder, SwitchoverPlan, TableOfUnion, UnionStatus, WithRemarks,
 };
 pub use regent_proto::transport::{Tls, TlsError, TlsFiles, TlsMode};

@@ -9,7 +9,7 @@ use regent_core::union::{SharedTable, Union};
 use regent_proto::api::{
     Assignment, Drain, GroupStatus, Halt, History, NewElectorate, NewGroup, NewMode, NewParameters, NewPause,
     NewTerms, NewUnion, NodeStatus, PrimaryQuery, Removal, RestartOrder, RestartPlan, Sharing, Status,
-    SwitchoverOrder, SwitchoverPlan, TableOfUnion, Told, UnionStatus, WatchQuery,
+    SwitchoverOrder, SwitchoverPlan, TableOfUnion, Told, UnionStatus, WatchQuery, WithRemarks,
 };
 use regent_proto::convert::{ConvertError, regions};
 use regent_proto::v1::admin_client::AdminClient;
@@ -89,9 +89,9 @@ calls! {
     leadership.get_primary(PrimaryQuery) -> Assignment;
     admin.create_group(NewGroup) -> Group;
     admin.switchover(SwitchoverOrder) -> Assignment;
-    admin.plan_switchover(SwitchoverOrder) -> SwitchoverPlan;
-    admin.restart(RestartOrder) -> RestartPlan;
-    admin.plan_restart(RestartOrder) -> RestartPlan;
+    admin.plan_switchover(SwitchoverOrder) -> WithRemarks<SwitchoverPlan>;
+    admin.restart(RestartOrder) -> WithRemarks<RestartPlan>;
+    admin.plan_restart(RestartOrder) -> WithRemarks<RestartPlan>;
     admin.set_terms(NewTerms) -> Group;
     admin.set_parameters(NewParameters) -> GroupStatus;
     admin.set_removed(Removal) -> Group;

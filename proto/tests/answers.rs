@@ -6,9 +6,11 @@ use regent_core::ids::{GroupName, InstanceName, NodeId};
 use regent_core::log::command::Terms;
 use regent_core::log::level::{Level, Outdated};
 use regent_core::log::replication::Policy;
+use regent_core::postgres::service::Service;
 use regent_proto::api::{
     Assignment, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms,
-    PrimaryQuery, Removal, Status, SwitchoverOrder, SwitchoverPlan, Told, WatchQuery,
+    PrimaryQuery, Removal, RestartPlan, Status, SwitchoverOrder, SwitchoverPlan, Told, WatchQuery,
+    WithRemarks,
 };
 use regent_proto::convert::{ConvertError, outdated, outdated_in};
 use regent_proto::v1;
@@ -91,13 +93,22 @@ fn what_is_asked() {
         unchanged::<_, SwitchoverOrder>(v1::SwitchoverRequest { group: "orders".into(), to, wait_ms, force });
     }
     for (lag_bytes, pause_ms) in [(Some(9), None), (None, Some(265))] {
-        unchanged::<_, SwitchoverPlan>(v1::SwitchoverPlan {
+        unchanged::<_, WithRemarks<SwitchoverPlan>>(v1::SwitchoverPlan {
             group: "orders".into(),
             from: "east".into(),
             to: "west".into(),
             lag_bytes,
             pause_ms,
             archive: "archive_command fails".into(),
+            remarks: vec!["west: it offers no TLS".into()],
+        });
+        unchanged::<_, WithRemarks<RestartPlan>>(v1::RestartPlan {
+            group: "orders".into(),
+            instance: "east".into(),
+            how: v1::RestartHow::AfterSwitchover.into(),
+            to: Some("west".into()),
+            pause_ms,
+            pending: vec!["shared_buffers".into()],
             remarks: vec!["west: it offers no TLS".into()],
         });
     }
@@ -288,4 +299,11 @@ fn the_processes_to_upgrade_come_back_with_their_names() {
         assert_eq!(outdated_in(&status), Some(sent));
     }
     assert_eq!(outdated_in(&tonic::Status::failed_precondition("it is not ready")), None);
+}
+
+#[test]
+fn too_many_databases_with_unlogged_tables_cost_no_report() {
+    let unlogged = (0..1_001).map(|number| format!("shop{number}")).collect();
+    let sent = v1::Service::from(Service { unlogged, ..Service::default() });
+    assert_eq!(Service::try_from(sent).unwrap().unlogged.len(), 1_000);
 }

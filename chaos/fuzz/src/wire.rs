@@ -72,6 +72,6 @@ pub fn messages(bytes: &[u8]) {
     converted::<v1::Assignment, api::Assignment>(bytes);
     converted::<v1::WatchEvent, api::Told>(bytes);
     converted::<v1::Status, api::Status>(bytes);
-    converted::<v1::SwitchoverPlan, api::SwitchoverPlan>(bytes);
-    converted::<v1::RestartPlan, api::RestartPlan>(bytes);
+    converted::<v1::SwitchoverPlan, api::WithRemarks<api::SwitchoverPlan>>(bytes);
+    converted::<v1::RestartPlan, api::WithRemarks<api::RestartPlan>>(bytes);
 }

@@ -97,15 +97,15 @@ impl PlannedChange<'_, '_> {
         has_moved: bool,
     ) -> Result<(), Failure> {
         let wish = Restart { group: group.clone(), instance: instance.clone(), wait: None };
-        let plan = self.client.plan_restart(&wish).await?;
-        if has_moved && matches!(plan.how, How::AfterSwitchover(_)) {
+        let preview = self.client.plan_restart_with_remarks(&wish).await?;
+        if has_moved && matches!(preview.plan.how, How::AfterSwitchover(_)) {
             return Err(Failure::Refused(format!(
                 "that would move the primary a second time. Run `regent restart {instance} --group {group}` when \
                  the machine is less busy"
             )));
         }
-        self.session.remark(&words_of(&plan))?;
-        self.carry_out(wish, &plan).await.map(drop)
+        self.session.remark(&words_of(&preview))?;
+        self.carry_out(wish, &preview.plan).await.map(drop)
     }
 
     async fn known(&self, name: &GroupName) -> Result<GroupStatus, Failure> {

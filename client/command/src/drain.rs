@@ -97,12 +97,12 @@ async fn force_one(
         }
         let mut order = SwitchoverOrder { wish: Switchover::new(group.clone(), None), is_forced: true };
         // The reasons of the primaries that stay are given at the end.
-        let Ok(plan) = client.plan_order(&order).await else { continue };
-        if plan.from != *primary {
+        let Ok(preview) = client.plan_order(&order).await else { continue };
+        if preview.plan.from != *primary {
             continue; // the nodes have moved it meanwhile
         }
-        session.remark(&words_of(&plan))?;
-        order.wish.to = Some(plan.to);
+        session.remark(&words_of(&preview))?;
+        order.wish.to = Some(preview.plan.to);
         let ordered = client.order_switchover(&order).await;
         forced_at.insert(group.clone(), Instant::now());
         return ordered.err().map_or(Ok(()), |error| session.remark(&format!("regent: {error}")));

@@ -8,7 +8,7 @@ use super::switchover::lines_of;
 use regent_client::Error;
 use regent_core::ids::{GroupName, InstanceName};
 use regent_core::planned::restart::{How, IN_PLACE};
-use regent_proto::api::{Restart, RestartOrder, RestartPlan};
+use regent_proto::api::{Restart, RestartOrder, RestartPlan, WithRemarks};
 use regent_status::view::RestartView;
 use regent_status::words;
 use std::time::Duration;
@@ -30,19 +30,20 @@ impl PlannedChange<'_, '_> {
     pub async fn restart(mut self, options: Options, confirmation: Confirmation) -> Outcome {
         let group = self.group_of(&options).await?;
         let wish = Restart { group, instance: options.instance, wait: Some(options.wait) };
-        let plan = self.client.plan_restart(&wish).await?;
-        let view = RestartView::of(&plan, None);
+        let preview = self.client.plan_restart_with_remarks(&wish).await?;
+        let plan = &preview.plan;
+        let view = RestartView::of(&preview, None);
         if options.pending && plan.pending.is_empty() {
             let words = || format!("no parameter of {} waits for a restart: nothing to do\n", plan.instance);
             return self.session.answer(&view, words);
         }
-        if !self.confirm(&words_of(&plan), &view, confirmation)? {
+        if !self.confirm(&words_of(&preview), &view, confirmation)? {
             return Ok(Exit::Ok);
         }
-        let (done, waited) = self.carry_out(wish, &plan).await?;
+        let (done, waited) = self.carry_out(wish, plan).await?;
         let words = || {
             let waited = waited.map(|waited| format!("; commits waited for about {}", words::span(waited)));
-            format!("{} is restarted{}\n", done.instance, waited.unwrap_or_default())
+            format!("{} is restarted{}\n", done.plan.instance, waited.unwrap_or_default())
         };
         self.session.answer(&RestartView::of(&done, waited), words)
     }
@@ -52,11 +53,12 @@ impl PlannedChange<'_, '_> {
         &mut self,
         wish: Restart,
         plan: &RestartPlan,
-    ) -> Result<(RestartPlan, Option<Duration>), Failure> {
+    ) -> Result<(WithRemarks<RestartPlan>, Option<Duration>), Failure> {
         let patient = self.patient;
         let order = RestartOrder { wish, announced: Some(plan.how.clone()) };
         let done = self.show_steps_until(&order.wish.group, patient.order_restart(&order)).await?;
-        let waited = if done.how == How::AsStandby { None } else { self.commits_waited(&done).await? };
+        let waited =
+            if done.plan.how == How::AsStandby { None } else { self.commits_waited(&done.plan).await? };
         Ok((done, waited))
     }
 
@@ -97,8 +99,8 @@ impl PlannedChange<'_, '_> {
     }
 }
 
-pub fn words_of(plan: &RestartPlan) -> String {
-    let RestartPlan { group, instance, how, pause, pending, remarks } = plan;
+pub fn words_of(WithRemarks { plan, remarks }: &WithRemarks<RestartPlan>) -> String {
+    let RestartPlan { group, instance, how, pause, pending } = plan;
     let long = pause.is_some_and(|pause| pause > IN_PLACE);
     let wait = pause.map(|pause| format!(" for about {}", words::span(pause))).unwrap_or_default();
     let what = match how {

@@ -7,7 +7,7 @@ use super::print::{Failure, Outcome};
 use super::{changes, moment};
 use regent_core::ids::InstanceName;
 use regent_core::planned::restart::IN_PLACE;
-use regent_proto::api::{Assignment, Consistency, Switchover, SwitchoverOrder, SwitchoverPlan};
+use regent_proto::api::{Assignment, Consistency, Switchover, SwitchoverOrder, SwitchoverPlan, WithRemarks};
 use regent_status::view::SwitchoverView;
 use regent_status::words;
 use std::time::{Duration, SystemTime};
@@ -33,14 +33,15 @@ impl PlannedChange<'_, '_> {
             let assignment = self.client.primary(group, Consistency::Linearizable).await?;
             return self.moved(&assignment, &primary, None);
         }
-        let mut plan = self.client.plan_order(&order).await?;
-        if !self.confirm(&words_of(&plan), &plan, confirmation)? {
+        let mut preview = self.client.plan_order(&order).await?;
+        if !self.confirm(&words_of(&preview), &preview, confirmation)? {
             return Ok(Exit::Ok);
         }
         if let Some(at) = at {
             self.wait_until(at).await?;
-            plan = self.client.plan_order(&order).await?;
+            preview = self.client.plan_order(&order).await?;
         }
+        let plan = preview.plan;
         // The new primary is named even if it is the heir. So a second request after a broken connection
         // cannot move the primary twice.
         order.wish.to = Some(plan.to.clone());
@@ -115,8 +116,8 @@ pub fn lines_of(remarks: &[String]) -> String {
     remarks.iter().map(|remark| format!("\n  {}.", words::clean(remark))).collect()
 }
 
-pub fn words_of(plan: &SwitchoverPlan) -> String {
-    let SwitchoverPlan { group, from, to, lag_bytes, pause, archive, remarks } = plan;
+pub fn words_of(WithRemarks { plan, remarks }: &WithRemarks<SwitchoverPlan>) -> String {
+    let SwitchoverPlan { group, from, to, lag_bytes, pause, archive } = plan;
     let behind = match lag_bytes {
         Some(lag) => format!("{} behind", words::bytes(*lag)),
         None => "its lag is not known".to_owned(),

@@ -12,6 +12,7 @@ use regent_core::status::{Degree, Problem};
 use regent_proto::api::json::{PositionView, millis};
 use regent_proto::api::{
     Assignment, Forecast, GroupStatus, InstanceStatus, NodeStatus, RestartPlan, Status, Switching,
+    WithRemarks,
 };
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -394,7 +395,10 @@ impl SwitchoverView {
 
 impl RestartView {
     /// A restart that is planned or done. `waited` is how long commits waited for it.
-    pub fn of(plan: &RestartPlan, waited: Option<Duration>) -> RestartView {
+    pub fn of(
+        WithRemarks { plan, remarks }: &WithRemarks<RestartPlan>,
+        waited: Option<Duration>,
+    ) -> RestartView {
         let (how, to) = match &plan.how {
             How::AsStandby => ("as_standby", None),
             How::InPlace => ("in_place", None),
@@ -408,7 +412,7 @@ impl RestartView {
             commits_wait_ms: plan.pause.map(millis),
             commits_waited_ms: waited.map(millis),
             pending: plan.pending.clone(),
-            remarks: plan.remarks.clone(),
+            remarks: remarks.clone(),
         }
     }
 }

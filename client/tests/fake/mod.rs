@@ -64,6 +64,7 @@ impl Inner {
             let mut names = self.status.groups[0].instances.iter().map(|one| one.name.clone());
             plan.to = names.find(|name| *name != plan.instance);
             plan.how = v1::RestartHow::AfterSwitchover.into();
+            plan.remarks = vec!["Unlogged tables are emptied".into()];
         }
         plan
     }

@@ -9,7 +9,7 @@ use super::stopping;
 use super::switchover::refused;
 use crate::node::Knowledge;
 use regent_core::planned::restart::{Awaited, Plan};
-use regent_proto::api::{Restart, RestartOrder, RestartPlan};
+use regent_proto::api::{Restart, RestartOrder, RestartPlan, WithRemarks};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -18,7 +18,10 @@ use tonic::Status;
 const LOOK: Duration = Duration::from_millis(20);
 
 impl Service {
-    pub(super) async fn look_at_restart(&self, order: RestartOrder) -> Result<RestartPlan, Status> {
+    pub(super) async fn look_at_restart(
+        &self,
+        order: RestartOrder,
+    ) -> Result<WithRemarks<RestartPlan>, Status> {
         let wish = order.wish.clone();
         let look = move |knowledge: &Knowledge, now| knowledge.plan_restart(&order, now);
         let plan = self.node.ask(look).await.map_err(stopping)?.map_err(refused)?;
@@ -29,7 +32,7 @@ impl Service {
         &self,
         order: RestartOrder,
         deadline: Instant,
-    ) -> Result<RestartPlan, Status> {
+    ) -> Result<WithRemarks<RestartPlan>, Status> {
         let wish = order.wish.clone();
         self.group(&wish.group)?;
         let plan = self.node.restart(order).await.map_err(stopping)?.map_err(refused)?;
@@ -68,8 +71,9 @@ impl Service {
     }
 }
 
-fn answer(wish: Restart, plan: Plan) -> RestartPlan {
+fn answer(wish: Restart, plan: Plan) -> WithRemarks<RestartPlan> {
     let Plan { how, pause, pending, remarks, .. } = plan;
     let remarks = remarks.iter().map(ToString::to_string).collect();
-    RestartPlan { group: wish.group, instance: wish.instance, how, pause, pending, remarks }
+    let plan = RestartPlan { group: wish.group, instance: wish.instance, how, pause, pending };
+    WithRemarks { plan, remarks }
 }

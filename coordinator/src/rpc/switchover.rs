@@ -5,7 +5,9 @@ use super::stopping;
 use crate::node::{Knowledge, Stopping};
 use regent_core::message::HandOver;
 use regent_core::planned::switchover::{Plan, Refused};
-use regent_proto::api::{Assignment, Switchover, SwitchoverOrder, SwitchoverPlan, Told, WatchQuery};
+use regent_proto::api::{
+    Assignment, Switchover, SwitchoverOrder, SwitchoverPlan, Told, WatchQuery, WithRemarks,
+};
 use regent_proto::convert::rejection;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +20,7 @@ use tonic::Status;
 const LOOK: Duration = Duration::from_millis(20);
 
 impl Service {
-    pub(super) async fn plan(&self, order: SwitchoverOrder) -> Result<SwitchoverPlan, Status> {
+    pub(super) async fn plan(&self, order: SwitchoverOrder) -> Result<WithRemarks<SwitchoverPlan>, Status> {
         let group = order.wish.group.clone();
         let look = move |knowledge: &Knowledge, now| knowledge.plan_switchover(&order, now);
         let plan = self.node.ask(look).await.map_err(stopping)?.map_err(refused)?;
@@ -26,7 +28,7 @@ impl Service {
         let remarks = remarks.iter().map(ToString::to_string).collect();
         let archive = archive.map(|archive| archive.to_string()).unwrap_or_default();
         let to = wish.change.target().clone();
-        Ok(SwitchoverPlan { group, from, to, lag_bytes, pause, archive, remarks })
+        Ok(WithRemarks { plan: SwitchoverPlan { group, from, to, lag_bytes, pause, archive }, remarks })
     }
 
     pub(super) async fn switch(

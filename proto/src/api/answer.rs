@@ -46,9 +46,6 @@ pub struct SwitchoverPlan {
     /// there is nothing to say.
     #[serde(serialize_with = "json::text_or_null")]
     pub archive: String,
-    /// What would not work afterwards, and what else is waited for. Each is a sentence without its full stop.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub remarks: Vec<String>,
 }
 
 /// What a restart would do, or did.
@@ -62,7 +59,15 @@ pub struct RestartPlan {
     pub pause: Option<Duration>,
     /// Changed parameters that wait for the restart.
     pub pending: Vec<String>,
-    /// [`SwitchoverPlan::remarks`], if the primary moves.
+}
+
+/// A plan, and what its switchover costs. The plans themselves keep the fields with which they were released.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct WithRemarks<Plan> {
+    #[serde(flatten)]
+    pub plan: Plan,
+    /// What would not work afterwards, and what else is waited for. Each is a sentence without its full stop.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
 }
 

@@ -7,7 +7,7 @@ mod request;
 mod status;
 mod union;
 
-pub use answer::{Assignment, History, Primary, RestartPlan, SwitchoverPlan, Told};
+pub use answer::{Assignment, History, Primary, RestartPlan, SwitchoverPlan, Told, WithRemarks};
 pub use request::{
     Consistency, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms,
     PrimaryQuery, Removal, Restart, RestartOrder, Switchover, SwitchoverOrder, WatchQuery,

@@ -3,7 +3,7 @@
 
 use super::field::{ConvertError, fitting, micros, name, optional_name, real_epoch, required, span, text};
 use crate::api::json::millis;
-use crate::api::{RestartPlan, Switching, SwitchoverPlan};
+use crate::api::{RestartPlan, Switching, SwitchoverPlan, WithRemarks};
 use crate::v1;
 use regent_core::ids::GroupName;
 use regent_core::message::{HandOver, PlannedChange, Progress, Step, ToAgent};
@@ -125,8 +125,8 @@ impl TryFrom<v1::Switching> for Switching {
     }
 }
 
-impl From<SwitchoverPlan> for v1::SwitchoverPlan {
-    fn from(plan: SwitchoverPlan) -> v1::SwitchoverPlan {
+impl From<WithRemarks<SwitchoverPlan>> for v1::SwitchoverPlan {
+    fn from(WithRemarks { plan, remarks }: WithRemarks<SwitchoverPlan>) -> v1::SwitchoverPlan {
         v1::SwitchoverPlan {
             group: plan.group.into(),
             from: plan.from.into(),
@@ -134,23 +134,23 @@ impl From<SwitchoverPlan> for v1::SwitchoverPlan {
             lag_bytes: plan.lag_bytes,
             pause_ms: plan.pause.map(millis),
             archive: plan.archive,
-            remarks: plan.remarks,
+            remarks,
         }
     }
 }
 
-impl TryFrom<v1::SwitchoverPlan> for SwitchoverPlan {
+impl TryFrom<v1::SwitchoverPlan> for WithRemarks<SwitchoverPlan> {
     type Error = ConvertError;
-    fn try_from(wire: v1::SwitchoverPlan) -> Result<SwitchoverPlan, ConvertError> {
-        Ok(SwitchoverPlan {
+    fn try_from(wire: v1::SwitchoverPlan) -> Result<Self, ConvertError> {
+        let plan = SwitchoverPlan {
             group: name("group", wire.group)?,
             from: name("from", wire.from)?,
             to: name("to", wire.to)?,
             lag_bytes: wire.lag_bytes,
             pause: wire.pause_ms.map(Duration::from_millis),
             archive: wire.archive,
-            remarks: wire.remarks,
-        })
+        };
+        Ok(WithRemarks { plan, remarks: wire.remarks })
     }
 }
 
@@ -174,8 +174,8 @@ pub(super) fn way(how: i32, to: Option<String>) -> Result<How, ConvertError> {
     })
 }
 
-impl From<RestartPlan> for v1::RestartPlan {
-    fn from(plan: RestartPlan) -> v1::RestartPlan {
+impl From<WithRemarks<RestartPlan>> for v1::RestartPlan {
+    fn from(WithRemarks { plan, remarks }: WithRemarks<RestartPlan>) -> v1::RestartPlan {
         let (how, to) = way_to_wire(plan.how);
         v1::RestartPlan {
             group: plan.group.into(),
@@ -184,22 +184,22 @@ impl From<RestartPlan> for v1::RestartPlan {
             to,
             pause_ms: plan.pause.map(millis),
             pending: plan.pending,
-            remarks: plan.remarks,
+            remarks,
         }
     }
 }
 
-impl TryFrom<v1::RestartPlan> for RestartPlan {
+impl TryFrom<v1::RestartPlan> for WithRemarks<RestartPlan> {
     type Error = ConvertError;
-    fn try_from(wire: v1::RestartPlan) -> Result<RestartPlan, ConvertError> {
+    fn try_from(wire: v1::RestartPlan) -> Result<Self, ConvertError> {
         let how = way(wire.how, wire.to)?;
-        Ok(RestartPlan {
+        let plan = RestartPlan {
             group: name("group", wire.group)?,
             instance: name("instance", wire.instance)?,
             how,
             pause: wire.pause_ms.map(Duration::from_millis),
             pending: wire.pending,
-            remarks: wire.remarks,
-        })
+        };
+        Ok(WithRemarks { plan, remarks: wire.remarks })
     }
 }

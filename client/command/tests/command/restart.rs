@@ -43,6 +43,18 @@ async fn a_restart_says_what_it_will_do_and_asks() {
     );
 }
 
+#[tokio::test]
+async fn a_restart_that_moves_the_primary_has_the_remarks_of_that_switchover() {
+    let node = node_with(healthy()).await;
+    node.inner.lock().unwrap().restarts_slowly = true;
+    let ran = regent(&node, &["restart", "orders-us-east", "--dry-run"]).await;
+    assert!(ran.err.ends_with("\n  Unlogged tables are emptied.\n"), "{}", ran.err);
+    for flag in ["--dry-run", "--yes"] {
+        let ran = regent(&node, &["restart", "orders-us-east", flag, "-o", "json"]).await;
+        assert_eq!(ran.json()["remarks"], serde_json::json!(["Unlogged tables are emptied"]), "{flag}");
+    }
+}
+
 /// The command shows the steps that the nodes report, and finally how long commits waited.
 #[tokio::test]
 async fn a_restart_shows_its_steps_and_the_pause() {
