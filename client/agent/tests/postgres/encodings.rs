@@ -32,7 +32,7 @@ async fn names_and_values_that_are_no_utf8_end_no_inspection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_with_such_a_name_is_found() {
+async fn a_file_with_a_latin1_name_is_found() {
     let (_bench, a) = lone_primary().await;
     let data_dir = &a.settings().data_dir;
     let included = data_dir.join(OsStr::from_bytes(LATIN_NAME));
@@ -47,7 +47,7 @@ async fn a_file_with_such_a_name_is_found() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_archive_with_such_a_name_gets_the_missing_histories() {
+async fn an_archive_with_a_latin1_name_gets_the_missing_histories() {
     let bench = Bench::new();
     let a = new_primary(bench.settings_with("a", &[])).await;
     let b = new_standby(bench.settings_with("b", &[("archive_mode", "on")]), &a).await;
@@ -62,4 +62,16 @@ async fn an_archive_with_such_a_name_gets_the_missing_histories() {
     promoted(&b, 3).await;
     // PostgreSQL has skipped this timeline, so only the agent stores its history.
     assert!(archive.join("00000002.history").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_runs_a_restore_command_with_a_latin1_name() {
+    let (bench, a) = lone_primary().await;
+    let command = b"restore_command = 'touch caf\xe9; false'\n";
+    let main = a.settings().data_dir.join("postgresql.conf");
+    fs::write(&main, [&fs::read(&main).unwrap()[..], command].concat()).unwrap();
+    let b = new_standby(bench.settings_with("b", &[]), &a).await;
+    a.stop(Mode::Fast, PATIENCE).await.unwrap();
+    let touched = b.settings().data_dir.join(OsStr::from_bytes(LATIN_NAME));
+    until("it has asked its archive", || async { touched.exists() }).await;
 }

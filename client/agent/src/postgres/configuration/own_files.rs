@@ -19,8 +19,8 @@ const MAIN_FILE: &str = "postgresql.conf";
 const BY_DEFAULT: [&str; 5] = [own::AUTO_FILE, "pg_hba.conf", "pg_ident.conf", "server.crt", "server.key"];
 const NOTE: &str = "# of the server from which regent-agent has copied this file";
 
-/// The operator's files in a data directory, by their paths from there. The paths are texts, because JSON
-/// takes only UTF-8.
+/// The operator's files in a data directory, by their paths from there. The paths are texts, because serde
+/// refuses a path that is not UTF-8.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct OwnFiles(BTreeMap<String, Entry>);
 

@@ -18,7 +18,7 @@ use regent_proto::lock::Lock;
 
 use super::error::PostgresError;
 use super::settings::RunAs;
-use super::{environment, log, user};
+use super::{encoding, environment, log, user};
 
 /// How many bytes of a program's output an error contains.
 const KEPT: usize = 4000;
@@ -246,7 +246,7 @@ async fn lines_of<R: AsyncRead + Unpin>(
     let Some(source) = source else { return Ok(()) };
     let mut bytes = tokio::io::BufReader::new(source).split(b'\n');
     while let Some(line) = bytes.next_segment().await? {
-        let line = String::from_utf8_lossy(&line);
+        let line = encoding::text(&line);
         // Of progress that overwrites itself, only the newest counts.
         if let Some(line) = line.split('\r').map(str::trim).rfind(|line| !line.is_empty()) {
             work::goes_on();
@@ -270,7 +270,7 @@ async fn read_lines<R: AsyncRead + Unpin>(
                 line.push(byte);
                 continue;
             }
-            let text = String::from_utf8_lossy(&line).into_owned();
+            let text = encoding::text(&line);
             if !text.trim().is_empty() {
                 work::goes_on();
                 each(text.trim());
@@ -283,7 +283,7 @@ async fn read_lines<R: AsyncRead + Unpin>(
             line.clear();
         }
         if count == 0 {
-            all.push_str(&String::from_utf8_lossy(&line));
+            all.push_str(&encoding::text(&line));
             return Ok(all);
         }
     }

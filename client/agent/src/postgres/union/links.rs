@@ -1,11 +1,12 @@
 //! The slots from which other regions receive, and the subscriptions by which this region receives from them.
 
-use crate::postgres::columns::Columns;
 use std::collections::BTreeMap;
 
 use regent_core::union::RegionNumber;
 use regent_core::union::orders::SLOT_PREFIX;
 use regent_union::{Database, Error, identifier, literal};
+
+use crate::postgres::columns::Columns;
 
 const SUBSCRIPTION_PREFIX: &str = "regent_from_";
 
