@@ -109,7 +109,7 @@ impl Client {
         Ok(self.plan_order(&wish.clone().into()).await?.plan)
     }
 
-    /// The same for a switchover that may be forced. The remarks of the plan say what that costs.
+    /// The same for a switchover that may be forced. The remarks say what that costs.
     ///
     /// # Errors
     /// As for [`plan_switchover`](Self::plan_switchover).
@@ -144,7 +144,7 @@ impl Client {
         Ok(self.plan_restart_with_remarks(wish).await?.plan)
     }
 
-    /// The same, with the remarks of the switchover if the primary would move.
+    /// Like [`plan_restart`](Self::plan_restart), with the remarks of the switchover if the primary would move.
     ///
     /// # Errors
     /// As for [`plan_restart`](Self::plan_restart).

@@ -60,7 +60,10 @@ pub fn page(status: &Status, terminal: Terminal) -> String {
 
 /// The Raft leader. `Status::leader` may be a node that the answering one has lost.
 pub fn raft_leader(status: &Status) -> Option<&NodeStatus> {
-    status.nodes.iter().find(|node| status.leader == Some(node.id) && node.state == NodeState::Leader)
+    status
+        .nodes
+        .iter()
+        .find(|node| status.leader == Some(node.id) && node.parsed_state() == NodeState::Leader)
 }
 
 fn leader(status: &Status) -> String {
@@ -82,7 +85,7 @@ fn nodes(status: &Status) -> Table {
     columns.extend(certified.then_some(COLUMN));
     let mut table = Table::new(&columns);
     for node in &status.nodes {
-        let state = match node.state {
+        let state = match node.parsed_state() {
             NodeState::Unreachable => Tone::Bad,
             NodeState::Leader => Tone::Good,
             NodeState::Follower | NodeState::Unknown => Tone::Plain,
@@ -92,7 +95,7 @@ fn nodes(status: &Status) -> Table {
             (node.id.to_string(), Tone::Plain),
             (node.region.to_string(), Tone::Plain),
             (node.address.clone(), Tone::Plain),
-            (node.state.to_string(), state),
+            (node.state.clone(), state),
             (heard, Tone::Plain),
         ];
         let (expires_in_ms, due) = (node.certificate_expires_in_ms, node.certificate_needs_renewal);

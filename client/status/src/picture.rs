@@ -127,7 +127,7 @@ fn regions(status: &Status) -> Vec<Region> {
     }
     let regions = primaries.into_iter().map(|(name, primaries)| {
         let states: BTreeSet<NodeState> =
-            status.nodes.iter().filter(|node| node.region == *name).map(|node| node.state).collect();
+            status.nodes.iter().filter(|node| node.region == *name).map(|node| node.parsed_state()).collect();
         let is_reached = states != BTreeSet::from([NodeState::Unreachable]);
         Region { name: name.clone(), is_reached, is_drained: status.drained.contains(name), primaries }
     });

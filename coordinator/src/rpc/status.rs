@@ -49,7 +49,7 @@ fn nodes(knowledge: &Knowledge, neighbours: &Neighbours, now: Time) -> Vec<NodeS
             id: *id,
             region: node.region.clone(),
             address: node.address.clone(),
-            state: neighbours.state_of(*id),
+            state: neighbours.state_of(*id).to_string(),
             heard: heard.map(|at| now.since(at)),
             tls: protection.tls,
             certificate_expires_in_ms: protection.certificate_expires_unix_ms.map(from_now),

@@ -61,7 +61,7 @@ pub struct RestartPlan {
     pub pending: Vec<String>,
 }
 
-/// A plan, and what its switchover costs. The plans themselves keep the fields with which they were released.
+/// A plan with the remarks of its switchover. A restart has remarks only if the primary moves.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct WithRemarks<Plan> {
     #[serde(flatten)]

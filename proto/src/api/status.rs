@@ -56,8 +56,8 @@ pub struct NodeStatus {
     pub region: RegionName,
     /// `host:port` of its services.
     pub address: String,
-    #[serde(serialize_with = "json::word")]
-    pub state: NodeState,
+    /// `leader`, `follower`, `unreachable`, or `unknown` for a word of a newer release.
+    pub state: String,
     /// How long ago the answering node heard it. `None` if it never did.
     #[serde(rename = "heard_ms_ago", serialize_with = "json::optional_span")]
     pub heard: Option<Duration>,
@@ -72,6 +72,12 @@ pub struct NodeStatus {
     /// See [`Protection::plain`].
     #[serde(rename = "connected_without_tls", skip_serializing_if = "Vec::is_empty")]
     pub plain: Vec<String>,
+}
+
+impl NodeStatus {
+    pub fn parsed_state(&self) -> NodeState {
+        NodeState::from(self.state.as_str())
+    }
 }
 
 /// How the connections of a node are protected.

@@ -89,7 +89,7 @@ pub(super) fn of_nodes(nodes: &[NodeStatus]) -> Vec<Problem> {
     node_problems(nodes.iter().map(|node| {
         let expiry =
             Expiry { in_ms: node.certificate_expires_in_ms, needs_renewal: node.certificate_needs_renewal };
-        (node.id, &node.region, node.state, expiry)
+        (node.id, &node.region, node.parsed_state(), expiry)
     }))
 }
 

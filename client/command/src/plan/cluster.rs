@@ -61,7 +61,8 @@ fn check(status: &Status) -> Result<(), Failure> {
 
 fn witness(status: &Status, id: NodeId) -> Option<Member> {
     let node = status.nodes.iter().find(|node| node.id == id)?;
-    let condition = if node.state == NodeState::Unreachable { Condition::Away } else { Condition::Fit };
+    let condition =
+        if node.parsed_state() == NodeState::Unreachable { Condition::Away } else { Condition::Fit };
     Some(Member { region: node.region.clone(), condition })
 }
 
