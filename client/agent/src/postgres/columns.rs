@@ -16,7 +16,7 @@ pub(super) trait Columns {
 }
 
 impl Columns for Row {
-    #[allow(clippy::disallowed_methods)]
+    #[expect(clippy::disallowed_methods, reason = "a `Value` reads each text as `AnyText`")]
     fn column<T: Value>(&self, index: impl RowIndex + Display) -> T {
         T::from_raw(self.get(index))
     }
