@@ -40,8 +40,9 @@ fn the_core_depends_on_serde_and_thiserror_alone() {
 #[test]
 fn crates_depend_downwards_only() {
     // Each name is without its `regent-`.
-    let allowed: [(&str, &[&str]); 18] = [
+    let allowed: [(&str, &[&str]); 19] = [
         ("core", &[]),
+        ("runtime", &[]),
         ("proto", &["core"]),
         ("config", &["core"]),
         ("coordinator", &["config", "core", "proto", "status"]),

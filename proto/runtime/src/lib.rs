@@ -1,0 +1,16 @@
+//! What every daemon needs from the process around it.
+//!
+//! - [`log`]: logging that never blocks its caller.
+//! - [`signal`]: the requests to stop and to reload.
+//! - [`task`]: background tasks that cannot die unnoticed.
+//! - [`mod@file`]: atomic, durable replacement of a file.
+//! - [`version`]: the release and the commit.
+//!
+//! The crate knows nothing of groups, leases or PostgreSQL, and depends on no other crate of Regent.
+
+pub mod file;
+pub mod lock;
+pub mod log;
+pub mod signal;
+pub mod task;
+pub mod version;
