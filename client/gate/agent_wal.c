@@ -42,6 +42,16 @@ insert_empty_record(int length)
 	return XLogInsert(RM_XLOG_ID, XLOG_NOOP);
 }
 
+/* Returns the end of a record that follows all WAL written so far. */
+XLogRecPtr
+flush_all_wal(void)
+{
+	XLogRecPtr	end = insert_empty_record(1);
+
+	XLogFlush(end);
+	return end;
+}
+
 /*
  * A server that archives pads its last WAL file when it stops, and its standbys
  * have to receive the padding while commits wait.  Over a long distance that takes
@@ -72,7 +82,7 @@ write_for_agent(void)
 	if (commits_are_gated())
 		require_lease("commit");
 	if (is_test_commit)
-		XLogFlush(insert_empty_record(1));
+		(void) flush_all_wal();
 	if (fills_wal_file)
 		fill_wal_file();
 }

@@ -17,6 +17,8 @@
  *	read_only.c		tells clients that this server takes no writes
  *	regent_gate.c	the settings, the shared memory, regent_gate(), the start
  *
+ * proxy.h lists the files that serve regent-proxy.
+ *
  * Include postgres.h first, as everywhere in PostgreSQL.
  */
 #ifndef REGENT_GATE_H
@@ -59,6 +61,7 @@ extern void refresh_mapping(void);
 extern bool lease_is_mapped(void);
 extern uint64 lease_deadline(void);
 extern bool lease_is_open(void);
+extern bool lease_is_moving(void);
 extern uint64 lease_epoch(void);
 extern uint64 lease_rpo_ns(void);
 extern Asked lease_asked(void);
@@ -127,6 +130,7 @@ extern void commit_ends(XLogRecPtr end);
 extern bool is_test_commit;
 extern bool fills_wal_file;
 extern int	expected_wal_bytes;
+extern XLogRecPtr flush_all_wal(void);
 extern void write_for_agent(void);
 
 /* ---------- subscription.c ---------- */

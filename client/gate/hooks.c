@@ -16,6 +16,7 @@
 #include "tcop/utility.h"
 
 #include "gate.h"
+#include "proxy.h"
 
 bool		gate_reads = false;
 
@@ -71,6 +72,23 @@ needed_by_standbys(void)
 	return XactLastCommitEnd;
 }
 
+static void
+before_commit(void)
+{
+	write_for_agent();
+	settings_before_commit();
+	if (TransactionIdIsValid(GetTopTransactionIdIfAny()) && commits_are_gated())
+	{
+		refuse_if_read_only("commit a write");
+		require_lease("commit");
+		commit_begins();
+		mark_commit();
+	}
+	note_wal();
+	if (commits_are_gated())
+		wait_instead_of_postgres();
+}
+
 /*
  * A transaction with an xid is a write.  PostgreSQL itself goes by that: without
  * an xid it neither flushes nor waits for standbys when the transaction ends.
@@ -85,17 +103,10 @@ at_transaction_event(XactEvent event, void *arg)
 	switch (event)
 	{
 		case XACT_EVENT_PRE_COMMIT:
-			write_for_agent();
-			note_wal();
-			if (TransactionIdIsValid(GetTopTransactionIdIfAny()) && commits_are_gated())
-			{
-				require_lease("commit");
-				commit_begins();
-			}
-			if (commits_are_gated())
-				wait_instead_of_postgres();
+			before_commit();
 			break;
 		case XACT_EVENT_PRE_PREPARE:
+			settings_before_commit();
 			if (commits_are_gated())
 			{
 				require_lease("prepare");
@@ -106,17 +117,24 @@ at_transaction_event(XactEvent event, void *arg)
 		case XACT_EVENT_COMMIT:
 			commit_ends(XactLastCommitEnd);
 			if (TransactionIdIsValid(GetTopTransactionIdIfAny()) && commits_are_gated())
+			{
 				require_lease_to_acknowledge("commit", needed_by_standbys());
+				note_commit(needed_by_standbys());
+			}
+			pins_at_end(true);
 			wait_no_longer();
 			break;
 		case XACT_EVENT_PREPARE:
 			commit_ends(flushed_here());
 			if (commits_are_gated())
 				require_lease_to_acknowledge("prepare", flushed_here());
+			note_commit(flushed_here());
+			pins_at_end(false);
 			wait_no_longer();
 			break;
 		case XACT_EVENT_ABORT:
 			commit_ends(InvalidXLogRecPtr);
+			pins_at_end(false);
 			wait_no_longer();
 			break;
 		default:
@@ -126,12 +144,37 @@ at_transaction_event(XactEvent event, void *arg)
 
 /*
  * Reads by clients of a primary are gated.  A client of a standby did not ask for
- * the newest state.  For a parallel worker its leader is checked.
+ * the newest state, unless the proxy took it for the primary.  For a parallel
+ * worker its leader is checked.
  */
 static bool
 reads_are_gated(void)
 {
+	if (reads_need_primary())
+		return commits_are_gated();
 	return gate_reads && MyProcPort != NULL && !IsParallelWorker() && commits_are_gated() && !RecoveryInProgress();
+}
+
+/* A standby will refuse such a read in any case, so it sends no row first. */
+static void
+before_read(void)
+{
+	note_read();
+	if (TransactionStartedDuringRecovery() && reads_need_primary())
+		require_lease("read");
+}
+
+static bool
+is_show(Node *stmt, const char *name)
+{
+	return IsA(stmt, VariableShowStmt) && pg_strcasecmp(((VariableShowStmt *) stmt)->name, name) == 0;
+}
+
+/* Only PREPARE TRANSACTION, COMMIT PREPARED and ROLLBACK PREPARED name a transaction. */
+static bool
+is_two_phase(Node *stmt)
+{
+	return IsA(stmt, TransactionStmt) && ((TransactionStmt *) stmt)->gid != NULL;
 }
 
 static bool
@@ -158,7 +201,23 @@ gate_ProcessUtility(PlannedStmt *pstmt, const char *queryString,
 	/* Read these first: the statement may free itself, as a procedure that commits does. */
 	bool		commit_prepared = is_commit_prepared(pstmt->utilityStmt);
 	bool		reads = reads_beside_executor(pstmt->utilityStmt);
+	NodeTag		tag = nodeTag(pstmt->utilityStmt);
+	bool		is_tracked = is_proxied() && context != PROCESS_UTILITY_SUBCOMMAND;
 	ProcessUtility_hook_type next = prev_ProcessUtility ? prev_ProcessUtility : standard_ProcessUtility;
+
+	if (is_tracked && restore_settings(pstmt->utilityStmt))
+		return;
+	if (is_tracked)
+		pins_before_utility(pstmt->utilityStmt);
+	if (is_two_phase(pstmt->utilityStmt))
+	{
+		refuse_if_read_only("use two-phase commit");
+		mark_two_phase();
+	}
+	if (is_show(pstmt->utilityStmt, "regent.outcomes"))
+		find_outcomes();
+	if (reads)
+		before_read();
 
 	/* COMMIT PREPARED commits a transaction for which there is no transaction event. */
 	if (commit_prepared && commits_are_gated())
@@ -174,12 +233,15 @@ gate_ProcessUtility(PlannedStmt *pstmt, const char *queryString,
 #endif
 		 context, params, queryEnv, dest, qc);
 
+	if (is_tracked)
+		pins_after_utility(tag);
 	if (commit_prepared && commits_are_gated())
 	{
 		commit_ends(flushed_here());
 		/* A cancel must not turn a durable commit into an error. */
 		HOLD_INTERRUPTS();
 		require_lease_to_acknowledge("commit prepared", flushed_here());
+		note_commit(flushed_here());
 		wait_no_longer();
 		RESUME_INTERRUPTS();
 		CHECK_FOR_INTERRUPTS();
@@ -206,6 +268,7 @@ gate_ExecutorRun(QueryDesc *queryDesc, ScanDirection direction, uint64 count
 {
 	ExecutorRun_hook_type next = prev_ExecutorRun ? prev_ExecutorRun : standard_ExecutorRun;
 
+	before_read();
 	next(queryDesc, direction, count
 #if PG_VERSION_NUM < 180000
 		 ,execute_once
@@ -223,6 +286,8 @@ gate_object_access(ObjectAccessType access, Oid classId, Oid objectId, int subId
 		require_lease("removal of temporary tables");
 	if (access == OAT_POST_ALTER && classId == SubscriptionRelationId)
 		forget_attempts_of_link(objectId);
+	if (access == OAT_FUNCTION_EXECUTE && is_proxied())
+		pins_before_function(objectId);
 	if (prev_object_access)
 		prev_object_access(access, classId, objectId, subId, arg);
 }

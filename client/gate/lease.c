@@ -34,7 +34,8 @@ typedef struct Lease
 	uint64		confirm_too;	/* likewise; both have to be satisfied, 0 = none */
 	uint64		life;			/* only for the agent */
 	uint64		places[MOST_PLACES];	/* FNV-1a of the standby's name; 0 = free */
-	char		reserved[LEASE_FILE_SIZE - 64 - 8 * MOST_PLACES];
+	uint64		moving_ns;		/* CLOCK_BOOTTIME; until then proxies hold new transactions */
+	char		reserved[LEASE_FILE_SIZE - 72 - 8 * MOST_PLACES];
 } Lease;
 
 StaticAssertDecl(offsetof(Lease, epoch) == 8, "lease layout: epoch");
@@ -44,6 +45,7 @@ StaticAssertDecl(offsetof(Lease, opened_by) == 32, "lease layout: opened by");
 StaticAssertDecl(offsetof(Lease, confirm) == 40, "lease layout: confirm");
 StaticAssertDecl(offsetof(Lease, confirm_too) == 48, "lease layout: confirm, too");
 StaticAssertDecl(offsetof(Lease, places) == 64, "lease layout: places");
+StaticAssertDecl(offsetof(Lease, moving_ns) == 504, "lease layout: moving");
 StaticAssertDecl(sizeof(Lease) == LEASE_FILE_SIZE, "lease layout: size");
 
 char	   *lease_file = NULL;
@@ -160,6 +162,13 @@ lease_is_open(void)
 		refresh_mapping();
 	deadline = lease_deadline();
 	return boottime_ns() < deadline && PostmasterIsAlive();
+}
+
+/* Has the agent announced a planned stop? */
+bool
+lease_is_moving(void)
+{
+	return lease != NULL && boottime_ns() < __atomic_load_n(&lease->moving_ns, __ATOMIC_ACQUIRE);
 }
 
 uint64

@@ -22,6 +22,7 @@
 #include "utils/guc_tables.h"
 
 #include "gate.h"
+#include "proxy.h"
 
 /*
  * For this long a server without a lease is still shown as writable.  A lease may
@@ -71,10 +72,11 @@ unleased_ns(void)
 	return now > since ? now - since : 0;
 }
 
+/* The proxy finds the primary itself, and would pass these values on to its clients. */
 static bool
 lacks_lease(void)
 {
-	return unleased_ns() >= GAP_NS;
+	return !is_proxied() && unleased_ns() >= GAP_NS;
 }
 
 /*

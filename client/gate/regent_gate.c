@@ -29,6 +29,7 @@
  */
 #include "postgres.h"
 
+#include "access/htup_details.h"
 #include "fmgr.h"
 #include "funcapi.h"
 #include "miscadmin.h"
@@ -38,6 +39,7 @@
 #include "utils/guc.h"
 
 #include "gate.h"
+#include "proxy.h"
 
 #if PG_VERSION_NUM < 130000
 #error "regent_gate needs PostgreSQL 13 or later"
@@ -94,6 +96,7 @@ request_shmem(void)
 #endif
 	RequestAddinShmemSpace(add_size(MAXALIGN(sizeof(Counters)), MAXALIGN(bound_size())));
 	RequestAddinShmemSpace(callers_size());
+	RequestAddinShmemSpace(sessions_size());
 	RequestNamedLWLockTranche("regent_gate", 1);
 }
 
@@ -114,6 +117,7 @@ startup_shmem(void)
 		pg_atomic_init_u64(&counters->unleased_since, 0);
 	}
 	callers_startup();
+	sessions_startup();
 	bound_startup();
 	LWLockRelease(AddinShmemInitLock);
 	if (!found)
@@ -162,6 +166,10 @@ _PG_init(void)
 							"How much WAL the agent expects from clients until the stop.",
 							NULL, &expected_wal_bytes, 0, 0, PG_INT32_MAX, PGC_SUSET,
 							GUC_UNIT_BYTE | GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE, NULL, NULL, NULL);
+	define_position();
+	define_tiers();
+	define_sessions();
+	define_outcomes();
 #if PG_VERSION_NUM >= 150000
 	MarkGUCPrefixReserved("regent");
 #else
@@ -191,4 +199,5 @@ _PG_init(void)
 	callers_hook();
 	look_hooks();
 	show_hooks();
+	find_settings_list();
 }

@@ -18,6 +18,7 @@
 
 #include "gate.h"
 #include "gate_port.h"
+#include "proxy.h"
 
 /*
  * Interval in which a waiting backend checks again.  It is short against the tens
@@ -194,10 +195,15 @@ wait_for_lease(const char *what, bool durable, XLogRecPtr end, bool *confirmed)
 		if (!said && (!instead || boottime_ns() >= began + patience))
 		{
 			said = true;
+			HOLD_INTERRUPTS();
 			ereport(LOG_SERVER_ONLY,
 					(errmsg("regent gate: %s waits for %s", what, instead ? "standbys" : "a lease"),
 					 errdetail_no_lease(*confirmed)));
+			RESUME_INTERRUPTS();
 		}
+		/* The refusal tells the proxy that nothing was committed.  The termination follows it. */
+		if (!durable && ProcDiePending && serves_proxy())
+			return false;
 		if (!durable)
 			CHECK_FOR_INTERRUPTS();
 
@@ -236,20 +242,27 @@ errhint_no_lease(void)
 /*
  * A pool keeps a session whose commit was refused, and its clients would never
  * reach the next primary.  Therefore a former primary ends such sessions.  A lease
- * that only has a gap is back sooner.
+ * that only has a gap is back sooner.  The proxy moves its sessions itself.
  */
 static bool
 is_former_primary(void)
 {
-	return MyProcPort != NULL && !is_agent() && lease_is_mapped() && lease_epoch() != 0 && unleased_ns() >= FORMER_NS;
+	return MyProcPort != NULL && !is_agent() && !is_proxied() && lease_is_mapped() && lease_epoch() != 0 &&
+		unleased_ns() >= FORMER_NS;
 }
 
-/* The first check: a lease, or an error. */
+/* The first check: a lease, or an error.  The proxy recognizes the error by the name of this function. */
 void
 require_lease(const char *what)
 {
 	bool		confirmed;
 
+	/* A snapshot from before the promotion may be stale, whatever lease there is now. */
+	if (serves_proxy() && TransactionStartedDuringRecovery())
+		ereport(ERROR,
+				(errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
+				 errmsg("%s refused: this transaction began on a standby", what),
+				 errhint_no_lease()));
 	if (wait_for_lease(what, false, InvalidXLogRecPtr, &confirmed))
 	{
 		(void) unleased_ns();	/* notes that an earlier gap is over */

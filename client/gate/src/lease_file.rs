@@ -19,7 +19,8 @@
 //!        56  u64  life             a random number for this boot of the machine, for the agent; 0: none yet
 //!        64  u64  name at place 0  64-bit FNV-1a of the instance's name; 0: no instance yet;
 //!                                  and so on for 55 places
-//!       504  ..   zero, up to 4096
+//!       504  u64  moving           ns of CLOCK_BOOTTIME; until then proxies hold new transactions
+//!       512  ..   zero, up to 4096
 //! ```
 //!
 //! The places have the names under which standbys stream, which also have a life (`names.rs` in the agent). A place goes to
@@ -73,7 +74,8 @@ struct Page {
     confirm: [AtomicU64; 2],
     life: AtomicU64,
     places: [AtomicU64; MOST_PLACES],
-    reserved: [u8; SIZE as usize - 64 - 8 * MOST_PLACES],
+    moving: AtomicU64,
+    reserved: [u8; SIZE as usize - 72 - 8 * MOST_PLACES],
 }
 
 // `client/gate/lease.c` asserts the same for the other side.
@@ -84,6 +86,7 @@ const _: () = {
     assert!(std::mem::offset_of!(Page, opened_by) == 32);
     assert!(std::mem::offset_of!(Page, confirm) == 40);
     assert!(std::mem::offset_of!(Page, places) == 64);
+    assert!(std::mem::offset_of!(Page, moving) == 504);
     assert!(std::mem::size_of::<Page>() == SIZE as usize);
 };
 
@@ -263,6 +266,7 @@ impl LeaseFile {
             (&to.rpo, &from.rpo),
             (&to.opened_by, &from.opened_by),
             (&to.life, &from.life),
+            (&to.moving, &from.moving),
         ];
         let confirm = to.confirm.iter().zip(&from.confirm);
         for (to, from) in words.into_iter().chain(confirm).chain(to.places.iter().zip(&from.places)) {
@@ -316,6 +320,12 @@ impl LeaseFile {
         let [first, second] = &self.page().confirm;
         first.store(words.0[0], SeqCst);
         second.store(words.0[1], SeqCst);
+    }
+
+    /// Tells proxies to hold new transactions until `deadline_ns` of `CLOCK_BOOTTIME`; 0 withdraws that. Commits
+    /// still pass. It is a deadline so that it also ends if the agent dies.
+    pub fn moving_until(&self, deadline_ns: u64) {
+        self.page().moving.store(deadline_ns, SeqCst);
     }
 
     /// Closes the gate. When this returns, every backend that begins a look finds it closed.

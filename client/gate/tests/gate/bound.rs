@@ -11,13 +11,7 @@ const WIDE: Duration = Duration::from_secs(60);
 
 /// A standby that streams from `primary` under the name `b`.
 pub(super) fn standby_of(primary: &Server) -> Server {
-    let (dir, shm) = primary.copied(&format!(
-        "hot_standby = on\nwal_receiver_status_interval = 1s\nwal_receiver_timeout = 0\n\
-         primary_conninfo = 'host={} user=postgres application_name=b'",
-        primary.dir.path().display()
-    ));
-    fs::write(dir.path().join("data/standby.signal"), "").unwrap();
-    Server::run(dir, shm)
+    primary.standby("b", "")
 }
 
 /// A primary with a bound, its standby, and a session to observe them.

@@ -1,0 +1,365 @@
+/*
+ * outcomes.c - did a commit in flight take effect?
+ *
+ * A proxied transaction logs the marker "SESSION/COUNT" before its commit record.
+ * A proxy that has lost the connection asks the primary for it:
+ *
+ *	SET regent.ask = 'POSITION/SESSION/COUNT ...'; SHOW regent.outcomes
+ *
+ * The proxy repeats a statement after "absent", so that answer must be final.
+ * This rests on the order of these steps:
+ *
+ * 1. No backend of that session exists here, so none can still commit.
+ * 2. All WAL is flushed, asynchronous commits included, and read from POSITION on.
+ *    A later timeline never reuses the xid of a marker that it has replayed.
+ * 3. The standbys have confirmed a record of this timeline, and then there is a
+ *    lease.  So no later primary has more of an older timeline than this one.
+ */
+#include "postgres.h"
+
+#include "access/timeline.h"
+#include "access/xact.h"
+#include "access/xlog.h"
+#include "miscadmin.h"
+#include "replication/message.h"
+#include "utils/hsearch.h"
+#include "utils/memutils.h"
+
+#include "gate.h"
+#include "proxy.h"
+
+#define MARKER_PREFIX "regent.marker"
+#define MARKER_SIZE 48
+
+/* Ends the marker of a commit after which the proxy could not continue the session. */
+#define INCOMPLETE "?"
+
+#define MOST_QUESTIONS 2000
+#define MOST_WAL_BYTES (UINT64CONST(256) * 1024 * 1024)
+
+typedef enum Outcome
+{
+	OUTCOME_IN_WAL,				/* the WAL decides */
+	OUTCOME_ABSENT,
+	OUTCOME_UNKNOWN,
+	OUTCOME_PENDING
+} Outcome;
+
+typedef struct Question
+{
+	Position	since;
+	uint64		session;
+	uint64		count;
+	Outcome		outcome;
+} Question;
+
+/* What the WAL has of a session.  Its counts only grow, so the last of each kind is enough. */
+typedef struct Trace
+{
+	uint64		session;		/* hash key */
+	uint64		committed_count;
+	XLogRecPtr	committed_end;
+	uint64		unknown_count;
+} Trace;
+
+typedef struct Marker
+{
+	TransactionId xid;			/* hash key */
+	Trace	   *trace;
+	uint64		count;
+	bool		is_complete;
+} Marker;
+
+typedef struct Search
+{
+	HTAB	   *traces;			/* of the sessions in question */
+	HTAB	   *markers;		/* theirs that have no commit record so far */
+} Search;
+
+static char *ask = NULL;
+
+/* For the SHOW that is running. */
+static char *answer = NULL;
+
+/* ---------- writing markers ---------- */
+
+static void
+log_marker(bool is_transactional, bool is_complete)
+{
+	char		text[MARKER_SIZE];
+	int			length;
+
+	if (!serves_proxy() || session_id[0] == '\0' || RecoveryInProgress())
+		return;
+	length = snprintf(text, sizeof(text), "%s/" UINT64_FORMAT "%s", session_id, ready_count, is_complete ? "" : INCOMPLETE);
+	LogLogicalMessage(MARKER_PREFIX, text, length, is_transactional
+#if PG_VERSION_NUM >= 170000
+					  ,false
+#endif
+		);
+}
+
+/*
+ * A write to an unlogged table must not be repeated either.  But its commit waits
+ * for no disk and no standby, so the marker does not count as WAL of the transaction.
+ */
+void
+mark_commit(void)
+{
+	bool		has_wal = !XLogRecPtrIsInvalid(XactLastRecEnd);
+
+	log_marker(true, !has_unreported_settings() && !has_unreported_pin());
+	if (!has_wal)
+		XactLastRecEnd = InvalidXLogRecPtr;
+}
+
+/* The transaction manager resolves these.  The marker only prevents "absent". */
+void
+mark_two_phase(void)
+{
+	log_marker(false, false);
+}
+
+/* ---------- finding them ---------- */
+
+static bool
+parse_marker(const char **text, uint64 *session, uint64 *count)
+{
+	return parse_session(text, session) && parse_char(text, '/') && parse_number(text, 10, 19, count) && *count > 0;
+}
+
+/* Any user can log a message with this prefix, so its content is checked. */
+static void
+visit_message(Search *search, xl_logical_message *message, TransactionId xid)
+{
+	char		text[MARKER_SIZE] = "";
+	const char *rest = text;
+	uint64		session;
+	uint64		count;
+	Trace	   *trace;
+
+	if (strcmp(message->message, MARKER_PREFIX) != 0 || message->message_size >= sizeof(text))
+		return;
+	memcpy(text, message->message + message->prefix_size, message->message_size);
+	if (!parse_marker(&rest, &session, &count))
+		return;
+	trace = hash_search(search->traces, &session, HASH_FIND, NULL);
+	if (trace == NULL)
+		return;
+	if (message->transactional)
+		*(Marker *) hash_search(search->markers, &xid, HASH_ENTER, NULL) = (Marker) {xid, trace, count, *rest == '\0'};
+	else
+		trace->unknown_count = count;
+}
+
+static void
+visit_commit(Search *search, TransactionId xid, XLogRecPtr end)
+{
+	Marker	   *marker = hash_search(search->markers, &xid, HASH_FIND, NULL);
+
+	if (marker == NULL)
+		return;
+	marker->trace->committed_count = marker->count;
+	marker->trace->committed_end = end;
+	if (!marker->is_complete)
+		marker->trace->unknown_count = marker->count;
+	hash_search(search->markers, &xid, HASH_REMOVE, NULL);
+}
+
+static void
+visit_record(XLogReaderState *record, void *search)
+{
+	if (XLogRecGetRmid(record) == RM_LOGICALMSG_ID)
+		visit_message(search, (xl_logical_message *) XLogRecGetData(record), XLogRecGetXid(record));
+	else if (XLogRecGetRmid(record) == RM_XACT_ID && (XLogRecGetInfo(record) & XLOG_XACT_OPMASK) == XLOG_XACT_COMMIT)
+		visit_commit(search, XLogRecGetXid(record), record->EndRecPtr);
+}
+
+static HTAB *
+make_table(Size key_size, Size entry_size)
+{
+	HASHCTL		control = {.keysize = key_size,.entrysize = entry_size,.hcxt = CurrentMemoryContext};
+
+	return hash_create("regent outcomes", 64, &control, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+}
+
+/* Gives up the questions that need WAL from before `readable`.  Returns the earliest position of the others. */
+static XLogRecPtr
+earliest_answerable(List *questions, XLogRecPtr readable)
+{
+	XLogRecPtr	earliest = PG_UINT64_MAX;
+	ListCell   *cell;
+
+	foreach(cell, questions)
+	{
+		Question   *question = lfirst(cell);
+
+		if (question->outcome != OUTCOME_IN_WAL)
+			continue;
+		if (question->since.lsn < readable)
+			question->outcome = OUTCOME_UNKNOWN;
+		else
+			earliest = Min(earliest, question->since.lsn);
+	}
+	return earliest;
+}
+
+/* Returns the traces.  A gap in the WAL spoils only the questions that begin before it. */
+static HTAB *
+search_wal(List *questions, List *history)
+{
+	Search		search = {make_table(sizeof(uint64), sizeof(Trace)), make_table(sizeof(TransactionId), sizeof(Marker))};
+	XLogRecPtr	end = flush_all_wal();
+	XLogRecPtr	from = earliest_answerable(questions, end - Min(end, MOST_WAL_BYTES));
+	ListCell   *cell;
+
+	foreach(cell, questions)
+	{
+		uint64		session = ((Question *) lfirst(cell))->session;
+
+		*(Trace *) hash_search(search.traces, &session, HASH_ENTER, NULL) = (Trace) {.session = session};
+	}
+	while (from < end)
+	{
+		XLogRecPtr	reached = scan_wal(history, from, end, visit_record, &search);
+
+		if (reached >= end)
+			break;
+		from = earliest_answerable(questions, reached + 1);
+	}
+	return search.traces;
+}
+
+/* ---------- answering ---------- */
+
+static List *
+parse_questions(const char *text)
+{
+	List	   *questions = NIL;
+
+	while (*text != '\0')
+	{
+		Question   *question = palloc0(sizeof(Question));
+
+		questions = lappend(questions, question);
+		if (list_length(questions) > MOST_QUESTIONS ||
+			!(parse_position(&text, &question->since) && parse_char(&text, '/') &&
+			  parse_marker(&text, &question->session, &question->count) && (*text == '\0' || parse_char(&text, ' '))))
+			ereport(ERROR,
+					(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+					 errmsg("item %d of regent.ask is invalid", list_length(questions)),
+					 errhint("Give up to %d items such as \"5:0/3A01F28/00ab00ab00ab00ab/7\", separated by spaces.", MOST_QUESTIONS)));
+	}
+	return questions;
+}
+
+/* Nothing that was written after a position on an abandoned branch is here. */
+static Outcome
+outcome_by_history(Position since, List *history)
+{
+	TimeLineHistoryEntry *newest = linitial(history);
+	TimeLineHistoryEntry *oldest = llast(history);
+	ListCell   *cell;
+
+	if (since.timeline > newest->tli || since.timeline < oldest->tli)
+		return OUTCOME_UNKNOWN;
+	foreach(cell, history)
+	{
+		TimeLineHistoryEntry *entry = lfirst(cell);
+
+		if (entry->tli == since.timeline && (entry == newest || since.lsn <= entry->end))
+			return OUTCOME_IN_WAL;
+	}
+	return OUTCOME_ABSENT;
+}
+
+static const char *
+outcome_word(const Question *question, HTAB *traces, List *history, XLogRecPtr confirmed)
+{
+	Trace	   *trace = hash_search(traces, &question->session, HASH_FIND, NULL);
+	Position	commit;
+
+	if (question->outcome == OUTCOME_PENDING)
+		return "pending";
+	if (question->outcome == OUTCOME_UNKNOWN || trace->unknown_count >= question->count)
+		return "unknown";
+	if (trace->committed_count < question->count)
+		return "absent";
+	if (trace->committed_end > confirmed)
+		return "pending";
+	commit = (Position) {tliOfPointInHistory(trace->committed_end - 1, history), trace->committed_end};
+	return psprintf("committed@" POSITION_FORMAT, POSITION_ARGS(commit));
+}
+
+/* In the order of a commit's second check: first the standbys, then the lease. */
+static bool
+is_history_final(List *history, XLogRecPtr *confirmed)
+{
+	*confirmed = confirmed_by(lease_asked());
+	return *confirmed > ((TimeLineHistoryEntry *) linitial(history))->begin && lease_is_open();
+}
+
+static const char *
+answer_questions(List *questions)
+{
+	List	   *history;
+	HTAB	   *traces;
+	XLogRecPtr	confirmed;
+	StringInfoData words;
+	ListCell   *cell;
+
+	if (!is_leased_primary())
+		return "pending";
+	history = readTimeLineHistory(primary_timeline());
+	if (!is_history_final(history, &confirmed))
+		return "pending";
+	foreach(cell, questions)
+	{
+		Question   *question = lfirst(cell);
+
+		question->outcome = terminate_session(question->session) ? OUTCOME_PENDING : outcome_by_history(question->since, history);
+	}
+	traces = search_wal(questions, history);
+	if (!is_history_final(history, &confirmed))
+		return "pending";
+	initStringInfo(&words);
+	foreach(cell, questions)
+		appendStringInfo(&words, "%s%s", words.len == 0 ? "" : " ", outcome_word(lfirst(cell), traces, history, confirmed));
+	return words.data;
+}
+
+/* Runs before SHOW regent.outcomes.  PostgreSQL also calls the show hook to describe the result. */
+void
+find_outcomes(void)
+{
+	if (!superuser() && !is_proxy_role())
+		ereport(ERROR,
+				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+				 errmsg("permission denied to show regent.outcomes"),
+				 errdetail("Only the role regent_proxy and superusers may ask for the outcomes of commits.")));
+	answer = MemoryContextStrdup(TopMemoryContext, answer_questions(parse_questions(ask)));
+}
+
+static const char *
+show_outcomes(void)
+{
+	char	   *words;
+
+	if (answer == NULL)
+		return "pending";
+	words = pstrdup(answer);
+	pfree(answer);
+	answer = NULL;
+	return words;
+}
+
+void
+define_outcomes(void)
+{
+	static char *outcomes;
+
+	DefineCustomStringVariable("regent.ask", "The commits whose outcomes regent-proxy wants to know.",
+							   NULL, &ask, "", PGC_USERSET, UNLISTED, NULL, NULL, NULL);
+	DefineCustomStringVariable("regent.outcomes", "The outcomes of the commits in regent.ask.",
+							   NULL, &outcomes, "", PGC_INTERNAL, UNLISTED, NULL, NULL, show_outcomes);
+}

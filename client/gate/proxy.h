@@ -1,0 +1,130 @@
+/*
+ * proxy.h - the server side of regent-proxy.
+ *
+ * The proxy parses no SQL.  It logs in with regent.report, and the gate tells it
+ * what it must know to move that session to another server.  Sessions without
+ * that parameter get no reports, markers or further refusals.
+ *
+ *	position.c		regent.position and regent.lineage
+ *	reports.c		the messages before ReadyForQuery
+ *	tiers.c			strong, causal and eventual, and what each refuses
+ *	pins.c			session state that cannot move
+ *	settings.c		session settings, which can
+ *	sessions.c		the proxied sessions of this server, in shared memory
+ *	outcomes.c		commit markers, and whether a commit in flight took effect
+ *	wal_scan.c		reads this server's WAL across timelines
+ */
+#ifndef REGENT_PROXY_H
+#define REGENT_PROXY_H
+
+#include "access/xlogreader.h"
+#include "nodes/parsenodes.h"
+#include "utils/guc.h"
+
+/* Not in pg_settings: reading it would run the show hooks, and agents compare it between servers. */
+#define UNLISTED (GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE)
+
+#pragma GCC visibility push(hidden)
+
+/* ---------- position.c ---------- */
+
+typedef struct Position
+{
+	TimeLineID	timeline;
+	XLogRecPtr	lsn;
+} Position;
+
+#define POSITION_FORMAT "%u:%X/%X"
+#define POSITION_ARGS(at) (at).timeline, (uint32) ((at).lsn >> 32), (uint32) (at).lsn
+#define POSITION_SIZE 32
+
+extern bool parse_number(const char **text, int base, int most_digits, uint64 *number);
+extern bool parse_char(const char **text, char expected);
+extern bool parse_position(const char **text, Position *position);
+extern TimeLineID primary_timeline(void);
+extern Position visible_position(void);
+extern const char *instance_name(void);
+extern bool is_leased_primary(void);
+extern void define_position(void);
+
+/* ---------- reports.c ---------- */
+
+extern uint64 ready_count;
+
+extern void start_reports(void);
+extern bool is_proxied(void);
+extern bool serves_proxy(void);
+extern void note_read(void);
+extern void note_commit(XLogRecPtr end);
+
+/* ---------- tiers.c ---------- */
+
+typedef enum Tier
+{
+	TIER_NONE,
+	TIER_STRONG,
+	TIER_CAUSAL,
+	TIER_EVENTUAL
+} Tier;
+
+extern char *read_after;
+
+extern Tier session_tier(void);
+extern const char *tier_name(Tier tier);
+extern bool reads_need_primary(void);
+extern void refuse_if_read_only(const char *what);
+extern void refuse_causal_pin(const char *what);
+extern bool is_from_login(GucSource source);
+extern void define_tiers(void);
+
+/* ---------- pins.c ---------- */
+
+extern void pins_before_function(Oid function);
+extern void pins_before_utility(Node *stmt);
+extern void pins_after_utility(NodeTag tag);
+extern void pins_at_end(bool is_commit);
+extern bool has_unreported_pin(void);
+extern const char *changed_pins(bool is_idle);
+
+/* ---------- settings.c ---------- */
+
+#define SETTINGS_SIZE 8192
+
+extern void note_set(void);
+extern void note_reset(void);
+extern void settings_before_commit(void);
+extern bool has_unreported_settings(void);
+extern const char *changed_settings(void);
+extern bool restore_settings(Node *stmt);
+extern void find_settings_list(void);
+
+/* ---------- sessions.c ---------- */
+
+#define SESSION_DIGITS 16
+
+extern char *session_id;
+
+extern bool parse_session(const char **text, uint64 *id);
+extern void register_session(void);
+extern bool terminate_session(uint64 id);
+extern bool is_proxy_role(void);
+extern Size sessions_size(void);
+extern void sessions_startup(void);
+extern void define_sessions(void);
+
+/* ---------- outcomes.c ---------- */
+
+extern void mark_commit(void);
+extern void mark_two_phase(void);
+extern void find_outcomes(void);
+extern void define_outcomes(void);
+
+/* ---------- wal_scan.c ---------- */
+
+typedef void (*RecordVisitor) (XLogReaderState *record, void *arg);
+
+extern XLogRecPtr scan_wal(List *history, XLogRecPtr from, XLogRecPtr end, RecordVisitor visit, void *arg);
+
+#pragma GCC visibility pop
+
+#endif							/* REGENT_PROXY_H */

@@ -1,0 +1,160 @@
+/*
+ * reports.c - ParameterStatus messages for the proxy, just before ReadyForQuery.
+ *
+ * PostgreSQL has no hook there, so the gate wraps the function that sends
+ * messages.  A report must never turn a commit into an error: nothing on this
+ * path allocates memory or reads the catalog.
+ */
+#include "postgres.h"
+
+#include "gate_port.h"
+
+#include "access/xlog.h"
+#include "libpq/libpq.h"
+#include "storage/ipc.h"
+
+#include "gate.h"
+#include "proxy.h"
+
+/* ReadyForQuery messages sent so far.  The proxy counts them too. */
+uint64		ready_count = 0;
+
+static const PQcommMethods *socket_methods = NULL;
+
+static Position last_commit;
+static bool has_committed = false;	/* since the last ReadyForQuery */
+static bool has_read = false;	/* likewise, and since last_commit */
+
+/* Login triggers and the cleanup at exit are no statements of the proxy's client. */
+bool
+serves_proxy(void)
+{
+	return ready_count > 0 && !proc_exit_inprogress;
+}
+
+void
+note_read(void)
+{
+	has_read = true;
+}
+
+/*
+ * `end` is invalid for a commit that no standby needs.  The proxy must still learn
+ * that it cannot repeat the message, so it gets the previous position again.
+ */
+void
+note_commit(XLogRecPtr end)
+{
+	if (!serves_proxy())
+		return;
+	has_committed = true;
+	last_commit.timeline = primary_timeline();
+	if (XLogRecPtrIsInvalid(end))
+		return;
+	last_commit.lsn = end;
+	has_read = false;
+}
+
+/* A NULL value means no change.  If sending fails, so does the message that follows. */
+static void
+report(const char *name, const char *value)
+{
+	static char body[NAMEDATALEN + SETTINGS_SIZE];
+	char	   *end;
+
+	if (value == NULL)
+		return;
+	end = stpcpy(stpcpy(body, name) + 1, value) + 1;
+	(void) socket_methods->putmessage('S', body, end - body);
+}
+
+static void
+report_position(const char *name, Position at)
+{
+	char		text[POSITION_SIZE];
+
+	snprintf(text, sizeof(text), POSITION_FORMAT, POSITION_ARGS(at));
+	report(name, text);
+}
+
+static void
+report_server(void)
+{
+	char		text[2 * NAMEDATALEN];
+
+	snprintf(text, sizeof(text), UINT64_FORMAT " %s%s", GetSystemIdentifier(), instance_name(), restored ? " restored" : "");
+	report("regent.server", text);
+}
+
+static void
+report_seen(void)
+{
+	static Position reported;
+	Position	seen = visible_position();
+
+	if (seen.lsn != reported.lsn || seen.timeline != reported.timeline)
+		report_position("regent.seen", seen);
+	reported = seen;
+}
+
+static void
+before_ready(bool is_idle)
+{
+	static Tier tier = TIER_NONE;
+	static char after[POSITION_SIZE];
+	bool		is_login = ready_count++ == 0;
+
+	if (is_login)
+	{
+		register_session();
+		report_server();
+		note_set();				/* a login trigger may have */
+	}
+	if (tier != session_tier())
+	{
+		tier = session_tier();
+		report("regent.tier", tier_name(tier));
+	}
+	if (is_login || strcmp(after, read_after) != 0)
+	{
+		strlcpy(after, read_after, sizeof(after));
+		report("regent.after", after);
+	}
+	if (has_read && tier == TIER_CAUSAL)
+		report_seen();
+	if (is_idle)
+		report("regent.settings", changed_settings());
+	report("regent.bound", changed_pins(is_idle));
+	has_committed = false;
+	has_read = false;
+}
+
+static int
+put_message(char type, const char *body, size_t length)
+{
+	/* An error may be the last message of the session, so a commit is reported before it as well. */
+	if (has_committed && (type == 'Z' || type == 'E'))
+		report_position("regent.commit", last_commit);
+	if (type == 'Z')
+		before_ready(length == 1 && body[0] == 'I');
+	return socket_methods->putmessage(type, body, length);
+}
+
+void
+start_reports(void)
+{
+	static PQcommMethods methods;
+
+	if (socket_methods != NULL)
+		return;
+	socket_methods = PqCommMethods;
+	methods = *socket_methods;
+	methods.putmessage = put_message;
+	PqCommMethods = &methods;
+}
+
+bool
+is_proxied(void)
+{
+	return socket_methods != NULL;
+}

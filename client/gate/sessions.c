@@ -1,0 +1,138 @@
+/*
+ * sessions.c - the proxied sessions of this server, in shared memory.
+ */
+#include "postgres.h"
+
+#include <signal.h>
+
+#include "miscadmin.h"
+#include "storage/ipc.h"
+#include "storage/proc.h"
+#include "storage/shmem.h"
+
+#include "gate.h"
+#include "proxy.h"
+
+#define PROXY_ROLE "regent_proxy"
+
+/* Only its own backend writes an entry. */
+typedef struct ProxiedSession
+{
+	pg_atomic_uint64 id;
+	pg_atomic_uint32 pid;		/* 0 = no id; written after it */
+} ProxiedSession;
+
+/* regent.session */
+char	   *session_id = NULL;
+
+static ProxiedSession *sessions = NULL;
+static ProxiedSession *own_entry = NULL;
+
+bool
+parse_session(const char **text, uint64 *id)
+{
+	const char *start = *text;
+
+	return parse_number(text, 16, SESSION_DIGITS, id) && *text - start == SESSION_DIGITS;
+}
+
+bool
+is_proxy_role(void)
+{
+	return strcmp(GetUserNameFromId(GetUserId(), false), PROXY_ROLE) == 0;
+}
+
+/* Runs after the last transaction of the backend, and before its PGPROC is free. */
+static void
+clear_entry(int code, Datum arg)
+{
+	pg_memory_barrier();
+	pg_atomic_write_u32(&own_entry->pid, 0);
+}
+
+/* Client backends have the first max_connections PGPROCs. */
+static void
+claim_entry(void)
+{
+	ptrdiff_t	number = MyProc - ProcGlobal->allProcs;
+
+	if (own_entry != NULL)
+		return;
+	if (number >= MaxConnections)
+		elog(FATAL, "regent gate: process %d is no client backend", MyProcPid);
+	own_entry = &sessions[number];
+	on_shmem_exit(clear_entry, (Datum) 0);
+}
+
+void
+register_session(void)
+{
+	const char *text = session_id;
+	uint64		id;
+
+	claim_entry();
+	if (!parse_session(&text, &id))
+		return;
+	pg_atomic_write_u64(&own_entry->id, id);
+	pg_write_barrier();
+	pg_atomic_write_u32(&own_entry->pid, MyProcPid);
+}
+
+/* Returns whether a backend with this id still exists. */
+bool
+terminate_session(uint64 id)
+{
+	bool		is_alive = false;
+
+	for (int i = 0; i < MaxConnections; i++)
+	{
+		pid_t		pid = pg_atomic_read_u32(&sessions[i].pid);
+
+		pg_read_barrier();
+		if (pid == 0 || pg_atomic_read_u64(&sessions[i].id) != id)
+			continue;
+		is_alive = true;
+		(void) kill(pid, SIGTERM);
+	}
+	return is_alive;
+}
+
+/* ---------- start ---------- */
+
+Size
+sessions_size(void)
+{
+	return mul_size(MaxConnections, sizeof(ProxiedSession));
+}
+
+void
+sessions_startup(void)
+{
+	bool		found;
+
+	sessions = ShmemInitStruct("regent_gate sessions", sessions_size(), &found);
+	for (int i = 0; !found && i < MaxConnections; i++)
+	{
+		pg_atomic_init_u64(&sessions[i].id, 0);
+		pg_atomic_init_u32(&sessions[i].pid, 0);
+	}
+}
+
+static bool
+check_session(char **value, void **extra, GucSource source)
+{
+	const char *text = *value;
+	uint64		id;
+
+	if (*text == '\0' || (parse_session(&text, &id) && *text == '\0'))
+		return is_from_login(source);
+	GUC_check_errdetail("A session id has %d hexadecimal digits.", SESSION_DIGITS);
+	return false;
+}
+
+void
+define_sessions(void)
+{
+	DefineCustomStringVariable("regent.session", "The id that regent-proxy has given this connection.",
+							   NULL, &session_id, "", PGC_BACKEND, UNLISTED, check_session, NULL, NULL);
+}

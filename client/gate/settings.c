@@ -1,0 +1,300 @@
+/*
+ * settings.c - regent.settings: what a session has set, and its replay elsewhere.
+ *
+ * The value is "name=value,name=value" in the order of replay, percent-encoded so
+ * that it is the same in every client encoding and needs no quoting.  It is built
+ * only after a transaction that used SET or set_config().
+ */
+#include "postgres.h"
+
+#include "mb/pg_wchar.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/guc_tables.h"
+
+#include "gate.h"
+#include "proxy.h"
+
+#define MOST_SETTINGS 512
+#define PLAIN_CHARACTERS "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_.+/:-"
+
+typedef struct config_generic Setting;
+
+typedef struct OwnSettings
+{
+	int			count;			/* may exceed MOST_SETTINGS */
+	Setting    *items[MOST_SETTINGS];
+} OwnSettings;
+
+/* Since the value was last built. */
+static bool may_have_set = false;
+static bool may_have_reset = false;
+
+static bool is_unreported = false;
+
+/* ---------- finding the session's own settings ---------- */
+
+#if PG_VERSION_NUM >= 160000
+static dlist_head *nondefault_settings = NULL;
+#endif
+
+/*
+ * From version 16 on, get_guc_variables() allocates and sorts.  PostgreSQL's ring
+ * of the settings that are not at their default is much cheaper, but its head is
+ * private.  The head is the one node of the ring that belongs to no setting.
+ */
+void
+find_settings_list(void)
+{
+#if PG_VERSION_NUM >= 160000
+	int			count;
+	Setting   **all = get_guc_variables(&count);
+	dlist_node *node = &find_setting("shared_preload_libraries")->nondef_link;
+	bool		is_setting = true;
+
+	while (is_setting)
+	{
+		node = node->next;
+		is_setting = false;
+		for (int i = 0; i < count; i++)
+			is_setting |= node == &all[i]->nondef_link;
+	}
+	nondefault_settings = (dlist_head *) node;
+	pfree(all);
+#endif
+}
+
+static bool
+is_named(const Setting *setting, const char *name)
+{
+	return strcmp(setting->name, name) == 0;
+}
+
+/* Beside the two identities, RESET ALL spares only the seed and the modes of a transaction. */
+static void
+add_if_own(OwnSettings *own, Setting *setting)
+{
+	if (setting->source != PGC_S_SESSION)
+		return;
+	if ((setting->flags & GUC_NO_RESET_ALL) && !is_named(setting, "role") && !is_named(setting, "session_authorization"))
+		return;
+	if (own->count < MOST_SETTINGS)
+		own->items[own->count] = setting;
+	own->count++;
+}
+
+/* Returns false if there are too many. */
+static bool
+find_own(OwnSettings *own)
+{
+#if PG_VERSION_NUM >= 160000
+	dlist_iter	iter;
+
+	own->count = 0;
+	dlist_foreach(iter, nondefault_settings)
+		add_if_own(own, dlist_container(Setting, nondef_link, iter.cur));
+#else
+	Setting   **all = get_guc_variables();
+	int			count = GetNumConfigOptions();
+
+	own->count = 0;
+	for (int i = 0; i < count; i++)
+		add_if_own(own, all[i]);
+#endif
+	return own->count <= MOST_SETTINGS;
+}
+
+void
+note_set(void)
+{
+	may_have_set = true;
+}
+
+void
+note_reset(void)
+{
+	may_have_set = true;
+	may_have_reset = true;
+}
+
+/* Notes whether a change outlasts this transaction, unlike one by set_config(..., true). */
+void
+settings_before_commit(void)
+{
+	OwnSettings own;
+
+	if (!may_have_set)
+		return;
+	if (may_have_reset || !find_own(&own))
+	{
+		is_unreported = true;
+		return;
+	}
+	for (int i = 0; i < own.count; i++)
+		is_unreported |= own.items[i]->stack != NULL && own.items[i]->stack->state != GUC_LOCAL;
+}
+
+bool
+has_unreported_settings(void)
+{
+	return is_unreported;
+}
+
+/* ---------- the report ---------- */
+
+/* A privileged setting is replayed as the user or the role that has set it. */
+static int
+replay_rank(const Setting *setting)
+{
+	if (is_named(setting, "session_authorization"))
+		return 1;
+	if (is_named(setting, "role"))
+		return 2;
+#if PG_VERSION_NUM >= 150000
+	if (setting->srole != GetOuterUserId())
+		return 0;
+#endif
+	return setting->context == PGC_SUSET ? 3 : 0;
+}
+
+static int
+compare_for_replay(const void *a, const void *b)
+{
+	const Setting *one = *(Setting *const *) a;
+	const Setting *other = *(Setting *const *) b;
+	int			order = replay_rank(one) - replay_rank(other);
+
+	return order != 0 ? order : strcmp(one->name, other->name);
+}
+
+/* Returns false if the text and its terminator do not fit. */
+static bool
+append_encoded(char *buffer, int *length, const char *text, char terminator)
+{
+	for (; text != NULL && *text != '\0'; text++)
+	{
+		if (*length + sizeof("%00") > SETTINGS_SIZE)
+			return false;
+		if (strchr(PLAIN_CHARACTERS, *text) != NULL)
+			buffer[(*length)++] = *text;
+		else
+			*length += sprintf(buffer + *length, "%%%02X", (unsigned char) *text);
+	}
+	if (*length >= SETTINGS_SIZE)
+		return false;
+	buffer[(*length)++] = terminator;
+	return true;
+}
+
+static bool
+encode_settings(char *buffer)
+{
+	OwnSettings own;
+	int			length = 0;
+
+	if (!find_own(&own))
+		return false;
+	qsort(own.items, own.count, sizeof(Setting *), compare_for_replay);
+	for (int i = 0; i < own.count; i++)
+	{
+		const Setting *setting = own.items[i];
+		const char *value = GetConfigOption(setting->name, true, false);
+
+		/* A SECURITY DEFINER function may have set what its caller must not read. */
+		if (setting->flags & GUC_SUPERUSER_ONLY)
+			return false;
+		/* In older minor versions the text outlives SET SESSION AUTHORIZATION and DISCARD ALL. */
+		if (is_named(setting, "role") && !OidIsValid(GetCurrentRoleId()))
+			value = "none";
+		if (!append_encoded(buffer, &length, setting->name, '=') || !append_encoded(buffer, &length, value, ','))
+			return false;
+	}
+	buffer[Max(length - 1, 0)] = '\0';
+	return true;
+}
+
+/* Between transactions: the new value, or NULL if there is none to report. */
+const char *
+changed_settings(void)
+{
+	static char reported[SETTINGS_SIZE];
+	char		current[SETTINGS_SIZE];
+
+	if (!may_have_set)
+		return NULL;
+	may_have_set = false;
+	may_have_reset = false;
+	is_unreported = !encode_settings(current);
+	if (is_unreported || strcmp(current, reported) == 0)
+		return NULL;
+	return strcpy(reported, current);
+}
+
+/* ---------- SET regent.settings ---------- */
+
+static void
+refuse_malformed(void)
+{
+	ereport(ERROR,
+			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+			 errmsg("invalid value for parameter \"regent.settings\""),
+			 errhint("Use a value that a server has reported.")));
+}
+
+/* Decodes in place. */
+static char *
+decode(char *text)
+{
+	int			length = 0;
+
+	for (const char *next = text; *next != '\0'; next++)
+	{
+		char		byte = *next;
+
+		if (byte == '%')
+		{
+			if (!isxdigit((unsigned char) next[1]) || !isxdigit((unsigned char) next[2]))
+				refuse_malformed();
+			hex_decode(next + 1, 2, &byte);
+			next += 2;
+		}
+		text[length++] = byte;
+	}
+	text[length] = '\0';
+	pg_verifymbstr(text, length, false);
+	return text;
+}
+
+/* With the checks of SET.  NULL resets. */
+static void
+set_as_user(const char *name, const char *value)
+{
+	(void) set_config_option(name, value, superuser() ? PGC_SUSET : PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SET, true, 0, false);
+}
+
+/* Runs the statement if it is SET regent.settings.  After an error the rollback undoes all of it. */
+bool
+restore_settings(Node *stmt)
+{
+	VariableSetStmt *set = (VariableSetStmt *) stmt;
+	char	   *rest;
+
+	if (!IsA(stmt, VariableSetStmt) || set->kind != VAR_SET_VALUE || set->is_local ||
+		pg_strcasecmp(set->name, "regent.settings") != 0)
+		return false;
+	rest = ExtractSetVariableArgs(set);
+	note_reset();
+	set_as_user("session_authorization", NULL);
+	set_as_user("role", NULL);
+	ResetAllOptions();
+	while (rest != NULL && *rest != '\0')
+	{
+		char	   *value = strsep(&rest, ",");
+		char	   *name = strsep(&value, "=");
+
+		if (value == NULL)
+			refuse_malformed();
+		set_as_user(decode(name), decode(value));
+	}
+	return true;
+}
