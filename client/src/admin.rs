@@ -8,13 +8,12 @@ use crate::error::Error;
 use crate::leadership::Client;
 use crate::wire;
 use regent_core::ids::{GroupName, InstanceName, NodeId, RegionName};
-use regent_core::log::state::{Change, Group};
 use regent_core::majority::quorum::Electorate;
 use regent_core::message::Role;
 use regent_proto::api::{
-    Assignment, Drain, GroupStatus, Halt, History, InstanceStatus, NewElectorate, NewGroup, NewMode,
-    NewParameters, NewPause, NewTerms, NodeStatus, Removal, Restart, RestartOrder, RestartPlan, Status,
-    Switchover, SwitchoverOrder, SwitchoverPlan, WithRemarks,
+    Assignment, Change, Drain, Group, GroupStatus, Halt, History, InstanceStatus, NewElectorate, NewGroup,
+    NewMode, NewParameters, NewPause, NewTerms, NodeStatus, Overview, Removal, Restart, RestartOrder,
+    RestartPlan, Status, Switchover, SwitchoverOrder, SwitchoverPlan, WithRemarks,
 };
 use std::time::Duration;
 
@@ -52,6 +51,14 @@ impl Client {
     /// # Errors
     /// [`Error::NotFound`] names the groups that exist.
     pub async fn status(&self, groups: &[GroupName]) -> Result<Status, Error> {
+        Ok(self.overview(groups).await?.status)
+    }
+
+    /// The status with the version of each node and agent, and with the proxies of each group.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] names the groups that exist.
+    pub async fn overview(&self, groups: &[GroupName]) -> Result<Overview, Error> {
         self.connection.read(|attempt| wire::status(attempt, groups.to_vec())).await
     }
 

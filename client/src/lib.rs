@@ -54,6 +54,9 @@
 //!
 //! The epoch of an [`Assignment`] is a fencing token. It only grows. A write with an older epoch than one
 //! seen before must be rejected.
+//!
+//! Later releases add fields and variants only to types that are marked `#[non_exhaustive]`, or that this crate does
+//! not export. Other new facts come in new types, such as [`Overview`].
 
 #![warn(missing_docs)]
 
@@ -69,18 +72,23 @@ mod wire;
 pub use connection::Options;
 pub use error::{Error, Tried};
 pub use leadership::{Client, Event};
-pub use regent_core::explanation::Explanation;
+pub use regent_core::explanation::{Condition, SymptomKind};
 pub use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId, RegionName, Revision, UnionName};
+pub use regent_core::log::command::Terms;
 pub use regent_core::log::replication::{Mode, Policy};
-pub use regent_core::log::state::{Change, Group, Pause};
 pub use regent_core::majority::quorum::Electorate;
+pub use regent_core::majority::vote::Reason;
+pub use regent_core::message::{Role, Step};
 pub use regent_core::planned::restart::How;
-pub use regent_core::union::comparison::Comparison;
+pub use regent_core::postgres::proxy::Proxy;
+pub use regent_core::status::{Degree, NodeState, Problem, ProblemKind};
+pub use regent_core::union::comparison::{Comparison, Verdict};
+pub use regent_core::union::report::WaitReason;
 pub use regent_core::union::rule::{Rule, Rules};
-pub use regent_core::union::{SharedTable, Union};
 pub use regent_proto::api::{
-    Assignment, Consistency, Forecast, GroupStatus, History, InstanceStatus, NewGroup, NewMode,
-    NewParameters, NewTerms, NewUnion, NodeStatus, Primary, Restart, RestartOrder, RestartPlan, Sharing,
-    Status, Switching, Switchover, SwitchoverOrder, SwitchoverPlan, TableOfUnion, UnionStatus, WithRemarks,
+    Assignment, Change, Consistency, Explanation, Forecast, Group, GroupStatus, History, InstanceStatus,
+    NewGroup, NewMode, NewParameters, NewTerms, NewUnion, NodeStatus, Overview, Pause, Primary, Processes,
+    Restart, RestartOrder, RestartPlan, SharedTable, Sharing, Status, Switching, Switchover, SwitchoverOrder,
+    SwitchoverPlan, TableOfUnion, Union, UnionStatus, WithRemarks,
 };
 pub use regent_proto::transport::{Tls, TlsError, TlsFiles, TlsMode};

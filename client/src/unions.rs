@@ -5,8 +5,7 @@ use crate::leadership::Client;
 use crate::wire;
 use regent_core::ids::UnionName;
 use regent_core::union::comparison::Comparison;
-use regent_core::union::{SharedTable, Union};
-use regent_proto::api::{NewUnion, Sharing, TableOfUnion, UnionStatus};
+use regent_proto::api::{NewUnion, SharedTable, Sharing, TableOfUnion, Union, UnionStatus};
 
 impl Client {
     /// Makes a union. Returns when it is in the log. Its links follow within seconds.
@@ -31,7 +30,9 @@ impl Client {
     /// # Errors
     /// [`Error::Refused`] says what merging could break, and names the choices.
     pub async fn share_table(&self, sharing: Sharing) -> Result<(String, SharedTable), Error> {
-        self.connection.write(|attempt| wire::share_table(attempt, sharing.clone())).await
+        let (name, table) =
+            self.connection.write(|attempt| wire::share_table(attempt, sharing.clone())).await?;
+        Ok((name, table.into()))
     }
 
     /// Makes a shared table an ordinary one. Each region keeps its rows, and drops the states that are on their way.

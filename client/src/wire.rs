@@ -3,13 +3,12 @@
 
 use futures::{Stream, StreamExt};
 use regent_core::ids::{GroupName, NodeId, RegionName, UnionName};
-use regent_core::log::state::Group;
 use regent_core::union::comparison::Comparison;
-use regent_core::union::{SharedTable, Union};
 use regent_proto::api::{
-    Assignment, Drain, GroupStatus, Halt, History, NewElectorate, NewGroup, NewMode, NewParameters, NewPause,
-    NewTerms, NewUnion, NodeStatus, PrimaryQuery, Removal, RestartOrder, RestartPlan, Sharing, Status,
-    SwitchoverOrder, SwitchoverPlan, TableOfUnion, Told, UnionStatus, WatchQuery, WithRemarks,
+    Assignment, Drain, Group, GroupStatus, Halt, History, NewElectorate, NewGroup, NewMode, NewParameters,
+    NewPause, NewTerms, NewUnion, NodeStatus, Overview, PrimaryQuery, Removal, RestartOrder, RestartPlan,
+    Sharing, SwitchoverOrder, SwitchoverPlan, TableOfUnion, Told, Union, UnionStatus, WatchQuery,
+    WithRemarks,
 };
 use regent_proto::convert::{ConvertError, regions};
 use regent_proto::v1::admin_client::AdminClient;
@@ -100,7 +99,7 @@ calls! {
     admin.set_electorate(NewElectorate) -> Group;
     admin.set_mode(NewMode) -> Group;
     unions.create_union(NewUnion) -> Union;
-    unions.share_table(Sharing) -> (String, SharedTable);
+    unions.share_table(Sharing) -> (String, regent_core::union::SharedTable);
 }
 
 /// Only the opening has a time limit, which the caller sets. The stream itself lasts.
@@ -118,7 +117,7 @@ pub(crate) async fn groups(attempt: Attempt) -> Result<Vec<Group>, Fault> {
     Ok(groups.collect::<Result<_, _>>()?)
 }
 
-pub(crate) async fn status(attempt: Attempt, groups: Vec<GroupName>) -> Result<Status, Fault> {
+pub(crate) async fn status(attempt: Attempt, groups: Vec<GroupName>) -> Result<Overview, Fault> {
     let groups = groups.into_iter().map(Into::into).collect();
     let answer = attempt.admin().get_status(attempt.request(GetStatusRequest { groups })).await?;
     Ok(answer.into_inner().try_into()?)

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)] // tests
 
 mod fake;
+mod released;
 
 use fake::{Inner, Node, Script, assignment, event, until};
 use futures::StreamExt;
@@ -369,11 +370,3 @@ async fn a_watch_of_an_unknown_group_ends_with_the_known_names() {
     assert_eq!(error, Error::NotFound { message: "no group odrers: known are orders".into() });
     assert!(events.next().await.is_none());
 }
-
-/// Programs for commit 34e9c0c may use these types in this way.
-const _: () = {
-    use regent_client::{NodeStatus, RestartPlan, SwitchoverPlan};
-    let _ = |node: NodeStatus| -> String { node.state };
-    let _ = |RestartPlan { group: _, instance: _, how: _, pause: _, pending: _ }| ();
-    let _ = |SwitchoverPlan { group: _, from: _, to: _, lag_bytes: _, pause: _, archive: _ }| ();
-};

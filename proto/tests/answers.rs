@@ -8,9 +8,8 @@ use regent_core::log::level::{Level, Outdated};
 use regent_core::log::replication::Policy;
 use regent_core::postgres::service::Service;
 use regent_proto::api::{
-    Assignment, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms,
-    PrimaryQuery, Removal, RestartPlan, Status, SwitchoverOrder, SwitchoverPlan, Told, WatchQuery,
-    WithRemarks,
+    Assignment, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms, Overview,
+    PrimaryQuery, Removal, RestartPlan, SwitchoverOrder, SwitchoverPlan, Told, WatchQuery, WithRemarks,
 };
 use regent_proto::convert::{ConvertError, outdated, outdated_in};
 use regent_proto::v1;
@@ -167,6 +166,7 @@ fn what_is_asked() {
 #[test]
 fn the_status() {
     let heard = v1::InstanceStatus {
+        version: "7.1.0".into(),
         name: "west".into(),
         region: "us-west".into(),
         address: "10.0.0.7:5432".into(),
@@ -219,6 +219,7 @@ fn the_status() {
         ..Default::default()
     };
     let orders = v1::GroupStatus {
+        proxies: vec![v1::Proxy { name: "app-1".into(), sessions: 3, ..Default::default() }],
         group: Some(group()),
         epoch: 8,
         primary: "east".into(),
@@ -242,6 +243,7 @@ fn the_status() {
         }),
     };
     let node = v1::NodeStatus {
+        version: "7.2.0".into(),
         id: 1,
         region: "us-west".into(),
         address: "10.0.0.1:7400".into(),
@@ -252,7 +254,7 @@ fn the_status() {
         certificate_needs_renewal: true,
         plain: vec!["a client (10.0.0.9)".into()],
     };
-    unchanged::<_, Status>(v1::Status {
+    unchanged::<_, Overview>(v1::Status {
         cluster: "prod".into(),
         node: 1,
         leader: Some(1),

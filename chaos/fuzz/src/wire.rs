@@ -71,7 +71,7 @@ pub fn messages(bytes: &[u8]) {
     converted::<v1::SetModeRequest, api::NewMode>(bytes);
     converted::<v1::Assignment, api::Assignment>(bytes);
     converted::<v1::WatchEvent, api::Told>(bytes);
-    converted::<v1::Status, api::Status>(bytes);
+    converted::<v1::Status, api::Overview>(bytes);
     converted::<v1::SwitchoverPlan, api::WithRemarks<api::SwitchoverPlan>>(bytes);
     converted::<v1::RestartPlan, api::WithRemarks<api::RestartPlan>>(bytes);
 }

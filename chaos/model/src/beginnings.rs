@@ -79,7 +79,7 @@ fn founded(config: &Config) -> State {
 fn commands(config: &Config) -> Vec<Command> {
     let region = RegionName::new("r").expect("a valid name");
     let place = command::Node { region, address: "r:1".to_owned() };
-    let terms = Terms { ttl: TTL, suspicion: config.suspicion, ..Terms::default() };
+    let terms = Terms::default().with_ttl(TTL).with_suspicion(config.suspicion);
     let mut all: Vec<Command> =
         (0..config.nodes).map(|at| Command::SetNode { id: node(at), node: place.clone() }).collect();
     all.push(Command::CreateGroup { group: group(), terms, electorate: electorate(&[0, 1, 2]), first: None });

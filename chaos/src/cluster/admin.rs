@@ -176,7 +176,7 @@ impl Admin {
 
     /// Every change of the group's epoch in the log.
     pub async fn changes(&self) -> anyhow::Result<Vec<Change>> {
-        Ok(self.client.history(&group()?).await?)
+        Ok(self.client.history(&group()?).await?.into_iter().map(Into::into).collect())
     }
 
     /// The primary of each epoch in the log.

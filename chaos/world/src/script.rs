@@ -100,16 +100,16 @@ impl World {
             ["nodes", ref names @ ..] => names.iter().for_each(|name| self.script_node(name)),
             ["group", group, ref names @ ..] => self.script_group(group, Terms::default(), names),
             ["sync", "group", group, ref names @ ..] => {
-                let terms = Terms { mode: Mode::Sync { count: 1 }, ..Terms::default() };
+                let terms = Terms::default().with_mode(Mode::Sync { count: 1 });
                 self.script_group(group, terms, names);
             }
             ["quorum", count, "group", group, ref names @ ..] => {
-                let terms = Terms { mode: mode(&["quorum", count]).0, ..Terms::default() };
+                let terms = Terms::default().with_mode(mode(&["quorum", count]).0);
                 self.script_group(group, terms, names);
             }
             ["bounded", "group", group, ref names @ ..] => {
                 let (mode, _) = mode(&["bounded", "100ms", "1"]);
-                self.script_group(group, Terms { mode, ..Terms::default() }, names);
+                self.script_group(group, Terms::default().with_mode(mode), names);
             }
             ["clock", who, ppm, offset] => self.set_clock(who, ppm, span(offset)),
             ["wal", "takes", "time"] => self.settings.wal_takes_time = true,

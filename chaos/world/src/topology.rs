@@ -87,12 +87,10 @@ fn terms(chance: &mut Chance, farthest_ms: u64) -> Terms {
     let least = 100 + 4 * farthest_ms;
     let ttl = if least <= 250 { chance.of(&[250, 250, least.max(150), 600]) } else { least };
     let suspicion = ttl + chance.of(&[150, 150, 50, 400]);
-    Terms {
-        ttl: Duration::from_millis(ttl),
-        suspicion: Duration::from_millis(suspicion),
-        mode: Mode::Async,
-        ..Terms::default()
-    }
+    Terms::default()
+        .with_ttl(Duration::from_millis(ttl))
+        .with_suspicion(Duration::from_millis(suspicion))
+        .with_mode(Mode::Async)
 }
 
 fn group(chance: &mut Chance, profile: &Profile, regions: usize, farthest_ms: u64) -> GroupPlan {

@@ -1,8 +1,7 @@
 //! Changes of primary for people to read: the history, the events of a watch, and lists of groups.
 
 use regent_client::Event;
-use regent_core::log::state::{Change, Group};
-use regent_proto::api::Assignment;
+use regent_proto::api::{Assignment, Change, Group};
 use regent_status::Terminal;
 use regent_status::table::{Column, Table, Tone};
 use regent_status::view::{AssignmentView, EventView};

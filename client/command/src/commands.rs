@@ -14,10 +14,9 @@ use futures::StreamExt;
 use regent_client::{Client, Options, Tls};
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
 use regent_core::log::replication::Mode;
-use regent_core::log::state::Group;
 use regent_core::majority::quorum::Electorate;
 use regent_core::planned::switchover::WAIT;
-use regent_proto::api::{Consistency, Halt, NewGroup, NewMode, NewTerms, Switchover, SwitchoverOrder};
+use regent_proto::api::{Consistency, Group, Halt, NewGroup, NewMode, NewTerms, Switchover, SwitchoverOrder};
 use regent_status::view::{
     AssignmentView, ChangeView, DeletedView, GroupView, LeaderView, RemovedView, ReplicaView,
 };
@@ -72,7 +71,7 @@ pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
             match wait {
                 Some(limit) => status::wait(client, run.session, groups, limit).await,
                 None if watch => status::watch(client, run.session, groups).await,
-                None => status::print(&client.status(groups).await?, run.session),
+                None => status::print(&client.overview(groups).await?, run.session),
             }
         }
         Command::Explain { group, epoch } => {

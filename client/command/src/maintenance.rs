@@ -24,7 +24,8 @@ pub async fn pause(
     lasts: Option<Duration>,
 ) -> Outcome {
     let found = client.pause(group, lasts).await?;
-    let pause = status::pause(&found).map_or_else(|| "not paused any more".to_owned(), |pause| pause.text);
+    let pause = status::pause(&found.to_record())
+        .map_or_else(|| "not paused any more".to_owned(), |pause| pause.text);
     session.answer(&GroupView::from(&found), || format!("group {group} is {pause}\n"))?;
     session.remark(&format!(
         "regent: commits still need the agent of the primary: they stop {} after it dies, or {} after it is \
@@ -43,7 +44,7 @@ pub async fn resume(client: &Client, session: &mut Session<'_>, group: &GroupNam
 /// Says which groups are paused, so that no command is given in ignorance of it.
 pub async fn remark_pauses(client: &Client, session: &mut Session<'_>) -> Result<(), Failure> {
     for group in client.groups().await? {
-        if let Some(pause) = status::pause(&group) {
+        if let Some(pause) = status::pause(&group.to_record()) {
             session.remark(&format!("regent: group {} is {}", group.name, pause.text))?;
         }
     }

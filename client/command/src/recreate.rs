@@ -3,7 +3,7 @@
 
 use regent_core::ids::InstanceName;
 use regent_core::log::command::Terms;
-use regent_core::log::state::Group;
+use regent_proto::api::Group;
 use regent_status::words::clean;
 
 /// Each can be given to a shell. `nodes` is the number of nodes in the cluster.

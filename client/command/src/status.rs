@@ -4,7 +4,7 @@ use super::exit::{Exit, exit_for};
 use super::print::{Format, Outcome, Session};
 use regent_client::{Client, Error};
 use regent_core::ids::GroupName;
-use regent_proto::api::Status;
+use regent_proto::api::Overview;
 use regent_status::view::StatusView;
 use regent_status::words::{clean, span, time};
 use regent_status::{page, problems};
@@ -24,8 +24,8 @@ pub async fn wait(
 ) -> Outcome {
     let deadline = Instant::now() + limit;
     loop {
-        match client.status(groups).await {
-            Ok(status) if problems::is_settled(&status) => return print(&status, session),
+        match client.overview(groups).await {
+            Ok(overview) if problems::is_settled(&overview.status) => return print(&overview, session),
             Err(error) if !may_pass(&error) => return Err(error.into()),
             last if Instant::now() >= deadline => {
                 print(&last?, session)?;
@@ -44,14 +44,14 @@ pub async fn watch(client: &Client, session: &mut Session<'_>, groups: &[GroupNa
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let (answer, terminal) = (client.status(groups).await, session.terminal);
+        let (answer, terminal) = (client.overview(groups).await, session.terminal);
         let now = time(super::commands::now_unix_ms());
         match (answer, session.format) {
             (Err(error), _) if !may_pass(&error) => return Err(error.into()),
-            (Ok(status), Format::Table) => {
-                session.redraw(&format!("{now}\n{}", page::page(&status, terminal)))?
+            (Ok(overview), Format::Table) => {
+                session.redraw(&format!("{now}\n{}", page::page(&overview, terminal)))?
             }
-            (Ok(status), _) => session.event(&StatusView::from(&status), String::new)?,
+            (Ok(overview), _) => session.event(&StatusView::from(&overview), String::new)?,
             (Err(error), Format::Table) => {
                 session.redraw(&format!("{now}\n!! {}\n", clean(&error.to_string())))?
             }
@@ -64,8 +64,8 @@ fn may_pass(error: &Error) -> bool {
     matches!(exit_for(error), Exit::Unreachable | Exit::Open) && !matches!(error, Error::NotAccepted { .. })
 }
 
-pub fn print(status: &Status, session: &mut Session<'_>) -> Outcome {
+pub fn print(overview: &Overview, session: &mut Session<'_>) -> Outcome {
     let terminal = session.terminal;
-    session.answer(&StatusView::from(status), || page::page(status, terminal))?;
-    Ok(if problems::is_healthy(status) { Exit::Ok } else { Exit::Unwell })
+    session.answer(&StatusView::from(overview), || page::page(overview, terminal))?;
+    Ok(if problems::is_healthy(&overview.status) { Exit::Ok } else { Exit::Unwell })
 }

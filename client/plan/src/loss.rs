@@ -115,12 +115,11 @@ impl<'a> Setting<'a> {
         let round_trip = setting.to_majority(0, &Damage::default());
         let needed = round_trip.and_then(|round_trip| longer_ttl(setting.terms.ttl, round_trip));
         let default = Terms::of_new_group(group.mode, group.ttl.or(needed));
-        setting.terms = Terms {
-            suspicion: group.suspicion.unwrap_or(default.suspicion).max(default.ttl),
-            policy: group.policy.unwrap_or(default.policy),
-            max_promotion_lag: group.max_promotion_lag.unwrap_or(default.max_promotion_lag),
-            ..default
-        };
+        setting.terms = default
+            .clone()
+            .with_suspicion(group.suspicion.unwrap_or(default.suspicion).max(default.ttl))
+            .with_policy(group.policy.unwrap_or(default.policy))
+            .with_max_promotion_lag(group.max_promotion_lag.unwrap_or(default.max_promotion_lag));
         Ok(setting)
     }
 

@@ -3,14 +3,11 @@
 
 use crate::view::TailView;
 use crate::words::{bytes, clean, list, span, time};
-use regent_core::explanation::{
-    Ballot, Candidate, Condition, Explanation, KEPT, Phase, Symptom, SymptomKind,
-};
+use regent_core::explanation::{Ballot, Candidate, Condition, KEPT, Phase, Symptom, SymptomKind};
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
-use regent_core::log::state::Change;
 use regent_core::majority::vote::Reason;
-use regent_proto::api::History;
 use regent_proto::api::json::millis;
+use regent_proto::api::{Change, Explanation, History};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -227,6 +224,7 @@ impl<'a> Facts<'a> {
             }
             (Reason::Terms, _) => "The electorate or the terms changed, which needs a new epoch.".into(),
             (Reason::First, _) => "The group had no primary.".into(),
+            _ => format!("The reason was: {}.", self.reason),
         }
     }
 
@@ -343,6 +341,7 @@ impl<'a> Facts<'a> {
     }
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn symptom_of(primary: &str, symptom: Symptom) -> String {
     let what = match symptom.kind {
         SymptomKind::Ended => {
@@ -356,6 +355,7 @@ fn symptom_of(primary: &str, symptom: Symptom) -> String {
         SymptomKind::TestsFail => format!("No test commit succeeded on {primary}"),
         SymptomKind::DiskFull => format!("The disk of {primary} took no file"),
         SymptomKind::NotPrimary => format!("The PostgreSQL of {primary} did not run as a primary"),
+        _ => format!("The PostgreSQL of {primary} failed"),
     };
     let measured = format!("{what} for {}, and the limit is {}.", span(symptom.lasted), span(symptom.limit));
     if symptom.lasted < symptom.limit {
@@ -372,11 +372,11 @@ fn candidate(candidate: &Candidate) -> String {
         None => "was not in the succession".to_owned(),
     };
     let condition = match (candidate.condition, candidate.lag_bytes) {
-        (Condition::Fit, None) => String::new(),
         (Condition::Fit, Some(lag)) => format!(", and was {} behind", bytes(lag)),
         (Condition::Silent, _) => ", and did not report".to_owned(),
         (Condition::Troubled(kind), _) => format!(", and its agent reported `{kind}`"),
         (Condition::NotReady, _) => ", and was not ready to take over".to_owned(),
+        _ => String::new(),
     };
     format!("{} {place}{condition}.", candidate.instance)
 }
@@ -401,6 +401,7 @@ impl From<&Ballot> for VoteView {
 }
 
 impl From<&Candidate> for CandidateView {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn from(candidate: &Candidate) -> CandidateView {
         CandidateView {
             instance: candidate.instance.to_string(),
@@ -411,6 +412,7 @@ impl From<&Candidate> for CandidateView {
                 Condition::Silent => "silent",
                 Condition::Troubled(kind) => kind.word(),
                 Condition::NotReady => "not_ready",
+                _ => "unknown",
             },
         }
     }

@@ -5,6 +5,7 @@ pub mod explanation;
 pub mod page;
 pub mod picture;
 pub mod problems;
+mod processes;
 mod protection;
 pub mod table;
 pub mod union;

@@ -2,15 +2,17 @@
 
 use crate::Terminal;
 use crate::problems::in_words;
+use crate::processes::{proxies, version_cell, version_column};
 use crate::protection::{COLUMN, cell, unprotected};
 use crate::table::{Column, Table, Tone, painted};
 use crate::words::{ago, brief, bytes, clean, list, span};
 use regent_core::log::command::Terms;
-use regent_core::log::state::Group;
 use regent_core::majority::quorum::is_majority;
 use regent_core::message::{Role, Step};
 use regent_core::status::{Degree, NodeState};
-use regent_proto::api::{GroupStatus, InstanceStatus, NodeStatus, Status, Switching};
+use regent_proto::api::{
+    Group, GroupStatus, InstanceStatus, NodeStatus, Overview, Processes, Status, Switching,
+};
 
 /// The top of a page.
 pub(crate) fn problems_and_notes(problems: Vec<String>, notes: Vec<String>, terminal: Terminal) -> String {
@@ -28,7 +30,8 @@ pub(crate) fn problems_and_notes(problems: Vec<String>, notes: Vec<String>, term
     page
 }
 
-pub fn page(status: &Status, terminal: Terminal) -> String {
+pub fn page(overview: &Overview, terminal: Terminal) -> String {
+    let status = &overview.status;
     let mut page =
         problems_and_notes(in_words(status, Degree::Problem), in_words(status, Degree::Note), terminal);
     page += &format!(
@@ -37,7 +40,7 @@ pub fn page(status: &Status, terminal: Terminal) -> String {
         status.node,
         leader(status)
     );
-    page += &nodes(status).render(terminal.width, terminal.colour);
+    page += &nodes(overview).render(terminal.width, terminal.colour);
     let unprotected = unprotected(status);
     if !unprotected.is_empty() {
         page.push('\n');
@@ -50,7 +53,7 @@ pub fn page(status: &Status, terminal: Terminal) -> String {
     }
     for group in &status.groups {
         page.push('\n');
-        page += &section(group, terminal);
+        page += &section(group, overview.processes_of(&group.group.name), terminal);
     }
     if status.groups.is_empty() {
         page += "\nNo group yet; `regent group create NAME` makes one.\n";
@@ -73,7 +76,8 @@ fn leader(status: &Status) -> String {
     }
 }
 
-fn nodes(status: &Status) -> Table {
+fn nodes(overview: &Overview) -> Table {
+    let Overview { status, node_versions, .. } = overview;
     let certified = status.nodes.iter().any(|node| node.certificate_expires_in_ms.is_some());
     let mut columns = vec![
         Column::right("NODE", 0),
@@ -83,12 +87,13 @@ fn nodes(status: &Status) -> Table {
         Column::left("HEARD", 2),
     ];
     columns.extend(certified.then_some(COLUMN));
+    columns.extend(version_column(node_versions));
     let mut table = Table::new(&columns);
     for node in &status.nodes {
         let state = match node.parsed_state() {
             NodeState::Unreachable => Tone::Bad,
             NodeState::Leader => Tone::Good,
-            NodeState::Follower | NodeState::Unknown => Tone::Plain,
+            _ => Tone::Plain,
         };
         let heard = if node.id == status.node { "answers".to_owned() } else { ago(node.heard) };
         let cells = [
@@ -99,12 +104,13 @@ fn nodes(status: &Status) -> Table {
             (heard, Tone::Plain),
         ];
         let (expires_in_ms, due) = (node.certificate_expires_in_ms, node.certificate_needs_renewal);
-        table.row(cells.into_iter().chain(certified.then(|| cell(expires_in_ms, due))));
+        let certificate = certified.then(|| cell(expires_in_ms, due));
+        table.row(cells.into_iter().chain(certificate).chain(version_cell(node_versions, &node.id)));
     }
     table
 }
 
-fn section(status: &GroupStatus, terminal: Terminal) -> String {
+fn section(status: &GroupStatus, processes: &Processes, terminal: Terminal) -> String {
     let group = &status.group;
     let mut text = painted(&format!("Group {}", group.name), Tone::Head, terminal.colour) + "\n";
     for (label, value, tone) in facts(status) {
@@ -112,7 +118,7 @@ fn section(status: &GroupStatus, terminal: Terminal) -> String {
     }
     text.push('\n');
     let width = terminal.width.map(|width| width.saturating_sub(2));
-    for line in instances(status).render(width, terminal.colour).lines() {
+    for line in instances(status, processes).render(width, terminal.colour).lines() {
         text += &format!("  {line}\n");
     }
     for instance in status.instances.iter().filter(|one| !one.progress.is_empty()) {
@@ -140,6 +146,12 @@ fn section(status: &GroupStatus, terminal: Terminal) -> String {
         };
         let what = if instance.place.is_none() { "is not in the succession" } else { "cannot take over now" };
         text += &format!("  {} {what}: {why}\n", instance.name);
+    }
+    if !processes.proxies.is_empty() {
+        text.push('\n');
+        for line in proxies(&processes.proxies).render(width, terminal.colour).lines() {
+            text += &format!("  {line}\n");
+        }
     }
     text
 }
@@ -240,7 +252,7 @@ fn mode(terms: &Terms) -> String {
     if mode.waits_for_standbys() { format!("{mode} or {policy}") } else { mode.to_string() }
 }
 
-fn instances(status: &GroupStatus) -> Table {
+fn instances(status: &GroupStatus, processes: &Processes) -> Table {
     let certified = status.instances.iter().any(|one| one.certificate_expires_in_ms.is_some());
     let mut columns = vec![
         Column::left("INSTANCE", 0),
@@ -255,12 +267,14 @@ fn instances(status: &GroupStatus) -> Table {
         Column::left("NEXT", 0),
     ];
     columns.extend(certified.then_some(COLUMN));
+    columns.extend(version_column(&processes.agent_versions));
     let mut table = Table::new(&columns);
     for instance in &status.instances {
         let cells = instance_row(instance, status.primary.as_ref() == Some(&instance.name));
         let (expires_in_ms, due) = (instance.certificate_expires_in_ms, instance.certificate_needs_renewal);
         let certificate = certified.then(|| cell(expires_in_ms, due));
-        table.row(cells.into_iter().chain(certificate));
+        let version = version_cell(&processes.agent_versions, &instance.name);
+        table.row(cells.into_iter().chain(certificate).chain(version));
     }
     table
 }
@@ -310,6 +324,7 @@ fn place(place: u32) -> String {
 }
 
 /// The progress of a switchover or a restart, in words.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub fn step(switching: &Switching) -> String {
     let Switching { from, to, why, .. } = switching;
     let restart = switching.is_restart();
@@ -326,5 +341,6 @@ pub fn step(switching: &Switching) -> String {
         Step::Stopping => format!("commits wait; {from} sends the last WAL and stops"),
         Step::Released => format!("{from} has stepped down in favour of {to}"),
         Step::CalledOff => format!("called off: {why}"),
+        _ => switching.step.to_string(),
     }
 }

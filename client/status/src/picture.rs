@@ -2,13 +2,13 @@
 
 use crate::explanation::{ExplanationView, epochs};
 use crate::problems;
-use crate::view::{GroupStatusView, ProblemView};
+use crate::view::{GroupStatusView, ProblemView, Versioned, nodes};
 use regent_core::explanation::KEPT;
 use regent_core::ids::RegionName;
 use regent_core::majority::quorum::majority;
 use regent_core::status::{Degree, NodeState, Problem, ProblemKind};
 use regent_proto::api::json::millis;
-use regent_proto::api::{GroupStatus, History, NodeStatus, Status};
+use regent_proto::api::{GroupStatus, History, NodeStatus, Overview, Processes, Status};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ pub struct Picture {
     problem_count: usize,
     problems: Vec<ProblemView>,
     problems_left_out: usize,
-    nodes: Vec<NodeStatus>,
+    nodes: Vec<Versioned<NodeStatus>>,
     regions: Vec<Region>,
     links: Vec<Link>,
     groups: Vec<Row>,
@@ -70,7 +70,8 @@ pub struct GroupPicture {
 }
 
 impl Picture {
-    pub fn of(status: &Status, is_cut_off: bool, now_unix_ms: u64) -> Picture {
+    pub fn of(overview: &Overview, is_cut_off: bool, now_unix_ms: u64) -> Picture {
+        let status = &overview.status;
         let mut problems = problems::all(status);
         // Causes come before what they mean for each group.
         problems.sort_by_key(|problem| (problem.degree == Degree::Note, problem.group.is_some()));
@@ -94,7 +95,7 @@ impl Picture {
             problem_count,
             problems_left_out: all - problems.len(),
             problems: problems.into_iter().map(Into::into).collect(),
-            nodes: status.nodes.clone(),
+            nodes: nodes(overview),
             links: links(&regions, status),
             regions,
             groups: status.groups.iter().map(row).collect(),
@@ -103,10 +104,10 @@ impl Picture {
 }
 
 impl GroupPicture {
-    pub fn of(status: &GroupStatus, history: &History) -> GroupPicture {
+    pub fn of(status: &GroupStatus, processes: &Processes, history: &History) -> GroupPicture {
         let last = epochs(history).into_iter().rev().take(KEPT);
         let changes = last.filter_map(|epoch| ExplanationView::of(&status.group.name, history, epoch));
-        GroupPicture { group: status.into(), changes: changes.collect() }
+        GroupPicture { group: GroupStatusView::of(status, processes), changes: changes.collect() }
     }
 }
 

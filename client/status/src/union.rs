@@ -9,8 +9,7 @@ use regent_core::status::{Degree, Problem};
 use regent_core::union::comparison::{Comparison, Verdict};
 use regent_core::union::question::PARTS;
 use regent_core::union::report::{LinkReport, TableReport, WaitReason};
-use regent_core::union::{SharedTable, Union};
-use regent_proto::api::UnionStatus;
+use regent_proto::api::{SharedTable, Union, UnionStatus};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -227,6 +226,7 @@ fn count_table(view: &TableView) -> Table {
 }
 
 impl From<&Comparison> for ComparisonView {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn from(comparison: &Comparison) -> ComparisonView {
         ComparisonView {
             table: comparison.table.clone(),
@@ -234,6 +234,7 @@ impl From<&Comparison> for ComparisonView {
                 Verdict::Equal => "equal",
                 Verdict::Open => "open",
                 Verdict::Different => "different",
+                _ => "unknown",
             },
             rows: comparison.rows.iter().map(|(region, rows)| (region.to_string(), *rows)).collect(),
             parts: PARTS,
@@ -243,6 +244,7 @@ impl From<&Comparison> for ComparisonView {
     }
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 pub fn comparison_line(comparison: &Comparison) -> String {
     let Comparison { table, rows, different_parts, open_parts } = comparison;
     let counts = list(rows.iter().map(|(region, rows)| format!("{rows} in {region}")));
@@ -250,6 +252,7 @@ pub fn comparison_line(comparison: &Comparison) -> String {
         Verdict::Equal => "equal".to_owned(),
         Verdict::Open => format!("equal, except for {open_parts} of {PARTS} parts that are being written"),
         Verdict::Different => format!("DIFFERENT in {different_parts} of {PARTS} parts"),
+        _ => "unknown".to_owned(),
     };
     format!("{}: {verdict}; rows: {counts}\n", clean(table))
 }

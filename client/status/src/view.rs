@@ -4,15 +4,15 @@
 use crate::page::raft_leader;
 use crate::problems;
 use regent_core::ids::{GroupName, InstanceName};
-use regent_core::log::state::{Change, Group};
 use regent_core::log::tags::Tags;
 use regent_core::log::tail::Tail;
 use regent_core::planned::restart::How;
+use regent_core::postgres::proxy::Proxy;
 use regent_core::status::{Degree, Problem};
 use regent_proto::api::json::{PositionView, millis};
 use regent_proto::api::{
-    Assignment, Forecast, GroupStatus, InstanceStatus, NodeStatus, RestartPlan, Status, Switching,
-    WithRemarks,
+    Assignment, Change, Forecast, Group, GroupStatus, InstanceStatus, NodeStatus, Overview, Processes,
+    RestartPlan, Switching, WithRemarks,
 };
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -30,10 +30,19 @@ pub struct StatusView {
     problem_details: Vec<ProblemView>,
     raft_leader: Option<u64>,
     raft_term: u64,
-    nodes: Vec<NodeStatus>,
+    nodes: Vec<Versioned<NodeStatus>>,
     groups: Vec<GroupStatusView>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     drained: Vec<String>,
+}
+
+/// A node or an instance, with the release of its `regentd` or agent.
+#[derive(Debug, Serialize)]
+pub(crate) struct Versioned<T> {
+    #[serde(flatten)]
+    status: T,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<String>,
 }
 
 /// A problem or a note.
@@ -58,7 +67,9 @@ pub(crate) struct GroupStatusView {
     promised_by: Vec<u64>,
     forecast: Option<Forecast>,
     troubles: Vec<String>,
-    instances: Vec<InstanceView>,
+    instances: Vec<Versioned<InstanceView>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    proxies: Vec<Proxy>,
     #[serde(skip_serializing_if = "Option::is_none")]
     switchover: Option<Switching>,
 }
@@ -245,8 +256,16 @@ fn texts<T: ToString>(items: &[T]) -> Vec<String> {
     items.iter().map(T::to_string).collect()
 }
 
-impl From<&Status> for StatusView {
-    fn from(status: &Status) -> StatusView {
+pub(crate) fn nodes(overview: &Overview) -> Vec<Versioned<NodeStatus>> {
+    let nodes = overview.status.nodes.iter().cloned();
+    nodes
+        .map(|status| Versioned { version: overview.node_versions.get(&status.id).cloned(), status })
+        .collect()
+}
+
+impl From<&Overview> for StatusView {
+    fn from(overview: &Overview) -> StatusView {
+        let status = &overview.status;
         StatusView {
             cluster: status.cluster.clone(),
             answered_by: status.node.0,
@@ -256,8 +275,12 @@ impl From<&Status> for StatusView {
             problem_details: problems::all(status).into_iter().map(Into::into).collect(),
             raft_leader: raft_leader(status).map(|node| node.id.0),
             raft_term: status.term,
-            nodes: status.nodes.clone(),
-            groups: status.groups.iter().map(Into::into).collect(),
+            nodes: nodes(overview),
+            groups: status
+                .groups
+                .iter()
+                .map(|group| GroupStatusView::of(group, overview.processes_of(&group.group.name)))
+                .collect(),
             drained: texts(&status.drained),
         }
     }
@@ -267,8 +290,8 @@ impl From<&Problem> for ProblemView {
     fn from(problem: &Problem) -> ProblemView {
         ProblemView {
             degree: match problem.degree {
-                Degree::Problem => "problem",
                 Degree::Note => "note",
+                _ => "problem",
             },
             kind: problem.kind.word(),
             group: problem.group.as_ref().map(ToString::to_string),
@@ -280,8 +303,12 @@ impl From<&Problem> for ProblemView {
     }
 }
 
-impl From<&GroupStatus> for GroupStatusView {
-    fn from(status: &GroupStatus) -> GroupStatusView {
+impl GroupStatusView {
+    pub(crate) fn of(status: &GroupStatus, processes: &Processes) -> GroupStatusView {
+        let instances = status.instances.iter().map(|instance| Versioned {
+            status: InstanceView::of(instance, &status.group),
+            version: processes.agent_versions.get(&instance.name).cloned(),
+        });
         GroupStatusView {
             group: (&status.group).into(),
             decided_epoch: status.epoch.0,
@@ -290,7 +317,8 @@ impl From<&GroupStatus> for GroupStatusView {
             promised_by: status.promised_by.iter().map(|id| id.0).collect(),
             forecast: status.forecast.clone(),
             troubles: status.troubles.clone(),
-            instances: status.instances.iter().map(|one| InstanceView::of(one, &status.group)).collect(),
+            instances: instances.collect(),
+            proxies: processes.proxies.clone(),
             switchover: status.switching.clone(),
         }
     }

@@ -85,3 +85,6 @@ pub mod status;
 pub mod time;
 pub mod union;
 pub mod witness;
+
+/// The release of this build. It is for people: processes go by [`log::level::Level`].
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -13,6 +13,7 @@ use crate::majority::vote::{Certificate, Reason, Vote};
 use crate::postgres::archive::Archive;
 use crate::postgres::setup::Setup;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
@@ -20,6 +21,7 @@ use std::time::Duration;
 /// The state of an instance's PostgreSQL.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum Role {
     /// There is no data directory yet, or it is being cloned or rewound.
     Preparing,
@@ -133,6 +135,8 @@ pub struct Report {
     /// Which terms the agent can obey.
     #[serde(default)]
     pub level: Level,
+    /// The release of the agent. Empty before 0.4.0.
+    pub version: Cow<'static, str>,
     /// The agent is about to restart, and asks for a promise of this length.
     #[serde(default)]
     pub away: Option<Duration>,
@@ -252,6 +256,7 @@ impl Progress {
 /// The steps of a switchover or restart at the instance that was asked for it, in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum Step {
     /// A checkpoint, which makes the stop short. Commits pass.
     Checkpoint,

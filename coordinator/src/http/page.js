@@ -132,11 +132,12 @@ function showRegions() {
       make("text", { x, y: y - 3, class: "name" }, name), make("text", { x, y: y + 14 }, state));
   });
   show("map", lines, boxes);
-  showTable("nodes", ["Node", "Region", "State", "Address"], picture.nodes.map((node) => [
+  showTable("nodes", ["Node", "Region", "State", "Address", "Version"], picture.nodes.map((node) => [
     `${node.id}`,
     node.region + (regions.find((region) => region.name === node.region).is_drained ? " (drained)" : ""),
     toned(node.state !== "unreachable", node.state === "leader" ? "Raft leader" : node.state),
     node.address,
+    node.version ?? "unknown",
   ]));
   showTable("links", ["Link", "Round trip"], links.map((link) => [`${link.from} to ${link.to}`, roundTrip(link.round_trip_us)]));
 }
@@ -180,11 +181,17 @@ function roleOf({ role, streaming }, isHeard) {
   return role === "standby" && !streaming ? "standby, no stream" : role;
 }
 
+function showProxies(proxies) {
+  byId("proxies-section").hidden = proxies.length === 0;
+  showTable("proxies", ["Proxy", "Region", "Address", "Sessions", "Version"],
+    proxies.map((proxy) => [proxy.name, proxy.region, proxy.address, `${proxy.sessions}`, proxy.version]));
+}
+
 function showGroup({ group, changes }) {
   show("group-title", `Group ${group.name}`);
   const lease = group.leased ? `The lease is promised by nodes ${group.promised_by.join(", ")}.` : "The lease is not held.";
   show("forecast", `Mode ${group.mode}. ${lease}`, group.forecast ? ` If the primary died now, ${group.forecast.words}.` : "");
-  showTable("instances", ["Instance", "Region", "Role", "Lag", "Heard", "Succession"], group.instances.map((instance) => {
+  showTable("instances", ["Instance", "Region", "Role", "Lag", "Heard", "Succession", "Version"], group.instances.map((instance) => {
     const isPrimary = instance.name === group.decided_primary;
     const place = instance.place_in_succession;
     const isHeard = instance.heard_ms_ago !== null && instance.heard_ms_ago < 2000;
@@ -195,8 +202,10 @@ function showGroup({ group, changes }) {
       isPrimary ? "-" : bytes(instance.lag_bytes),
       toned(isHeard, isHeard ? "now" : instance.heard_ms_ago === null ? "never" : `${span(instance.heard_ms_ago)} ago`),
       isPrimary ? "-" : withCode(instance.why_not ?? (place === 1 ? "heir" : `place ${place ?? "-"}`)),
+      instance.version ?? "unknown",
     ];
   }));
+  showProxies(group.proxies ?? []);
   const articles = changes.map((change, index) => make("article", { "data-key": `${group.name} ${change.epoch}` },
     make("details", index === 0 ? { open: "" } : {}, make("summary", {}, change.title),
       make("dl", {}, change.parts.map((part) => [make("dt", {}, part.heading), part.lines.map((line) => make("dd", {}, withCode(line)))]))),

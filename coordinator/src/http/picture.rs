@@ -3,7 +3,7 @@
 
 use crate::clock;
 use crate::node::{Handle, Stopping};
-use crate::rpc::status::{STATUS_PART, status};
+use crate::rpc::status::{STATUS_PART, overview};
 use bytes::Bytes;
 use regent_core::ids::GroupName;
 use regent_proto::api::History;
@@ -62,26 +62,27 @@ async fn draw(node: &Handle) -> Result<Picture, Stopping> {
         .ask(|knowledge, now| {
             let state = knowledge.state();
             let is_cut_off = !knowledge.neighbours(&state, now).has_majority();
-            (status(knowledge, &[], now), state.groups.keys().cloned().collect::<Vec<_>>(), is_cut_off)
+            (overview(knowledge, &[], now), state.groups.keys().cloned().collect::<Vec<_>>(), is_cut_off)
         })
         .await?;
     for part in names.chunks(STATUS_PART).map(<[GroupName]>::to_vec) {
-        let mut seen = node.ask(move |knowledge, now| status(knowledge, &part, now)).await?;
-        whole.groups.append(&mut seen.groups);
+        whole.append(node.ask(move |knowledge, now| overview(knowledge, &part, now)).await?);
     }
     Ok(Picture::of(&whole, is_cut_off, clock::unix_ms()))
 }
 
 pub async fn group(node: &Handle, name: GroupName) -> Answer {
     let seen = node.ask(move |knowledge, now| {
-        let explanations = knowledge.chronicle.explanations(&name).to_vec();
-        let group = status(knowledge, std::slice::from_ref(&name), now).groups.pop();
+        let explanations = knowledge.chronicle.explanations(&name).iter().cloned().map(Into::into).collect();
+        let mut overview = overview(knowledge, std::slice::from_ref(&name), now);
+        let group = overview.status.groups.pop().zip(overview.processes.remove(&name));
         (knowledge.me, group.ok_or_else(|| knowledge.unknown(&name)), explanations)
     });
     match seen.await {
-        Ok((me, Ok(group), explanations)) => {
+        Ok((me, Ok((group, processes)), explanations)) => {
             let history = History { changes: group.group.history.clone(), node: Some(me), explanations };
-            let json = serde_json::to_vec(&GroupPicture::of(&group, &history)).unwrap_or_default();
+            let json =
+                serde_json::to_vec(&GroupPicture::of(&group, &processes, &history)).unwrap_or_default();
             document(StatusCode::OK, "application/json", json)
         }
         Ok((_, Err(unknown), _)) => text(StatusCode::NOT_FOUND, &unknown.to_string()),

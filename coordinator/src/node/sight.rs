@@ -115,7 +115,8 @@ impl Knowledge {
     }
 
     pub fn union_status(&self, state: &State, union: &Union, now: Time) -> UnionStatus {
-        let mut status = UnionStatus { union: union.clone(), reports: BTreeMap::new(), problems: Vec::new() };
+        let mut status =
+            UnionStatus { union: union.clone().into(), reports: BTreeMap::new(), problems: Vec::new() };
         for group in union.members.keys().filter_map(|name| state.groups.get(name)) {
             let report = self.union_report(group, now);
             status.problems.extend(union_problems(union, &group.name, report.as_deref()));

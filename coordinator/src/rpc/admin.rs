@@ -3,7 +3,7 @@
 use super::content::{Auditable, Content};
 use super::guard::{IN_THE_NAME_OF, Permit};
 use super::peers::{Passing, Peers};
-use super::status::{STATUS_PART, status};
+use super::status::{STATUS_PART, overview};
 use super::witness::wrong_cluster;
 use super::{PATIENCE, Reply, patience, reply, stopping};
 use crate::config::Config;
@@ -13,7 +13,7 @@ use crate::raft::{ProposeError, Raft};
 use crate::unions::UnionAgents;
 use crate::watch::Hub;
 use regent_core::ids::{GroupName, NodeId};
-use regent_core::log::command::{Command, Terms};
+use regent_core::log::command::Command;
 use regent_core::log::level::{Outdated, check_agents};
 use regent_core::log::replication::{Policy, check_change};
 use regent_core::log::state::{Group, Rejected, State};
@@ -96,12 +96,11 @@ impl Admin for Service {
         let mut parts = groups.chunks(STATUS_PART);
         let mut seen = self.look_at(parts.next().unwrap_or_default().to_vec()).await?;
         for part in parts {
-            let mut further = self.look_at(part.to_vec()).await?.groups;
-            seen.groups.append(&mut further);
+            seen.append(self.look_at(part.to_vec()).await?);
         }
         if groups.len() > STATUS_PART {
             // The histories would be much larger than the rest, and `GetHistory` has them.
-            seen.groups.iter_mut().for_each(|status| status.group.history.clear());
+            seen.status.groups.iter_mut().for_each(|status| status.group.history.clear());
         }
         reply(seen)
     }
@@ -110,9 +109,9 @@ impl Admin for Service {
         let group = self.group(&name("group", request.into_inner().group)?)?;
         let explanations =
             self.node.ask(move |knowledge, _| knowledge.chronicle.explanations(&group.name).to_vec());
-        let explanations = explanations.await.map_err(stopping)?;
-        let history =
-            api::History { changes: group.history, node: Some(NodeId(self.config.node)), explanations };
+        let explanations = explanations.await.map_err(stopping)?.into_iter().map(Into::into).collect();
+        let changes = group.history.into_iter().map(Into::into).collect();
+        let history = api::History { changes, node: Some(NodeId(self.config.node)), explanations };
         reply(history)
     }
 
@@ -260,8 +259,8 @@ impl Admin for Service {
 }
 
 impl Service {
-    async fn look_at(&self, groups: Vec<GroupName>) -> Result<api::Status, Status> {
-        let look = move |knowledge: &Knowledge, now| status(knowledge, &groups, now);
+    async fn look_at(&self, groups: Vec<GroupName>) -> Result<api::Overview, Status> {
+        let look = move |knowledge: &Knowledge, now| overview(knowledge, &groups, now);
         self.node.ask(look).await.map_err(stopping)
     }
 
@@ -393,7 +392,7 @@ impl Service {
             tracing::info!(
                 "group {group} gets the policy block: not every node is known to read its default"
             );
-            command = create(Terms { policy: Policy::Block, ..terms });
+            command = create(terms.with_policy(Policy::Block));
         }
         self.write(command, deadline).await?;
         self.group(&group)

@@ -11,7 +11,9 @@ use regent_core::log::state::{Group, State};
 use regent_core::message::KernelFence;
 use regent_core::status::{millis_until, troubles};
 use regent_core::time::Time;
-use regent_proto::api::{Forecast, GroupStatus, InstanceStatus, NodeStatus, RoundTrip, Status, Switching};
+use regent_proto::api::{
+    Forecast, GroupStatus, InstanceStatus, NodeStatus, Overview, Processes, RoundTrip, Status, Switching,
+};
 use std::time::Duration;
 
 /// The main loop answers for so many groups at a time. In between it renews leases.
@@ -39,6 +41,26 @@ pub fn status(knowledge: &Knowledge, groups: &[GroupName], now: Time) -> Status 
         drained: state.drained.iter().cloned().collect(),
         problems: knowledge.node_problems(&neighbours),
     }
+}
+
+/// The same with the versions and the proxies.
+pub fn overview(knowledge: &Knowledge, groups: &[GroupName], now: Time) -> Overview {
+    let mut overview = Overview::from(status(knowledge, groups, now));
+    for (id, node) in knowledge.protection.iter().filter(|(_, node)| !node.version.is_empty()) {
+        overview.node_versions.insert(*id, node.version.clone());
+    }
+    let state = knowledge.state();
+    for group in groups.iter().filter_map(|name| state.groups.get(name)) {
+        let view = knowledge.view.group(&group.name);
+        let mut processes = Processes::default();
+        let reports = group.instances.keys().filter_map(|name| view.last_report(name));
+        for (report, _) in reports.filter(|(report, _)| !report.version.is_empty()) {
+            processes.agent_versions.insert(report.instance.clone(), report.version.to_string());
+        }
+        processes.proxies = view.proxies(group, now).to_vec();
+        overview.processes.insert(group.name.clone(), processes);
+    }
+    overview
 }
 
 fn nodes(knowledge: &Knowledge, neighbours: &Neighbours, now: Time) -> Vec<NodeStatus> {
@@ -95,7 +117,7 @@ impl Look<'_> {
         let (epoch, primary) = self.view().current(self.group);
         let problems = self.knowledge.group_problems(self.state, self.neighbours, self.group, self.now);
         GroupStatus {
-            group: self.group.clone(),
+            group: self.group.clone().into(),
             epoch,
             primary: primary.cloned(),
             promised_by: self.promised_by(),

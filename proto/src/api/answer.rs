@@ -1,9 +1,7 @@
 //! Answers about the primary of a group, and about planned changes.
 
-use super::json;
-use regent_core::explanation::Explanation;
+use super::{Change, Explanation, json};
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId, RegionName, Revision};
-use regent_core::log::state::Change;
 use regent_core::planned::restart::How;
 use serde::Serialize;
 use std::time::Duration;

@@ -3,11 +3,14 @@
 
 mod answer;
 pub mod json;
+mod overview;
 mod request;
 mod status;
 mod union;
+mod view;
 
 pub use answer::{Assignment, History, Primary, RestartPlan, SwitchoverPlan, Told, WithRemarks};
+pub use overview::{Overview, Processes};
 pub use request::{
     Consistency, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms,
     PrimaryQuery, Removal, Restart, RestartOrder, Switchover, SwitchoverOrder, WatchQuery,
@@ -16,3 +19,4 @@ pub use status::{
     Forecast, GroupStatus, InstanceStatus, NodeStatus, Protection, RoundTrip, Status, Switching,
 };
 pub use union::{NewUnion, Sharing, TableOfUnion, UnionStatus};
+pub use view::{Change, Explanation, Group, Pause, SharedTable, Union};

@@ -75,12 +75,11 @@ impl NewGroup {
     /// The terms with the defaults filled in.
     pub fn terms(&self) -> Terms {
         let default = Terms::of_new_group(self.mode.unwrap_or(Mode::Async), self.ttl);
-        Terms {
-            suspicion: self.suspicion.unwrap_or(default.suspicion),
-            policy: self.policy.unwrap_or(default.policy),
-            max_promotion_lag: self.max_promotion_lag.unwrap_or(default.max_promotion_lag),
-            ..default
-        }
+        default
+            .clone()
+            .with_suspicion(self.suspicion.unwrap_or(default.suspicion))
+            .with_policy(self.policy.unwrap_or(default.policy))
+            .with_max_promotion_lag(self.max_promotion_lag.unwrap_or(default.max_promotion_lag))
     }
 }
 

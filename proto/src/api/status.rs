@@ -2,9 +2,8 @@
 //!
 //! Where a type derives `Serialize`, that is its format in `-o json` and `-o yaml`: see [`json`].
 
-use super::json;
+use super::{Group, json};
 use regent_core::ids::{Epoch, InstanceName, NodeId, Position, RegionName};
-use regent_core::log::state::Group;
 use regent_core::message::{Role, Step};
 use regent_core::status::{NodeState, Problem};
 use serde::Serialize;
@@ -80,9 +79,11 @@ impl NodeStatus {
     }
 }
 
-/// How the connections of a node are protected.
+/// What a node tells the others of itself: its release, and how its connections are protected.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Protection {
+    /// Empty before 0.4.0.
+    pub version: String,
     /// `required` or `optional`, as in the configuration. Without a certificate `insecure`, or `local` if only the
     /// node's own machine reaches it. It is a text, so that a newer node may use further words.
     pub tls: String,

@@ -1,8 +1,8 @@
 //! The requests about unions, and their answers.
 
+use super::Union;
 use regent_core::ids::{GroupName, UnionName};
 use regent_core::status::Problem;
-use regent_core::union::Union;
 use regent_core::union::report::Report;
 use regent_core::union::rule::Rules;
 use std::collections::BTreeMap;

@@ -15,6 +15,7 @@ use v1::candidate::Condition as WireCondition;
 use v1::symptom::Kind;
 
 impl From<Symptom> for v1::Symptom {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn from(symptom: Symptom) -> v1::Symptom {
         let kind = match symptom.kind {
             SymptomKind::Unanswered => Kind::Unanswered,
@@ -24,6 +25,7 @@ impl From<Symptom> for v1::Symptom {
             SymptomKind::Ended => Kind::Ended,
             SymptomKind::TaskFailed => Kind::TaskFailed,
             SymptomKind::NotPrimary => Kind::NotPrimary,
+            _ => Kind::default(),
         };
         v1::Symptom { kind: kind.into(), lasted_us: micros(symptom.lasted), limit_us: micros(symptom.limit) }
     }
@@ -150,12 +152,14 @@ impl TryFrom<v1::Ballot> for Ballot {
 }
 
 impl From<Candidate> for v1::Candidate {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn from(candidate: Candidate) -> v1::Candidate {
         let (condition, trouble) = match candidate.condition {
             Condition::Fit => (WireCondition::Fit, ""),
             Condition::Silent => (WireCondition::Unheard, ""),
             Condition::Troubled(kind) => (WireCondition::Troubled, kind.word()),
             Condition::NotReady => (WireCondition::NotReady, ""),
+            _ => (WireCondition::default(), ""),
         };
         v1::Candidate {
             instance: candidate.instance.into(),

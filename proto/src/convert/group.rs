@@ -39,17 +39,16 @@ impl From<Terms> for v1::Terms {
 impl TryFrom<v1::Terms> for Terms {
     type Error = ConvertError;
     fn try_from(terms: v1::Terms) -> Result<Terms, ConvertError> {
-        Ok(Terms {
-            ttl: span("ttl_us", terms.ttl_us)?,
-            suspicion: span("suspicion_us", terms.suspicion_us)?,
-            mode: mode("mode", &terms.mode)?,
-            max_promotion_lag: terms.max_promotion_lag,
-            policy: match terms.policy.as_str() {
+        Ok(Terms::default()
+            .with_ttl(span("ttl_us", terms.ttl_us)?)
+            .with_suspicion(span("suspicion_us", terms.suspicion_us)?)
+            .with_mode(mode("mode", &terms.mode)?)
+            .with_max_promotion_lag(terms.max_promotion_lag)
+            .with_policy(match terms.policy.as_str() {
                 _ if terms.proceeds => Policy::Proceed,
                 "" => Policy::Block,
                 got => policy("policy", got)?,
-            },
-        })
+            }))
     }
 }
 

@@ -68,6 +68,7 @@ impl TryFrom<v1::Progress> for Progress {
 }
 
 impl From<Step> for v1::Step {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn from(step: Step) -> v1::Step {
         match step {
             Step::Checkpoint => v1::Step::Checkpoint,
@@ -78,6 +79,7 @@ impl From<Step> for v1::Step {
             Step::CalledOff => v1::Step::CalledOff,
             Step::Starting => v1::Step::Starting,
             Step::Restarted => v1::Step::Restarted,
+            _ => v1::Step::default(),
         }
     }
 }

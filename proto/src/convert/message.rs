@@ -143,6 +143,7 @@ impl From<Report> for v1::Report {
             level: report.level.0,
             away_us: report.away.map(fitting_micros),
             gate_renewed: report.gate_renewed,
+            version: report.version.into_owned(),
             certificate_expires_unix_ms: report.certificate_expires_unix_ms,
             certificate_needs_renewal: report.certificate_needs_renewal,
             writable: Some(report.writable),
@@ -194,6 +195,7 @@ impl TryFrom<v1::Report> for Report {
             level: Level(report.level),
             away: report.away_us.map(|got| span("away_us", got)).transpose()?,
             gate_renewed: report.gate_renewed,
+            version: text("version", report.version)?.into(),
             certificate_expires_unix_ms: report.certificate_expires_unix_ms,
             certificate_needs_renewal: report.certificate_needs_renewal,
             // An agent of an earlier release opens its gate as soon as all this holds.

@@ -3,6 +3,9 @@
 //! Conversion to the wire (`From<core>`) cannot fail. Conversion from the wire (`TryFrom<wire>`) trusts
 //! nothing. It checks and bounds every name, number, list and text, so that the core never sees a value that
 //! it could not have made itself.
+//!
+//! A `#[non_exhaustive]` enum of the core needs a wildcard arm here. `clippy::wildcard_enum_match_arm` fails if a
+//! variant would reach it.
 
 mod answer;
 mod explanation;
@@ -11,6 +14,7 @@ mod group;
 mod hand_over;
 mod message;
 mod node;
+mod overview;
 mod problem;
 mod rejected;
 mod request;
@@ -21,6 +25,7 @@ mod status;
 mod tail;
 mod union;
 mod union_stream;
+mod view;
 mod vote;
 
 pub use field::ConvertError;

@@ -139,6 +139,7 @@ impl From<Protection> for v1::Protection {
     fn from(protection: Protection) -> v1::Protection {
         let callers = protection.expiring_callers.into_iter().take(MOST_EXPIRING);
         v1::Protection {
+            version: protection.version,
             tls: protection.tls,
             certificate_expires_unix_ms: protection.certificate_expires_unix_ms,
             certificate_needs_renewal: protection.certificate_needs_renewal,
@@ -163,6 +164,7 @@ impl TryFrom<v1::Protection> for Protection {
         }
         Ok(Protection {
             expiring_callers,
+            version: text("protection.version", wire.version)?,
             tls: text("protection.tls", wire.tls)?,
             certificate_expires_unix_ms: wire.certificate_expires_unix_ms,
             certificate_needs_renewal: wire.certificate_needs_renewal,

@@ -71,16 +71,14 @@ impl TryFrom<v1::Problem> for Problem {
             v1::TextForm::Clause => Form::Clause,
             v1::TextForm::Continuation => Form::Continuation,
         };
-        Ok(Problem {
-            degree: if wire.is_note { Degree::Note } else { Degree::Problem },
-            kind: ProblemKind::from(wire.kind.as_str()),
-            group: if wire.group.is_empty() { None } else { Some(name("group", wire.group)?) },
-            instance: optional_instance("instance", wire.instance)?,
-            node: wire.node.map(|id| node("node", id)).transpose()?,
-            since_unix_ms: wire.since_unix_ms,
-            form,
-            text: wire.text,
-        })
+        let mut problem = Problem::new(ProblemKind::from(wire.kind.as_str()), wire.text);
+        problem.degree = if wire.is_note { Degree::Note } else { Degree::Problem };
+        problem.group = if wire.group.is_empty() { None } else { Some(name("group", wire.group)?) };
+        problem.instance = optional_instance("instance", wire.instance)?;
+        problem.node = wire.node.map(|id| node("node", id)).transpose()?;
+        problem.since_unix_ms = wire.since_unix_ms;
+        problem.form = form;
+        Ok(problem)
     }
 }
 
@@ -95,7 +93,7 @@ pub(super) fn of_nodes(nodes: &[NodeStatus]) -> Vec<Problem> {
 
 /// The problems of a group, from an answer that has only their texts.
 pub(super) fn of_texts(status: &GroupStatus) -> Vec<Problem> {
-    let mut found: Vec<Problem> = pause(&status.group).into_iter().collect();
+    let mut found: Vec<Problem> = pause(&status.group.to_record()).into_iter().collect();
     found.extend(status.troubles.iter().map(|text| of_text(text, &status.instances)));
     if status.troubles.is_empty() {
         found.extend(without_lease(status));

@@ -1,6 +1,6 @@
 //! Conversion of what agents report of the setup of their PostgreSQL.
 
-use super::field::{ConvertError, at_most, fitting, fitting_micros, revision, span, text, texts};
+use super::field::{ConvertError, all, at_most, fitting, fitting_micros, revision, span, text, texts};
 use crate::v1;
 use regent_core::ids::Lsn;
 use regent_core::postgres::access::{Access, Rule};
@@ -13,6 +13,7 @@ const MAX_RULES: usize = 100;
 const MAX_REFUSED: usize = 10;
 /// The most parameters in a report with a value of the instance's own.
 const MAX_OWN: usize = 100;
+const MAX_PROXIES: usize = 200;
 const MAX_SUBSCRIBERS: usize = 1_000;
 
 impl From<Setup> for v1::Setup {
@@ -34,6 +35,7 @@ impl From<Setup> for v1::Setup {
             access: setup.access.filter(|access| access.clients.len() <= MAX_RULES).map(Into::into),
             archive_parameters: setup.archive_parameters.to_vec(),
             missing_rights: setup.missing_rights.into_iter().map(fitting).collect(),
+            proxies: setup.proxies.into_iter().take(MAX_PROXIES).map(Into::into).collect(),
             shared: setup.shared.map(Into::into),
             service: setup.service.filter(super::service::fits).map(Into::into),
             start_obstacles: setup.start_obstacles.into_iter().take(MAX_REFUSED).map(fitting).collect(),
@@ -47,6 +49,7 @@ impl TryFrom<v1::Setup> for Setup {
     type Error = ConvertError;
     fn try_from(setup: v1::Setup) -> Result<Setup, ConvertError> {
         at_most("subscribers", setup.subscribers.len(), MAX_SUBSCRIBERS)?;
+        at_most("proxies", setup.proxies.len(), MAX_PROXIES)?;
         let replay = match setup.held_up {
             _ if !setup.needed_capacity.is_empty() => {
                 Replay::Stuck { needs: capacity("needed_capacity", &setup.needed_capacity)? }
@@ -64,6 +67,7 @@ impl TryFrom<v1::Setup> for Setup {
             access: setup.access.map(Access::try_from).transpose()?,
             archive_parameters: values("archive_parameters", &setup.archive_parameters)?,
             missing_rights: texts("missing_rights", setup.missing_rights, usize::MAX)?,
+            proxies: all("proxies", setup.proxies)?,
             shared: setup.shared.map(SharedParameters::try_from).transpose()?,
             service: setup.service.map(TryInto::try_into).transpose()?,
             start_obstacles: texts("start_obstacles", setup.start_obstacles, MAX_REFUSED)?,

@@ -47,6 +47,7 @@ impl From<v1::Position> for Position {
 }
 
 impl From<Role> for v1::Role {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn from(role: Role) -> v1::Role {
         match role {
             Role::Preparing => v1::Role::Preparing,
@@ -54,6 +55,7 @@ impl From<Role> for v1::Role {
             Role::Standby => v1::Role::Standby,
             Role::Primary => v1::Role::Primary,
             Role::Refused => v1::Role::Refused,
+            _ => v1::Role::default(),
         }
     }
 }
@@ -70,6 +72,7 @@ pub fn role(field: &str, got: i32) -> Result<Role, ConvertError> {
 }
 
 impl From<Reason> for v1::Reason {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn from(reason: Reason) -> v1::Reason {
         match reason {
             Reason::Silent => v1::Reason::Silent,
@@ -80,6 +83,7 @@ impl From<Reason> for v1::Reason {
             Reason::Terms => v1::Reason::Terms,
             Reason::First => v1::Reason::First,
             Reason::PostgresHung => v1::Reason::PostgresHung,
+            _ => v1::Reason::default(),
         }
     }
 }

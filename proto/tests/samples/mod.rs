@@ -25,6 +25,7 @@ use regent_core::message::{
 };
 use regent_core::postgres::access::{Access, Address, Rule};
 use regent_core::postgres::archive::Archive;
+use regent_core::postgres::proxy::Proxy;
 use regent_core::postgres::service::parameter::{Concern, Parameter, Value};
 use regent_core::postgres::service::{Service, Tls};
 use regent_core::postgres::setup::{Capacity, Replay, Setup, SharedParameters};
@@ -205,6 +206,7 @@ pub fn report() -> impl Strategy<Value = Report> {
                 level: Level(rtt_us),
                 away: started_in,
                 gate_renewed: ready,
+                version: "7.1.0".into(),
                 certificate_expires_unix_ms: system_id,
                 certificate_needs_renewal: leased,
                 writable: ready,
@@ -221,6 +223,7 @@ fn trouble() -> impl Strategy<Value = Trouble> {
 
 pub fn protection() -> impl Strategy<Value = Protection> {
     sample!(Protection {
+        version: "[0-9.]{0,8}",
         tls: "[a-z]{1,8}",
         certificate_expires_unix_ms: option::of(any::<u64>()),
         certificate_needs_renewal: any::<bool>(),
@@ -237,6 +240,18 @@ fn capacity() -> impl Strategy<Value = Capacity> {
     any::<[u32; 5]>().prop_map(Capacity)
 }
 
+fn proxy() -> impl Strategy<Value = Proxy> {
+    (any::<[u32; 5]>(), option::of(any::<u64>())).prop_map(
+        |([name, region, address, version, sessions], expiry)| {
+            let mut proxy =
+                Proxy::new(name.to_string(), region.to_string(), address.to_string(), version.to_string());
+            proxy.sessions = sessions;
+            proxy.certificate_expires_unix_ms = expiry;
+            proxy
+        },
+    )
+}
+
 fn setup() -> impl Strategy<Value = Setup> {
     let subscriber = sample!(Subscriber {
         slot: ".{0,20}",
@@ -249,6 +264,7 @@ fn setup() -> impl Strategy<Value = Setup> {
         next_capacity: capacity(),
         archive_parameters: any::<[u64; 4]>(),
         missing_rights: vec(".{0,200}", 0..3),
+        proxies: vec(proxy(), 0..3),
         replay: replay(),
         access: option::of(access()),
         shared: option::of(shared_parameters()),
@@ -585,7 +601,12 @@ pub fn group() -> impl Strategy<Value = Group> {
                 electorate: electorates.0,
                 former_electorate: electorates.1,
                 desired_electorate: electorates.2,
-                terms: Terms { ttl, suspicion, mode, max_promotion_lag, policy },
+                terms: Terms::default()
+                    .with_ttl(ttl)
+                    .with_suspicion(suspicion)
+                    .with_mode(mode)
+                    .with_max_promotion_lag(max_promotion_lag)
+                    .with_policy(policy),
                 former_ttl: Duration::ZERO,
                 parameters,
                 parameters_since: revision,

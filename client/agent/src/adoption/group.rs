@@ -3,8 +3,7 @@
 use super::super::Config;
 use crate::postgres::Survey;
 use regent_client::Error;
-use regent_core::log::state::Group;
-use regent_proto::api::GroupStatus;
+use regent_proto::api::{Group, GroupStatus};
 use std::time::Duration;
 
 /// How long an instance must be silent before its agent counts as stopped.

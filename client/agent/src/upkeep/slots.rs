@@ -117,14 +117,15 @@ impl SlotUpdater {
     async fn update(&mut self, monitor: &Monitor) {
         let Some((status, nodes)) = self.group_status().await else { return };
         self.readings.set_problems(status.problems.clone(), now());
-        self.take_slots_from_removed(&status.group).await;
+        let group = status.group.to_record();
+        self.take_slots_from_removed(&group).await;
         // A server that was removed from its group keeps nothing for the others.
-        let removed = has_left(&status.group, &self.instance);
+        let removed = has_left(&group, &self.instance);
         if !removed {
-            self.parameters.hear(&status.group);
+            self.parameters.hear(&group);
         }
         let (owners, heirs) =
-            if removed { Default::default() } else { (self.owners(&status), possible_heirs(&status.group)) };
+            if removed { Default::default() } else { (self.owners(&status), possible_heirs(&group)) };
         match self.server.keep_slots(&owners).await {
             Ok(slots) => {
                 self.warn(slots.troubles.join("; "));
@@ -164,7 +165,7 @@ impl SlotUpdater {
         self.reach.count_promises(&status, &nodes);
         // The machine of a silent standby may just have died.
         let there = |one: &&&InstanceStatus| one.heard.is_some_and(|heard| heard < HERE);
-        let heirs = standbys.iter().filter(|one| !never_promoted(&status.group, &one.name)).filter(there);
+        let heirs = standbys.iter().filter(|one| !never_promoted(&group, &one.name)).filter(there);
         self.reach.look(&heirs.copied().collect::<Vec<_>>()).await;
     }
 

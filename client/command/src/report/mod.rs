@@ -68,11 +68,12 @@ impl Report {
     }
 
     async fn add_cluster(&mut self, client: &Client, nodes: &[Client]) -> Result<(), Error> {
-        let status = client.status(&[]).await?;
+        let overview = client.overview(&[]).await?;
+        let status = &overview.status;
         for (name, value) in status.groups.iter().flat_map(|group| &group.group.parameters) {
             self.secrets.note_parameter(name, value);
         }
-        self.add("Status", &page::page(&status, PLAIN));
+        self.add("Status", &page::page(&overview, PLAIN));
         let mut groups: Vec<_> = status.groups.iter().collect();
         groups.sort_by_key(|group| {
             let is_well = group.problems.iter().all(|problem| problem.degree == Degree::Note);

@@ -110,6 +110,25 @@ async fn status_fits_a_narrow_terminal() {
     golden("narrow.txt", &ran.out);
 }
 
+/// The first region has not been upgraded yet.
+#[tokio::test]
+async fn the_status_has_the_versions_and_the_proxies() {
+    let mut status = healthy();
+    status.nodes[1..].iter_mut().for_each(|node| node.version = "7.1.0".into());
+    status.groups[0].instances[1..].iter_mut().for_each(|instance| instance.version = "7.1.1".into());
+    status.groups[0].proxies = vec![v1::Proxy {
+        name: "app-1".into(),
+        region: "eu-west".into(),
+        address: "10.0.3.9".into(),
+        version: "7.1.2".into(),
+        sessions: 120,
+        certificate_expires_unix_ms: Some(1_893_455_999_000),
+    }];
+    let node = node_with(status).await;
+    golden("versions.txt", &regent(&node, &["status"]).await.out);
+    golden("versions.json", &regent(&node, &["status", "-o", "json"]).await.out);
+}
+
 /// A cluster that moves over to TLS, in which two certificates have to be renewed.
 #[tokio::test]
 async fn the_status_says_when_certificates_expire_and_who_uses_none() {

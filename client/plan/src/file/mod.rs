@@ -242,7 +242,7 @@ impl Reader<'_> {
         let terms = Terms::of_new_group(group.mode, group.ttl);
         self.checked(
             path,
-            check_terms(&Terms { suspicion: group.suspicion.unwrap_or(terms.suspicion), ..terms }),
+            check_terms(&terms.clone().with_suspicion(group.suspicion.unwrap_or(terms.suspicion))),
         );
         self.sizes(path, keys, &mut group);
         self.design.groups.push(group);

@@ -34,13 +34,11 @@ fn rehearsal(design: &Design, plan: &Plan, lost: &RegionName) -> Rehearsal {
         let place = times.succession.iter().rev().position(|heir| heir == region && has_priorities);
         (number(plan, region), place.unwrap_or_default() as u32)
     });
-    let terms = Terms {
-        ttl: Duration::from_millis(times.ttl_ms as u64),
-        suspicion: Duration::from_millis(times.suspicion_ms as u64),
-        mode: design.groups[0].mode,
-        policy: times.policy.parse().unwrap(),
-        ..Terms::default()
-    };
+    let terms = Terms::default()
+        .with_ttl(Duration::from_millis(times.ttl_ms as u64))
+        .with_suspicion(Duration::from_millis(times.suspicion_ms as u64))
+        .with_mode(design.groups[0].mode)
+        .with_policy(times.policy.parse().unwrap());
     let parted =
         plan.links.iter().filter(|link| link.via.as_ref() == Some(lost)).map(|link| ends(plan, link));
     Rehearsal {

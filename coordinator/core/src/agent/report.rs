@@ -103,6 +103,7 @@ impl Agent {
             writable: claims.is_some() && self.lease.opened() == claims,
             setup: None, // only some reports say so
             level: Level::PRESENT,
+            version: crate::VERSION.into(),
             away: self.departure.absence(),
             gate_renewed: self.lease.is_written() && self.departure.absence().is_none(),
             certificate_expires_unix_ms: self.certificate_expires_unix_ms,

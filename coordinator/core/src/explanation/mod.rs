@@ -46,6 +46,7 @@ pub struct Symptom {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum SymptomKind {
     /// PostgreSQL answered no new connection, or no open session.
     Unanswered,
@@ -104,6 +105,7 @@ pub struct Candidate {
 /// Whether a witness could name an instance.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum Condition {
     Fit,
     Silent,

@@ -17,6 +17,7 @@ use crate::majority::vote::Certificate;
 use crate::message::{HandOver, Progress, Report, Role, Solicit, Standing, Step};
 use crate::mutant::{self, Mutant};
 use crate::planned::switchover::Switching;
+use crate::postgres::proxy::Proxy;
 use crate::postgres::setup::Setup;
 use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
@@ -357,6 +358,13 @@ impl GroupView {
     /// How the PostgreSQL of an instance is set up, as far as its agent has reported that.
     pub fn setup(&self, instance: &InstanceName) -> Option<&Setup> {
         self.setups.get(instance)
+    }
+
+    /// The proxies that the present primary sees. None are known while its agent is silent.
+    pub fn proxies(&self, group: &Group, now: Time) -> &[Proxy] {
+        let report = self.current(group).1.and_then(|primary| self.fresh(group, primary, now));
+        let running = report.filter(|report| report.role == Role::Primary);
+        running.and_then(|report| self.setup(&report.instance)).map_or(&[], |setup| &setup.proxies)
     }
 
     /// When an instance last reported that it receives WAL.

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 /// Times and durability on which all agents and witnesses of a group must agree.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Terms {
     /// How long a promise lasts.
     pub ttl: Duration,
@@ -46,6 +47,26 @@ impl Terms {
         let ttl = ttl.unwrap_or(default.ttl);
         let policy = if mode.rpo().is_some() { Policy::Proceed } else { default.policy };
         Terms { ttl, suspicion: ttl.saturating_add(grace), mode, policy, ..default }
+    }
+
+    pub fn with_ttl(self, ttl: Duration) -> Terms {
+        Terms { ttl, ..self }
+    }
+
+    pub fn with_suspicion(self, suspicion: Duration) -> Terms {
+        Terms { suspicion, ..self }
+    }
+
+    pub fn with_mode(self, mode: Mode) -> Terms {
+        Terms { mode, ..self }
+    }
+
+    pub fn with_policy(self, policy: Policy) -> Terms {
+        Terms { policy, ..self }
+    }
+
+    pub fn with_max_promotion_lag(self, max_promotion_lag: u64) -> Terms {
+        Terms { max_promotion_lag, ..self }
     }
 
     /// How many bytes of WAL a member of the succession may lack. Without this hysteresis, the succession would change

@@ -11,6 +11,7 @@ use std::time::Duration;
 /// Why a vote was cast. Log lines, history and status use the same words.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum Reason {
     /// The primary was silent for the suspicion time.
     Silent,

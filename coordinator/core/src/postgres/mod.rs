@@ -5,6 +5,7 @@ pub mod archive;
 pub mod bound;
 pub mod password;
 pub mod processes;
+pub mod proxy;
 pub mod service;
 pub mod setup;
 pub mod subscriber;

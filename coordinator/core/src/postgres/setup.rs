@@ -3,6 +3,7 @@
 
 use crate::ids::Revision;
 use crate::postgres::access::Access;
+use crate::postgres::proxy::Proxy;
 use crate::postgres::service::Service;
 use crate::postgres::subscriber::Subscriber;
 use serde::{Deserialize, Serialize};
@@ -22,6 +23,8 @@ pub struct Setup {
     pub archive_parameters: [u64; 4],
     /// The statements that give the replication role the rights that it lacks.
     pub missing_rights: Vec<String>,
+    /// The proxies that are connected to a primary.
+    pub proxies: Vec<Proxy>,
     /// What became of the parameters of the group here. `None` before the agent has tried them.
     pub shared: Option<SharedParameters>,
     /// `None` if it is not known. Most reports do not repeat it.

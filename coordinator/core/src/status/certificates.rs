@@ -1,8 +1,10 @@
 //! Certificates that have to be renewed.
 
-use super::{Form, Problem, ProblemKind};
+use super::{Degree, Form, Problem, ProblemKind, millis_until};
+use crate::postgres::proxy::Proxy;
 
 const DAY_MS: i64 = 86_400_000;
+const PROXY_NOTICE_MS: i64 = 14 * DAY_MS;
 
 /// When the certificate of a node or agent expires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,6 +38,21 @@ pub fn caller_renewal(name: &str, left_ms: i64) -> Problem {
         "the certificate of {name} {end}: `regent pki renew {name}` makes a new one. Copy it over the former"
     );
     Problem::new(ProblemKind::CertificateExpires, text)
+}
+
+/// The same for a proxy. It tells only the last day, and a certificate that is renewed every day always ends soon. So
+/// this is a note until that day is over. [`caller_renewal`] is the problem before: nodes see the whole validity.
+pub(super) fn proxy_renewal(proxy: &Proxy, now_unix_ms: u64) -> Option<Problem> {
+    let (degree, end) = match millis_until(proxy.certificate_expires_unix_ms?, now_unix_ms) {
+        ..=0 => (Degree::Problem, "has expired, so the proxy finds no new instances".to_owned()),
+        left @ 1..=PROXY_NOTICE_MS => (Degree::Note, format!("expires in {}", days(left))),
+        _ => return None,
+    };
+    let Proxy { name, address, .. } = proxy;
+    let text = format!(
+        "the certificate of proxy {name} at {address} {end}: `regent pki renew` makes a new one. Copy it over the former"
+    );
+    Some(Problem { degree, ..Problem::new(ProblemKind::CertificateExpires, text) })
 }
 
 /// Whole days, in words.

@@ -1,5 +1,6 @@
 //! What is wrong in a group.
 
+use super::certificates::proxy_renewal;
 use super::electorate::{Voter, at_risk};
 use super::{Degree, Expiry, Form, NO_LEADER, Problem, ProblemKind, Sight, renewal};
 use crate::fitness::{Trouble, doubts};
@@ -219,6 +220,8 @@ impl<'a> Look<'a> {
             let problem = renewal(expiry, &format!("agent.{}.{name}", self.group.name));
             found.extend(problem.map(|problem| problem.about(name)));
         }
+        let proxies = self.view.proxies(self.group, self.sight.now);
+        found.extend(proxies.iter().filter_map(|proxy| proxy_renewal(proxy, self.sight.now_unix_ms)));
     }
 }
 

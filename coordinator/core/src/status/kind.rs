@@ -8,6 +8,7 @@ macro_rules! kinds {
         /// What a problem or a note is about.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
         #[serde(rename_all = "snake_case")]
+        #[non_exhaustive]
         pub enum ProblemKind {
             $($(#[$doc])* $kind,)*
         }

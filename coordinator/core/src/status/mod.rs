@@ -26,6 +26,7 @@ use std::collections::BTreeSet;
 
 /// Something that a person should know.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub struct Problem {
     pub degree: Degree,
     pub kind: ProblemKind,
@@ -40,6 +41,7 @@ pub struct Problem {
 
 /// Whether a person has to do something.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub enum Degree {
     Problem,
     /// It passes by itself, or changes nothing for clients. The cluster counts as healthy.

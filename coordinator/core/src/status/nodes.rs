@@ -12,6 +12,7 @@ pub const NO_LEADER: &str = "no Raft leader: leases and failovers need only a ma
 
 /// The state of a node, as another one sees it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[non_exhaustive]
 pub enum NodeState {
     Leader,
     Follower,

@@ -14,6 +14,7 @@ pub struct Comparison {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[non_exhaustive]
 pub enum Verdict {
     Equal,
     /// All differences are in parts that are being written.

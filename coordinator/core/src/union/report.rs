@@ -58,6 +58,7 @@ pub struct Waiting {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum WaitReason {
     /// A client has locked the row.
     Lock,

@@ -137,7 +137,7 @@ fn a_standby_that_could_not_turn_to_the_heir_is_not_counted_on() {
 /// Rule 3 of `log/replication.rs`. In `sync 1` no standby follows the heir.
 #[test]
 fn a_first_commit_waits_for_all_that_follow_or_else_for_the_nearest() {
-    let terms = Terms { mode: Mode::Quorum { count: 1 }, ..Terms::default() };
+    let terms = Terms::default().with_mode(Mode::Quorum { count: 1 });
     for (follow, expected) in [([false; 3], 10), ([false, true, false], 20), ([true; 3], 30)] {
         let standbys = [10, 20, 30].into_iter().zip(follow);
         let standbys =

@@ -184,6 +184,7 @@ fn report(name: &str, number: u64) -> Report {
         level: Level::PRESENT,
         away: None,
         gate_renewed: false,
+        version: "7.1.0".into(),
         certificate_expires_unix_ms: None,
         certificate_needs_renewal: false,
         writable: false,

@@ -12,7 +12,7 @@ fn terms_that_are_not_named_stay_and_impossible_ones_are_refused() {
     let mut state = begun();
     let before = state.groups[&group()].terms.clone();
     state.apply(&set(Some(300), None, None)).expect("the suspicion time is longer");
-    let expected = Terms { ttl: Duration::from_millis(300), ..before };
+    let expected = before.clone().with_ttl(Duration::from_millis(300));
     assert_eq!(state.groups[&group()].terms, expected);
     assert_eq!(state.apply(&set(Some(300), None, None)), Ok(Applied::Unchanged));
     let refused = state.apply(&set(Some(500), None, None)).expect_err("above the suspicion time").to_string();

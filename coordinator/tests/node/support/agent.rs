@@ -300,6 +300,7 @@ fn report(instance: &InstanceName, shared: &Shared) -> Report {
         level: Level::PRESENT,
         away: None,
         gate_renewed: false,
+        version: "7.1.0".into(),
         certificate_expires_unix_ms: None,
         certificate_needs_renewal: false,
         writable: claims.is_some() && words.opens_gate,

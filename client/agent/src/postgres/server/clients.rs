@@ -1,9 +1,10 @@
 //! The clients of a primary, as far as a change of primary depends on them.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use regent_core::ids::Lsn;
 use regent_core::postgres::access::Rule;
+use regent_core::postgres::proxy::Proxy;
 use regent_core::postgres::subscriber::Subscriber;
 use regent_core::union::orders::SLOT_PREFIX;
 use tokio_postgres::types::PgLsn;
@@ -24,6 +25,11 @@ select slot.slot_name::text, greatest(pg_current_wal_flush_lsn() - coalesce(send
   coalesce(sender.flush_lsn, sender.write_lsn, '0/0'), coalesce((to_jsonb(slot) ->> 'failover')::bool, false)
 from pg_replication_slots slot join pg_stat_replication sender on sender.pid = slot.active_pid
 where slot.slot_type = 'logical' order by 1";
+
+/// The control connections of proxies. A proxy asks many times a second, but the connection of a lost one lingers.
+const PROXIES: &str = "
+select application_name, coalesce(host(client_addr), 'local') from pg_stat_activity
+where usename = 'regent_proxy' and application_name like 'proxy %' and state_change > now() - interval '10 s'";
 
 /// How long a client is remembered. Some connect only for a moment.
 const REMEMBERED: Duration = Duration::from_secs(3_600);
@@ -85,6 +91,29 @@ pub(super) async fn subscribers(client: &Client, are_slots_fetched: bool) -> Res
                 || row.column::<String>(0).starts_with(SLOT_PREFIX),
         })
         .collect())
+}
+
+pub(super) async fn proxies(client: &Client) -> Result<Vec<Proxy>, Error> {
+    let rows = client.query(PROXIES, &[]).await?;
+    let mut proxies: Vec<Proxy> =
+        rows.iter().filter_map(|row| proxy(&row.column::<String>(0), row.column(1))).collect();
+    proxies.sort_by(|a, b| (&a.region, &a.name, &a.address).cmp(&(&b.region, &b.name, &b.address)));
+    Ok(proxies)
+}
+
+/// Reads `proxy VERSION SESSIONS EXPIRY REGION NAME`, which PostgreSQL cuts at 63 bytes. The expiry is a date or `-`.
+fn proxy(application_name: &str, address: String) -> Option<Proxy> {
+    let mut words = application_name.strip_prefix("proxy ")?.splitn(5, ' ');
+    let [version, sessions, last_day, region, name] = std::array::from_fn(|_| words.next().unwrap_or("?"));
+    let mut proxy = Proxy::new(name.into(), region.into(), address, version.into());
+    proxy.sessions = sessions.parse().ok()?;
+    proxy.certificate_expires_unix_ms = end_of_day_unix_ms(last_day);
+    Some(proxy)
+}
+
+fn end_of_day_unix_ms(date: &str) -> Option<u64> {
+    let end = humantime::parse_rfc3339(&format!("{date}T23:59:59Z")).ok()?;
+    Some(end.duration_since(UNIX_EPOCH).ok()?.as_secs() * 1_000)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::time::{Instant, SystemTime};
 
 use regent_core::postgres::access::{Access, Address, Rule};
+use regent_core::postgres::proxy::Proxy;
 use regent_core::postgres::setup::{ARCHIVE_PARAMETERS, CAPACITY_PARAMETERS, Capacity, Replay, Setup};
 use regent_core::postgres::subscriber::Subscriber;
 use tokio_postgres::types::PgLsn;
@@ -76,7 +77,7 @@ impl Server {
         let session = self.session.lock().await.clone().filter(|session| !session.client.is_closed())?;
         let asked =
             tokio::time::timeout(self.settings.sql_timeout, ask(&session.client, &self.settings)).await;
-        let Answer { row, hold_up, missing_rights, connected, subscribers, failover_slots } =
+        let Answer { row, hold_up, missing_rights, connected, proxies, subscribers, failover_slots } =
             asked.ok()?.ok()?;
         let capacity = read_capacity(&row)?;
         let replay = if row.column("paused") {
@@ -103,6 +104,7 @@ impl Server {
             access,
             archive_parameters: archive_parameters(&row, filed.as_ref()),
             missing_rights,
+            proxies,
             subscribers,
             failover_slots,
             // Other parts of the agent know these.
@@ -130,6 +132,7 @@ struct Answer {
     hold_up: Option<HoldUp>,
     missing_rights: Vec<String>,
     connected: Vec<Rule>,
+    proxies: Vec<Proxy>,
     subscribers: Vec<Subscriber>,
     failover_slots: Vec<String>,
 }
@@ -141,13 +144,15 @@ async fn ask(client: &Client, settings: &Settings) -> Result<Answer, tokio_postg
     // The agent of the primary makes a role that is missing.
     let missing_rights = role::ask(client, user).await?.map(|(role, _)| role.lacks).unwrap_or_default();
     let (mut connected, mut subscribers) = (Vec::new(), Vec::new());
+    let mut proxies = Vec::new();
     if !row.column::<bool>("recovering") {
+        proxies = clients::proxies(client).await?;
         connected = clients::connected(client, user).await?;
         subscribers = clients::subscribers(client, settings.failover_slots).await?;
     }
     let failover_slots =
         if settings.failover_slots { failover_slots::usable(client).await? } else { Vec::new() };
-    Ok(Answer { row, hold_up, missing_rights, connected, subscribers, failover_slots })
+    Ok(Answer { row, hold_up, missing_rights, connected, proxies, subscribers, failover_slots })
 }
 
 /// The clients that were seen say something only about rules that the agent has made.
