@@ -1,4 +1,4 @@
-//! The released version is upgraded to this one while clients write. `docs/switchover.md` has the steps:
+//! The released version is upgraded to this one while clients write. `docs/upgrade.md` has the steps:
 //! region by region, the primary's last. Until the last step both versions are in the cluster, and have to
 //! work together.
 //!

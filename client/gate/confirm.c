@@ -80,7 +80,7 @@ promoted_at(void)
  *   reported the first part of a record that was never completed.  New WAL is in
  *   its place now, and the report stays until the next one.  So until the standby
  *   has replayed a record of the new timeline, only what it has replayed counts.
- *   docs/protocol.md has the argument ("Earlier reports confirm no new commit").
+ *   docs/internals/protocol.md has the argument ("Earlier reports confirm no new commit").
  */
 XLogRecPtr
 confirmed_by(Asked asked)

@@ -22,7 +22,7 @@
  * was durable before the end of a lease.
  *
  * The gate decides nothing and does not need a living agent: a lease ends by the
- * clock alone.  docs/gate.md has the argument and the limits.
+ * clock alone.  docs/internals/gate.md has the argument and the limits.
  *
  * This file has the settings, the shared memory, regent_gate() and the start;
  * gate.h lists the other files.

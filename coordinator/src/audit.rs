@@ -1,5 +1,5 @@
 //! The audit file: one JSON object per line for each event, stamped with the clock that decisions use and with the
-//! time of day. `docs/configure.md` describes the fields.
+//! time of day. `docs/internals/formats.md` describes the fields.
 //!
 //! A separate thread writes it, so a slow disk delays a line and never a vote.
 

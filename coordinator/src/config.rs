@@ -67,10 +67,10 @@ pub struct Peer {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable.
     #[default]
     Text,
-    /// For machines.
+    /// One JSON object per line.
     Json,
 }
 
@@ -90,16 +90,16 @@ pub struct Flags {
     /// This node's region
     #[arg(long)]
     pub region: Option<String>,
-    /// The address to serve on: ip:port
+    /// Address to listen on, as ip:port
     #[arg(long, value_parser = regent_config::parse_socket)]
     pub listen: Option<SocketAddr>,
-    /// The directory for everything that the node stores
+    /// Directory for the Raft log and votes
     #[arg(long)]
     pub data_dir: Option<PathBuf>,
     /// Longest round trip between two nodes, in milliseconds
     #[arg(long)]
     pub max_round_trip_ms: Option<u64>,
-    /// The file to which events are appended, one JSON object per line
+    /// Audit log file
     #[arg(long)]
     pub audit: Option<PathBuf>,
     /// The format of log lines
@@ -108,7 +108,7 @@ pub struct Flags {
     /// Whether callers have to use TLS: required or optional
     #[arg(long)]
     pub tls: Option<String>,
-    /// The certificates of the authorities that this cluster trusts
+    /// Trusted CA certificates.
     #[arg(long)]
     pub tls_ca: Option<PathBuf>,
     /// The certificate of this node
@@ -117,16 +117,16 @@ pub struct Flags {
     /// The key of this node's certificate
     #[arg(long)]
     pub tls_key: Option<PathBuf>,
-    /// The revocation lists of the authorities
+    /// Certificate revocation lists
     #[arg(long)]
     pub tls_revoked: Option<PathBuf>,
-    /// Allow a new cluster on a network, or a node that has used TLS, to go without TLS
+    /// Allow running without TLS on a network, or after TLS has been used
     #[arg(long)]
     pub insecure: bool,
-    /// Where to answer HTTP: a port, ip:port, or off
+    /// Address for the status page and metrics: a port, ip:port, or off
     #[arg(long)]
     pub http_listen: Option<String>,
-    /// The tokens with which browsers and scrapers read without a certificate
+    /// File of access tokens for browsers and Prometheus
     #[arg(long)]
     pub http_token_file: Option<PathBuf>,
 }

@@ -17,17 +17,17 @@ const REFUSED: u8 = 2;
 /// Exit code: the node ran and could not go on. It should be started again.
 const FAILED: u8 = 1;
 
-/// A node of Regent: a Raft member with a witness in it.
+/// Run a Regent node, which stores the cluster state, grants leases and votes in failovers.
 ///
-/// Each key of the configuration file but `peers` can be overridden by an environment variable (REGENT_LISTEN for
-/// `listen`), and that by a flag. The keys for TLS have only flags. REGENT_LOG sets what is logged.
+/// Flags override environment variables (REGENT_LISTEN for `listen`), which override the file. `peers` can be set
+/// only in the file, and the TLS keys have no variables. REGENT_LOG sets the log level.
 #[derive(Parser)]
 #[command(name = "regentd", version)]
 struct Args {
     /// The configuration file
     #[arg(long, value_name = "FILE", env = "REGENT_CONFIG")]
     config: PathBuf,
-    /// Look at everything that a start looks at, say what is wrong, and exit
+    /// Validate the configuration and the environment, then exit.
     #[arg(long)]
     check: bool,
     #[command(flatten)]

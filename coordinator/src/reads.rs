@@ -105,7 +105,7 @@ impl Reads {
     }
 
     /// The result of a round that begins after this call.
-    /// Rule "Reads share only later rounds" in `docs/protocol.md`.
+    /// Rule "Reads share only later rounds" in `docs/internals/protocol.md`.
     async fn round(&self, group: &GroupName) -> Answer {
         let (tell, told) = oneshot::channel();
         let idle = {

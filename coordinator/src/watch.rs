@@ -272,7 +272,7 @@ fn no_primary(group: &Group) -> Told {
     Told { assignment, present: true, jumped: Vec::new(), reason: String::new() }
 }
 
-/// Rule "A watch names the epochs that it skips" in `docs/protocol.md`.
+/// Rule "A watch names the epochs that it skips" in `docs/internals/protocol.md`.
 pub(crate) fn jumped(from: Epoch, to: Epoch) -> Vec<Epoch> {
     let first = to.0.saturating_sub(JUMPS).max(from.0 + 1);
     (first..to.0).map(Epoch).collect()

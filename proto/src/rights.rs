@@ -1,5 +1,5 @@
 //! Which caller may use which RPC, and which path of HTTP. These tables are the only place that says it: the checks,
-//! the tests and `docs/security.md` come from them.
+//! the tests and `docs/internals/security.md` come from them.
 
 use crate::transport::Holder;
 

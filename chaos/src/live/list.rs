@@ -13,7 +13,7 @@ pub enum Format {
     Table,
     /// JSON for programs.
     Json,
-    /// The table of docs/chaos.md.
+    /// The table of docs/internals/chaos.md.
     Markdown,
 }
 
@@ -107,12 +107,12 @@ mod tests {
 
     #[test]
     fn the_document_has_each_scenario_as_it_is() {
-        let document = include_str!("../../../docs/chaos.md");
+        let document = include_str!("../../../docs/internals/chaos.md");
         for scenario in scenario::all().unwrap() {
             let row = row(&show(&scenario));
             assert!(
                 document.contains(&row),
-                "docs/chaos.md is outdated: `regent-chaos list -o markdown` prints its table. Missing:\n{row}"
+                "docs/internals/chaos.md is outdated: `regent-chaos list -o markdown` prints its table. Missing:\n{row}"
             );
         }
     }

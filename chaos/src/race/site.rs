@@ -39,7 +39,7 @@ const COMMON: [(&str, &str); 4] = [
     ("dynamic_shared_memory_type", "mmap"),
 ];
 
-/// The settings of every server: see `docs/race.md`. Each contestant chooses its own `wal_level`.
+/// The settings of every server: see `docs/internals/race.md`. Each contestant chooses its own `wal_level`.
 pub fn settings() -> impl Iterator<Item = (&'static str, &'static str)> {
     COMMON.into_iter().chain(defaults()).filter(|(name, _)| *name != "wal_level")
 }

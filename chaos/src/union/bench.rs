@@ -1,4 +1,4 @@
-//! `regent-chaos bench union`: what a shared table costs beside a plain one, in one run. `docs/union.md` has the method.
+//! `regent-chaos bench union`: what a shared table costs beside a plain one, in one run. `docs/benchmarks.md` has the method.
 
 use super::stage::{ALL, Layout, Stage, UNION, connect, until};
 use crate::bench::report::quantile;

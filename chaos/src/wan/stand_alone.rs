@@ -17,7 +17,7 @@ use crate::terminal::{bold, dim, verdict};
 /// What `regent-chaos wan` can be asked for.
 #[derive(clap::Args)]
 pub struct Args {
-    /// The regions and the links between them (TOML; see docs/wan.md)
+    /// The regions and the links between them (TOML; see docs/internals/wan.md)
     #[arg(long, value_name = "FILE")]
     pub topology: PathBuf,
     /// The seed of everything random: jitter, loss and duplicates

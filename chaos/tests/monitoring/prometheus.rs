@@ -113,13 +113,15 @@ async fn every_query_has_a_result_and_faults_raise_their_alerts() -> anyhow::Res
     }
     prometheus.until_result("regent_agent_group_problems").await?;
     let exported = prometheus.get("label/__name__/values").await?.to_string();
-    let (exported, documented) = (metric_names(&exported), include_str!("../../../docs/monitoring.md"));
+    let (exported, documented) = (metric_names(&exported), include_str!("../../../docs/metrics.md"));
     ensure!(metric_names(ALERTS).is_subset(&exported), "an alert has a metric that is not in {exported:?}");
     let mut documented = metric_names(documented);
+    // This Prometheus scrapes no proxy.
+    documented.retain(|name| !name.starts_with("regent_proxy"));
     // These servers archive nothing.
     documented.retain(|name| exported.contains(name) || !name.starts_with("regent_agent_archive"));
     let differing: Vec<_> = documented.symmetric_difference(&exported).collect();
-    ensure!(differing.is_empty(), "only exported, or only in docs/monitoring.md: {differing:?}");
+    ensure!(differing.is_empty(), "only exported, or only in docs/metrics.md: {differing:?}");
 
     ensure!(cluster.regent().args(["pause", GROUP]).output()?.status.success());
     prometheus

@@ -1,5 +1,5 @@
 //! The joins of a union in Rust, for one row with a column of each rule. They are written from
-//! `docs/protocol/union.md`, not from the SQL, and `tests/merging` compares both.
+//! `docs/internals/protocol/union.md`, not from the SQL, and `tests/merging` compares both.
 
 mod history;
 

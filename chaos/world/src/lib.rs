@@ -20,7 +20,7 @@
 //! What is not here, on purpose: a decision. All decisions are the core's, called as the shells call them:
 //! nothing that comes after a `Persist` happens before it is durable. Only what the gate and the agent's
 //! process do with PostgreSQL by themselves is played here. There is no thread, no clock, no network and no
-//! real PostgreSQL. `docs/proof.md` says what this PostgreSQL believes of the real one.
+//! real PostgreSQL. `docs/internals/proof.md` says what this PostgreSQL believes of the real one.
 
 mod acts;
 mod build;

@@ -11,13 +11,13 @@ use std::process::ExitCode;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
-/// Starts, promotes, fences and rejoins the PostgreSQL server beside it, as the witnesses decide.
+/// Manage one PostgreSQL server: start, monitor, promote, fence and rejoin it.
 #[derive(Parser)]
 #[command(name = "regent-agent", version, args_conflicts_with_subcommands = true)]
 struct Flags {
     #[command(flatten)]
     config: ConfigFlag,
-    /// Look at everything that a start looks at, say what is wrong, and exit.
+    /// Validate the configuration and the environment, then exit.
     #[arg(long)]
     check: bool,
     #[command(subcommand)]
@@ -26,25 +26,25 @@ struct Flags {
 
 #[derive(clap::Args)]
 struct ConfigFlag {
-    /// The configuration, a TOML file. REGENT_KEY or REGENT_SECTION__KEY overrides a key, except those for TLS.
+    /// Configuration file. REGENT_KEY or REGENT_SECTION__KEY overrides any key except the TLS keys.
     #[arg(long = "config", value_name = "FILE", env = "REGENT_AGENT_CONFIG")]
     path: Option<PathBuf>,
 }
 
 #[derive(Subcommand)]
 enum Command {
-    /// Puts an existing PostgreSQL server under the agent, with one restart at most. Start the agent after that.
+    /// Take over an existing PostgreSQL server, with at most one restart. Start the agent afterwards.
     Adopt {
         #[command(flatten)]
         config: ConfigFlag,
-        /// Show what would be done, and change nothing.
+        /// Show the plan without changing anything.
         #[arg(long)]
         dry_run: bool,
         /// The server's postgresql.conf, if it is outside of the data directory and the server was never started with it.
         #[arg(long, value_name = "FILE")]
         postgresql_conf: Option<PathBuf>,
     },
-    /// Lets the PostgreSQL server go on without Regent, with one restart at most. Stop the agent before.
+    /// Return the server to plain PostgreSQL, with at most one restart. Stop the agent first.
     Release {
         #[command(flatten)]
         config: ConfigFlag,

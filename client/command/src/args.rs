@@ -19,24 +19,22 @@ use std::str::FromStr;
 use std::time::Duration;
 
 const EXIT_CODES: &str = "Exit codes:
-  0  done; for `status`: no problem
-  1  the answer is bad: `status` found a problem, `primary` no primary, `replicas` no standby,
-     after `switchover` another instance is primary than the one that was asked for,
-     `config --restart` could not restart an instance, `plan` finds an aim missed,
-     or `union status` or `union check` finds a problem
-  2  the command line or its input is wrong
-  3  there is no such group, instance, node, epoch, union or shared table
-  4  no node could be reached, none was able to answer, or none accepts your certificate;
-     nothing was changed
-  5  between two primaries, not answered in time, or a node failed; a change may have taken effect
-  6  refused, and nothing was changed: the name is taken, the state does not allow it, or
-     processes have to be upgraded first";
+  0  success; for `status`, no problems
+  1  a check failed: `status`, `union status` or `union check` found a problem, there is no
+     primary or no standby to print, `switchover` ended with a different primary,
+     `config --restart` left an instance to restart, or `plan` missed a target
+  2  invalid arguments or input
+  3  no such group, instance, node, epoch, union or shared table
+  4  no node was available, or none accepted your certificate; nothing was changed
+  5  timeout, node failure or failover in progress; the change may have taken effect
+  6  refused, and nothing was changed: the name is taken, the current state does not allow it,
+     or an upgrade is needed first";
 
-/// Shows the state of a Regent cluster, and changes it.
+/// Inspect and manage a Regent high availability cluster.
 #[derive(Debug, Parser)]
 #[command(name = "regent", version, after_help = EXIT_CODES, max_term_width = 100)]
 pub struct Args {
-    /// The nodes to ask, as host:port, separated by commas. One that answers is enough.
+    /// Node addresses, separated by commas. One reachable node is enough.
     #[arg(
         long,
         global = true,
@@ -45,10 +43,10 @@ pub struct Args {
         value_name = "HOST:PORT,..."
     )]
     pub endpoints: Vec<String>,
-    /// The time limit for the whole command, such as 800ms, 5s or 1m.
+    /// Timeout for the command, such as 800ms, 5s or 1m. Waiting with --wait has its own limit.
     #[arg(long, global = true, value_parser = span, default_value = "5s", value_name = "SPAN")]
     pub timeout: Duration,
-    /// The format of the answer.
+    /// Output format.
     #[arg(short, long, global = true, value_enum, default_value = "table")]
     pub output: Format,
     #[command(flatten)]
@@ -60,19 +58,19 @@ pub struct Args {
 // A doc comment would become the description of the program.
 #[derive(Debug, Clone, clap::Args)]
 pub struct TlsArgs {
-    /// `optional` also calls nodes that do not use TLS yet.
+    /// Set to `optional` to also connect to nodes that do not use TLS yet.
     #[arg(long, global = true, env = "REGENT_TLS", value_name = "MODE", hide_env = true, value_parser = mode)]
     pub tls: Option<TlsMode>,
-    /// The certificates of the authorities that the cluster trusts.
+    /// Trusted CA certificates.
     #[arg(long, global = true, env = "REGENT_TLS_CA", value_name = "FILE", hide_env = true)]
     pub tls_ca: Option<PathBuf>,
-    /// Your certificate, if the nodes require TLS.
+    /// Your client certificate.
     #[arg(long, global = true, env = "REGENT_TLS_CERT", value_name = "FILE", hide_env = true)]
     pub tls_cert: Option<PathBuf>,
-    /// The key of your certificate.
+    /// Private key of your client certificate.
     #[arg(long, global = true, env = "REGENT_TLS_KEY", value_name = "FILE", hide_env = true)]
     pub tls_key: Option<PathBuf>,
-    /// The revocation lists. Default: revoked.pem in the directory of --tls-ca, if it is there.
+    /// Certificate revocation lists. Default: revoked.pem next to --tls-ca, if it exists.
     #[arg(long, global = true, env = "REGENT_TLS_REVOKED", value_name = "FILE", hide_env = true)]
     pub tls_revoked: Option<PathBuf>,
 }
@@ -117,156 +115,156 @@ impl Args {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Shows problems first, then the nodes, groups and instances, and the next primary.
+    /// Show cluster health: problems, nodes, instances, replication lag and failover order.
     Status {
         /// Show only this group.
         group: Option<GroupName>,
-        /// Wait until there is no problem and every standby streams, at most this long. Default: 5m.
+        /// Wait up to this long until there are no problems and all standbys are streaming. Default: 5m.
         #[arg(long, value_name = "SPAN", value_parser = optional_span, num_args = 0..=1, default_missing_value = "5m")]
         wait: Option<Duration>,
-        /// Show the status again every second, in place, until interrupted.
+        /// Refresh every second until interrupted.
         #[arg(long, conflicts_with = "wait")]
         watch: bool,
     },
-    /// Prints the address of the primary of a group, as host:port, as soon as it has accepted writes.
+    /// Print the primary's host:port, once it accepts writes.
     Primary {
         /// The group.
         group: GroupName,
-        /// Answer with what one node knows, which may be old. Default: a majority confirms it.
+        /// Use one node's possibly stale view instead of asking a majority.
         #[arg(long)]
         local: bool,
-        /// Do not wait for writes: name the primary as soon as it is decided.
+        /// Print the primary as soon as it is elected, even if it is not writable yet.
         #[arg(long)]
         decided: bool,
     },
-    /// Prints the addresses of the standbys for reads, one per line, the one least behind first.
+    /// Print the addresses of the streaming standbys available for reads, lowest lag first.
     Replicas {
         /// The group.
         group: GroupName,
     },
-    /// Prints every change of primary when the new one accepts writes, one per line, until interrupted.
+    /// Print each new primary once it accepts writes, until interrupted.
     Watch {
         /// Watch only these groups.
         groups: Vec<GroupName>,
-        /// Do not wait for writes: name each primary as soon as it is decided.
+        /// Print each primary as soon as it is elected, even if it is not writable yet.
         #[arg(long)]
         decided: bool,
     },
-    /// Lists the changes of primary of a group, oldest first, each with its time, reason and votes.
+    /// List past failovers and switchovers, with their reasons and any lost WAL.
     History {
         /// The group.
         group: GroupName,
     },
-    /// Says why a primary changed: what was seen first, the votes, the time of each phase, and what was lost.
+    /// Explain a failover: its cause, votes, timing and data loss.
     Explain {
         /// The group.
         group: GroupName,
-        /// The epoch of the change. Default: the last one with another primary.
+        /// Epoch to explain. Default: the most recent change of primary.
         epoch: Option<u64>,
     },
-    /// Prints the status, and the configuration and logs of this machine, without secrets.
+    /// Print a support report: the status, and local configuration and logs with secrets removed.
     Report {
-        /// The configuration of a node or an agent. Default: those that run, and those in /etc/regent.
+        /// Node or agent configuration file. Default: those of running processes and in /etc/regent.
         #[arg(long = "config", value_name = "FILE")]
         configs: Vec<PathBuf>,
     },
-    /// Says what a design costs, how long it is down and what it loses. Only --from-cluster asks a node.
+    /// Estimate the cost, downtime (RTO) and data loss (RPO) of a deployment.
     Plan(PlanArgs),
-    /// Lets groups in several regions write the same tables.
+    /// Manage active-active replication between groups.
     #[command(subcommand)]
     Union(UnionCommand),
-    /// Moves the primary of a group. Commits wait meanwhile, and none is lost.
+    /// Promote a standby in place of a running primary, without data loss.
     Switchover {
         /// The group.
         group: GroupName,
-        /// The new primary, or its region; without it, the heir.
+        /// Target instance or region. Default: the first failover candidate (the heir).
         #[arg(long, value_name = "INSTANCE|REGION")]
         to: Option<InstanceName>,
-        /// Wait in this terminal until this time: HH:MM[:SS] in UTC, or RFC 3339 with a zone.
+        /// Wait in the foreground until this time: HH:MM[:SS] in UTC, or RFC 3339.
         #[arg(long, value_name = "TIME")]
         at: Option<String>,
-        /// How long the new primary may take to catch up, while commits pass: 1ms to 50s.
+        /// Time allowed for the target to catch up while writes continue: 1ms to 50s.
         #[arg(long, value_name = "SPAN", value_parser = wait, default_value = "5s")]
         wait: Duration,
-        /// Go on although the archive fails, a subscriber is behind, or the new primary would not serve all clients.
-        /// No commit is lost, and the plan says what it costs.
+        /// Proceed even if archiving fails, a subscriber lags, or the target cannot serve all clients. No commit is
+        /// lost.
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         confirmation: Confirmation,
     },
-    /// Restarts the PostgreSQL of an instance. If a primary would take too long, its heir takes over first.
+    /// Restart PostgreSQL on an instance. A primary that would be slow to restart is switched over.
     Restart {
         /// The instance.
         instance: InstanceName,
-        /// The group of the instance. Needed only if several groups have an instance of that name.
+        /// Group name, if the instance name is ambiguous.
         #[arg(long)]
         group: Option<GroupName>,
         /// Restart only if a changed parameter needs it.
         #[arg(long)]
         pending: bool,
-        /// How long the checkpoint before the restart may take, while commits pass: 1ms to 50s.
+        /// Time allowed for the checkpoint while writes continue: 1ms to 50s.
         #[arg(long, value_name = "SPAN", value_parser = wait, default_value = "5s")]
         wait: Duration,
         #[command(flatten)]
         confirmation: Confirmation,
     },
-    /// Moves every primary out of a region, and keeps the region free of primaries until `undrain`.
+    /// Move all primaries out of a region and keep them out until `undrain`.
     Drain {
         /// The region.
         region: RegionName,
-        /// How long to wait until the region is free. The drain goes on after that.
+        /// How long to wait. Draining continues in the background afterwards.
         #[arg(long, value_name = "SPAN", value_parser = span, default_value = "1m")]
         wait: Duration,
-        /// Move each primary as `regent switchover --force --yes` does, and print what that costs.
+        /// Use forced switchovers, and print their consequences.
         #[arg(long)]
         force: bool,
     },
-    /// Allows primaries in a drained region again. None is moved back.
+    /// Allow primaries in a drained region again. Does not move any back.
     Undrain {
         /// The region.
         region: RegionName,
     },
-    /// Pauses a group: nothing is promoted, restarted or rewound until `resume`.
+    /// Enter maintenance mode: disable automatic failover, restarts and rewinds.
     Pause {
         /// The group.
         group: GroupName,
-        /// After this time the pause ends by itself: 1s to 30d, such as 2h.
+        /// Resume automatically after this time: 1s to 30d, such as 2h.
         #[arg(long = "for", value_name = "SPAN", value_parser = pause)]
         lasts: Option<Duration>,
     },
-    /// Ends the pause of a group.
+    /// Leave maintenance mode.
     Resume {
         /// The group.
         group: GroupName,
     },
-    /// Shows what all instances of a group share, and changes their PostgreSQL parameters.
+    /// Show a group's settings, or change its PostgreSQL parameters.
     Config {
         /// The group.
         group: GroupName,
         #[command(subcommand)]
         change: Option<ConfigCommand>,
     },
-    /// Creates, changes, lists and deletes groups.
+    /// Create, change, list and delete groups.
     #[command(subcommand)]
     Group(GroupCommand),
-    /// Stops, starts, removes and shows instances of a group.
+    /// Stop, start, remove and inspect instances.
     #[command(subcommand)]
     Instance(InstanceCommand),
-    /// Moves the Raft leadership. No primary is affected.
+    /// Manage the Raft leader. Does not affect any primary.
     #[command(subcommand)]
     Leader(LeaderCommand),
-    /// Adds and removes nodes while the cluster runs.
+    /// Add and remove nodes.
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Makes, renews and revokes the certificates of a cluster, without any node.
+    /// Issue, renew and revoke TLS certificates. Works offline.
     #[command(subcommand)]
     Pki(PkiCommand),
-    /// Changes the nodes that govern a group, one at a time, and waits until they do.
+    /// Change a group's voting nodes, one at a time, and wait until that is done.
     Electorate {
         /// The group.
         group: GroupName,
-        /// The ids of the nodes, separated by commas.
+        /// Node IDs, separated by commas.
         #[arg(value_delimiter = ',', required = true, value_name = "NODE,...", value_parser = node_id)]
         nodes: Vec<u64>,
     },
@@ -274,7 +272,7 @@ pub enum Command {
 
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// Sets parameters on all instances, if every PostgreSQL of the group accepts them.
+    /// Set parameters on all instances, provided that every server accepts them.
     Set {
         /// The parameters, such as work_mem=64MB.
         #[arg(required = true, value_name = "NAME=VALUE", value_parser = assignment)]
@@ -282,9 +280,9 @@ pub enum ConfigCommand {
         #[command(flatten)]
         options: ConfigOptions,
     },
-    /// Ends the setting of parameters. Each instance then has its own value, or the default.
+    /// Remove parameters from the group. Instances revert to their own value or the default.
     Unset {
-        /// The names of the parameters.
+        /// Parameter names.
         #[arg(required = true, value_name = "NAME")]
         parameters: Vec<String>,
         #[command(flatten)]
@@ -295,7 +293,7 @@ pub enum ConfigCommand {
 // A doc comment would become the description of the commands with these options.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct ConfigOptions {
-    /// Then restart the instances that need it, in an order that works.
+    /// Perform a rolling restart if the change needs one.
     #[arg(long)]
     pub restart: bool,
     #[command(flatten)]
@@ -304,10 +302,9 @@ pub struct ConfigOptions {
 
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
-    /// Creates a group. Its instances join when their agents start.
+    /// Create a group. Instances join when their agents start.
     Create(Creation),
-    /// Changes the mode of a group, or its other terms. Without --mode, what is not named stays. No restart is
-    /// needed.
+    /// Change a group's replication mode or failover settings, without a restart.
     Set {
         /// The group.
         name: GroupName,
@@ -316,49 +313,49 @@ pub enum GroupCommand {
         #[command(flatten)]
         terms: Terms,
     },
-    /// Deletes a group. Its PostgreSQL servers go on, but none of them acknowledges commits any more.
+    /// Delete a group. Its servers keep running and keep their data, but can no longer commit.
     Delete {
         /// The group.
         name: GroupName,
-        /// Do not ask for the name again.
+        /// Do not ask for confirmation.
         #[arg(long, short)]
         yes: bool,
     },
-    /// Lists all groups.
+    /// List all groups.
     List,
 }
 
 // A doc comment would become the description of the command with these options.
 #[derive(Debug, clap::Args)]
 pub struct Creation {
-    /// Its name.
+    /// The group.
     pub name: GroupName,
     /// The first primary. Default: the first instance that reports.
     #[arg(long, value_name = "INSTANCE")]
     pub first: Option<InstanceName>,
-    /// How long a promise lasts, in milliseconds. Default: 250.
+    /// Lease duration in milliseconds. Default: 250.
     #[arg(long, value_name = "MS", value_parser = milliseconds)]
     pub ttl_ms: Option<u64>,
-    /// How long the primary may be silent before the nodes vote, in milliseconds. Default: ttl + 150.
+    /// Failure detection timeout in milliseconds. Default: ttl + 150.
     #[arg(long, value_name = "MS", value_parser = milliseconds)]
     pub suspicion_ms: Option<u64>,
-    /// How far behind a standby may be and still take over, in bytes of WAL. Default: 16777216.
+    /// Replication lag up to which a standby becomes a failover candidate. Default: 16MB.
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     pub max_promotion_lag: Option<u64>,
-    /// When commits are acknowledged: async, sync, bounded, or quorum. Default: async.
+    /// Replication mode: async, bounded, sync or quorum. Default: async.
     #[arg(long, value_name = "MODE")]
     pub mode: Option<TypedMode>,
-    /// In sync, bounded and quorum: how many standbys confirm each commit. Default: 1.
+    /// Number of standbys that must confirm commits. Default: 1.
     #[arg(long, visible_alias = "quorum-count", value_name = "N", requires = "mode")]
     pub sync_count: Option<u8>,
-    /// In bounded: how old lost commits may be, from 10ms to 60s. Default: 100ms.
+    /// Maximum data loss in bounded mode: 10ms to 60s. Default: 100ms.
     #[arg(long, value_name = "SPAN", requires = "mode", value_parser = span)]
     pub rpo: Option<Duration>,
-    /// While no standby confirms: block commits, degrade to the primary alone, or let only a new primary
-    /// proceed alone. Default: proceed in bounded, else block.
+    /// What to do without a synchronous standby: block (wait), degrade (commit alone), or proceed (commit alone
+    /// only after a failover). Default: proceed in bounded, else block.
     #[arg(long, value_name = "POLICY")]
     pub policy: Option<Policy>,
-    /// The ids of the nodes that govern the group, separated by commas. Default: all nodes.
+    /// IDs of the voting nodes, separated by commas. Default: all nodes.
     #[arg(long, value_delimiter = ',', value_name = "NODE,...", value_parser = node_id)]
     pub electorate: Option<Vec<u64>>,
 }
@@ -366,17 +363,17 @@ pub struct Creation {
 // A doc comment would become the description of the command with these options.
 #[derive(Debug, Clone, PartialEq, Eq, Default, clap::Args)]
 pub struct ModeChange {
-    /// When commits are acknowledged: async, sync, bounded, or quorum. Default: no change.
+    /// Replication mode: async, bounded, sync or quorum. Default: no change.
     #[arg(long, value_name = "MODE")]
     pub mode: Option<TypedMode>,
-    /// In sync, bounded and quorum: how many standbys confirm each commit. Default: 1 with --mode, else no change.
+    /// Number of standbys that must confirm commits. Default: 1 with --mode, else no change.
     #[arg(long, visible_alias = "quorum-count", value_name = "N")]
     pub sync_count: Option<u8>,
-    /// In bounded: how old lost commits may be, from 10ms to 60s. Default: 100ms with --mode, else no change.
+    /// Maximum data loss in bounded mode: 10ms to 60s. Default: 100ms with --mode, else no change.
     #[arg(long, value_name = "SPAN", value_parser = span)]
     pub rpo: Option<Duration>,
-    /// While no standby confirms: block commits, degrade to the primary alone, or let only a new primary
-    /// proceed alone. Default: no change.
+    /// What to do without a synchronous standby: block (wait), degrade (commit alone), or proceed (commit alone
+    /// only after a failover). Default: no change.
     #[arg(long, value_name = "POLICY")]
     pub policy: Option<Policy>,
 }
@@ -384,57 +381,57 @@ pub struct ModeChange {
 // A doc comment would become the description of the command with these options.
 #[derive(Debug, Clone, PartialEq, Eq, Default, clap::Args)]
 pub struct Terms {
-    /// How long a promise lasts, in milliseconds.
+    /// Lease duration in milliseconds. In async, a longer lease can lose more commits.
     #[arg(long, value_name = "MS", value_parser = milliseconds)]
     pub ttl_ms: Option<u64>,
-    /// How long the primary may be silent before the nodes vote, in milliseconds. At least the ttl.
+    /// Failure detection timeout in milliseconds. Must be at least the ttl.
     #[arg(long, value_name = "MS", value_parser = milliseconds)]
     pub suspicion_ms: Option<u64>,
-    /// How far behind a standby may be and still take over, in bytes of WAL.
+    /// Replication lag up to which a standby becomes a failover candidate, such as 16MB.
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     pub max_promotion_lag: Option<u64>,
-    /// The first primary, while the group has none.
+    /// The first primary, if the group does not have one yet.
     #[arg(long, value_name = "INSTANCE")]
     pub first: Option<InstanceName>,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum InstanceCommand {
-    /// Stops the PostgreSQL of a standby. It stays stopped until `start`, also when its agent restarts.
+    /// Stop a standby and keep it stopped, even across agent restarts.
     Stop {
         /// The group.
         group: GroupName,
         /// The instance. It must not be the primary.
         instance: InstanceName,
-        /// How long to wait until it has stopped. It stops even after that.
+        /// How long to wait. The request stays in effect afterwards.
         #[arg(long, value_name = "SPAN", value_parser = span, default_value = "1m")]
         wait: Duration,
     },
-    /// Starts a stopped instance again.
+    /// Start a stopped instance.
     Start {
         /// The group.
         group: GroupName,
         /// The instance.
         instance: InstanceName,
-        /// How long to wait until it receives from the primary. It starts even after that.
+        /// How long to wait for it to stream. The request stays in effect afterwards.
         #[arg(long, value_name = "SPAN", value_parser = span, default_value = "1m")]
         wait: Duration,
     },
-    /// Removes an instance for good, and waits until it is gone. Its PostgreSQL goes on, without new changes.
+    /// Remove a standby from its group. PostgreSQL keeps running but stops replicating.
     Remove {
         /// The group.
         group: GroupName,
         /// The instance. It must not be the primary.
         instance: InstanceName,
     },
-    /// Allows the name of a removed instance again. Its agent joins within a minute.
+    /// Allow a removed instance's name to be used again. Its agent joins within a minute.
     Allow {
         /// The group.
         group: GroupName,
         /// The instance.
         instance: InstanceName,
     },
-    /// Shows which parameters of its group an instance has, and what is wrong with its configuration.
+    /// Show the group parameters that an instance uses, and any configuration problems.
     Config {
         /// The group.
         group: GroupName,
@@ -445,7 +442,7 @@ pub enum InstanceCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum LeaderCommand {
-    /// Moves the Raft leadership to a node and waits until it leads.
+    /// Make a node the Raft leader.
     Transfer {
         /// The node's id.
         #[arg(value_parser = node_id)]
@@ -455,13 +452,13 @@ pub enum LeaderCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
-    /// Adds a node that runs already, and waits until it has the log.
+    /// Add a running node to the cluster and wait for it to catch up.
     Add {
         /// The address of the node.
         #[arg(value_name = "HOST:PORT", value_parser = address)]
         address: String,
     },
-    /// Removes a node that governs no group. Its id is never used again.
+    /// Remove a node that no longer votes for any group. Its ID cannot be reused.
     Remove {
         /// The node's id.
         #[arg(value_parser = node_id)]

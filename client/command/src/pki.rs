@@ -12,22 +12,22 @@ use time::{Duration, OffsetDateTime};
 
 #[derive(Debug, Subcommand)]
 pub enum PkiCommand {
-    /// Makes the authority of a new cluster.
+    /// Create a certificate authority (CA) for a new cluster.
     Init {
-        /// The name of the cluster, as in the configuration of its nodes.
+        /// Cluster name, as in the nodes' configuration.
         cluster: String,
         #[command(flatten)]
         place: Place,
     },
-    /// Makes a certificate and its key.
+    /// Issue a certificate and its private key.
     #[command(subcommand)]
     Issue(IssueCommand),
-    /// Makes new certificates with the same names and the same keys.
+    /// Renew certificates, keeping their names and keys.
     Renew {
         /// The names, as `show` prints them: node.1, admin.alice.
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
-        /// Make new keys as well.
+        /// Generate new keys too.
         #[arg(long)]
         new_key: bool,
         #[command(flatten)]
@@ -35,17 +35,17 @@ pub enum PkiCommand {
         #[command(flatten)]
         place: Place,
     },
-    /// Revokes all certificates of a name, and writes the revocation list.
+    /// Revoke all certificates with this name, and update the revocation list.
     Revoke {
         /// The name, as `show` prints it.
         name: String,
-        /// Revoke only those that newer ones have replaced.
+        /// Revoke only certificates that have been superseded.
         #[arg(long)]
         replaced: bool,
         #[command(flatten)]
         place: Place,
     },
-    /// Lists the certificates. Those that expire first come first.
+    /// List certificates by expiry date.
     Show {
         #[command(flatten)]
         place: Place,
@@ -54,7 +54,7 @@ pub enum PkiCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum IssueCommand {
-    /// For a node, which runs regentd.
+    /// Issue a certificate for regentd.
     Node {
         region: RegionName,
         /// The id of the node.
@@ -63,7 +63,7 @@ pub enum IssueCommand {
         #[command(flatten)]
         options: IssueOptions,
     },
-    /// For an instance: its agent, and its PostgreSQL if you want.
+    /// Issue a certificate for an agent. PostgreSQL can use it too.
     Agent {
         region: RegionName,
         group: GroupName,
@@ -71,19 +71,19 @@ pub enum IssueCommand {
         #[command(flatten)]
         options: IssueOptions,
     },
-    /// For an application or a person that asks which instance is primary.
+    /// Issue a certificate with read-only access.
     Reader {
         name: PersonName,
         #[command(flatten)]
         options: IssueOptions,
     },
-    /// For a person that may also move, restart, stop and pause.
+    /// Issue a certificate that may also switch over, restart, drain, stop and pause.
     Operator {
         name: PersonName,
         #[command(flatten)]
         options: IssueOptions,
     },
-    /// For a person that may do everything.
+    /// Issue a certificate with full access.
     Admin {
         name: PersonName,
         #[command(flatten)]
@@ -94,21 +94,21 @@ pub enum IssueCommand {
 // A doc comment would become the description of the commands with these options.
 #[derive(Debug, Args)]
 pub struct Place {
-    /// The directory of the authority.
+    /// Directory of the CA.
     #[arg(long, env = "REGENT_PKI_DIR", default_value = "pki", value_name = "DIR")]
     dir: PathBuf,
 }
 
 #[derive(Debug, Args)]
 pub struct Lasts {
-    /// How long the certificate is valid, in days.
+    /// Validity in days.
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u16).range(1..=3650))]
     days: u16,
 }
 
 #[derive(Debug, Args)]
 pub struct IssueOptions {
-    /// A host name or address of the machine, for PostgreSQL and its clients. It can be repeated.
+    /// Host name or IP address that clients verify. Can be repeated.
     #[arg(long = "host", value_name = "HOST")]
     hosts: Vec<String>,
     /// The common name. Default: the first host, or the name of the certificate.

@@ -17,7 +17,7 @@ pub const POLL: Duration = Duration::from_millis(50);
 // A doc comment would become the description of the commands with these options.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct Confirmation {
-    /// Say what would happen, and change nothing.
+    /// Show the plan without changing anything.
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Do not ask for confirmation.

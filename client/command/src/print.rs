@@ -13,11 +13,11 @@ use std::io::{self, BufRead, IsTerminal, Write};
 /// How an answer is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Human-readable.
     Table,
-    /// For programs; `watch` prints one object a line.
+    /// JSON; `watch` prints one object per line.
     Json,
-    /// For both; `watch` prints one document an event.
+    /// YAML; `watch` prints one document per event.
     Yaml,
 }
 

@@ -21,22 +21,22 @@ const LOOK: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Subcommand)]
 pub enum UnionCommand {
-    /// Connects one group of each region. It shares no table yet.
+    /// Create a union of one group per region. No tables are shared yet.
     Create {
         /// The name of the union.
         name: UnionName,
-        /// The groups, separated by commas. Only nodes of its own region may govern each.
+        /// Groups, separated by commas. Each must have all its voting nodes in its own region.
         #[arg(long, required = true, value_delimiter = ',', value_name = "GROUP,...")]
         groups: Vec<GroupName>,
-        /// The database with the tables. It has this name in every group.
+        /// Database to replicate. It must have this name in every group.
         #[arg(long)]
         database: String,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Lets all regions write a table. A refusal names the reason and the choices, and changes nothing.
+    /// Make a table writable in all regions, or explain why it cannot be shared.
     Share(Share),
-    /// Makes a shared table an ordinary one. Each region keeps its rows, and writes on their way are dropped.
+    /// Stop replicating a table. Each region keeps its rows; writes in transit are dropped.
     Unshare {
         /// The union.
         union: UnionName,
@@ -45,15 +45,15 @@ pub enum UnionCommand {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Shows problems first, then the links, and for each table its conflicts and the states that wait.
+    /// Show problems, replication lag, conflicts and pending writes.
     Status {
         /// Show only this union.
         union: Option<UnionName>,
-        /// Wait until there is no problem and all rows are sent, at most this long.
+        /// Wait up to this long until there are no problems and all rows are sent.
         #[arg(long, value_name = "SPAN", value_parser = span)]
         wait: Option<Duration>,
     },
-    /// Compares the shared tables of all regions. Each primary reads them completely for that.
+    /// Compare shared tables across regions. Reads them in full on every primary.
     Check {
         /// The union.
         union: UnionName,
@@ -62,7 +62,7 @@ pub enum UnionCommand {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Ends a union that shares no table. The agents remove its links and the schema regent.
+    /// Delete a union that has no shared tables, along with its links and the regent schema.
     Delete {
         /// The union.
         union: UnionName,
@@ -71,7 +71,7 @@ pub enum UnionCommand {
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct Wait {
-    /// How long the regions may take.
+    /// How long to wait for all regions.
     #[arg(long = "wait", value_name = "SPAN", value_parser = span, default_value = "1m")]
     limit: Duration,
 }
@@ -82,10 +82,10 @@ pub struct Share {
     union: UnionName,
     /// The table, as in SQL. It must exist in every region. If only one has rows, it sends them to the others.
     table: String,
-    /// How concurrent writes to a column are merged: lww (the default), counter, max, min, set, flag or map.
+    /// Merge rule for a column: lww (last writer wins, the default), counter, max, min, set, flag or map.
     #[arg(long, value_name = "COLUMN=RULE", value_parser = column)]
     column: Vec<(String, Rule)>,
-    /// Columns whose values always come from one writer.
+    /// Columns to merge as one value.
     #[arg(long, value_name = "NAME=COLUMN,...", value_parser = together)]
     together: Vec<(Rule, Vec<String>)>,
     /// If two regions write the same value, the first keeps it, and the later one becomes null.

@@ -3,7 +3,7 @@
 //! It is one page on tmpfs. The agent maps it, and is the only writer. Every backend of the PostgreSQL beside
 //! it maps it as well, through the extension in `client/gate`. A backend compares the deadline with
 //! `CLOCK_BOOTTIME` before and after it makes a commit durable. So a lease ends by the clock alone, whatever
-//! has become of the agent. `docs/gate.md` has the details.
+//! has become of the agent. `docs/internals/gate.md` has the details.
 //!
 //! ```text
 //! offset  0  u64  magic            "RGNTGAT1", written last when the file is made

@@ -13,7 +13,7 @@ use std::time::Duration;
 const USUAL_ROUND_TRIP: Duration = Duration::from_millis(150);
 /// The default of `max_slot_wal_keep_size`, in bytes.
 const WAL_KEPT: f64 = (4_u64 << 30) as f64;
-/// From "Many groups" in `docs/benchmarks.md`.
+/// From "Many groups" in `docs/internals/measurements.md`.
 const GROUPS_FOR_A_CORE: usize = 500;
 
 /// A file about another cloud has nothing else.

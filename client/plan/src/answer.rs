@@ -1,4 +1,4 @@
-//! The answer for one design. Its fields are those of the JSON, which `docs/planning.md` describes.
+//! The answer for one design. Its fields are those of the JSON, which `docs/internals/planner.md` describes.
 
 pub use crate::aims::{Aim, Verdict};
 pub use crate::loss::{Origin, Stop};

@@ -1,5 +1,5 @@
 //! Availability as a range. The downtime of a year is the sum of rate times length over its causes, and each of these
-//! numbers is uncertain. `docs/planning.md` has the basis of each.
+//! numbers is uncertain. `docs/internals/planner.md` has the basis of each.
 
 use crate::units::rounded;
 use serde::Serialize;

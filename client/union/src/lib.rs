@@ -1,4 +1,4 @@
-//! The schema `regent` in the database of a union, and the calls to it. `docs/protocol/union.md` explains both.
+//! The schema `regent` in the database of a union, and the calls to it. `docs/internals/protocol/union.md` explains both.
 //!
 //! `sql/` has the SQL. `table.sql` and `claim.sql` are templates for each shared table, and the other files are installed
 //! once. [`Database`] is the only way to them. It decides nothing: the core says what is refused and what is wanted.

@@ -1,7 +1,7 @@
 //! How long writes stop, as formulas of distances and terms.
 //!
 //! [`crate::leader::forecast`] finds the distances in the reports of a running cluster, and `regent plan` finds them in
-//! its data. `docs/planning.md` compares the results with measurements.
+//! its data. `docs/internals/planner.md` compares the results with measurements.
 
 use crate::agent::REPORT_INTERVAL;
 use crate::log::command::Terms;
@@ -112,7 +112,7 @@ pub struct Standby {
 }
 
 /// Whether a new primary acknowledges its first commits alone, because no standby could take over from it.
-/// Rule "A new primary proceeds alone" in `docs/protocol.md`.
+/// Rule "A new primary proceeds alone" in `docs/internals/protocol.md`.
 pub fn proceeds_alone(terms: &Terms, is_followed: bool) -> bool {
     terms.policy == Policy::Proceed && !is_followed
 }

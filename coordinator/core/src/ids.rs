@@ -171,7 +171,7 @@ impl fmt::Display for Seq {
 
 /// A random number for the time from a boot of an instance's machine to the next. The agent keeps it in memory
 /// only, so no copy of the machine's disk has it.
-/// Rule "A copy is not the instance" in `docs/protocol.md`.
+/// Rule "A copy is not the instance" in `docs/internals/protocol.md`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Life(pub u32);

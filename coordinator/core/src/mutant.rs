@@ -1,5 +1,5 @@
 //! Seeded bugs. Each variant switches off one rule in a build for tests, to prove that the checks notice.
-//! `docs/protocol/` explains the rules of witnesses and agents, and lists the mutants of each.
+//! `docs/internals/protocol/` explains the rules of witnesses and agents, and lists the mutants of each.
 //!
 //! The code of a rule calls `mutant::on`. Without the cargo feature `mutants` that is the constant `false`, and the compiler
 //! removes the call. No shipped crate enables the feature (`chaos/tests/layers.rs`), and a release build with it fails. With the

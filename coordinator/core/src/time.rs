@@ -49,7 +49,7 @@ pub const DRIFT_PPM: u64 = 5_000;
 /// Two clocks, each wrong by r at most, differ by up to 2r/(1+r) of the span. With a margin of r alone, two
 /// leases overlapped for 1.24 ms. One microsecond is subtracted because clocks are read in steps. The bound
 /// is exact to the last nanosecond, so rounding alone could break it.
-/// Rule "The margin covers two clocks" in `docs/protocol.md`.
+/// Rule "The margin covers two clocks" in `docs/internals/protocol.md`.
 pub fn held(span: Duration) -> Duration {
     if mutant::on(Mutant::NoDriftMargin) {
         return span;

@@ -3,7 +3,7 @@
 //! Only the newest record of each group is written, all in one write with one flush. Nothing leaves before that
 //! is durable. For other processes this is the same as a slow network: each message could have arrived that late
 //! if every record had been flushed by itself.
-//! Rule "A vote is stored before it is sent" in `docs/protocol.md`.
+//! Rule "A vote is stored before it is sent" in `docs/internals/protocol.md`.
 
 use super::agents::AgentStream;
 use super::{Node, NodeError, RECORDS, record};

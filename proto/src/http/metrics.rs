@@ -1,4 +1,4 @@
-//! Metrics in the text format of Prometheus. `docs/monitoring.md` lists their names.
+//! Metrics in the text format of Prometheus. `docs/metrics.md` lists their names.
 //!
 //! The library refuses invalid names, which are constants here. A test scrapes every metric.
 

@@ -88,10 +88,11 @@ fn the_documentation_has_the_same_table() {
         let words = rights.unwrap_or([Right::All; 5]).map(word).join(" | ");
         table += &format!("| {program}: {} | {anonymous} | {words} |\n", paths.join(", "));
     }
-    let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/security.md");
+    let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/security.md");
     let page = std::fs::read_to_string(&file).unwrap();
     let (begin, end) = ("<!-- rights -->\n", "<!-- end of rights -->");
-    let (before, rest) = page.split_once(begin).expect("docs/security.md marks the place of the table");
+    let (before, rest) =
+        page.split_once(begin).expect("docs/internals/security.md marks the place of the table");
     let (present, after) = rest.split_once(end).expect("and its end");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&file, format!("{before}{begin}{table}{end}{after}")).unwrap();

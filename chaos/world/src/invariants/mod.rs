@@ -31,7 +31,7 @@ use std::fmt;
 /// An instance, by the order in which it was added.
 pub type HostId = usize;
 
-/// The claims. `docs/proof.md` explains S1 to S8.
+/// The claims. `docs/internals/proof.md` explains S1 to S8.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Theorem {
     OneWritablePrimary,

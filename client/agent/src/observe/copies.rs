@@ -1,5 +1,5 @@
 //! Warns of copies of an instance that stream from this server beside it. They confirm no commit.
-//! Rule "A copy is not the instance" in `docs/protocol.md`.
+//! Rule "A copy is not the instance" in `docs/internals/protocol.md`.
 
 use crate::postgres::{Standby, StreamNames};
 use regent_core::ids::InstanceName;

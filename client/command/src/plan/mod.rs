@@ -20,34 +20,34 @@ const LARGEST_FILE: u64 = 4 << 20;
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Plan")]
 pub struct PlanArgs {
-    /// The designs, a column each. With --from-cluster: one file with the cloud, sizes and aims.
+    /// Design files to compare. With --from-cluster, one file with the cloud, sizes and targets.
     #[arg(value_name = "FILE", required_unless_present_any = ["from_cluster", "example", "data"])]
     files: Vec<PathBuf>,
-    /// Show one design in each mode, a column each.
+    /// Compare all replication modes for one design.
     #[arg(long)]
     compare: bool,
     /// 'lose REGION[, REGION]', 'cut REGION REGION', 'writes 10x', 'add REGION' or 'mode sync 1'. May be repeated.
     #[arg(long, value_name = "WORDS")]
     what_if: Vec<String>,
-    /// Plan for the cluster at --endpoints, with the distances that its agents measure.
+    /// Use the running cluster at --endpoints and its measured latencies.
     #[arg(long)]
     pub from_cluster: bool,
-    /// Print the file that describes the cluster.
+    /// Print the cluster as a design file.
     #[arg(long, requires = "from_cluster", conflicts_with_all = ["compare", "what_if", "html"])]
     write: bool,
-    /// Your own prices, as `--data prices` prints them. Each row replaces a shipped one.
+    /// CSV file that overrides built-in prices, in the format of `--data prices`.
     #[arg(long, value_name = "FILE")]
     prices: Option<PathBuf>,
-    /// Your own round trips, as `--data rtt` prints them. Each row replaces a shipped one.
+    /// CSV file that overrides built-in latencies, in the format of `--data rtt`.
     #[arg(long, value_name = "FILE")]
     rtt: Option<PathBuf>,
-    /// Also write the answer as one page, with a map.
+    /// Also write an HTML page with a map.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// Print the data as CSV, with the date and the source of each row.
+    /// Print the built-in data as CSV, with dates and sources.
     #[arg(long, value_enum, conflicts_with_all = ["files", "compare", "what_if", "from_cluster", "html"])]
     data: Option<Dataset>,
-    /// Print a file to begin with.
+    /// Print an example design file.
     #[arg(long, conflicts_with_all = ["files", "compare", "what_if", "from_cluster", "html", "data", "prices", "rtt"])]
     example: bool,
 }

@@ -123,7 +123,7 @@ impl Decisions {
 
     /// Whether this instance may take over in that epoch. It must be above all epochs in which it took over,
     /// declined or stepped down, and not below the highest decided one.
-    /// Rule "The newest decision counts" in `docs/protocol.md`.
+    /// Rule "The newest decision counts" in `docs/internals/protocol.md`.
     pub fn may_take_over(&self, epoch: Epoch) -> bool {
         let declined = epoch <= self.declined && !mutant::on(Mutant::DeclinedActedOn);
         let overtaken = epoch < self.seen() && !mutant::on(Mutant::ActsBelowSeen);
@@ -175,7 +175,7 @@ impl Decisions {
     }
 
     /// Whether the group is paused: nothing is promoted, restarted or rewound.
-    /// Rule "A paused group stays as it is" in `docs/protocol.md`.
+    /// Rule "A paused group stays as it is" in `docs/internals/protocol.md`.
     pub fn is_paused(&self) -> bool {
         let paused = self.group.as_ref().is_some_and(|group| group.paused.is_some());
         paused && !mutant::on(Mutant::GroupPauseIgnored)
@@ -240,7 +240,7 @@ impl Decisions {
     }
 
     /// Declines all epochs up to this one. Returns whether the durable state has changed.
-    /// Rule "A declined epoch stays declined" in `docs/protocol.md`.
+    /// Rule "A declined epoch stays declined" in `docs/internals/protocol.md`.
     pub fn decline(&mut self, up_to: Epoch) -> bool {
         let news = up_to > self.declined;
         self.declined = self.declined.max(up_to);
@@ -262,7 +262,7 @@ impl Decisions {
     }
 
     /// Steps down from that epoch.
-    /// Rule "A release is final" in `docs/protocol.md`.
+    /// Rule "A release is final" in `docs/internals/protocol.md`.
     pub fn step_down(
         &mut self,
         epoch: Epoch,

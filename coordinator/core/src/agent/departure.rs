@@ -3,7 +3,7 @@
 //!
 //! If only the agent restarts, it asks the witnesses to wait for it. It ends as soon as a majority has
 //! promised that, and the gate is open for as long.
-//! Rule "A restart is announced" in `docs/protocol.md`.
+//! Rule "A restart is announced" in `docs/internals/protocol.md`.
 //!
 //! If PostgreSQL is about to end as well, a wait would only prolong the outage. Then a primary hands over to
 //! its heir first, as in a switchover.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub struct Durable {
     /// Grows with every start. Answers to reports of an earlier run do not count. The numbers of reports
     /// start again, so such an answer could be matched with a later send time.
-    /// Rule "An answer counts for one run of the agent" in `docs/protocol.md`.
+    /// Rule "An answer counts for one run of the agent" in `docs/internals/protocol.md`.
     pub incarnation: u64,
     pub decided: Option<Decided>,
     /// The last epoch it acted on as primary.
@@ -24,7 +24,7 @@ pub struct Durable {
     pub declined: Epoch,
     /// The last epoch it released. It never claims that epoch again, because witnesses may have voted for
     /// another instance since.
-    /// Rule "A release is final" in `docs/protocol.md`.
+    /// Rule "A release is final" in `docs/internals/protocol.md`.
     pub released: Epoch,
     /// The instance that shall take over, if one was named, and the reason of the release.
     pub release: Option<(Option<InstanceName>, Reason)>,

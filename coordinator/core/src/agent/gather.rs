@@ -134,7 +134,7 @@ impl Gathering {
     }
 
     /// The furthest standby that has more WAL on the timeline of this instance.
-    /// Rule "An heir catches up with its standbys" in `docs/protocol.md`.
+    /// Rule "An heir catches up with its standbys" in `docs/internals/protocol.md`.
     fn furthest_on_timeline(&self, decisions: &Decisions, seen: &Observation) -> Option<Upstream> {
         let ahead = self.heard.iter().filter(|(_, (_, position))| {
             position.timeline == seen.position.timeline && position.flushed > seen.position.flushed

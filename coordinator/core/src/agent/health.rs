@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// For this long after the end of its lease, a primary still passes: commits wait through a short gap, and a failed
-/// check would end every session. The gate tells drivers the same (`docs/gate.md`).
+/// check would end every session. The gate tells drivers the same (`docs/internals/gate.md`).
 const GRACE: Duration = Duration::from_millis(500);
 /// A PostgreSQL that has not answered its agent for this long is not up.
 const UNANSWERED: Duration = Duration::from_secs(3);

@@ -281,7 +281,7 @@ impl Observation {
     }
 
     /// Whether PostgreSQL refuses the agent's login. Then what is not seen may still be there.
-    /// Rule "A locked-out agent changes nothing" in `docs/protocol.md`.
+    /// Rule "A locked-out agent changes nothing" in `docs/internals/protocol.md`.
     pub(super) fn is_locked_out(&self) -> bool {
         self.locked_out.is_some() && !mutant::on(Mutant::UnseenIsGone)
     }

@@ -80,7 +80,7 @@ impl Lease {
     }
 
     /// Drops what rests on votes from a deleted group with the name of this one.
-    /// Rule "A name goes on above its old epochs" in `docs/protocol.md`.
+    /// Rule "A name goes on above its old epochs" in `docs/internals/protocol.md`.
     pub fn drop_old_votes(&mut self, group: &Group) {
         self.votes.retain(|_, vote| group.counts_vote(vote));
         self.received = self.received.take().filter(|certificate| group.counts(certificate));

@@ -137,7 +137,7 @@ impl Links {
     }
 
     /// When that report was sent, if it is of this incarnation.
-    /// Rule "An answer counts for one run of the agent" in `docs/protocol.md`.
+    /// Rule "An answer counts for one run of the agent" in `docs/internals/protocol.md`.
     pub fn sent_at(&self, seq: Seq) -> Option<Time> {
         let is_own = seq.incarnation == self.incarnation || mutant::on(Mutant::OldIncarnationCounts);
         if !is_own {

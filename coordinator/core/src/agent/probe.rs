@@ -19,7 +19,7 @@
 //!   has to do.
 //! - **Locked out.** A server that refuses the agent's login answers, and may serve every client. A wrong
 //!   line in `pg_hba.conf` must not end their sessions, and neither must clients that have taken every
-//!   connection. An agent that starts like that reads the server's files (`docs/protocol/agent.md`).
+//!   connection. An agent that starts like that reads the server's files (`docs/internals/protocol/agent.md`).
 //! - **Refusing the tests.** A setting, a privilege or a lock can fail the agent's statements and no others. Time
 //!   without a possible test commit does not count, also after the cause has ended.
 //! - **Waiting.** A commit that waits for a standby is on the disk of the primary already.

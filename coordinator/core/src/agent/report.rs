@@ -53,7 +53,7 @@ impl Agent {
 
     /// Whether a primary without a lease keeps its report from a witness that it does not hear. The reports may still
     /// arrive, and keep that witness from voting. The pause ends by itself, when a calm witness has voted.
-    /// Rule "A deaf primary falls silent" in `docs/protocol.md`.
+    /// Rule "A deaf primary falls silent" in `docs/internals/protocol.md`.
     pub(super) fn withholds_claim(&self, node: NodeId, now: Time) -> bool {
         let Some(group) = self.group() else { return false };
         let pause = group.terms.suspicion..group.terms.suspicion * 3;

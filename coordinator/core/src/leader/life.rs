@@ -5,7 +5,7 @@
 //! a process with another [`Life`] is a copy and is refused. When the instance has been silent for long enough,
 //! such a process takes its place. A copy that was refused once does not get that far: it would take the place
 //! when the instance is lost, without its last commits.
-//! Rule "A copy is not the instance" in `docs/protocol.md`.
+//! Rule "A copy is not the instance" in `docs/internals/protocol.md`.
 
 use crate::ids::{InstanceName, Life, NodeId};
 use crate::leader::succession::CALM;

@@ -564,7 +564,7 @@ impl GroupView {
 
     /// Whether an agent has begun this node's request with this ticket. Its later reports may not say so: it forgets a
     /// request when it restarts, and when another leader sends the next one.
-    /// Rule "A request that was begun is not repeated" in `docs/protocol/availability.md`.
+    /// Rule "A request that was begun is not repeated" in `docs/internals/protocol/availability.md`.
     pub fn was_begun(&self, ticket: u64) -> bool {
         self.begun_ticket == Some(ticket)
     }

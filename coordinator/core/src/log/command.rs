@@ -146,7 +146,7 @@ pub enum Command {
         epoch: Epoch,
         /// The revision that the leader decided on. The command is refused if the group has changed since: a
         /// succession of before must not replace a later one.
-        /// Rule "An old succession is refused" in `docs/protocol.md`.
+        /// Rule "An old succession is refused" in `docs/internals/protocol.md`.
         revision: Revision,
         /// The heir comes first.
         succession: Vec<InstanceName>,
@@ -161,7 +161,7 @@ pub enum Command {
     },
     /// Sets the electorate that the group shall have in the end. The leader changes it by one witness at a
     /// time, so that majorities before and after a change share a witness.
-    /// Rule "The electorate changes by one witness" in `docs/protocol.md`.
+    /// Rule "The electorate changes by one witness" in `docs/internals/protocol.md`.
     SetDesiredElectorate {
         group: GroupName,
         electorate: Electorate,

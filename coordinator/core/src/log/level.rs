@@ -4,7 +4,7 @@
 //! agent ends its stream at an unknown message. So every process tells its level, and the leader writes
 //! nothing that a member of the cluster cannot read. A new release raises [`Level::PRESENT`] if it has new
 //! entries of the log, or terms that agents must obey.
-//! Rule "New entries wait for every node" in `docs/protocol.md`.
+//! Rule "New entries wait for every node" in `docs/internals/protocol.md`.
 
 use crate::ids::{InstanceName, NodeId};
 use crate::message::Report;

@@ -32,7 +32,7 @@ impl Promise {
 }
 
 /// A longer promise, to a primary whose agent restarts.
-/// Rule "A restart is announced" in `docs/protocol.md`.
+/// Rule "A restart is announced" in `docs/internals/protocol.md`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Absence {
     pub epoch: Epoch,

@@ -24,7 +24,7 @@ pub fn is_majority<'a>(electorate: &Electorate, voters: impl IntoIterator<Item =
 
 /// Whether the electorates differ by one witness at most. Then every majority of one shares a witness with
 /// every majority of the other. This keeps the primary of an epoch unique across the change.
-/// Rule "The electorate changes by one witness" in `docs/protocol.md`.
+/// Rule "The electorate changes by one witness" in `docs/internals/protocol.md`.
 pub fn one_step(from: &Electorate, to: &Electorate) -> bool {
     from.symmetric_difference(to).count() <= 1 || mutant::on(Mutant::ElectorateInOneLeap)
 }

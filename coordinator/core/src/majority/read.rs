@@ -42,7 +42,7 @@ pub enum Outcome {
 }
 
 /// Evaluates the answers of one round. `shown` is a certificate that the caller knows.
-/// Rule "A read asks a majority" in `docs/protocol.md`.
+/// Rule "A read asks a majority" in `docs/internals/protocol.md`.
 pub fn decide(answers: &[Standing], shown: Option<&Certificate>) -> Outcome {
     let Some(newest) = answers.iter().max_by_key(|answer| answer.revision) else {
         return Outcome::TooFew { answered: 0, needed: 1 };

@@ -65,7 +65,7 @@ pub struct Vote {
     /// The instances that may follow the named one, in order.
     pub rest: Vec<InstanceName>,
     /// The report of the named instance that the promise in this vote answers, if the witness had heard one.
-    /// Rule "A repeated vote keeps its report" in `docs/protocol.md`.
+    /// Rule "A repeated vote keeps its report" in `docs/internals/protocol.md`.
     pub seq: Option<Seq>,
     /// How long that promise lasts.
     pub ttl: Duration,
@@ -107,7 +107,7 @@ pub enum NoCertificate {
 impl Certificate {
     /// Checks that the votes are a decision. The electorate with the highest basis among them counts, because
     /// a voter that is behind in the log may have an older one.
-    /// Rule "The newest electorate counts" in `docs/protocol.md`.
+    /// Rule "The newest electorate counts" in `docs/internals/protocol.md`.
     pub fn new(mut votes: Vec<Vote>) -> Result<Certificate, NoCertificate> {
         votes.sort_by_key(|vote| vote.witness);
         let first = votes.first().ok_or(NoCertificate::Empty)?;

@@ -1,6 +1,6 @@
 //! When the removal of an instance ends: as soon as no majority of witnesses can name it any more. Until then
 //! it may be the only instance that can take over.
-//! Rule "A removed instance leaves last" in `docs/protocol.md`.
+//! Rule "A removed instance leaves last" in `docs/internals/protocol.md`.
 
 use crate::ids::{Epoch, InstanceName};
 use crate::leader::view::GroupView;

@@ -52,7 +52,7 @@ pub struct Plan {
 /// Checks a request for a restart and plans it. `region_of` gives the region of each witness.
 ///
 /// `announced` is the way that the operator was told. The plan has that way, or the request is refused.
-/// Rule "A restart begins as it was announced" in `docs/protocol/availability.md`.
+/// Rule "A restart begins as it was announced" in `docs/internals/protocol/availability.md`.
 pub fn check(
     group: &Group,
     view: &GroupView,
@@ -163,7 +163,7 @@ fn outdated(instance: &InstanceName, change: &str) -> Refused {
 }
 
 /// Whether the primary keeps its role during a slow start, because a switchover would do harm.
-/// Rule "A restart in place stays in place" in `docs/protocol/availability.md`.
+/// Rule "A restart in place stays in place" in `docs/internals/protocol/availability.md`.
 fn has_to_stay(
     group: &Group,
     view: &GroupView,

@@ -1,4 +1,4 @@
-//! The kinds of problems. Programs go by them, so a word never changes its meaning. `docs/status.md` lists them.
+//! The kinds of problems. Programs go by them, so a word never changes its meaning. `docs/alerts.md` lists them.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -157,9 +157,9 @@ mod tests {
 
     #[test]
     fn each_kind_is_explained_to_people() {
-        let page = include_str!("../../../../docs/status.md");
+        let page = include_str!("../../../../docs/alerts.md");
         for kind in ProblemKind::ALL {
-            assert!(page.contains(&format!("`{kind}`")), "docs/status.md has no `{kind}`");
+            assert!(page.contains(&format!("`{kind}`")), "docs/alerts.md has no `{kind}`");
         }
     }
 

@@ -34,7 +34,7 @@ impl Look<'_> {
     }
 
     /// The witnesses name only the primary and its succession, and no node hears any of these. Section "When no
-    /// instance can be named" in `docs/protocol.md`.
+    /// instance can be named" in `docs/internals/protocol.md`.
     fn awaits_lost(&self) -> Option<Problem> {
         let (epoch, primary) = self.view.current(self.group);
         let able: Vec<&InstanceName> = primary.into_iter().chain(&self.group.succession).collect();

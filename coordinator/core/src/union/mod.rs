@@ -1,4 +1,4 @@
-//! A union: groups in several regions that all write the same tables. `docs/protocol/union.md` has the rules.
+//! A union: groups in several regions that all write the same tables. `docs/internals/protocol/union.md` has the rules.
 //!
 //! The log has the members of a union and its shared tables. Everything else follows from that and from the primaries:
 //! - [`orders`]: the links that one group needs.

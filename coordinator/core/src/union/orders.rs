@@ -2,7 +2,7 @@
 //!
 //! A link connects two primaries, and its name has the epochs of both. After a change of primary at either end there
 //! is a new link with a new slot, so no position of one server is ever used on another one. Beats close the gap
-//! between two links. Rule "A link belongs to two primaries" in `docs/protocol/union.md`.
+//! between two links. Rule "A link belongs to two primaries" in `docs/internals/protocol/union.md`.
 
 use super::{FORMAT, RegionNumber, Union};
 use crate::ids::{Epoch, GroupName, InstanceName};

@@ -1,6 +1,6 @@
 //! How a witness waits for an agent that restarts. Until the agent is back, or the time is over, this witness
 //! lets no other instance be primary, and casts no vote at all.
-//! Rule "A restart is announced" in `docs/protocol.md`.
+//! Rule "A restart is announced" in `docs/internals/protocol.md`.
 
 use super::Effect;
 use super::group::GroupWitness;

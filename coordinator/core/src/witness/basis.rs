@@ -32,7 +32,7 @@ impl Basis {
     ///
     /// A successor counts from the epoch after the basis, not from the epoch voted for. It may have been
     /// decided in between without this witness, and then it goes on without interruption.
-    /// Rule "Only the succession can be named" in `docs/protocol.md`.
+    /// Rule "Only the succession can be named" in `docs/internals/protocol.md`.
     pub fn naming(&self, named: &InstanceName) -> Option<(Epoch, Vec<InstanceName>)> {
         if *named == self.owner {
             return Some((self.since, self.rest.clone()));
@@ -48,7 +48,7 @@ impl Basis {
 
 impl GroupWitness {
     /// The last link that still binds, or else the log. `None` while the group has no primary.
-    /// Rule "The last vote limits the next" in `docs/protocol.md`.
+    /// Rule "The last vote limits the next" in `docs/internals/protocol.md`.
     pub fn basis(&self) -> Option<Basis> {
         let group = &self.durable.group;
         let binding_link =

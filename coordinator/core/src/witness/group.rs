@@ -38,7 +38,7 @@ pub const LINKING: Duration = Duration::from_secs(3);
 pub struct Durable {
     /// The group as this witness last answered with it. The witness never goes back to an older version, even
     /// if its own log can replay only less after a restart.
-    /// Rule "A witness never returns to an older log" in `docs/protocol.md`.
+    /// Rule "A witness never returns to an older log" in `docs/internals/protocol.md`.
     pub group: Group,
     /// No epoch below this one is granted again.
     pub floor: Epoch,
@@ -46,7 +46,7 @@ pub struct Durable {
     pub chain: Vec<Link>,
     /// The longest ttl that was ever in force. A promise that was forgotten in a restart may bind for that
     /// long.
-    /// Rule "A restarted witness waits" in `docs/protocol.md`.
+    /// Rule "A restarted witness waits" in `docs/internals/protocol.md`.
     pub max_ttl: Duration,
     /// The longer promise to a primary whose agent restarts, until it is over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -97,7 +97,7 @@ impl Durable {
     /// would forget that it waits for an agent, and vote while the gate of that primary is open. Or it would
     /// name a standby that lacks commits.
     /// Rules "A restart is announced", "A silent standby is withdrawn at once" and "A copy is not the instance"
-    /// in `docs/protocol.md`.
+    /// in `docs/internals/protocol.md`.
     pub fn level(&self) -> Level {
         let waits = self.absence.is_some() && !mutant::on(Mutant::OldNodeForgetsWait);
         let level = match (&self.withdrawal, waits) {
@@ -190,7 +190,7 @@ impl GroupWitness {
 
     /// The lowest epoch that this witness may still grant. The applied epoch counts as a floor, which spares
     /// a flush for each promise that rests on the log.
-    /// Rule "A name ends with its floor" in `docs/protocol.md`.
+    /// Rule "A name ends with its floor" in `docs/internals/protocol.md`.
     pub fn floor(&self) -> Epoch {
         self.durable.floor.max(self.durable.group.last_epoch())
     }
@@ -350,7 +350,7 @@ impl GroupWitness {
 
     /// Whether the owner has been silent for longer than the patience of this witness, which has no end while
     /// the group is paused.
-    /// Rule "A paused group stays as it is" in `docs/protocol.md`.
+    /// Rule "A paused group stays as it is" in `docs/internals/protocol.md`.
     pub fn silent(&self, now: Time) -> bool {
         let paused = self.durable.group.paused.is_some() && !mutant::on(Mutant::VotesWhilePaused);
         !paused && now >= self.quiet_since + self.patience()

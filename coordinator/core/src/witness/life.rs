@@ -1,6 +1,6 @@
 //! What a witness does when an instance gets another life: a promise to the former one may still run. The new
 //! process has the same name, so the name alone would not keep the two apart.
-//! Rule "A copy is not the instance" in `docs/protocol.md`.
+//! Rule "A copy is not the instance" in `docs/internals/protocol.md`.
 
 use super::Effect;
 use super::group::{Durable, GroupWitness};

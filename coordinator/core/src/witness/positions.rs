@@ -22,7 +22,7 @@ impl GroupWitness {
     }
 
     /// Tells the heir of this vote about standbys that have more WAL, if its first commits will wait for them.
-    /// Rule "An heir catches up with its standbys" in `docs/protocol.md`.
+    /// Rule "An heir catches up with its standbys" in `docs/internals/protocol.md`.
     pub fn tell_of_standbys_ahead(&self, vote: &Vote, now: Time, out: &mut Vec<Effect>) {
         let terms = &self.durable.group.terms;
         let has_to_wait = needs_standby(terms) && !proceeds_alone(terms, !vote.rest.is_empty());

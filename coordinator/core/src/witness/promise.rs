@@ -35,7 +35,7 @@ impl GroupWitness {
 
     /// Keeps a promise. A promise that the instance already has does not end earlier: the ttl may have become
     /// shorter, and the instance counts on the one that ends last.
-    /// Rule "A shorter ttl ends no promise" in `docs/protocol.md`.
+    /// Rule "A shorter ttl ends no promise" in `docs/internals/protocol.md`.
     pub fn promise_until(&mut self, epoch: Epoch, holder: &InstanceName, until: Time) {
         invariant!(epoch >= self.floor(), "no promise is for an epoch below the floor");
         let until = match &self.promise {
@@ -98,7 +98,7 @@ impl GroupWitness {
     }
 
     /// A claim without a lease must not keep a requested vote waiting for ever.
-    /// Rule "A claim without a lease gives way" in `docs/protocol.md`.
+    /// Rule "A claim without a lease gives way" in `docs/internals/protocol.md`.
     fn pending_bars(&self, report: &Report, epoch: Epoch, now: Time) -> bool {
         !report.leased
             && !mutant::on(Mutant::PendingForgotten)

@@ -21,7 +21,7 @@ pub(super) struct Pending {
 
 impl GroupWitness {
     /// Casts a vote if the rules allow it. Returns whether they did.
-    /// Rule "A vote binds like a promise" in `docs/protocol.md`.
+    /// Rule "A vote binds like a promise" in `docs/internals/protocol.md`.
     fn vote(
         &mut self,
         epoch: Epoch,
@@ -80,7 +80,7 @@ impl GroupWitness {
 
     /// Whether the epoch is above all that this witness has voted for and applied. It never names two
     /// instances for one floor.
-    /// Rule "One vote for each epoch" in `docs/protocol.md`.
+    /// Rule "One vote for each epoch" in `docs/internals/protocol.md`.
     fn is_new(&self, epoch: Epoch, named: &InstanceName) -> bool {
         let renamed = epoch == self.floor() && self.link().is_some_and(|link| link.named != *named);
         epoch > self.floor() || (renamed && mutant::on(Mutant::FloorNamedTwice))
@@ -151,7 +151,7 @@ impl GroupWitness {
     }
 
     pub fn heard_vote(&mut self, vote: Vote, now: Time, out: &mut Vec<Effect>) {
-        // Rule "A name goes on above its old epochs" in `docs/protocol.md`.
+        // Rule "A name goes on above its old epochs" in `docs/internals/protocol.md`.
         if vote.witness == self.id || !self.durable.group.counts_vote(&vote) {
             return;
         }
@@ -209,7 +209,7 @@ impl GroupWitness {
         }
     }
 
-    /// Rule "A witness behind the leader does not answer" in `docs/protocol.md`.
+    /// Rule "A witness behind the leader does not answer" in `docs/internals/protocol.md`.
     pub fn solicited(&mut self, solicit: Solicit, now: Time, out: &mut Vec<Effect>) {
         let behind = self.durable.group.revision < solicit.revision && !mutant::on(Mutant::SolicitAheadOfLog);
         if behind || self.withholds_votes(now) || !self.is_new(solicit.epoch, &solicit.named) {

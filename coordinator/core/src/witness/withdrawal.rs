@@ -1,6 +1,6 @@
 //! How a witness stops naming a standby that has fallen silent, before the log has that. The primary then need
 //! not wait for a Raft leader, which may be in the region of that standby.
-//! Rule "A silent standby is withdrawn at once" in `docs/protocol.md`.
+//! Rule "A silent standby is withdrawn at once" in `docs/internals/protocol.md`.
 
 use super::Effect;
 use super::group::GroupWitness;

@@ -17,7 +17,7 @@ fn a_group_is_never_larger_than_a_message_can_carry() {
     state.apply(&register(0)).expect("a registered instance may move");
 }
 
-/// S2 in `docs/chaos.md`: epochs strictly increase in the log, and an epoch has one primary.
+/// S2 in `docs/internals/chaos.md`: epochs strictly increase in the log, and an epoch has one primary.
 #[test]
 fn the_log_refuses_an_epoch_that_is_not_above_its_own() {
     let mut state = begun();
@@ -31,7 +31,7 @@ fn the_log_refuses_an_epoch_that_is_not_above_its_own() {
     assert_eq!(state.groups[&group()].primary, Some(instance("b")));
 }
 
-/// S6 in `docs/chaos.md`: a client that returns to a watch is told from the history what it missed.
+/// S6 in `docs/internals/chaos.md`: a client that returns to a watch is told from the history what it missed.
 #[test]
 fn every_recorded_change_is_in_the_history() {
     let mut state = begun();
@@ -44,7 +44,7 @@ fn every_recorded_change_is_in_the_history() {
     assert_eq!(told, [(1, "a"), (2, "b"), (3, "c"), (5, "a")]);
 }
 
-/// S7 in `docs/chaos.md`: what a minority says may be long past.
+/// S7 in `docs/internals/chaos.md`: what a minority says may be long past.
 #[test]
 fn a_read_is_answered_by_a_majority() {
     let known = begun().groups[&group()].clone();

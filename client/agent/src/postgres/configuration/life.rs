@@ -2,7 +2,7 @@
 //!
 //! A server that runs without the life on its command line can get it only from a file. That file is in `pg_wal`,
 //! whose other files no backup has. A copy of the disk has it, so the gate removes it at each start of a server.
-//! Rule "A copy is not the instance" in `docs/protocol.md`.
+//! Rule "A copy is not the instance" in `docs/internals/protocol.md`.
 
 use std::fs;
 

@@ -5,7 +5,7 @@
 //! keeps it out of the files of a copy.
 //!
 //! Agents of earlier releases know only the plain name. The log has no lives as long as a group has one of them.
-//! Rule "A copy is not the instance" in `docs/protocol.md`.
+//! Rule "A copy is not the instance" in `docs/internals/protocol.md`.
 
 use regent_core::ids::{InstanceName, Life};
 use std::collections::BTreeMap;

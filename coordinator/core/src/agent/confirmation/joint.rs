@@ -86,7 +86,7 @@ impl Confirmation {
     ///
     /// A standby that seems to be lost does not count, unless no other could take over. Its connection may last
     /// for seconds, and commits that need all standbys would wait for it.
-    /// Rule "A silent standby counts no more" in `docs/protocol.md`.
+    /// Rule "A silent standby counts no more" in `docs/internals/protocol.md`.
     fn wanted_configuration(&self, count: usize, primary: &Primary<'_>) -> Option<Configuration> {
         let group = primary.decisions.group()?;
         let me = primary.decisions.me();

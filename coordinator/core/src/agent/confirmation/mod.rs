@@ -197,7 +197,7 @@ impl Confirmation {
     /// Starts a new epoch. Every instance that may be named after this one has to confirm from the first
     /// commit on. `continues` says whether PostgreSQL has been a primary before. `incarnation` is that of this
     /// agent.
-    /// Rule "A new primary waits for its successors" in `docs/protocol.md`.
+    /// Rule "A new primary waits for its successors" in `docs/internals/protocol.md`.
     pub fn begin(
         &mut self,
         epoch: Epoch,
@@ -580,7 +580,7 @@ fn may_go_alone(confirmers: &Confirmers, decisions: &Decisions) -> bool {
 }
 
 /// Whether this is a new primary that has offered no standby yet, and need not wait for the first one.
-/// Rule "A new primary proceeds alone" in `docs/protocol.md`.
+/// Rule "A new primary proceeds alone" in `docs/internals/protocol.md`.
 fn proceeds(confirmers: &Confirmers, decisions: &Decisions) -> bool {
     confirmers.offer.version == 0 && decisions.proceeds()
 }

@@ -16,7 +16,7 @@ impl Receipt {
     ///
     /// The report may also be from before the promotion of this primary, and cover WAL that is void now. So only what
     /// the standby has replayed counts, until it has replayed a record of the new timeline.
-    /// Rule "Earlier reports confirm no new commit" in `docs/protocol.md`.
+    /// Rule "Earlier reports confirm no new commit" in `docs/internals/protocol.md`.
     pub fn confirmed(self, promoted_at: Option<Lsn>) -> Option<Lsn> {
         let Receipt { sent, flushed, replayed } = self;
         if flushed.max(replayed) > sent {

@@ -3,7 +3,7 @@
 //! The leader plans by reports, and the last inspection of the files in them is up to some seconds old. An edit is
 //! often followed by a restart at once. Therefore the agent has the files inspected after the request. No commit is held
 //! and no standby stops before the answer.
-//! Rule "A planned stop inspects the files first" in `docs/protocol.md`.
+//! Rule "A planned stop inspects the files first" in `docs/internals/protocol.md`.
 
 use super::PlannedStop;
 use crate::agent::interface::{Effect, Output};

@@ -201,7 +201,7 @@ impl PlannedStop {
     }
 
     /// This instance takes over by this decision, which ends the last request.
-    /// Rule "A restart outlasts a new epoch of its primary" in `docs/protocol.md`.
+    /// Rule "A restart outlasts a new epoch of its primary" in `docs/internals/protocol.md`.
     pub fn enter_epoch(&mut self, decided: &Decided, out: &mut Output) {
         let Some(request) = self.request.as_mut().filter(|request| request.step.under_way()) else {
             self.request = None;

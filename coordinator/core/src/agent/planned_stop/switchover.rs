@@ -89,7 +89,7 @@ impl PlannedStop {
 
     /// Whether a standby still receives the WAL file that was filled for the archive. The stop would end its stream, and
     /// the first commit of the successor would wait until it has received that file again.
-    /// Rule "All standbys get the filled file" in `docs/protocol/availability.md`.
+    /// Rule "All standbys get the filled file" in `docs/internals/protocol/availability.md`.
     fn awaits_other_standbys(&self, parts: &Parts<'_>, now: Time) -> bool {
         let (Some(request), Some(group)) = (self.running(), parts.decisions.group()) else { return false };
         let seen = parts.postgres.seen();

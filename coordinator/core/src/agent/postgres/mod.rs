@@ -269,7 +269,7 @@ impl Postgres {
             Role::Standby => !self.stops() && self.can_be_promoted() && !self.seen.is_locked_out(),
             Role::Primary if self.is_hung(decisions) => false,
             Role::Stopped if !self.seen.was_primary => true,
-            // Rule "An interrupted primary starts anew" in `docs/protocol.md`.
+            // Rule "An interrupted primary starts anew" in `docs/internals/protocol.md`.
             Role::Stopped | Role::Primary => {
                 decisions.acted() >= decided.since || mutant::on(Mutant::InterruptedGoesOn)
             }
@@ -281,7 +281,7 @@ impl Postgres {
 
     /// The epoch below which this standby surely receives from no primary any more; 0 if it may receive from
     /// any.
-    /// Rule "Only detached standbys answer" in `docs/protocol/agent.md`.
+    /// Rule "Only detached standbys answer" in `docs/internals/protocol/agent.md`.
     pub fn detached(&self, decisions: &Decisions) -> Epoch {
         let turned = self.seen.turned && self.follows(decisions);
         if turned || mutant::on(Mutant::AttachedAnswers) { decisions.seen() } else { Epoch(0) }

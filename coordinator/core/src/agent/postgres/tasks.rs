@@ -39,7 +39,7 @@ impl Postgres {
     }
 
     /// Whether the agent has stopped it for a planned change. Then the agent also starts it in a pause.
-    /// Rule "A paused group stays as it is" in `docs/protocol.md`.
+    /// Rule "A paused group stays as it is" in `docs/internals/protocol.md`.
     pub fn has_to_run_again(&self) -> bool {
         self.downtime.is_planned && !mutant::on(Mutant::PauseKeepsStopped)
     }
@@ -230,7 +230,7 @@ impl Postgres {
 
     /// The next task while the group does not have this instance. A standby would go on confirming commits
     /// under its name, also when another server has got the name.
-    /// Rule "A removed instance leaves last" in `docs/protocol.md`.
+    /// Rule "A removed instance leaves last" in `docs/internals/protocol.md`.
     pub fn next_when_dismissed(&self) -> Option<(Task, &'static str)> {
         let seen = &self.seen;
         let receives = seen.role == Role::Standby && !seen.is_locked_out() && !self.is_detached;

@@ -2,7 +2,7 @@
 //!
 //! Witnesses may have decided epochs that the log has not recorded. So a new group of the same name begins
 //! above all of them. Then no certificate, promise or report of the deleted group counts any more.
-//! Rule "A name goes on above its old epochs" in `docs/protocol.md`.
+//! Rule "A name goes on above its old epochs" in `docs/internals/protocol.md`.
 
 use super::{Applied, Group, Rejected, State};
 use crate::ids::{Epoch, GroupName, NodeId, Revision};

@@ -176,7 +176,7 @@ impl Group {
     }
 
     /// How long the promises of any witness can last, whatever terms it has applied.
-    /// Rule "A shorter ttl ends no promise" in `docs/protocol.md`.
+    /// Rule "A shorter ttl ends no promise" in `docs/internals/protocol.md`.
     pub fn longest_ttl(&self) -> Duration {
         self.former_ttl.max(self.terms.ttl)
     }

@@ -3,7 +3,7 @@
 //! A copy of an instance has its name, its files and its settings, but not its [`Life`]. The log has the life
 //! that counts. The leader replaces it when the instance has fallen silent and is back after a boot
 //! ([`crate::leader::life`]).
-//! Rule "A copy is not the instance" in `docs/protocol.md`.
+//! Rule "A copy is not the instance" in `docs/internals/protocol.md`.
 
 use super::{Applied, Group, Rejected};
 use crate::ids::{InstanceName, Life, Revision};

@@ -54,7 +54,7 @@ impl Group {
 
     /// The votes must be those of the present electorate, or of the one before it. A certificate of the old
     /// electorate may have been acted on while the new one was being recorded.
-    /// Rule "The log accepts two electorates" in `docs/protocol.md`.
+    /// Rule "The log accepts two electorates" in `docs/internals/protocol.md`.
     fn check_electorate(&self, certificate: &Certificate) -> Result<(), Rejected> {
         let (_, got) = certificate.basis();
         let is_accepted = *got == self.electorate || Some(got) == self.former_electorate.as_ref();

@@ -59,7 +59,7 @@ impl Group {
 
     /// In all modes but `async`, an instance enters the succession only through an offer of the primary that
     /// is not older than the last. An older offer may contain an instance that commits no longer wait for.
-    /// Rule "An old succession is refused" in `docs/protocol.md`.
+    /// Rule "An old succession is refused" in `docs/internals/protocol.md`.
     fn check_offer(&self, succession: &[InstanceName], offer: Option<&Offer>) -> Result<(), Rejected> {
         if !self.terms.mode.succession_needs_offer() || mutant::on(Mutant::SuccessionBeyondOffer) {
             return Ok(());
