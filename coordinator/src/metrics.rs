@@ -13,7 +13,7 @@ pub static DECISIONS: Count = Count::new();
 pub static ELECTIONS: Count = Count::new();
 
 pub static FLUSHES: LazyLock<Durations> =
-    LazyLock::new(|| Durations::new("regent_node_flush_seconds", "The time of a flush of the store.", &[]));
+    LazyLock::new(|| Durations::new("regent_node_flush_seconds", "Time taken to flush the store.", &[]));
 
 pub static PHASES: LazyLock<Durations> = LazyLock::new(|| {
     let help = "The time of each phase of the failovers in which this node voted.";

@@ -21,10 +21,10 @@ pub async fn scrape(node: &Handle, raft: &Raft, tls: Option<&Tls>) -> Answer {
     let pauses = state.groups.values().filter_map(|group| group.paused.as_ref());
     let paused_ms = pauses.map(|pause| clock::unix_ms().saturating_sub(pause.at_unix_ms)).max();
     let mut scrape = Scrape::new("regentd", &[], tls);
-    scrape.gauge("regent_node_members", "The nodes of the cluster.", neighbours.members.len() as f64);
+    scrape.gauge("regent_node_members", "Number of nodes.", neighbours.members.len() as f64);
     scrape.gauge(
         "regent_node_members_reached",
-        "The nodes that it reaches, itself included.",
+        "Number of reachable nodes, including this one.",
         neighbours.reached.len() as f64,
     );
     scrape.flag(
@@ -33,23 +33,23 @@ pub async fn scrape(node: &Handle, raft: &Raft, tls: Option<&Tls>) -> Answer {
         neighbours.leader.is_some(),
     );
     scrape.flag("regent_node_is_raft_leader", "Whether it leads Raft.", neighbours.leader == Some(me));
-    scrape.gauge("regent_node_groups", "The groups of the cluster.", state.groups.len() as f64);
+    scrape.gauge("regent_node_groups", "Number of groups.", state.groups.len() as f64);
     let help = "The age of the oldest pause of a group; 0 without one.";
     scrape.gauge("regent_node_longest_pause_seconds", help, paused_ms.unwrap_or_default() as f64 / 1e3);
     let counts = ProblemKind::ALL
         .iter()
         .map(|kind| ([kind.word().to_owned()], problems.get(kind).copied().unwrap_or_default() as f64));
-    scrape.gauges("regent_node_problems", "The problems of the status, at most 5 s old.", ["kind"], counts);
+    scrape.gauges("regent_node_problems", "Problems without notes, at most 5 s old.", ["kind"], counts);
     for (name, help, count) in [
-        ("regent_node_promises_total", "Its promises of a lease.", &PROMISES),
-        ("regent_node_votes_total", "Its votes.", &VOTES),
+        ("regent_node_promises_total", "Lease renewals granted.", &PROMISES),
+        ("regent_node_votes_total", "Votes cast.", &VOTES),
         (
             "regent_node_needless_votes_total",
-            "Its votes against a primary that then stayed.",
+            "Votes against a primary that was not replaced.",
             &NEEDLESS_VOTES,
         ),
-        ("regent_node_decisions_total", "The decisions of a primary that it has heard of.", &DECISIONS),
-        ("regent_node_raft_elections_total", "The Raft leaders that it has seen elected.", &ELECTIONS),
+        ("regent_node_decisions_total", "Primary elections seen by this node.", &DECISIONS),
+        ("regent_node_raft_elections_total", "Raft elections seen by this node.", &ELECTIONS),
     ] {
         scrape.counter(name, help, count.get());
     }

@@ -38,12 +38,12 @@ pub(super) async fn scrape(config: &Config, readings: &Readings, disk: &Arc<Sema
         scrape.counter("regent_gate_severed_total", help, counts.severed);
     }
     if let Some(archive) = values.archive {
-        let help = "The WAL files that wait for the archive.";
+        let help = "WAL files waiting to be archived.";
         scrape.gauge("regent_agent_archive_waiting_files", help, f64::from(archive.waiting));
         let help = "Whether archive_command failed the last time.";
         scrape.flag("regent_agent_archive_fails", help, archive.fails);
     }
-    scrape.gauge("regent_agent_lost_wal_bytes", "The lost WAL that the agent keeps.", lost_wal);
+    scrape.gauge("regent_agent_lost_wal_bytes", "Size of the saved lost WAL.", lost_wal);
     scrape.gauge("regent_agent_state_free_bytes", "The free space on the disk of state_dir.", free);
     let problems =
         values.problems.iter().filter(|(time, _)| now < *time + FRESH).flat_map(|(_, problems)| problems);
@@ -51,7 +51,7 @@ pub(super) async fn scrape(config: &Config, readings: &Readings, disk: &Arc<Sema
         let about = problem.instance.as_ref().map(ToString::to_string).unwrap_or_default();
         ([problem.kind.word().to_owned(), about], 1.0)
     });
-    let help = "The problems of the group, as a node tells them.";
+    let help = "Problems in the group, by kind and affected instance.";
     scrape.gauges("regent_agent_group_problems", help, ["kind", "about"], problems);
     scrape.answer()
 }
@@ -62,23 +62,23 @@ fn of_role(scrape: &mut Scrape, values: &Values, now: Time) {
     scrape.flag("regent_agent_primary", "Whether /primary passes.", is_primary);
     let roles = [Role::Preparing, Role::Stopped, Role::Standby, Role::Primary, Role::Refused];
     let roles = roles.map(|role| ([role.to_string()], f64::from(role == health.role)));
-    scrape.gauges("regent_agent_role", "1 for the role of PostgreSQL.", ["role"], roles);
+    scrape.gauges("regent_agent_role", "1 for the current role.", ["role"], roles);
     let help = "The highest decided epoch that the agent knows.";
     scrape.gauge("regent_agent_epoch", help, health.epoch.0 as f64);
     scrape.flag("regent_agent_streaming", "Whether the standby receives WAL.", health.is_streaming);
     let lags = health.lag.iter().flat_map(|lag| [("flushed", lag.flushed), ("replayed", lag.replayed)]);
     let lags = lags.map(|(stage, bytes)| ([stage.to_owned()], bytes as f64));
-    let help = "The WAL of the primary that the standby lacks.";
+    let help = "Replication lag, by stage: flushed or replayed.";
     scrape.gauges("regent_agent_lag_bytes", help, ["stage"], lags);
 }
 
 fn of_lease(scrape: &mut Scrape, values: &Values, now: Time) {
     let remaining = now.until(values.health.gate_until).as_secs_f64();
-    scrape.gauge("regent_agent_lease_remaining_seconds", "The time until the gate closes.", remaining);
-    let help = "The renewals that came after the end of the lease.";
+    scrape.gauge("regent_agent_lease_remaining_seconds", "Time until the lease expires.", remaining);
+    let help = "Renewals that arrived after the lease had expired.";
     scrape.counter("regent_agent_lease_lapses_total", help, values.lapses);
     let round_trips = values.round_trips.iter().map(|(node, time)| ([node.to_string()], time.as_secs_f64()));
-    let help = "The last round trip of a report to a node.";
+    let help = "Latest heartbeat round trip to each node.";
     scrape.gauges("regent_agent_round_trip_seconds", help, ["node"], round_trips);
 }
 

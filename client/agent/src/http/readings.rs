@@ -42,7 +42,7 @@ impl Readings {
             problems: None,
         };
         let margin = "What was left of the lease at each renewal.";
-        let flush = "The time of a flush of the agent's record.";
+        let flush = "Time taken to flush the agent's state.";
         Readings {
             values: Mutex::new(values),
             margins: Durations::new("regent_agent_lease_margin_seconds", margin, &[]),
