@@ -40,7 +40,7 @@ fn the_core_depends_on_serde_and_thiserror_alone() {
 #[test]
 fn crates_depend_downwards_only() {
     // Each name is without its `regent-`.
-    let allowed: [(&str, &[&str]); 19] = [
+    let allowed: [(&str, &[&str]); 21] = [
         ("core", &[]),
         ("runtime", &[]),
         ("proto", &["core"]),
@@ -51,11 +51,13 @@ fn crates_depend_downwards_only() {
         ("plan", &["config", "core"]),
         ("status", &["core", "proto"]),
         ("command", &["config", "core", "proto", "client", "pki", "plan", "status"]),
+        ("proxy-core", &[]),
+        ("proxy", &["client", "config", "proto", "proxy-core", "runtime"]),
         ("gate", &["core"]),
         ("union", &["core"]),
         ("union-model", &[]),
         ("agent", &["config", "core", "proto", "client", "gate", "union"]),
-        ("fuzz", &["agent", "coordinator", "core", "gate", "plan", "proto"]),
+        ("fuzz", &["agent", "coordinator", "core", "gate", "plan", "proto", "proxy-core"]),
         ("world", &["core"]),
         ("model", &["core"]),
         ("mutants", &["core", "world", "model"]),
@@ -259,7 +261,7 @@ fn the_core_knows_no_clock_no_chance_and_no_hash_order() {
         "UdpSocket",
         "ToSocketAddrs",
     ];
-    for dir in ["coordinator/core/src", "chaos/world/src", "client/plan/src"] {
+    for dir in ["coordinator/core/src", "chaos/world/src", "client/plan/src", "client/proxy/core/src"] {
         let hits = lines_with(dir, &words, &[]);
         assert!(hits.is_empty(), "{}", hits.join("\n"));
     }

@@ -50,13 +50,29 @@ pub const AGENT: Keys = Keys {
     tables: &["postgres", "hooks", "clone", "tags", "fence"],
 };
 
-static PROGRAMS: [&Keys; 2] = [&NODE, &AGENT];
+pub const PROXY: Keys = Keys {
+    single: &[
+        "cluster",
+        "region",
+        "name",
+        "password",
+        "networks",
+        "insecure",
+        "log_format",
+        "http_listen",
+        "http_token_file",
+    ],
+    tables: &[],
+};
+
+static PROGRAMS: [&Keys; 3] = [&NODE, &AGENT, &PROXY];
 
 /// Variables that are no keys: of the programs, of the scripts in `deploy`, and those that an agent sets for
 /// the operator's programs, which may call Regent's in turn.
-const OTHERS: [&str; 20] = [
+const OTHERS: [&str; 21] = [
     "CONFIG",
     "AGENT_CONFIG",
+    "PROXY_CONFIG",
     "ENDPOINTS",
     "TLS",
     "TLS_CA",

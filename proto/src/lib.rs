@@ -5,6 +5,7 @@ pub mod convert;
 pub mod http;
 pub mod lock;
 pub mod rights;
+pub mod scram;
 pub mod transport;
 
 /// The services Leadership, Witness and Admin, and their messages.

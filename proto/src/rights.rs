@@ -22,8 +22,8 @@ pub const READER: usize = 2;
 
 const NODES: Rights = [Right::All, Right::No, Right::No, Right::No, Right::No];
 const AGENTS: Rights = [Right::No, Right::Own, Right::No, Right::No, Right::No];
-/// Nodes and agents, about what belongs to no group.
-const PROCESSES: Rights = [Right::All, Right::All, Right::No, Right::No, Right::No];
+/// Nodes, agents and proxies, about what belongs to no group. A proxy has the certificate of a reader.
+const PROCESSES: Rights = [Right::All, Right::All, Right::All, Right::No, Right::No];
 const EVERYBODY: Rights = [Right::All; 5];
 /// All roles, but an agent sees only its own group.
 const READERS: Rights = [Right::All, Right::Own, Right::All, Right::All, Right::All];
@@ -84,13 +84,14 @@ pub const TABLE: [(&str, Rights); 40] = [
 pub enum Server {
     Node,
     Agent,
+    Proxy,
 }
 
 /// A health check needs no certificate. Its answer has no body.
 const CHECK: Option<Rights> = None;
 
 /// Every path of HTTP. One that is missing here is not found, whatever the program could answer.
-pub const PATHS: [(Server, &str, Option<Rights>); 28] = [
+pub const PATHS: [(Server, &str, Option<Rights>); 31] = [
     (Server::Node, "/liveness", CHECK),
     (Server::Node, "/readiness", CHECK),
     (Server::Node, "/metrics", Some(PERSONS)),
@@ -119,6 +120,9 @@ pub const PATHS: [(Server, &str, Option<Rights>); 28] = [
     (Server::Agent, "/liveness", CHECK),
     (Server::Agent, "/readiness", CHECK),
     (Server::Agent, "/metrics", Some(PERSONS)),
+    (Server::Proxy, "/healthz", CHECK),
+    (Server::Proxy, "/status", Some(PERSONS)),
+    (Server::Proxy, "/metrics", Some(PERSONS)),
 ];
 
 /// The row of a path, which may end with a slash. `None` if the table has none.
@@ -143,9 +147,9 @@ pub fn is_between_nodes(rights: &Rights) -> bool {
     *rights == NODES
 }
 
-/// Whether only nodes and agents call this RPC: for leases, for Raft, and for revocation lists.
+/// Whether only processes call this RPC: for leases, for Raft, and for revocation lists.
 pub fn is_between_processes(rpc: &str) -> bool {
-    rights(rpc).is_some_and(|[_, _, persons @ ..]| persons.iter().all(|right| *right == Right::No))
+    rights(rpc).is_some_and(|[_, _, _, persons @ ..]| persons.iter().all(|right| *right == Right::No))
 }
 
 /// The column of a role.

@@ -17,7 +17,7 @@ pub struct Target {
 }
 
 /// All targets. `libfuzzer/Cargo.toml` has the same names.
-pub const TARGETS: [Target; 11] = [
+pub const TARGETS: [Target; 12] = [
     Target { name: "wire", read: wire::messages },
     Target { name: "certificates", read: regent_proto::transport::fuzz::certificates },
     Target { name: "store", read: regent_coordinator::fuzz::store },
@@ -29,6 +29,7 @@ pub const TARGETS: [Target; 11] = [
     Target { name: "postgres", read: regent_agent::fuzz::postgres },
     Target { name: "lease_file", read: lease_file::open },
     Target { name: "plan", read: plan::files },
+    Target { name: "proxy", read: regent_proxy_core::fuzz::session },
 ];
 
 /// Runs the target of this name.

@@ -84,8 +84,22 @@ impl Scrape {
     }
 
     pub fn counter(&mut self, name: &str, help: &str, count: u64) {
-        let counters = CounterVec::new(Opts::new(name, help), &[]);
-        counters.iter().for_each(|counters| counters.with_label_values::<&str>(&[]).inc_by(count as f64));
+        self.counters(name, help, [], [([], count)]);
+    }
+
+    pub fn counters<const N: usize>(
+        &mut self,
+        name: &str,
+        help: &str,
+        labels: [&str; N],
+        series: impl IntoIterator<Item = ([String; N], u64)>,
+    ) {
+        let counters = CounterVec::new(Opts::new(name, help), &labels);
+        if let Ok(counters) = &counters {
+            series
+                .into_iter()
+                .for_each(|(labels, count)| counters.with_label_values(&labels).inc_by(count as f64));
+        }
         self.add(counters);
     }
 

@@ -7,6 +7,7 @@ mod memory;
 mod own_authority;
 mod revocations;
 mod rights;
+mod scram;
 
 use rcgen::{CertificateParams, CertificateRevocationListParams, ExtendedKeyUsagePurpose, Issuer, KeyPair};
 use regent_core::ids::NodeId;

@@ -36,7 +36,7 @@ fn a_refusal_can_name_the_roles_that_an_rpc_needs() {
         ("regent.v1.Admin/CreateGroup", "admin"),
         ("regent.v1.Admin/Switchover", "operator or admin"),
         ("regent.v1.Witness/Attend", "agent"),
-        ("regent.v1.Revocations/GetNewer", "node or agent"),
+        ("regent.v1.Revocations/GetNewer", "node or agent or reader"),
     ] {
         assert_eq!(allowed_roles(rights(rpc).unwrap()), expected, "{rpc}");
     }
@@ -83,7 +83,7 @@ fn the_documentation_has_the_same_table() {
     for rows in PATHS.chunk_by(|one, other| (one.0, one.2) == (other.0, other.2)) {
         let (server, _, rights) = rows[0];
         let paths: Vec<String> = rows.iter().map(|(_, path, _)| format!("`{path}`")).collect();
-        let program = if server == Server::Node { "node" } else { "agent" };
+        let program = format!("{server:?}").to_lowercase();
         let anonymous = if rights.is_none() { "yes" } else { "with a token" };
         let words = rights.unwrap_or([Right::All; 5]).map(word).join(" | ");
         table += &format!("| {program}: {} | {anonymous} | {words} |\n", paths.join(", "));

@@ -46,10 +46,11 @@ use crate::relay::Relay;
 use config::Streams;
 use configuration::{capacity, conf, config, configure, conninfo, names, own, refresh, synchronous};
 use copy::{by_command, claim, clone, directory, place, recovery, rewind, survey, takeover};
+use regent_proto::scram;
 pub use server::unit;
 use server::{
-    binaries, command_line, environment, lockfile, log, login, observe, probe, process, role, run, scram,
-    session, streams, tool, user,
+    binaries, command_line, environment, lockfile, log, login, observe, probe, process, role, run, session,
+    streams, tool, user,
 };
 use wal::{archive, lineage, lsn, restore, slots, tail, timelines, upstream};
 

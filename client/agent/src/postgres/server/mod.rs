@@ -17,7 +17,6 @@ pub(super) mod probe;
 pub(super) mod process;
 pub(super) mod role;
 pub(super) mod run;
-pub(super) mod scram;
 pub(super) mod session;
 pub(super) mod setup;
 pub(super) mod stop;

@@ -1,0 +1,62 @@
+//! The decisions of `regent-proxy`, without sockets, tasks or a clock.
+//!
+//! - [`topology`] turns the answers of the gates into the server that a transaction may use.
+//! - [`session`] follows one client's conversation with PostgreSQL. It knows what is in flight, and so what the client
+//!   must be told when the server is lost.
+//! - [`position`] compares WAL positions across timelines.
+//!
+//! `docs/internals/proxy.md` has the rules and their safety arguments. Left out on purpose: an SQL parser (the gate
+//! reports what a statement did), pooling, and caching.
+
+pub mod buffer;
+mod exchange;
+pub mod frame;
+#[doc(hidden)]
+pub mod fuzz;
+mod mutant;
+pub mod notice;
+pub mod position;
+pub mod reads;
+pub mod session;
+mod sql;
+pub mod startup;
+pub mod statements;
+pub mod topology;
+
+#[cfg(test)]
+mod tests;
+
+/// Time since the proxy started.
+pub type Time = std::time::Duration;
+
+/// How fresh reads must be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Tier {
+    Strong,
+    Causal,
+    Eventual,
+}
+
+impl Tier {
+    pub const ALL: [Tier; 3] = [Tier::Strong, Tier::Causal, Tier::Eventual];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Tier::Strong => "strong",
+            Tier::Causal => "causal",
+            Tier::Eventual => "eventual",
+        }
+    }
+}
+
+/// One of the two server connections of a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    Primary,
+    /// The gate lets this connection commit no write, even if its server is promoted.
+    Reader,
+}
+
+impl Side {
+    pub const BOTH: [Side; 2] = [Side::Primary, Side::Reader];
+}

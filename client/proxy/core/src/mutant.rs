@@ -1,0 +1,40 @@
+//! Seeded bugs. Each switches off one rule in this crate's unit tests, which must then fail.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mutant {
+    /// Transactions go to a promoted server before its gate is open.
+    ClosedGateUsed,
+    /// A new epoch of the same primary ends its connections.
+    ConnectionsBelongToEpoch,
+    /// A `COMMIT` in flight is reported as rolled back.
+    CommitPresumedAborted,
+    /// A refused procedure runs again although it has committed a part.
+    PartialCommitRepeated,
+    /// A standby on an abandoned timeline counts if its LSN is high enough.
+    LsnComparedAlone,
+    /// A lost position with a higher LSN displaces the required position.
+    LostPositionRaises,
+    /// A position on a timeline newer than the known lineage is taken for lost.
+    OldLineageTrusted,
+    /// A standby's position from before a connection opened counts for that connection.
+    OldObservationCounts,
+    /// The positions of the other proxies are ignored.
+    PeersIgnored,
+    /// A proxy that has just started requires no position.
+    StartRequiresNothing,
+}
+
+#[cfg(test)]
+thread_local! {
+    pub(crate) static ACTIVE: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
+}
+
+#[cfg(test)]
+pub(crate) fn on(mutant: Mutant) -> bool {
+    ACTIVE.get() == Some(mutant)
+}
+
+#[cfg(not(test))]
+pub(crate) const fn on(_: Mutant) -> bool {
+    false
+}

@@ -1,0 +1,300 @@
+//! From the server to the client.
+
+use super::{Session, Transaction};
+use crate::exchange::{Commits, Ending};
+use crate::frame::{Frame, field, split_string, two_strings};
+use crate::mutant::{self, Mutant};
+use crate::notice::Notice;
+use crate::position::Position;
+use crate::statements::Step;
+use crate::{Side, Tier};
+
+/// Longer answers are passed on before they are complete.
+const LONGEST_HELD: usize = 16 << 10;
+
+/// Why a server did not run an exchange that another server may run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    NoLease,
+    NeedsPrimary,
+    RecoveryConflict,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// The exchange is back in `from_client`, and will be routed again.
+    Refused(Refusal),
+    /// The server ends the connection, perhaps because it is going down. The client has not been told.
+    Interrupted(Box<Notice>),
+    /// The server has ended the session for a reason of the session's own. The output has the error.
+    Ended,
+}
+
+/// The end of `to_client` that may not be written yet.
+#[derive(Default)]
+pub(super) struct Held {
+    pub bytes: usize,
+    /// The length of the last message, if that is a `CommandComplete`.
+    tag_bytes: usize,
+    /// An error whose fate is decided at `ReadyForQuery`.
+    refusal: Option<(Refusal, Vec<u8>)>,
+}
+
+impl Session {
+    /// Moves messages from `from_server` to the output. An error is fatal.
+    ///
+    /// Without `may_repeat`, a statement that a primary has run and refused to commit is not sent again.
+    pub fn receive(&mut self, may_repeat: bool) -> Result<Option<Event>, Notice> {
+        let mut input = std::mem::take(&mut self.from_server);
+        let mut event = None;
+        while matches!(event, None | Some(Event::Refused(_))) {
+            if self.server_rest > 0 {
+                let count = self.server_rest.min(input.len());
+                self.to_client.push(&input[..count]);
+                input.consume(count);
+                self.server_rest -= count;
+            }
+            let Some(frame) = Frame::of_server(&input)? else { break };
+            event = self.take(frame, may_repeat).or(event);
+            input.consume(frame.bytes.len());
+        }
+        self.from_server = input;
+        match self.flights.front() {
+            Some(exchange) if exchange.is_complete() => {
+                if self.held.bytes > LONGEST_HELD {
+                    // Some drivers take `CommandComplete` for the commit, which comes later.
+                    self.release(self.held.tag_bytes);
+                }
+            }
+            _ => self.release(0),
+        }
+        Ok(event)
+    }
+
+    fn take(&mut self, frame: Frame<'_>, may_repeat: bool) -> Option<Event> {
+        let body = frame.body();
+        if frame.rest > 0 {
+            self.server_rest = frame.rest;
+        }
+        match frame.tag {
+            b'Z' if frame.rest == 0 => return self.finish(frame, may_repeat),
+            b'E' => return self.take_error(frame),
+            b'S' if frame.rest == 0 && !self.take_parameter(body) => return None,
+            // The warning of a crash or an immediate shutdown.
+            b'N' if frame.rest == 0 && matches!(field(body, b'C'), b"57P01" | b"57P02") => return None,
+            b'1' | b'3' if frame.rest == 0 && !self.complete_step() => return None,
+            b'C' => self.complete_command(split_string(body).0),
+            b'G' => self.start_copy(),
+            _ => {}
+        }
+        if matches!(frame.tag, b'1' | b'2' | b'3' | b'T' | b'n' | b'C' | b'I' | b's')
+            && let Some(exchange) = self.flights.front_mut()
+        {
+            exchange.unanswered = exchange.unanswered.saturating_sub(1);
+        }
+        self.hold(frame.bytes);
+        if frame.rest > 0 || matches!(frame.tag, b'N' | b'A' | b'G') {
+            self.release(0);
+        }
+        None
+    }
+
+    fn hold(&mut self, message: &[u8]) {
+        self.to_client.push(message);
+        self.held.bytes += message.len();
+        self.held.tag_bytes = if message.starts_with(b"C") { message.len() } else { 0 };
+    }
+
+    /// Lets the client have all but the last `keep` bytes.
+    fn release(&mut self, keep: usize) {
+        if self.held.bytes > keep
+            && let Some(exchange) = self.flights.front_mut()
+        {
+            exchange.copy = None;
+            for step in exchange.steps.drain(..std::mem::take(&mut exchange.completed)) {
+                self.statements.apply(step, self.side);
+            }
+        }
+        self.held.bytes = keep;
+        self.held.tag_bytes = keep;
+    }
+
+    pub(super) fn drop_held(&mut self) {
+        self.to_client.retract(std::mem::take(&mut self.held).bytes);
+    }
+
+    /// Notes the body of a `ParameterStatus`. Returns whether the client gets it.
+    pub fn take_parameter(&mut self, body: &[u8]) -> bool {
+        let (name, value) = two_strings(body);
+        let value = str::from_utf8(value).unwrap_or_default();
+        match name {
+            b"regent.commit" => {
+                self.reports.last_commit = Position::parse(value).max(self.reports.last_commit);
+                self.position = self.position.max(self.reports.last_commit);
+                if let Some(exchange) = self.flights.front_mut() {
+                    exchange.has_reported_commit = !mutant::on(Mutant::PartialCommitRepeated);
+                }
+                return self.shows_commits;
+            }
+            b"regent.seen" => self.position = self.position.max(Position::parse(value)),
+            b"regent.after" => self.reports.after = Position::parse(value),
+            b"regent.bound" => value.clone_into(&mut self.reports.pins),
+            b"regent.settings" => value.clone_into(&mut self.reports.settings),
+            b"regent.tier" => {
+                self.reports.tier =
+                    Tier::ALL.into_iter().find(|tier| tier.name() == value).unwrap_or(Tier::Strong);
+            }
+            b"default_transaction_read_only" => self.reports.is_read_only = value == "on",
+            // Clients choose a host by it, so it describes the port and not the server.
+            b"in_hot_standby" => return false,
+            _ => {}
+        }
+        !name.starts_with(b"regent.")
+    }
+
+    /// Returns whether the reply is to a message of the client.
+    fn complete_step(&mut self) -> bool {
+        let Some(exchange) = self.flights.front_mut() else { return true };
+        let Some(step) = exchange.steps.get(exchange.completed) else { return true };
+        exchange.completed += 1;
+        !matches!(step, Step::Restore(_) | Step::Hidden)
+    }
+
+    fn complete_command(&mut self, tag: &[u8]) {
+        let Some(exchange) = self.flights.front_mut() else { return };
+        match (tag, exchange.steps.get(exchange.completed)) {
+            (b"DEALLOCATE", Some(Step::Deallocate(_))) => {}
+            (b"DEALLOCATE ALL" | b"DISCARD ALL", _) => {
+                exchange.steps.insert(exchange.completed, Step::DeallocateAll)
+            }
+            _ => return,
+        }
+        exchange.completed += 1;
+    }
+
+    /// During `COPY FROM STDIN` the server ignores `Sync`, and the client sends another one after the data.
+    fn start_copy(&mut self) {
+        let Some(exchange) = self.flights.front_mut().filter(|exchange| exchange.unanswered > 0) else {
+            return;
+        };
+        match exchange.copy_end.take() {
+            Some(Ending::Sync) => self.join_next(Ending::Open),
+            Some(_) => {}
+            None => self.join_next(Ending::Copying),
+        }
+    }
+
+    /// The first exchange did not end where it seemed to. It takes in the next one, or else gets this ending.
+    fn join_next(&mut self, ending: Ending) {
+        let next = self.flights.remove(1);
+        let Some(exchange) = self.flights.front_mut() else { return };
+        exchange.copy = None;
+        exchange.ending = ending;
+        if let Some(next) = next {
+            exchange.ending = next.ending;
+            exchange.unanswered += next.unanswered;
+            exchange.kinds.extend(next.kinds);
+            exchange.steps.extend(next.steps);
+        }
+    }
+
+    fn take_error(&mut self, frame: Frame<'_>) -> Option<Event> {
+        let body = frame.body();
+        let refusal = if frame.rest == 0 { self.refusal(body) } else { None };
+        let severity = field(body, b'V');
+        if matches!(severity, b"FATAL" | b"PANIC") {
+            let is_of_server = severity == b"PANIC" || matches!(field(body, b'C'), b"57P01" | b"57P02");
+            if is_of_server || refusal.is_some() {
+                return Some(Event::Interrupted(Box::new(Notice::decode(body).fatal())));
+            }
+            self.hold(frame.bytes);
+            self.release(0);
+            return Some(Event::Ended);
+        }
+        // After an error in the extended protocol the server skips everything up to `Sync`, even a `Query`.
+        while let Some(exchange) = self.flights.front()
+            && exchange.unanswered > 0
+            && !matches!(exchange.ending, Ending::Sync | Ending::Skipping)
+        {
+            self.join_next(Ending::Skipping);
+        }
+        let mut is_in_block = self.transaction.is_in_block();
+        match (refusal, self.flights.front()) {
+            (Some(refusal), Some(exchange)) if exchange.is_complete() => {
+                self.held.refusal = Some((refusal, frame.bytes.to_vec()));
+            }
+            (Some(refusal), Some(exchange)) if exchange.commits(&mut is_in_block) <= Commits::AtEnd => {
+                self.pass_refusal(refusal, frame.bytes);
+            }
+            _ => self.pass_error(frame.bytes),
+        }
+        None
+    }
+
+    fn refusal(&self, error: &[u8]) -> Option<Refusal> {
+        let is_reader = self.side == Some(Side::Reader);
+        match field(error, b'C') {
+            _ if !self.has_reports => None,
+            b"25006" if field(error, b'R') == b"require_lease" => Some(Refusal::NoLease),
+            b"25006" | b"0A000" | b"55000" if is_reader && self.reports.tier == Tier::Causal => {
+                Some(Refusal::NeedsPrimary)
+            }
+            b"40001" if is_reader && field(error, b'R') != b"exec_stmt_raise" => {
+                Some(Refusal::RecoveryConflict)
+            }
+            _ => None,
+        }
+    }
+
+    /// For an exchange that has committed nothing.
+    fn pass_refusal(&mut self, refusal: Refusal, error: &[u8]) {
+        if refusal != Refusal::NoLease {
+            return self.pass_error(error);
+        }
+        self.to_client.retract(self.held.tag_bytes);
+        self.held.bytes -= self.held.tag_bytes;
+        let error = Notice::rolled_back();
+        self.pass_error(&error.encode());
+        self.codes.push(error.code);
+    }
+
+    fn pass_error(&mut self, error: &[u8]) {
+        self.hold(error);
+        self.release(0);
+        if let Some(exchange) = self.flights.front_mut() {
+            exchange.has_failed = true;
+        }
+    }
+
+    fn finish(&mut self, frame: Frame<'_>, may_repeat: bool) -> Option<Event> {
+        let transaction = match frame.body() {
+            b"I" => Transaction::Idle,
+            b"T" => Transaction::Open,
+            _ => Transaction::Failed,
+        };
+        if let Some(side) = self.side {
+            self.connections[side as usize].answers += 1;
+        }
+        if let Some((refusal, error)) = self.held.refusal.take()
+            && let Some(exchange) = self.flights.front()
+        {
+            let is_alone =
+                self.flights.len() == 1 && [self.transaction, transaction] == [Transaction::Idle; 2];
+            let is_allowed = (may_repeat || self.side == Some(Side::Reader)) && self.pins().is_none();
+            if exchange.has_reported_commit {
+                self.pass_error(&error);
+            } else if is_alone && is_allowed && exchange.copy.is_some() {
+                self.drop_held();
+                self.take_back();
+                return Some(Event::Refused(refusal));
+            } else {
+                self.pass_refusal(refusal, &error);
+            }
+        }
+        self.hold(frame.bytes);
+        self.release(0);
+        self.flights.pop_front();
+        self.transaction = transaction;
+        None
+    }
+}

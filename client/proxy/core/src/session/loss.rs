@@ -1,0 +1,243 @@
+//! What happens to a session whose server is lost.
+//!
+//! Work in flight is sent again or failed with 40001 only if it certainly did not commit. The text can prove that,
+//! or else the next primary's gate.
+
+use super::requests::Mode;
+use super::{Demand, Next, Session, Transaction};
+use crate::exchange::{Commits, Exchange};
+use crate::frame::{Frame, message};
+use crate::notice::Notice;
+use crate::position::Position;
+use crate::sql::Kind;
+use crate::{Side, Tier};
+
+/// Work in flight may have committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Doubt {
+    /// Its markers are in the WAL after this position.
+    pub since: Position,
+    /// How many exchanges of this session the connection had answered before it.
+    pub answers: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// Nothing in flight has committed, or ever will.
+    Absent,
+    Committed(Position),
+}
+
+impl Session {
+    /// The current connection is gone. Call [`Session::recover`] next: with the gate's answer if there is a doubt,
+    /// and with [`Outcome::Absent`] otherwise. An error is fatal.
+    pub fn lose(&mut self) -> Result<Option<Doubt>, Notice> {
+        self.drop_held();
+        self.to_server.clear();
+        self.from_server.clear();
+        self.input.is_rest_discarded = true;
+        if self.input.mode == Mode::Admitted {
+            self.input.mode = Mode::Normal;
+        }
+        let doubt = self.doubt();
+        self.side = None;
+        doubt
+    }
+
+    /// What [`Session::lose`] would return now.
+    pub fn doubt(&self) -> Result<Option<Doubt>, Notice> {
+        if self.server_rest > 0 {
+            return Err(Notice::unknown_outcome("The server was lost in the middle of a message."));
+        }
+        let commits = self.possible_commits().into_iter().max().unwrap_or(Commits::Nothing);
+        if commits == Commits::Nothing || self.side == Some(Side::Reader) && self.has_reports {
+            return Ok(None);
+        }
+        if commits == Commits::Untraceably {
+            return Err(Notice::unknown_outcome("Two-phase commits and very long queries cannot be traced."));
+        }
+        match self.flights.front().and_then(|exchange| exchange.since) {
+            Some(since) if self.has_reports => {
+                Ok(Some(Doubt { since, answers: self.connections[Side::Primary as usize].answers }))
+            }
+            _ => Err(Notice::unknown_outcome("The gate of that server did not report its position.")),
+        }
+    }
+
+    /// Settles the work in flight. With a `veto`, the client gets that error for work that could run again.
+    pub fn recover(&mut self, outcome: Outcome, veto: Option<Notice>) -> Result<(), Notice> {
+        let pins = if self.statements.can_move() { self.pins() } else { Some("large prepared statements") };
+        match (outcome, pins) {
+            (Outcome::Absent, Some(pins)) => return Err(Notice::pinned(pins)),
+            (Outcome::Committed(_), Some(pins)) if self.commits_atomically() => {
+                let detail = Notice::pinned(pins).detail;
+                let hint = "Do not run it again. Reconnect, and set up the session again.".to_owned();
+                return Err(Notice { detail, hint, ..Notice::result_lost().fatal() });
+            }
+            (Outcome::Absent, None) => self.roll_back(veto),
+            (Outcome::Committed(position), _) => self.confirm(position)?,
+        }
+        self.take_back();
+        Ok(())
+    }
+
+    fn possible_commits(&self) -> Vec<Commits> {
+        let mut is_in_block = self.transaction.is_in_block();
+        let mut is_certain = true;
+        let mut all = Vec::new();
+        for exchange in &self.flights {
+            let was_in_block = is_in_block;
+            let commits = exchange.commits(&mut is_in_block);
+            all.push(if is_certain { commits } else { commits.max(exchange.commits(&mut false)) });
+            // A pipelined exchange runs even if the `BEGIN` before it has failed.
+            is_certain &= was_in_block || !is_in_block;
+        }
+        all
+    }
+
+    /// Whether a commit in the WAL can only be that of the whole first exchange that does anything.
+    fn commits_atomically(&self) -> bool {
+        let flights = self.flights.iter().zip(self.possible_commits());
+        let mut flights =
+            flights.skip_while(|(exchange, _)| exchange.is_trivial() && exchange.copy.is_some());
+        flights.next().is_some_and(|(exchange, commits)| commits == Commits::AtEnd && !exchange.has_failed)
+            && flights.all(|(_, commits)| commits == Commits::Nothing)
+            && self.flights.iter().skip(1).all(|exchange| exchange.copy.is_some())
+    }
+
+    fn confirm(&mut self, position: Position) -> Result<(), Notice> {
+        if !self.commits_atomically() {
+            return Err(Notice::unknown_outcome(
+                "Several commits were in flight, and at least one has survived.",
+            ));
+        }
+        self.reports.last_commit = Some(position);
+        self.position = self.position.max(Some(position));
+        if self.shows_commits {
+            self.to_client
+                .push(&message(b'S', &[b"regent.commit\0", position.to_string().as_bytes(), b"\0"]));
+        }
+        self.transaction = Transaction::Committed { is_in_block: self.transaction.is_in_block() };
+        if self.flights.front().is_some_and(|exchange| exchange.copy.is_none() || !exchange.is_complete()) {
+            self.fail_flights(1, &Notice::result_lost());
+        }
+        Ok(())
+    }
+
+    fn roll_back(&mut self, veto: Option<Notice>) {
+        let is_vetoed = veto.is_some() && self.transaction == Transaction::Idle;
+        self.transaction = match self.transaction {
+            Transaction::Open => Transaction::Lost,
+            Transaction::Failed => Transaction::Abandoned,
+            other => other,
+        };
+        let last = self.flights.iter().rposition(|exchange| {
+            let has_run = exchange.kinds.iter().any(|kind| !matches!(kind, Kind::Begin { .. }));
+            exchange.copy.is_none() || is_vetoed && has_run
+        });
+        self.fail_flights(last.map_or(0, |last| last + 1), &veto.unwrap_or_else(Notice::rolled_back));
+    }
+
+    fn fail_flights(&mut self, count: usize, error: &Notice) {
+        for _ in 0..count {
+            if let Some(exchange) = self.flights.pop_front() {
+                self.fail(&exchange, error);
+            }
+        }
+    }
+
+    /// Returns everything in flight to `from_client`.
+    pub(super) fn take_back(&mut self) {
+        let mut bytes = Vec::new();
+        for exchange in self.flights.drain(..) {
+            bytes.extend(exchange.copy.unwrap_or_default());
+            if let Some(side) = self.side {
+                exchange.steps.into_iter().for_each(|step| self.statements.undo(step, side));
+            }
+        }
+        self.from_client.push_front(&bytes);
+    }
+
+    /// Answers the next exchange with an error, without sending it anywhere.
+    pub fn reject(&mut self, error: &Notice) -> Result<(), Notice> {
+        let (exchange, length) = self.preview()?;
+        self.discard(length);
+        self.fail(&exchange, error);
+        Ok(())
+    }
+
+    fn fail(&mut self, exchange: &Exchange, error: &Notice) {
+        let mut is_in_block = self.transaction.is_in_block();
+        // Clients do not roll back after a failed `BEGIN`. But what is pipelined behind one must not commit by itself.
+        let is_lone_begin = matches!(exchange.kinds[..], [Kind::Begin { .. }])
+            && exchange.is_complete()
+            && self.flights.is_empty()
+            && self.from_client.is_empty();
+        if !is_lone_begin {
+            exchange.commits(&mut is_in_block);
+        }
+        self.transaction = if is_in_block { Transaction::Abandoned } else { Transaction::Idle };
+        self.warn();
+        if !exchange.has_failed {
+            self.say(error);
+        }
+        if exchange.is_complete() {
+            self.say_ready();
+        } else {
+            self.input.mode = Mode::Skipping;
+        }
+    }
+
+    /// Handles the next exchange of a transaction that no server has. `None` if it was answered.
+    pub(super) fn answer_without_server(&mut self) -> Result<Option<Next>, Notice> {
+        let (exchange, length) = self.preview()?;
+        if self.expects_more(&exchange) || !self.can_read_server() {
+            return Ok(Some(Next::Wait));
+        }
+        let is_simple = exchange.is_complete() && !exchange.needs_server && length <= self.from_client.len();
+        match (self.transaction, &exchange.kinds[..]) {
+            (_, []) if is_simple => self.imitate(exchange, length, "")?,
+            (Transaction::Committed { .. }, [Kind::Commit]) if is_simple => {
+                self.imitate(exchange, length, "COMMIT")?;
+            }
+            (Transaction::Committed { .. }, _) => self.reject(&Notice::result_lost())?,
+            (_, [Kind::Rollback]) if is_simple => self.imitate(exchange, length, "ROLLBACK")?,
+            (Transaction::Lost, _) | (_, [Kind::RollbackToSavepoint, ..]) => {
+                self.reject(&Notice::rolled_back())?
+            }
+            _ => {
+                let tier = if self.reports.tier == Tier::Eventual { Tier::Eventual } else { Tier::Strong };
+                return Ok(Some(Next::Route(Demand { tier, after: None, hash: 0, is_failed: true })));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Replies as PostgreSQL would to an exchange that does nothing but end the transaction with this command tag.
+    fn imitate(&mut self, exchange: Exchange, length: usize, tag: &str) -> Result<(), Notice> {
+        self.warn();
+        let mut messages = &self.from_client[..length];
+        while let Some(frame) = Frame::of_client(messages)? {
+            let reply = match frame.tag {
+                b'P' => message(b'1', &[]),
+                b'B' => message(b'2', &[]),
+                b'C' => message(b'3', &[]),
+                b'D' if frame.body().starts_with(b"S") => {
+                    [message(b't', &[&[0, 0]]), message(b'n', &[])].concat()
+                }
+                b'D' => message(b'n', &[]),
+                b'E' | b'Q' => {
+                    self.transaction = Transaction::Idle;
+                    message(b'C', &[tag.as_bytes(), b"\0"])
+                }
+                _ => Vec::new(),
+            };
+            self.to_client.push(&reply);
+            messages = &messages[frame.bytes.len() + frame.rest..];
+        }
+        exchange.steps.into_iter().for_each(|step| self.statements.apply(step, None));
+        self.discard(length);
+        self.say_ready();
+        Ok(())
+    }
+}

@@ -1,0 +1,169 @@
+//! What the first words of a statement say about its effect on a transaction.
+//!
+//! String literals are never parsed, because their syntax depends on settings and on the encoding. Every doubt leads
+//! to the more careful answer: a semicolon inside a literal makes a statement count as a script.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// `is_read_only` is `None` if the session's default applies.
+    Begin {
+        is_read_only: Option<bool>,
+    },
+    Commit,
+    Rollback,
+    RollbackToSavepoint,
+    /// `SET`, `RESET`, `SHOW`, `DISCARD`.
+    Setting,
+    Deallocate,
+    /// Looks like a read, but may call a function that writes.
+    Query,
+    /// Any other statement that commits only with its transaction.
+    Write,
+    /// May commit several times, but only outside a transaction block.
+    Procedure,
+    /// May commit at any point.
+    Script {
+        may_begin: bool,
+    },
+    /// May commit without leaving a marker in the WAL, as two-phase commit does.
+    Untraceable,
+}
+
+/// The text of a `Query` message, which may have several statements.
+pub(crate) fn classify_query(text: &[u8]) -> Kind {
+    match text.iter().position(|byte| *byte == b';') {
+        // What looks like a comment behind it may be the rest of a literal.
+        Some(end) if text[end..].iter().any(|byte| *byte != b';' && !byte.is_ascii_whitespace()) => {
+            if contains(text, "prepare") {
+                return Kind::Untraceable;
+            }
+            Kind::Script { may_begin: contains(text, "begin") || contains(text, "start") }
+        }
+        _ => classify(text),
+    }
+}
+
+/// The text of one statement.
+pub(crate) fn classify(text: &[u8]) -> Kind {
+    let mut words = Words(text);
+    let mut space = [0; 16];
+    match lower_case(words.next().unwrap_or_default(), &mut space) {
+        b"select" | b"with" | b"values" | b"table" | b"(" | b"explain" | b"" => Kind::Query,
+        b"begin" | b"start" if words.has("write") || words.has("serializable") => {
+            Kind::Begin { is_read_only: Some(false) }
+        }
+        b"begin" | b"start" => Kind::Begin { is_read_only: words.has("only").then_some(true) },
+        b"commit" | b"rollback" if words.has("prepared") => Kind::Untraceable,
+        b"prepare" if words.has("transaction") => Kind::Untraceable,
+        b"commit" | b"end" if words.is_noise() => Kind::Commit,
+        b"rollback" | b"abort" if words.is_noise() => Kind::Rollback,
+        b"rollback" if words.has("to") => Kind::RollbackToSavepoint,
+        b"commit" | b"end" | b"rollback" | b"abort" => Kind::Script { may_begin: false },
+        b"set" | b"reset" | b"show" | b"discard" => Kind::Setting,
+        b"deallocate" => Kind::Deallocate,
+        b"call" | b"do" | b"vacuum" | b"analyze" | b"analyse" | b"cluster" | b"reindex" | b"repack" => {
+            Kind::Procedure
+        }
+        b"create" | b"drop" | b"alter"
+            if ["concurrently", "database", "tablespace", "subscription", "system"]
+                .iter()
+                .any(|word| contains(text, word)) =>
+        {
+            Kind::Procedure
+        }
+        _ => Kind::Write,
+    }
+}
+
+/// Whether the beginning of a statement is enough to classify it.
+pub(crate) fn starts_with_dml(text: &[u8]) -> bool {
+    let mut space = [0; 16];
+    let word = lower_case(Words(text).next().unwrap_or_default(), &mut space);
+    matches!(word, b"select" | b"with" | b"insert" | b"update" | b"delete" | b"merge")
+}
+
+/// The name in `DEALLOCATE [PREPARE] name`. Some drivers close statements of the extended protocol in this way.
+pub(crate) fn deallocated(text: &[u8]) -> Option<Vec<u8>> {
+    match Words(text).last()? {
+        [b'"', name @ .., b'"'] => Some(name.to_vec()),
+        name if name.eq_ignore_ascii_case(b"all") => None,
+        name => Some(name.to_ascii_lowercase()),
+    }
+}
+
+pub(crate) fn contains(text: &[u8], word: &str) -> bool {
+    text.windows(word.len()).any(|window| window.eq_ignore_ascii_case(word.as_bytes()))
+}
+
+/// Cuts a word that is longer than any keyword.
+fn lower_case<'a>(word: &[u8], space: &'a mut [u8; 16]) -> &'a [u8] {
+    let length = word.len().min(space.len());
+    space[..length].copy_from_slice(&word[..length]);
+    space.make_ascii_lowercase();
+    &space[..length]
+}
+
+/// Words, quoted identifiers and single characters, without white space, semicolons and comments.
+#[derive(Clone)]
+struct Words<'a>(&'a [u8]);
+
+impl<'a> Words<'a> {
+    fn has(&self, keyword: &str) -> bool {
+        self.clone().any(|word| word.eq_ignore_ascii_case(keyword.as_bytes()))
+    }
+
+    fn is_noise(&self) -> bool {
+        self.clone()
+            .all(|word| word.eq_ignore_ascii_case(b"work") || word.eq_ignore_ascii_case(b"transaction"))
+    }
+
+    fn advance(&mut self, length: Option<usize>) -> &'a [u8] {
+        let (word, rest) = self.0.split_at(length.unwrap_or(self.0.len()));
+        self.0 = rest;
+        word
+    }
+
+    /// Block comments nest.
+    fn skip_comment(&mut self) {
+        let mut depth = 0_usize;
+        loop {
+            (depth, self.0) = match self.0 {
+                [b'/', b'*', rest @ ..] => (depth + 1, rest),
+                [b'*', b'/', rest @ ..] => (depth - 1, rest),
+                [_, rest @ ..] => (depth, rest),
+                [] => return,
+            };
+            if depth == 0 {
+                return;
+            }
+        }
+    }
+}
+
+impl<'a> Iterator for Words<'a> {
+    type Item = &'a [u8];
+
+    fn next(&mut self) -> Option<&'a [u8]> {
+        loop {
+            match self.0 {
+                [] => return None,
+                [b' ' | b'\t'..=b'\r' | b';', rest @ ..] => self.0 = rest,
+                [b'/', b'*', ..] => self.skip_comment(),
+                [b'-', b'-', ..] => {
+                    self.advance(self.0.iter().position(|byte| matches!(byte, b'\n' | b'\r')));
+                }
+                [b'"', rest @ ..] => {
+                    return Some(self.advance(rest.iter().position(|byte| *byte == b'"').map(|end| end + 2)));
+                }
+                text => {
+                    let end = text.iter().position(|byte| !is_of_word(*byte));
+                    return Some(self.advance(end.map(|end| end.max(1))));
+                }
+            }
+        }
+    }
+}
+
+fn is_of_word(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..)
+}

@@ -1,0 +1,179 @@
+//! The prepared statements of the extended protocol. The proxy keeps their texts, and prepares each one again on
+//! whichever server connection first needs it.
+
+use crate::Side;
+use crate::sql::Kind;
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hasher};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+/// The memory for the texts of all sessions. A session with a text that did not fit cannot move.
+const MOST_BYTES: usize = 64 << 20;
+/// PostgreSQL tells statements apart by this many bytes of their names.
+const LONGEST_NAME: usize = 63;
+
+/// The texts of all sessions. Equal texts are stored once.
+#[derive(Clone, Default)]
+pub struct Texts(Arc<Mutex<Store>>);
+
+#[derive(Default)]
+struct Store {
+    by_hash: BTreeMap<u64, Weak<Text>>,
+    bytes: usize,
+}
+
+/// The body of a `Parse` after the name: the query and its parameter types.
+pub(crate) struct Text {
+    pub bytes: Box<[u8]>,
+    pub hash: u64,
+    texts: Texts,
+}
+
+impl Texts {
+    fn store(&self) -> MutexGuard<'_, Store> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn keep(&self, bytes: &[u8]) -> Option<Arc<Text>> {
+        let hash = hash(bytes);
+        // Dropping a text takes the lock, so none may be dropped while it is held.
+        let existing = self.store().by_hash.get(&hash).and_then(Weak::upgrade);
+        if let Some(text) = existing.filter(|text| *text.bytes == *bytes) {
+            return Some(text);
+        }
+        let mut store = self.store();
+        if store.bytes + bytes.len() > MOST_BYTES {
+            return None;
+        }
+        let text = Arc::new(Text { bytes: bytes.into(), hash, texts: self.clone() });
+        store.bytes += bytes.len();
+        store.by_hash.insert(hash, Arc::downgrade(&text));
+        Some(text)
+    }
+}
+
+impl Drop for Text {
+    fn drop(&mut self) {
+        let mut store = self.texts.store();
+        store.bytes -= self.bytes.len();
+        store.by_hash.remove(&self.hash);
+    }
+}
+
+pub(crate) fn hash(bytes: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(bytes);
+    hasher.finish()
+}
+
+pub(crate) fn key(name: &[u8]) -> &[u8] {
+    &name[..name.len().min(LONGEST_NAME)]
+}
+
+#[derive(Clone)]
+pub(crate) struct Statement {
+    pub kind: Kind,
+    pub text: Option<Arc<Text>>,
+}
+
+/// A message that changes the prepared statements if it succeeds.
+pub(crate) enum Step {
+    Parse(Vec<u8>, Statement),
+    Close(Vec<u8>),
+    /// Changes nothing, but has the same reply as `Close`.
+    ClosePortal,
+    Deallocate(Vec<u8>),
+    DeallocateAll,
+    /// The proxy prepares a statement again. The client does not see the reply.
+    Restore(Vec<u8>),
+    /// Another message of the proxy.
+    Hidden,
+}
+
+struct Entry {
+    statement: Statement,
+    is_on: [bool; 2],
+}
+
+/// The statements that the client believes it has.
+#[derive(Default)]
+pub(crate) struct Statements {
+    pub texts: Texts,
+    entries: BTreeMap<Vec<u8>, Entry>,
+    /// For each side, statements that the server has and the client does not.
+    stale: [Vec<Vec<u8>>; 2],
+    /// Whether any statement was ever [`Kind::Untraceable`]. A portal of unknown origin may then be one.
+    pub had_untraceable: bool,
+}
+
+impl Statements {
+    pub fn new(texts: Texts) -> Statements {
+        Statements { texts, ..Statements::default() }
+    }
+
+    /// The statement, and whether this side lacks it.
+    pub fn get(&self, name: &[u8], side: Option<Side>) -> Option<(&Statement, bool)> {
+        let entry = self.entries.get(name)?;
+        Some((&entry.statement, side.is_some_and(|side| !entry.is_on[side as usize])))
+    }
+
+    pub fn can_move(&self) -> bool {
+        self.entries.iter().all(|(name, entry)| name.is_empty() || entry.statement.text.is_some())
+    }
+
+    /// The client has been told of this step. `side` is `None` if the proxy has answered by itself.
+    pub fn apply(&mut self, step: Step, side: Option<Side>) {
+        match step {
+            Step::Parse(name, statement) => {
+                self.remove(&name, side);
+                self.had_untraceable |= statement.kind == Kind::Untraceable;
+                self.entries
+                    .insert(name, Entry { statement, is_on: Side::BOTH.map(|one| Some(one) == side) });
+            }
+            Step::Close(name) | Step::Deallocate(name) => self.remove(&name, side),
+            Step::DeallocateAll => {
+                let names: Vec<_> = self.entries.keys().filter(|name| !name.is_empty()).cloned().collect();
+                names.iter().for_each(|name| self.remove(name, side));
+            }
+            Step::Restore(name) => {
+                if let (Some(entry), Some(side)) = (self.entries.get_mut(&name), side) {
+                    entry.is_on[side as usize] = true;
+                }
+            }
+            Step::ClosePortal | Step::Hidden => {}
+        }
+    }
+
+    /// The server may have made this step, but the client will never hear of it.
+    pub fn undo(&mut self, step: Step, side: Side) {
+        match step {
+            Step::Parse(name, _) | Step::Close(name) | Step::Deallocate(name) | Step::Restore(name) => {
+                if let Some(entry) = self.entries.get_mut(&name) {
+                    entry.is_on[side as usize] = false;
+                }
+                self.stale[side as usize].push(name);
+            }
+            Step::DeallocateAll => self.forget(side),
+            Step::ClosePortal | Step::Hidden => {}
+        }
+    }
+
+    /// This side has no statements.
+    pub fn forget(&mut self, side: Side) {
+        self.entries.values_mut().for_each(|entry| entry.is_on[side as usize] = false);
+        self.stale[side as usize].clear();
+    }
+
+    pub fn take_stale(&mut self, side: Side) -> Vec<Vec<u8>> {
+        std::mem::take(&mut self.stale[side as usize])
+    }
+
+    fn remove(&mut self, name: &[u8], side: Option<Side>) {
+        let Some(entry) = self.entries.remove(name) else { return };
+        for other in Side::BOTH {
+            if Some(other) != side && entry.is_on[other as usize] {
+                self.stale[other as usize].push(name.to_vec());
+            }
+        }
+    }
+}

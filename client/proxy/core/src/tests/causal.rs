@@ -1,0 +1,153 @@
+//! A seeded simulation of causal reads: two proxies and three servers, with late replay, restarts and failovers that
+//! lose commits. The proxies learn of everything late.
+
+use super::topology::{NAMES, roster};
+use crate::Time;
+use crate::position::{Lineage, Position};
+use crate::topology::{Observation, Role, Topology};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+/// A server's WAL: the timeline of each record. The LSN is the number of records.
+type Wal = Vec<u32>;
+
+fn end(wal: &[u32]) -> Position {
+    Position { timeline: wal[wal.len() - 1], lsn: wal.len() as u64 }
+}
+
+fn has(wal: &[u32], record: Position) -> bool {
+    wal.get(record.lsn as usize - 1) == Some(&record.timeline)
+}
+
+struct World {
+    random: StdRng,
+    now: Time,
+    servers: [Wal; 3],
+    started: [Time; 3],
+    primary: usize,
+    proxies: [Topology; 2],
+    /// Every record that a client has written or read.
+    exposed: Vec<Position>,
+    reads: usize,
+}
+
+impl World {
+    fn step(&mut self) {
+        self.now += Time::from_millis(1);
+        let proxy = self.random.random_range(0..2);
+        let server = self.random.random_range(0..3);
+        match self.random.random_range(0..100) {
+            0..15 => self.write(proxy),
+            15..45 => self.observe(proxy, server),
+            _ if server == self.primary => {}
+            45..60 => self.replay(server),
+            60..62 => self.restart(server, self.servers[server].len().div_ceil(2)),
+            62 => self.proxies[proxy] = roster(),
+            63..66 => {
+                let timeline = end(&self.servers[self.primary]).timeline + 1;
+                self.servers[server].push(timeline);
+                self.primary = server;
+            }
+            _ => self.read(proxy, server),
+        }
+    }
+
+    fn write(&mut self, proxy: usize) {
+        if self.proxies[proxy].primary().is_some_and(|name| **name == *NAMES[self.primary]) {
+            let wal = &mut self.servers[self.primary];
+            wal.push(end(wal).timeline);
+            self.expose(proxy, self.primary);
+        }
+    }
+
+    fn expose(&mut self, proxy: usize, server: usize) {
+        let wal = &self.servers[server];
+        self.proxies[proxy].require(end(wal));
+        self.exposed.extend((1..=wal.len()).map(|length| end(&wal[..length])));
+        self.exposed.sort_unstable();
+        self.exposed.dedup();
+    }
+
+    fn observe(&mut self, proxy: usize, server: usize) {
+        let wal = &self.servers[server];
+        let timeline = end(wal).timeline;
+        let ends =
+            (1..wal.len()).filter(|index| wal[*index] != wal[index - 1]).map(|index| end(&wal[..index]));
+        let role = if server == self.primary { Role::Primary } else { Role::Standby };
+        let observation = Observation {
+            role,
+            epoch: timeline.into(),
+            is_moving: false,
+            position: Some(end(wal)),
+            asked: self.now,
+        };
+        let lineage = Lineage { ends: ends.collect(), timeline };
+        self.proxies[proxy].observe(&NAMES[server].into(), observation, Some(lineage), self.now);
+    }
+
+    fn replay(&mut self, server: usize) {
+        let source = self.servers[self.primary].clone();
+        let common = source.iter().zip(&self.servers[server]).take_while(|(one, other)| one == other).count();
+        if common < self.servers[server].len() {
+            return self.restart(server, common);
+        }
+        self.servers[server] = source[..source.len().min(common + self.random.random_range(1..8))].to_vec();
+    }
+
+    fn restart(&mut self, server: usize, length: usize) {
+        self.servers[server].truncate(length);
+        self.started[server] = self.now;
+    }
+
+    fn read(&mut self, proxy: usize, server: usize) {
+        let topology = &self.proxies[proxy];
+        let Some(required) = topology.required(&[self.proxies[1 - proxy].required(&[])]) else { return };
+        if !topology.has_reached(NAMES[server], self.started[server], required) {
+            return;
+        }
+        for record in &self.exposed {
+            assert!(
+                has(&self.servers[server], *record),
+                "a read at {} lacks {record}",
+                end(&self.servers[server])
+            );
+        }
+        self.reads += 1;
+        self.expose(proxy, server);
+    }
+
+    /// Nothing is promised about a lost record, even if another failover brings it back.
+    fn forget_lost(&mut self) {
+        let wal = &self.servers[self.primary];
+        self.exposed.retain(|record| has(wal, *record));
+    }
+}
+
+#[test]
+pub fn no_read_is_stale() {
+    let mut reads = 0;
+    for seed in 0..1500 {
+        let mut world = World {
+            random: StdRng::seed_from_u64(seed),
+            now: Time::ZERO,
+            servers: [vec![1], vec![1], vec![1]],
+            started: [Time::ZERO; 3],
+            primary: 0,
+            proxies: [roster(), roster()],
+            exposed: Vec::new(),
+            reads: 0,
+        };
+        let mut answers = Vec::new();
+        for step in 0..300 {
+            world.step();
+            answers.extend(world.exposed.last().copied());
+            world.forget_lost();
+            // A slow answer reports a position long after it was read.
+            if step % 20 == 0 && !answers.is_empty() {
+                world.proxies[step / 20 % 2].require(answers[world.random.random_range(0..answers.len())]);
+            }
+        }
+        reads += world.reads;
+    }
+    assert!(reads > 10_000, "standbys served only {reads} reads");
+}

@@ -1,0 +1,33 @@
+//! The rules without servers. `client/proxy/tests` has the same scenarios with PostgreSQL.
+
+mod causal;
+mod sessions;
+mod topology;
+
+use crate::mutant::{ACTIVE, Mutant};
+
+#[test]
+fn each_mutant_is_caught() {
+    let tests: [(Mutant, fn()); 10] = [
+        (Mutant::ClosedGateUsed, topology::transactions_wait_until_the_next_gate_is_open),
+        (Mutant::ConnectionsBelongToEpoch, topology::connections_belong_to_an_instance),
+        (Mutant::CommitPresumedAborted, sessions::whatever_may_commit_is_in_doubt),
+        (
+            Mutant::PartialCommitRepeated,
+            sessions::a_refused_statement_runs_again_unless_it_has_committed_a_part,
+        ),
+        (Mutant::LsnComparedAlone, causal::no_read_is_stale),
+        (Mutant::LostPositionRaises, causal::no_read_is_stale),
+        (Mutant::OldLineageTrusted, causal::no_read_is_stale),
+        (Mutant::OldObservationCounts, causal::no_read_is_stale),
+        (Mutant::PeersIgnored, causal::no_read_is_stale),
+        (Mutant::StartRequiresNothing, causal::no_read_is_stale),
+    ];
+    let survivors = tests.into_iter().filter(|(mutant, test)| {
+        ACTIVE.set(Some(*mutant));
+        std::panic::catch_unwind(test).is_ok()
+    });
+    let survivors: Vec<Mutant> = survivors.map(|(mutant, _)| mutant).collect();
+    ACTIVE.set(None);
+    assert_eq!(survivors, []);
+}

@@ -1,0 +1,330 @@
+//! Which instance is the primary, and whether transactions may start there.
+//!
+//! The primary is the instance whose gate was seen open in the highest epoch. A wrong belief costs time and never
+//! data: the gate of a former primary refuses commits and strong reads by itself.
+
+use crate::Time;
+use crate::mutant::{self, Mutant};
+use crate::position::{Lineage, Position};
+use crate::reads::Freshness;
+use crate::session::Admission;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Questions are pipelined, so answers arrive at this interval at any distance.
+pub const HEARTBEAT: Duration = Duration::from_millis(50);
+/// After this silence of the primary, new transactions wait.
+const SUSPECT: Duration = Duration::from_millis(150);
+/// After this silence, the connections to a standby are given up.
+const STANDBY_SILENCE: Duration = Duration::from_secs(2);
+/// The same for a primary that nobody has replaced. Its sessions have nowhere else to go.
+const PRIMARY_SILENCE: Duration = Duration::from_secs(15);
+/// An announced change that takes longer is ignored: its agent may have died.
+const LONGEST_MOVE: Duration = Duration::from_secs(1);
+/// The gate has the name from `cluster_name`, where the agent cuts it to this length.
+const LONGEST_NAME: usize = 54;
+
+pub type Name = Arc<str>;
+
+/// What the nodes say about a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Roster {
+    pub system: Option<u64>,
+    pub members: BTreeMap<Name, Member>,
+    /// The primary and its epoch. It counts only if its gate cannot be asked.
+    pub primary: Option<(Name, u64)>,
+    /// The likely next primaries, best first.
+    pub candidates: Vec<Name>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Member {
+    pub address: String,
+    /// Whether it is in the region of the proxy.
+    pub is_local: bool,
+    pub serves_reads: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    Standby,
+    /// Not in recovery, and without a lease.
+    Fenced,
+    Primary,
+}
+
+/// One answer of a gate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Observation {
+    pub role: Role,
+    pub epoch: u64,
+    pub is_moving: bool,
+    /// `None` if the gate could not be asked.
+    pub position: Option<Position>,
+    /// When the question was sent. The answer is at least this new.
+    pub asked: Time,
+}
+
+impl Roster {
+    /// An address can lead to another server, such as a restored backup of the same database.
+    pub fn check_identity(
+        &self,
+        expected: &str,
+        system: &str,
+        name: &str,
+        is_restored: bool,
+    ) -> Result<(), String> {
+        if is_restored {
+            Err("the server there is a restored copy of the database".to_owned())
+        } else if self.system.is_some_and(|own| own.to_string() != system) {
+            Err(format!("the server there has another database, with the system identifier {system:?}"))
+        } else if name != expected.get(..LONGEST_NAME).unwrap_or(expected) {
+            Err(format!("the server there is the instance {name:?}"))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Reads the value of `regent.position`.
+    pub fn read(&self, name: &str, text: &str, asked: Time) -> Result<Observation, String> {
+        let [system, instance, role, gate, epoch, moving, position] =
+            ["system=", "instance=", "role=", "gate=", "epoch=", "moving=", "at="]
+                .map(|key| text.split(' ').find_map(|pair| pair.strip_prefix(key)).unwrap_or_default());
+        self.check_identity(name, system, instance, gate == "restored")?;
+        let role = match role {
+            "primary" if gate == "open" || mutant::on(Mutant::ClosedGateUsed) => Role::Primary,
+            "primary" => Role::Fenced,
+            _ => Role::Standby,
+        };
+        let (Ok(epoch), position @ Some(_)) = (epoch.parse(), Position::parse(position)) else {
+            return Err(format!("its gate reports an invalid position: {text:?}"));
+        };
+        Ok(Observation { role, epoch, is_moving: moving == "1", position, asked })
+    }
+
+    /// Stands in for the answer of a running server whose gate cannot be asked. `role` counts unless the nodes name
+    /// the server as the primary.
+    pub fn presume(&self, name: &str, role: Role, asked: Time) -> Observation {
+        let (role, epoch) = match &self.primary {
+            Some((primary, epoch)) if **primary == *name && role != Role::Standby => (Role::Primary, *epoch),
+            _ => (role, 0),
+        };
+        Observation { role, epoch, is_moving: false, position: None, asked }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Server {
+    /// `None` while it does not answer.
+    pub observation: Option<Observation>,
+    pub round_trip: Duration,
+    /// Since when it has answered without a break.
+    pub reachable_since: Time,
+    /// Connections that were opened before this time must not be used.
+    retired: Option<Time>,
+    heard: Option<Time>,
+    moving_since: Option<Time>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Phase {
+    Ready(Name),
+    /// New transactions wait, and may log in at the candidate meanwhile.
+    Waiting {
+        candidate: Option<Name>,
+    },
+}
+
+pub struct Topology {
+    pub(crate) roster: Roster,
+    pub(crate) servers: BTreeMap<Name, Server>,
+    pub(crate) lineage: Lineage,
+    pub(crate) freshness: Freshness,
+    primary: Option<(Name, u64)>,
+    /// The last known position of `primary`.
+    position: Option<Position>,
+    phase: Phase,
+    last_ready: Option<Time>,
+    has_changed: bool,
+}
+
+impl Default for Topology {
+    fn default() -> Topology {
+        Topology {
+            roster: Roster::default(),
+            servers: BTreeMap::new(),
+            lineage: Lineage::default(),
+            freshness: Freshness::default(),
+            primary: None,
+            position: None,
+            phase: Phase::Waiting { candidate: None },
+            last_ready: None,
+            has_changed: false,
+        }
+    }
+}
+
+impl Topology {
+    pub fn roster(&self) -> &Roster {
+        &self.roster
+    }
+
+    pub fn server(&self, name: &str) -> Option<&Server> {
+        self.servers.get(name)
+    }
+
+    pub fn lineage(&self) -> &Lineage {
+        &self.lineage
+    }
+
+    pub fn phase(&self) -> &Phase {
+        &self.phase
+    }
+
+    /// The last known primary, whether or not it answers.
+    pub fn primary(&self) -> Option<&Name> {
+        self.primary.as_ref().map(|(name, _)| name)
+    }
+
+    /// The primary, if transactions may start there.
+    pub fn ready(&self) -> Option<&Name> {
+        match &self.phase {
+            Phase::Ready(name) => Some(name),
+            Phase::Waiting { .. } => None,
+        }
+    }
+
+    pub fn last_ready(&self) -> Option<Time> {
+        self.last_ready
+    }
+
+    /// For a connection to this server. Another server's position could lie behind the markers of its commits.
+    pub fn admission(&self, name: &Name) -> Admission {
+        let position = if self.primary() == Some(name) { self.position } else { None };
+        Admission { is_open: self.ready() == Some(name), position }
+    }
+
+    /// Whether a connection that was opened at this time may still carry bytes.
+    pub fn is_current(&self, name: &str, opened: Time) -> bool {
+        self.servers.get(name).is_some_and(|server| server.retired < Some(opened))
+    }
+
+    pub fn set_roster(&mut self, roster: Roster, now: Time) {
+        if self.roster.system.zip(roster.system).is_some_and(|(old, new)| old != new) {
+            // The group was created anew with another database, so no position or epoch carries over.
+            *self = Topology::default();
+        }
+        self.servers.retain(|name, _| roster.members.contains_key(name));
+        for name in roster.members.keys() {
+            self.servers.entry(name.clone()).or_insert(Server { retired: Some(now), ..Server::default() });
+        }
+        self.has_changed |= self.roster.members != roster.members;
+        self.roster = Roster { system: roster.system.or(self.roster.system), ..roster };
+    }
+
+    pub fn observe(&mut self, name: &Name, observation: Observation, lineage: Option<Lineage>, now: Time) {
+        let Some(server) = self.servers.get_mut(name) else { return };
+        let round_trip = now.saturating_sub(observation.asked);
+        if server.observation.is_none() {
+            server.reachable_since = now;
+            server.round_trip = round_trip;
+        }
+        // A busy server is not a distant one, so the estimate falls at once and rises slowly.
+        server.round_trip = round_trip.min((server.round_trip * 31 + round_trip) / 32);
+        self.has_changed |= server.observation.map(|old| old.role) != Some(observation.role);
+        server.observation = Some(observation);
+        server.heard = Some(now);
+        server.moving_since = observation.is_moving.then(|| server.moving_since.unwrap_or(now));
+        if observation.role == Role::Primary {
+            self.follow(name, observation, lineage, now);
+        }
+    }
+
+    fn follow(&mut self, name: &Name, observation: Observation, lineage: Option<Lineage>, now: Time) {
+        if let Some((former, epoch)) = self.primary.clone() {
+            if former != *name && observation.epoch <= epoch {
+                return;
+            }
+            if former != *name || observation.epoch > epoch && mutant::on(Mutant::ConnectionsBelongToEpoch) {
+                self.retire(&former, now);
+                self.position = None;
+            }
+        }
+        self.primary = Some((name.clone(), observation.epoch));
+        self.position = observation.position.or(self.position);
+        if let Some(lineage) = lineage {
+            // A peer that still follows an earlier primary learns from this that its lineage is old.
+            self.require(Position {
+                timeline: lineage.timeline,
+                lsn: lineage.ends.last().map_or(0, |end| end.lsn),
+            });
+            self.lineage = lineage;
+        }
+        match observation.position {
+            Some(position) => self.freshness.sample(position, observation.asked),
+            // The gate of an older release does not report commits either.
+            None => self.miss_positions(now),
+        }
+    }
+
+    /// An answer to any session shows that the server lives, even if its control connection is slow.
+    pub fn hear(&mut self, name: &str, now: Time) {
+        if let Some(server) = self.servers.get_mut(name) {
+            server.heard = Some(now);
+        }
+    }
+
+    /// The control connection has ended.
+    pub fn disconnect(&mut self, name: &str) {
+        if let Some(server) = self.servers.get_mut(name) {
+            self.has_changed |= server.observation.take().is_some();
+        }
+    }
+
+    fn retire(&mut self, name: &str, now: Time) {
+        if let Some(server) = self.servers.get_mut(name) {
+            *server = Server { retired: Some(now), ..Server::default() };
+            self.has_changed = true;
+        }
+    }
+
+    /// Call this after every change, and regularly. Returns whether sessions have to look again.
+    pub fn refresh(&mut self, now: Time) -> bool {
+        let silent = self.servers.iter().find(|(name, server)| {
+            let limit = if self.primary() == Some(name) { PRIMARY_SILENCE } else { STANDBY_SILENCE };
+            server.heard.is_some_and(|heard| now > heard + limit)
+        });
+        if let Some(name) = silent.map(|(name, _)| name.clone()) {
+            self.retire(&name, now);
+        }
+        let phase = match self.primary() {
+            Some(name) if self.is_ready(name, now) => Phase::Ready(name.clone()),
+            primary => {
+                let mut candidates = self.roster.candidates.iter().filter(|name| Some(*name) != primary);
+                Phase::Waiting {
+                    candidate: candidates.find(|name| self.observation(name).is_some()).cloned(),
+                }
+            }
+        };
+        self.has_changed |= phase != self.phase;
+        self.phase = phase;
+        self.last_ready = self.ready().map(|_| now).or(self.last_ready);
+        std::mem::take(&mut self.has_changed)
+    }
+
+    pub fn observation(&self, name: &str) -> Option<Observation> {
+        self.servers.get(name)?.observation
+    }
+
+    fn is_ready(&self, name: &str, now: Time) -> bool {
+        let (Some(server), Some(observation)) = (self.servers.get(name), self.observation(name)) else {
+            return false;
+        };
+        let patience = if observation.position.is_some() { SUSPECT } else { STANDBY_SILENCE };
+        observation.role == Role::Primary
+            && observation.position.is_none_or(|position| position.timeline == self.lineage.timeline)
+            && server.heard.is_some_and(|heard| now <= heard + patience)
+            && server.moving_since.is_none_or(|since| now > since + LONGEST_MOVE)
+    }
+}

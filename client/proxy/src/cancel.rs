@@ -1,0 +1,95 @@
+//! Cancel requests. A client's key is the proxy's own, so it stays valid when the session moves.
+
+use crate::Shared;
+use crate::control::Instance;
+use crate::upstream::Link;
+use crate::wire::{Failure, Wire};
+use regent_proxy_core::startup::{CancelKey, Greeting};
+use regent_runtime::lock::Lock;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use tokio::sync::Notify;
+
+#[derive(Default)]
+pub(crate) struct Cancels(Mutex<HashMap<CancelKey, Arc<Target>>>);
+
+#[derive(Default)]
+struct Target {
+    backend: Mutex<Option<(Arc<Instance>, CancelKey)>>,
+    is_requested: AtomicBool,
+    requested: Notify,
+}
+
+/// A session's key, until this is dropped.
+pub(crate) struct Cancel {
+    pub key: CancelKey,
+    target: Arc<Target>,
+    shared: Arc<Shared>,
+}
+
+impl Cancel {
+    /// The key keeps the process id of the first backend, which drivers show to applications.
+    pub fn register(shared: Arc<Shared>, mut key: CancelKey) -> Cancel {
+        let target = loop {
+            rand::fill(&mut key[4..]);
+            if let Entry::Vacant(entry) = shared.cancels.0.locked().entry(key) {
+                break entry.insert(Arc::default()).clone();
+            }
+        };
+        Cancel { key, target, shared }
+    }
+
+    pub fn aim_at(&self, link: Option<&Link>) {
+        *self.target.backend.locked() = link.map(|link| (link.instance.clone(), link.welcome.key));
+    }
+
+    /// Whether a request has arrived since the last call.
+    pub fn take(&self) -> bool {
+        self.target.is_requested.swap(false, Ordering::Relaxed)
+    }
+
+    pub async fn requested(&self) {
+        while !self.take() {
+            self.target.requested.notified().await;
+        }
+    }
+}
+
+impl Drop for Cancel {
+    fn drop(&mut self) {
+        self.shared.cancels.0.locked().remove(&self.key);
+    }
+}
+
+/// Returns when the server has acted, since clients rely on that before they send their next statement.
+pub(crate) async fn handle(shared: &Shared, key: CancelKey, is_forwarded: bool) -> Result<(), Failure> {
+    let settings = shared.settings();
+    let target = shared.cancels.0.locked().get(&key).cloned();
+    if let Some(target) = target {
+        let backend = target.backend.locked().clone();
+        target.is_requested.store(true, Ordering::Relaxed);
+        target.requested.notify_one();
+        if let Some((instance, key)) = backend {
+            send(instance.connect(&settings).await?, key, false).await?;
+        }
+    } else if !is_forwarded {
+        // A load balancer may have led the request to another proxy than the session's.
+        let mut requests = Vec::new();
+        for peer in &settings.config.peers {
+            requests.push(async {
+                send(Wire::connect(peer).await?.secure(peer, &settings.to_peers).await?, key, true).await
+            });
+        }
+        futures::future::join_all(requests).await;
+    }
+    Ok(())
+}
+
+async fn send(mut wire: Wire, key: CancelKey, is_forwarded: bool) -> Result<(), Failure> {
+    wire.send(&Greeting::Cancel { key, is_forwarded }.encode()).await?;
+    // The only answer is the end of the connection.
+    drop(wire.fill().await);
+    Ok(())
+}

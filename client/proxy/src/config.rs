@@ -1,0 +1,300 @@
+//! The proxy's configuration: a TOML file, overridden by `REGENT_...` variables and flags.
+
+use ipnet::IpNet;
+use regent_client::{GroupName, RegionName};
+use regent_config::{Document, Examples, HttpListen, Places, Problem, Problems};
+use regent_proto::transport::{TlsKeys, TlsMode, is_address};
+use regent_proxy_core::Tier;
+use regent_runtime::log;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+pub const EXAMPLES: Examples = &[
+    ("region", "\"eu-west\""),
+    ("nodes", "[[nodes]] with address = \"10.1.0.10:7400\""),
+    ("nodes.address", "\"10.1.0.10:7400\""),
+    ("groups", "[[groups]] with name = \"orders\" and strong = \":6432\""),
+    ("groups.name", "\"orders\""),
+    ("groups.strong", "\":6432\""),
+    ("groups.hold", "\"5s\""),
+    ("groups.max_staleness", "\"10s\""),
+];
+
+const DEFAULT_HOLD: Duration = Duration::from_secs(5);
+const LONGEST_DURATION: Duration = Duration::from_secs(86_400);
+
+/// It has no `Debug`, because it has a password.
+#[derive(Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Config {
+    /// If set, nodes of another cluster are ignored.
+    pub(crate) cluster: Option<String>,
+    pub(crate) region: RegionName,
+    #[serde(default = "host_name")]
+    pub(crate) name: String,
+    /// Of the role `regent_proxy`.
+    #[serde(default)]
+    pub(crate) password: String,
+    pub(crate) nodes: Vec<Node>,
+    pub(crate) groups: Vec<GroupConfig>,
+    /// The addresses at which this proxy reaches instances, where they differ from the registered ones.
+    #[serde(default, deserialize_with = "regent_config::addresses")]
+    pub(crate) routes: BTreeMap<String, String>,
+    /// The other proxies of this region.
+    #[serde(default, deserialize_with = "regent_config::list")]
+    pub(crate) peers: Vec<String>,
+    /// Where clients may connect from, beside loopback.
+    #[serde(default, deserialize_with = "networks")]
+    networks: Vec<IpNet>,
+    /// Lets other machines connect without TLS.
+    #[serde(default)]
+    pub(crate) insecure: bool,
+    /// Appends the client's address to `application_name`.
+    #[serde(default)]
+    pub(crate) show_client: bool,
+    #[serde(default)]
+    pub(crate) upstream_parameters: UpstreamParameters,
+    #[serde(default)]
+    pub log_format: log::Format,
+    #[serde(default)]
+    pub(crate) http_listen: HttpListen,
+    pub(crate) http_token_file: Option<PathBuf>,
+    tls: Option<TlsMode>,
+    tls_ca: Option<PathBuf>,
+    tls_cert: Option<PathBuf>,
+    tls_key: Option<PathBuf>,
+    tls_revoked: Option<PathBuf>,
+    client_tls_cert: Option<PathBuf>,
+    client_tls_key: Option<PathBuf>,
+    #[serde(skip)]
+    pub(crate) places: Places,
+}
+
+#[derive(Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Node {
+    pub id: Option<u64>,
+    #[serde(deserialize_with = "regent_config::address")]
+    pub address: String,
+}
+
+#[derive(Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct GroupConfig {
+    pub name: GroupName,
+    strong: Listen,
+    causal: Option<Listen>,
+    eventual: Option<Listen>,
+    #[serde(default, deserialize_with = "duration")]
+    hold: Option<Duration>,
+    #[serde(default, deserialize_with = "duration")]
+    pub max_staleness: Option<Duration>,
+    #[serde(default)]
+    pub lost_commits: LostCommits,
+    #[serde(default)]
+    pub uncommitted_statements: Uncommitted,
+}
+
+/// What happens to a session whose acknowledged commit was lost in a failover.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum LostCommits {
+    #[default]
+    Warn,
+    End,
+}
+
+/// What happens to a single statement that may have run, and certainly did not commit.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Uncommitted {
+    #[default]
+    Retry,
+    Fail,
+}
+
+/// TLS to PostgreSQL, with libpq's names.
+#[derive(Clone, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct UpstreamParameters {
+    #[serde(default)]
+    pub sslmode: SslMode,
+    pub sslrootcert: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum SslMode {
+    Disable,
+    #[default]
+    Prefer,
+    Require,
+    VerifyCa,
+    VerifyFull,
+}
+
+/// An address to listen on. A port alone means all IPv4 addresses.
+#[derive(Clone, Copy)]
+struct Listen(SocketAddr);
+
+impl<'de> Deserialize<'de> for Listen {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Listen, D::Error> {
+        match HttpListen::deserialize(from) {
+            Ok(HttpListen::Port(port)) => Ok(Listen((Ipv4Addr::UNSPECIFIED, port).into())),
+            Ok(HttpListen::Address(address)) => Ok(Listen(address)),
+            _ => Err(D::Error::custom(
+                "expected a port like \":6432\", or an IP address and port like \"127.0.0.1:6432\"",
+            )),
+        }
+    }
+}
+
+impl GroupConfig {
+    /// How long a transaction waits for a server.
+    pub fn hold(&self) -> Duration {
+        self.hold.unwrap_or(DEFAULT_HOLD)
+    }
+
+    pub fn ports(&self) -> impl Iterator<Item = (Tier, SocketAddr)> + use<> {
+        let ports = Tier::ALL.into_iter().zip([Some(self.strong), self.causal, self.eventual]);
+        ports.filter_map(|(tier, listen)| Some((tier, listen?.0)))
+    }
+}
+
+impl Config {
+    pub fn read(document: &Document) -> Result<Config, Problems> {
+        let config = Config { places: document.places(), ..document.read()? };
+        let problems = [config.problems(), config.group_problems()].concat();
+        if problems.is_empty() { Ok(config) } else { Err(Problems(problems)) }
+    }
+
+    fn problems(&self) -> Vec<Problem> {
+        let upstream = &self.upstream_parameters;
+        let rules = [
+            (self.nodes.is_empty(), "nodes", "name at least one node"),
+            (self.groups.is_empty(), "groups", "name at least one group"),
+            (
+                self.password.is_empty(),
+                "password",
+                "missing. Set REGENT_PASSWORD to the password of the role regent_proxy; `regent-proxy --print-sql` \
+                 prints the SQL that creates the role",
+            ),
+            (
+                self.name.is_empty()
+                    || !self.name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)),
+                "name",
+                "expected letters, digits, hyphens, underscores and dots, like \"proxy-1\"",
+            ),
+            (
+                !self.peers.iter().all(|peer| is_address(peer)),
+                "peers",
+                "expected addresses like \"proxy-2:6432\"",
+            ),
+            (
+                self.client_tls_cert.is_some() != self.client_tls_key.is_some(),
+                "client_tls_cert",
+                "set both client_tls_cert and client_tls_key, or neither",
+            ),
+            (
+                upstream.sslmode >= SslMode::VerifyCa && upstream.sslrootcert.is_none(),
+                "upstream_parameters.sslrootcert",
+                "missing. This sslmode needs the certificate authority of the PostgreSQL servers",
+            ),
+        ];
+        let broken = rules.into_iter().filter(|(is_broken, ..)| *is_broken);
+        broken.map(|(_, key, what)| self.places.problem(key, what)).collect()
+    }
+
+    fn group_problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let mut names = BTreeSet::new();
+        let mut addresses = BTreeSet::new();
+        for (index, group) in self.groups.iter().enumerate() {
+            if !names.insert(&group.name) {
+                problems
+                    .push(self.places.problem(&format!("groups.{index}.name"), "this group is listed twice"));
+            }
+            for (tier, address) in group.ports() {
+                let what = if address.port() != 0 && !addresses.insert(address) {
+                    "is used twice. Give each port its own address"
+                } else if address.ip().is_loopback() {
+                    continue;
+                } else if self.client_certificate().is_none() && !self.insecure {
+                    "is reachable from other machines, and TLS is not set up. Set tls_cert or client_tls_cert, listen \
+                     on 127.0.0.1, or set insecure = true"
+                } else {
+                    continue;
+                };
+                problems.push(
+                    self.places
+                        .problem(&format!("groups.{index}.{}", tier.name()), format!("{address} {what}")),
+                );
+            }
+        }
+        problems
+    }
+
+    pub(crate) fn tls_keys(&self) -> TlsKeys {
+        let [ca, cert, key, revoked] =
+            [&self.tls_ca, &self.tls_cert, &self.tls_key, &self.tls_revoked].map(Clone::clone);
+        TlsKeys { mode: self.tls, ca, cert, key, revoked }
+    }
+
+    /// The configuration key, the certificate and the private key with which the proxy proves itself to clients.
+    pub(crate) fn client_certificate(&self) -> Option<(&'static str, &PathBuf, &PathBuf)> {
+        match &self.client_tls_cert {
+            Some(cert) => Some(("client_tls_cert", cert, self.client_tls_key.as_ref()?)),
+            None => Some(("tls_cert", self.tls_cert.as_ref()?, self.tls_key.as_ref()?)),
+        }
+    }
+
+    pub(crate) fn admits(&self, client: IpAddr) -> bool {
+        client.is_loopback() || self.networks.iter().any(|network| network.contains(&client))
+    }
+
+    /// The first key that differs in `new` and cannot change while the proxy runs.
+    pub(crate) fn needs_restart(&self, new: &Config) -> Option<&'static str> {
+        let [ports, new_ports] = [self, new].map(|config| {
+            config
+                .groups
+                .iter()
+                .map(|group| (&group.name, group.ports().collect::<Vec<_>>()))
+                .collect::<Vec<_>>()
+        });
+        let keys = [
+            ("groups", ports != new_ports),
+            ("region", self.region != new.region),
+            ("tls", self.tls_keys() != new.tls_keys()),
+            ("log_format", self.log_format != new.log_format),
+            ("http_listen", self.http_listen != new.http_listen),
+            ("http_token_file", self.http_token_file != new.http_token_file),
+        ];
+        keys.into_iter().find_map(|(key, differs)| differs.then_some(key))
+    }
+}
+
+fn host_name() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
+}
+
+fn networks<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<IpNet>, D::Error> {
+    let networks = regent_config::list(from)?.into_iter().map(|text| {
+        let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+        network.map_err(|_| D::Error::custom(format!("expected networks like \"10.0.0.0/8\", got {text:?}")))
+    });
+    networks.collect()
+}
+
+fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+    let text = String::deserialize(from)?;
+    match humantime::parse_duration(text.trim()) {
+        Ok(duration) if !duration.is_zero() && duration <= LONGEST_DURATION => Ok(Some(duration)),
+        _ => Err(D::Error::custom(format!(
+            "expected a duration like \"5s\", above zero and at most 24h, got {text:?}"
+        ))),
+    }
+}

@@ -1,0 +1,263 @@
+//! The control connection to one instance. Its answers are heartbeat, proof of writability, position and distance.
+
+use crate::config::SslMode;
+use crate::doubts::{self, Item};
+use crate::group::Group;
+use crate::scram::Secret;
+use crate::upstream::{Proof, log_in};
+use crate::wire::{Failure, Reply, Wire};
+use crate::{ROLE, Settings, now};
+use regent_proxy_core::position::Lineage;
+use regent_proxy_core::startup::Startup;
+use regent_proxy_core::topology::{HEARTBEAT, Name, Observation, Role};
+use regent_proxy_core::{Time, frame};
+use regent_runtime::lock::Lock;
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::io;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
+use tokio::time::{sleep, timeout};
+
+/// The interval while there is no primary.
+const URGENT: Duration = Duration::from_millis(20);
+/// The interval for standbys in other regions, and between attempts to connect.
+const RELAXED: Duration = Duration::from_millis(250);
+/// An answer that takes longer ends the connection. After a partition a new one is faster than TCP's retransmissions.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
+/// The most logins in progress at one instance, and the most verifiers that it is asked for at a time.
+const MOST_LOGINS: usize = 64;
+
+type Request = (String, oneshot::Sender<Reply>);
+
+pub(crate) struct Instance {
+    pub name: Name,
+    pub address: String,
+    pub logins: Semaphore,
+    /// False for the gate of an older release.
+    pub has_reports: AtomicBool,
+    /// Why the control connection does not work.
+    pub problem: Mutex<Option<String>>,
+    /// Asks for an observation now.
+    pub wanted: Notify,
+    /// Tells of each observation, and of the end of the control connection.
+    pub observed: watch::Sender<()>,
+    offers_tls: AtomicBool,
+    requests: Mutex<Option<mpsc::Sender<Request>>>,
+}
+
+impl Instance {
+    pub fn new(name: Name, address: String) -> Instance {
+        Instance {
+            name,
+            address,
+            logins: Semaphore::new(MOST_LOGINS),
+            has_reports: AtomicBool::new(true),
+            problem: Mutex::default(),
+            wanted: Notify::new(),
+            observed: watch::Sender::new(()),
+            offers_tls: AtomicBool::new(true),
+            requests: Mutex::default(),
+        }
+    }
+
+    pub async fn connect(&self, settings: &Settings) -> Result<Wire, Failure> {
+        let wire = Wire::connect(&self.address).await?;
+        // Asking a server that has no TLS would cost each login a round trip.
+        if settings.upstream.mode == SslMode::Prefer && !self.offers_tls.load(Relaxed) {
+            return Ok(wire);
+        }
+        let wire = wire.secure(&self.address, &settings.upstream).await?;
+        self.offers_tls.store(wire.is_encrypted(), Relaxed);
+        Ok(wire)
+    }
+
+    pub async fn open_control(&self, settings: &Settings) -> Result<Wire, Failure> {
+        self.offers_tls.store(true, Relaxed);
+        let mut wire = self.connect(settings).await?;
+        let mut startup = Startup::default();
+        startup.set("user", ROLE);
+        startup.set("database", "postgres");
+        startup.set("application_name", "regent-proxy");
+        startup.set("statement_timeout", "0");
+        startup.set("default_transaction_read_only", "off");
+        startup.set("default_transaction_isolation", "read committed");
+        let secret = Secret::Password(settings.config.password.clone());
+        log_in(&mut wire, startup, Proof::Scram { secret: &secret, is_expected: false }).await?;
+        Ok(wire)
+    }
+
+    /// Runs a query on the control connection. `None` if there is none.
+    pub async fn query(&self, sql: String) -> Option<Reply> {
+        let requests = self.requests.locked().clone()?;
+        let (sender, reply) = oneshot::channel();
+        requests.send((sql, sender)).await.ok()?;
+        reply.await.ok()
+    }
+
+    fn set_problem(&self, problem: Option<String>) {
+        let former = std::mem::replace(&mut *self.problem.locked(), problem.clone());
+        match problem {
+            _ if problem == former => {}
+            Some(problem) => tracing::warn!("instance {} at {}: {problem}", self.name, self.address),
+            None => tracing::info!("instance {} at {} answers again", self.name, self.address),
+        }
+    }
+}
+
+/// A failure of the control connection, with what to do about it.
+pub(crate) fn explain(failure: &Failure) -> String {
+    let Failure::Refused(error) = failure else { return failure.to_string() };
+    let advice = match error.code.as_str() {
+        "28P01" => "Check REGENT_PASSWORD, or create the role with `regent-proxy --print-sql`",
+        "28000" => "Add this proxy's address to postgres.networks of the agent, or to pg_hba.conf",
+        "3F000" | "42883" | "42501" => "Run the output of `regent-proxy --print-sql` on the primary",
+        _ => return error.to_string(),
+    };
+    format!("{error}. {advice}")
+}
+
+pub(crate) async fn run(group: Arc<Group>, instance: Arc<Instance>) {
+    loop {
+        let asked = now();
+        let Err(failure) = Control::run(&group, &instance).await;
+        instance.set_problem(Some(explain(&failure)));
+        // A server that is out of connections, or has a new password for the proxy, still serves its sessions.
+        let is_running = matches!(&failure, Failure::Refused(error) if error.code == "53300" || error.code.starts_with("28"));
+        group.update(|topology| match is_running {
+            true => {
+                let observation = topology.roster().presume(&instance.name, Role::Fenced, asked);
+                topology.observe(&instance.name, observation, None, now());
+            }
+            false => topology.disconnect(&instance.name),
+        });
+        instance.observed.send_replace(());
+        let is_urgent = !is_running && group.topology().ready().is_none();
+        sleep(if is_urgent { HEARTBEAT } else { RELAXED }).await;
+    }
+}
+
+enum Question {
+    Position,
+    /// The commits in doubt that it asks about.
+    Outcomes(Vec<Item>),
+    Announcement,
+    Other(oneshot::Sender<Reply>),
+}
+
+struct Control<'a> {
+    group: &'a Group,
+    instance: &'a Instance,
+    wire: Wire,
+    /// Sent and not answered, with the time of sending.
+    questions: VecDeque<(Question, Time)>,
+    polled: Time,
+    announced: Option<Time>,
+    has_reports: bool,
+}
+
+impl Control<'_> {
+    async fn run(group: &Group, instance: &Instance) -> Result<Infallible, Failure> {
+        let mut wire = timeout(PATIENCE, instance.open_control(&group.shared.settings())).await??;
+        let probe = timeout(PATIENCE, wire.query("SHOW regent.position")).await??;
+        let has_reports = probe.error.is_none_or(|error| error.code != "42704");
+        instance.has_reports.store(has_reports, Relaxed);
+        let (sender, mut requests) = mpsc::channel(MOST_LOGINS);
+        *instance.requests.locked() = Some(sender);
+        let questions = VecDeque::new();
+        let mut control =
+            Control { group, instance, wire, questions, polled: now(), announced: None, has_reports };
+        let mut changes = group.changes.subscribe();
+        let mut partial = Reply::default();
+        control.poll().await?;
+        loop {
+            let pause = (control.polled + control.interval()).saturating_sub(now());
+            tokio::select! {
+                reply = control.wire.reply(&mut partial) => control.take(reply?)?,
+                Some((sql, sender)) = requests.recv(), if control.questions.len() < MOST_LOGINS => {
+                    control.ask(&sql, Question::Other(sender)).await?;
+                }
+                () = instance.wanted.notified(), if control.questions.is_empty() => control.poll().await?,
+                () = sleep(pause) => control.poll().await?,
+                _ = changes.changed() => {}
+            }
+        }
+    }
+
+    fn interval(&self) -> Duration {
+        let topology = self.group.topology();
+        let name = &self.instance.name;
+        let is_local = topology.roster().members.get(name).is_some_and(|member| member.is_local);
+        match topology.ready() {
+            None => URGENT,
+            Some(primary) if primary == name || is_local => HEARTBEAT,
+            Some(_) => RELAXED,
+        }
+    }
+
+    async fn ask(&mut self, sql: &str, question: Question) -> Result<(), Failure> {
+        self.questions.push_back((question, now()));
+        Ok(timeout(PATIENCE, self.wire.send(&frame::query(sql))).await??)
+    }
+
+    /// Does not wait for earlier answers, so a promotion is seen half a round trip after it happens.
+    async fn poll(&mut self) -> Result<(), Failure> {
+        self.polled = now();
+        if self.questions.front().is_some_and(|(_, asked)| self.polled > *asked + PATIENCE) {
+            return Err(io::Error::other("it does not answer").into());
+        }
+        let sql = match self.group.topology().ready() {
+            _ if !self.has_reports => "SHOW transaction_read_only",
+            Some(_) => "SHOW regent.position",
+            None => "SHOW regent.position; SHOW regent.lineage",
+        };
+        self.ask(sql, Question::Position).await?;
+        let is_asking = self.questions.iter().any(|(question, _)| matches!(question, Question::Outcomes(_)));
+        let items = self.group.doubts.for_server(&self.instance.name, &self.group.topology(), is_asking);
+        if self.has_reports && !items.is_empty() {
+            self.ask(&doubts::question(&items), Question::Outcomes(items)).await?;
+        }
+        if self.announced.is_none_or(|announced| self.polled > announced + ANNOUNCE_INTERVAL) {
+            self.announced = Some(self.polled);
+            let sql = format!("SET application_name = '{}'; SHOW ssl", self.group.application_name());
+            self.ask(&sql, Question::Announcement).await?;
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, reply: Reply) -> Result<(), Failure> {
+        let (question, asked) =
+            self.questions.pop_front().ok_or_else(|| io::Error::other("it answers unasked"))?;
+        let first = reply.rows.first().map_or("", String::as_str);
+        let lineage = reply.rows.get(1).and_then(|text| Lineage::parse(text));
+        match question {
+            Question::Other(sender) => drop(sender.send(reply)),
+            _ if reply.error.is_some() => return reply.error.map_or(Ok(()), |error| Err(error.into())),
+            Question::Announcement => self.instance.offers_tls.store(first == "on", Relaxed),
+            Question::Outcomes(items) => self.group.doubts.settle(&items, first, lineage),
+            Question::Position => {
+                let observation = self.read(first, asked).map_err(io::Error::other)?;
+                self.group
+                    .update(|topology| topology.observe(&self.instance.name, observation, lineage, now()));
+                self.instance.observed.send_replace(());
+                let old = "its gate is of an older release, so its sessions cannot move and it serves no causal reads. \
+                           Upgrade the gate, and restart the instance";
+                self.instance.set_problem((!self.has_reports).then(|| old.to_owned()));
+            }
+        }
+        Ok(())
+    }
+
+    fn read(&self, answer: &str, asked: Time) -> Result<Observation, String> {
+        let topology = self.group.topology();
+        if self.has_reports {
+            return topology.roster().read(&self.instance.name, answer, asked);
+        }
+        let role = if answer == "on" { Role::Standby } else { Role::Fenced };
+        Ok(topology.roster().presume(&self.instance.name, role, asked))
+    }
+}

@@ -1,0 +1,106 @@
+//! Asks the nodes which instances a group has. Without any node, the proxy goes on with those that it knows.
+
+use crate::config::Config;
+use crate::group::Group;
+use crate::{Shared, now};
+use regent_client::{Client, GroupName, GroupStatus, Mode, NodeId, Options, RegionName, Tls};
+use regent_proto::transport::{Dialer, Limits, follow_revocations, warn_rarely};
+use regent_proxy_core::topology::{Member, Roster};
+use regent_runtime::lock::Lock;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::task::AbortOnDropHandle;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const LIMITS: Limits = Limits {
+    connect: Duration::from_secs(2),
+    ping: Duration::from_secs(10),
+    silence: Duration::from_secs(5),
+};
+
+pub(crate) fn client(config: &Config, tls: Option<&Tls>) -> Result<Client, String> {
+    let addresses = config.nodes.iter().map(|node| node.address.clone());
+    let ids: Option<Vec<NodeId>> = config.nodes.iter().map(|node| node.id.map(NodeId)).collect();
+    let client = match (tls.cloned(), ids) {
+        (Some(tls), Some(ids)) => Client::with_nodes(ids.into_iter().zip(addresses), Options::default(), tls),
+        (Some(tls), None) => Client::with_tls(addresses, Options::default(), tls),
+        (None, _) => Client::new(addresses),
+    };
+    client.map_err(|error| error.to_string())
+}
+
+pub(crate) async fn ask(
+    client: &Client,
+    config: &Config,
+    group: &GroupName,
+) -> Result<(Roster, Mode), String> {
+    let status = client.status(std::slice::from_ref(group)).await.map_err(|error| error.to_string())?;
+    if let Some(cluster) = config.cluster.as_ref().filter(|cluster| **cluster != status.cluster) {
+        return Err(format!(
+            "expected nodes of the cluster {cluster}, got those of {}: correct nodes",
+            status.cluster
+        ));
+    }
+    let group = status.groups.first().ok_or("the nodes do not know this group")?;
+    Ok((roster(group, &status.drained, config), group.group.terms.mode))
+}
+
+fn roster(status: &GroupStatus, drained: &[RegionName], config: &Config) -> Roster {
+    let group = &status.group;
+    let members = group.instances.iter().map(|(name, instance)| {
+        let is_leaving = group.stopped.contains(name)
+            || group.removed.contains(name)
+            || drained.contains(&instance.region);
+        let member = Member {
+            address: config.routes.get(name.as_str()).unwrap_or(&instance.address).clone(),
+            is_local: instance.region == config.region,
+            serves_reads: !is_leaving && !instance.tags.no_load_balance,
+        };
+        (name.as_str().into(), member)
+    });
+    // The nodes may know of a new primary before its gate is open.
+    let candidates = status
+        .primary
+        .iter()
+        .chain(status.switching.iter().map(|switching| &switching.to))
+        .chain(&group.succession);
+    Roster {
+        system: group.system_id,
+        members: members.collect(),
+        primary: status.primary.as_ref().map(|name| (name.as_str().into(), status.epoch.0)),
+        candidates: candidates.map(|name| name.as_str().into()).collect(),
+    }
+}
+
+pub(crate) async fn follow(group: Arc<Group>) {
+    let mut logged_mode = None;
+    loop {
+        let settings = group.shared.settings();
+        match ask(&settings.nodes, &settings.config, &group.name).await {
+            Ok((roster, mode)) => {
+                if logged_mode.replace(mode) != Some(mode) {
+                    tracing::info!("group {}: the replication mode is {mode}", group.name);
+                }
+                group.set_roster(roster);
+                *group.shared.nodes_heard.locked() = Some(now());
+            }
+            Err(error) => {
+                warn_rarely(format!("group {}: cannot update the list of instances: {error}", group.name))
+            }
+        }
+        let has_primary = group.topology().ready().is_some();
+        tokio::time::sleep(if has_primary { INTERVAL } else { INTERVAL / 4 }).await;
+    }
+}
+
+/// Keeps the revocation lists current for as long as the handles live.
+pub(crate) fn revocations(shared: &Shared) -> Vec<AbortOnDropHandle<()>> {
+    let dialer = Dialer::new(shared.tls.clone());
+    let settings = shared.settings();
+    let nodes = settings
+        .config
+        .nodes
+        .iter()
+        .filter_map(|node| dialer.to(&node.address, LIMITS, node.id.map(NodeId)).ok());
+    nodes.filter_map(|node| follow_revocations(&dialer, node.connect_lazily())).collect()
+}

@@ -1,0 +1,94 @@
+//! Commits whose outcome is unknown. The control connections ask about all of them with each heartbeat.
+
+use crate::upstream::Link;
+use regent_proxy_core::position::{Lineage, Position};
+use regent_proxy_core::session::{Doubt, Outcome};
+use regent_proxy_core::topology::{Name, Phase, Topology};
+use regent_runtime::lock::Lock;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use tokio::sync::oneshot;
+
+/// The gate's limit for one question.
+const MOST_ITEMS: usize = 2000;
+/// A question that makes the gate read more WAL than this is not sent again while it is unanswered.
+const SHORT_SCAN: u64 = 8 << 20;
+
+pub(crate) struct Verdict {
+    /// `None` if the gate cannot tell.
+    pub outcome: Option<Outcome>,
+    /// The verdict holds in every history that has this timeline.
+    pub timeline: u32,
+}
+
+struct Entry {
+    /// A server that must not be asked, because its gate would end a connection that may still work.
+    spared: Option<Name>,
+    verdict: oneshot::Sender<Verdict>,
+}
+
+#[derive(Default)]
+pub(crate) struct Doubts(Mutex<BTreeMap<Item, Entry>>);
+
+/// An item of `regent.ask`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Item {
+    since: Position,
+    connection: u64,
+    answers: u64,
+}
+
+impl Item {
+    pub fn new(doubt: Doubt, link: &Link) -> Item {
+        Item { since: doubt.since, connection: link.id, answers: doubt.answers + link.hidden_answers }
+    }
+}
+
+/// The lineage comes last: it must be that of the primary that has answered, not of the standby that it was.
+pub(crate) fn question(items: &[Item]) -> String {
+    let items: Vec<_> = items
+        .iter()
+        .map(|item| format!("{}/{:016x}/{}", item.since, item.connection, item.answers))
+        .collect();
+    format!("SET regent.ask = '{}'; SHOW regent.outcomes; SHOW regent.lineage", items.join(" "))
+}
+
+impl Doubts {
+    pub fn add(&self, item: Item, spared: Option<Name>) -> oneshot::Receiver<Verdict> {
+        let (verdict, receiver) = oneshot::channel();
+        self.0.locked().insert(item, Entry { spared, verdict });
+        receiver
+    }
+
+    pub fn for_server(&self, name: &Name, topology: &Topology, is_asking: bool) -> Vec<Item> {
+        let is_candidate = matches!(topology.phase(), Phase::Waiting { candidate: Some(one) } if one == name);
+        if !is_candidate && topology.primary() != Some(name) {
+            return Vec::new();
+        }
+        let mut entries = self.0.locked();
+        entries.retain(|_, entry| !entry.verdict.is_closed());
+        let entries = entries.iter().filter(|(_, entry)| entry.spared.as_ref() != Some(name));
+        let end = topology.observation(name).and_then(|observation| observation.position).unwrap_or_default();
+        let items = entries.map(|(item, _)| *item);
+        items
+            .filter(|item| !is_asking || end.lsn.saturating_sub(item.since.lsn) < SHORT_SCAN)
+            .take(MOST_ITEMS)
+            .collect()
+    }
+
+    /// Takes the value of `regent.outcomes`.
+    pub fn settle(&self, items: &[Item], answer: &str, lineage: Option<Lineage>) {
+        let Some(Lineage { timeline, .. }) = lineage else { return };
+        let mut entries = self.0.locked();
+        for (item, word) in items.iter().zip(answer.split(' ')) {
+            let outcome = match word {
+                "pending" => continue,
+                "absent" => Some(Outcome::Absent),
+                word => word.strip_prefix("committed@").and_then(Position::parse).map(Outcome::Committed),
+            };
+            if let Some(entry) = entries.remove(item) {
+                let _ = entry.verdict.send(Verdict { outcome, timeline });
+            }
+        }
+    }
+}

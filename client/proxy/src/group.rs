@@ -1,0 +1,139 @@
+//! What the sessions of one group share.
+
+use crate::config::GroupConfig;
+use crate::control::{self, Instance};
+use crate::doubts::Doubts;
+use crate::peers::Peers;
+use crate::statistics::Statistics;
+use crate::{Shared, now};
+use regent_client::GroupName;
+use regent_proxy_core::topology::{Name, Roster, Topology};
+use regent_runtime::lock::Lock;
+use regent_runtime::version;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+
+/// How often silence is looked for.
+const TICK: Duration = Duration::from_millis(10);
+/// How many texts are remembered as needing the primary.
+const MOST_WRITES: usize = 4096;
+
+/// With the task of its control connection.
+type Watched = (Arc<Instance>, AbortOnDropHandle<()>);
+
+pub(crate) struct Group {
+    pub name: GroupName,
+    pub shared: Arc<Shared>,
+    /// Tells sessions to look at the topology again.
+    pub changes: watch::Sender<()>,
+    pub doubts: Doubts,
+    pub peers: Peers,
+    pub statistics: Statistics,
+    /// Its place in the configuration.
+    index: usize,
+    topology: Mutex<Topology>,
+    instances: Mutex<BTreeMap<Name, Watched>>,
+    /// Hashes of statements that look like reads, and that a standby has refused.
+    writes: Mutex<BTreeSet<u64>>,
+}
+
+impl Group {
+    pub fn new(shared: Arc<Shared>, index: usize) -> Group {
+        Group {
+            name: shared.settings().config.groups[index].name.clone(),
+            shared,
+            changes: watch::Sender::new(()),
+            doubts: Doubts::default(),
+            peers: Peers::default(),
+            statistics: Statistics::default(),
+            index,
+            topology: Mutex::default(),
+            instances: Mutex::default(),
+            writes: Mutex::default(),
+        }
+    }
+
+    pub fn config(&self) -> GroupConfig {
+        self.shared.settings().config.groups[self.index].clone()
+    }
+
+    pub fn topology(&self) -> MutexGuard<'_, Topology> {
+        self.topology.locked()
+    }
+
+    /// Changes the topology, and wakes the sessions if that concerns them.
+    pub fn update(&self, change: impl FnOnce(&mut Topology)) {
+        let mut topology = self.topology();
+        change(&mut topology);
+        let has_changed = topology.refresh(now());
+        drop(topology);
+        if has_changed {
+            self.changes.send_replace(());
+        }
+    }
+
+    pub async fn until(&self, holds: impl Fn(&Topology) -> bool) {
+        // The sender lives as long as `self`.
+        let mut changes = self.changes.subscribe();
+        while !holds(&self.topology()) && changes.changed().await.is_ok() {}
+    }
+
+    pub async fn tick(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(TICK).await;
+            self.update(|_| {});
+        }
+    }
+
+    pub fn instance(&self, name: &str) -> Option<Arc<Instance>> {
+        self.instances.locked().get(name).map(|(instance, _)| instance.clone())
+    }
+
+    pub fn instances(&self) -> Vec<Arc<Instance>> {
+        self.instances.locked().values().map(|(instance, _)| instance.clone()).collect()
+    }
+
+    pub fn set_roster(self: &Arc<Self>, roster: Roster) {
+        self.update(|topology| topology.set_roster(roster.clone(), now()));
+        let mut instances = self.instances.locked();
+        instances
+            .retain(|name, (old, _)| roster.members.get(name).is_some_and(|new| new.address == old.address));
+        for (name, member) in roster.members {
+            instances.entry(name.clone()).or_insert_with(|| {
+                let instance = Arc::new(Instance::new(name, member.address));
+                let task =
+                    self.shared.spawn("control connection", control::run(self.clone(), instance.clone()));
+                (instance, AbortOnDropHandle::new(task))
+            });
+        }
+    }
+
+    pub fn is_write(&self, hash: u64) -> bool {
+        self.writes.locked().contains(&hash)
+    }
+
+    pub fn note_write(&self, hash: u64) {
+        let mut writes = self.writes.locked();
+        if writes.len() >= MOST_WRITES {
+            writes.clear();
+        }
+        writes.insert(hash);
+    }
+
+    /// The primary's agent reads this in `pg_stat_activity` for `regent status`. No part of it can have a quote.
+    pub fn application_name(&self) -> String {
+        let settings = self.shared.settings();
+        let expiry = self.shared.certificate_expiry().map(|time| humantime::format_rfc3339(time).to_string());
+        let day = expiry.as_deref().and_then(|text| text.split('T').next()).unwrap_or("-");
+        let sessions = self.statistics.sessions();
+        format!(
+            "proxy {} {sessions} {day} {} {}",
+            version::RELEASE,
+            settings.config.region,
+            settings.config.name
+        )
+    }
+}

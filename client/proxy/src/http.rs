@@ -1,0 +1,187 @@
+//! `/healthz`, `/status` and `/metrics`.
+
+use crate::check::role_name;
+use crate::group::Group;
+use crate::statistics::DESTINATIONS;
+use crate::{Shared, now};
+use regent_proto::http::metrics::Scrape;
+use regent_proto::http::{Access, Answer, Request, Site, StatusCode, Tokens, document, verdict};
+use regent_proto::rights::Server;
+use regent_proto::transport::HttpPort;
+use regent_proxy_core::Tier;
+use regent_runtime::lock::Lock;
+use regent_runtime::{log, version};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+
+const USUAL_PORT: u16 = 6480;
+pub(crate) const MOST_CONNECTIONS: usize = 64;
+
+pub(crate) struct ProxySite {
+    pub shared: Arc<Shared>,
+    pub groups: Arc<[Arc<Group>]>,
+}
+
+impl Site for ProxySite {
+    const SERVER: Server = Server::Proxy;
+
+    async fn answer(&self, request: Request) -> Answer {
+        match request.path {
+            "/healthz" => verdict(self.is_healthy()),
+            "/status" => document(StatusCode::OK, "application/json", format!("{:#}\n", self.status())),
+            _ => self.metrics(),
+        }
+    }
+}
+
+impl ProxySite {
+    /// Listens on the address of the first strong port, unless `http_listen` has one.
+    pub async fn serve(self: Arc<Self>) {
+        let config = self.shared.settings().config.clone();
+        let hosts: Vec<_> =
+            config.groups.iter().flat_map(|group| group.ports()).map(|(_, address)| address.ip()).collect();
+        let Some(&address) = config.http_listen.addresses(&hosts, USUAL_PORT).first() else { return };
+        let access = Access { tls: self.shared.tls.clone(), tokens: Tokens::default() };
+        if let Some(file) = config.http_token_file {
+            self.shared.spawn("HTTP tokens", access.tokens.clone().follow(file));
+        }
+        let port = HttpPort::open(address).await;
+        tracing::info!("health checks and metrics are served on {}", port.address().unwrap_or(address));
+        port.answer(self.clone(), access, MOST_CONNECTIONS, self.shared.end.clone()).await;
+    }
+
+    /// A failover leaves it healthy: a load balancer would otherwise end the sessions that are about to move.
+    fn is_healthy(&self) -> bool {
+        !self.shared.is_draining()
+            && self.groups.iter().any(|group| {
+                let hold = group.config().hold();
+                group.topology().last_ready().is_some_and(|ready| now() <= ready + hold)
+            })
+    }
+
+    pub fn status(&self) -> Value {
+        let config = &self.shared.settings().config;
+        let advice = self.shared.tls.as_ref().and_then(|tls| tls.advice());
+        json!({
+            "name": config.name,
+            "region": config.region,
+            "version": version::FULL,
+            "healthy": self.is_healthy(),
+            "draining": self.shared.is_draining(),
+            "nodes_heard_ms_ago": self.shared.nodes_heard.locked().map(|heard| (now() - heard).as_millis() as u64),
+            "problems": advice.into_iter().chain(log::problem()).collect::<Vec<_>>(),
+            "groups": self.groups.iter().map(|group| group_status(group)).collect::<Vec<_>>(),
+        })
+    }
+
+    fn metrics(&self) -> Answer {
+        let config = &self.shared.settings().config;
+        let labels = [("proxy", config.name.as_str()), ("region", config.region.as_str())];
+        let mut scrape = Scrape::new("regent-proxy", &labels, self.shared.tls.as_ref());
+        let help = "Whether new transactions can start at the primary.";
+        let series = self.each(|group| f64::from(group.topology().ready().is_some()));
+        scrape.gauges("regent_proxy_primary_available", help, ["group"], series);
+        let series = self.each(|group| group.statistics.waiting.load(Relaxed) as f64);
+        scrape.gauges("regent_proxy_waiting_sessions", "Sessions that wait for a server.", ["group"], series);
+        let help = "Peers that do not answer. Causal reads go to the primary meanwhile.";
+        scrape.gauges(
+            "regent_proxy_silent_peers",
+            help,
+            ["group"],
+            self.each(|group| group.peers.silent().len() as f64),
+        );
+        let help = "Sessions that have outlived a server connection.";
+        let series = self.each(|group| group.statistics.moved.load(Relaxed));
+        scrape.counters("regent_proxy_moved_sessions_total", help, ["group"], series);
+        let help = "Failed logins, and the errors and warnings of the proxy itself.";
+        scrape.counters(
+            "regent_proxy_errors_total",
+            help,
+            ["group", "sqlstate"],
+            self.by_key(|group| &group.statistics.errors),
+        );
+        let help = "Commits that were in flight when their server was lost.";
+        let series = self.by_key(|group| &group.statistics.outcomes);
+        scrape.counters("regent_proxy_commit_outcomes_total", help, ["group", "outcome"], series);
+        self.add_routing(&mut scrape);
+        scrape.answer()
+    }
+
+    fn add_routing(&self, scrape: &mut Scrape) {
+        let mut sessions = Vec::new();
+        let mut transactions = Vec::new();
+        let mut staleness = Vec::new();
+        for group in self.groups.iter() {
+            let name = group.name.as_str();
+            for tier in Tier::ALL {
+                let count = group.statistics.sessions[tier as usize].load(Relaxed);
+                sessions.push(([name, tier.name()].map(String::from), count as f64));
+                for (server, count) in
+                    DESTINATIONS.into_iter().zip(&group.statistics.transactions[tier as usize])
+                {
+                    transactions.push(([name, tier.name(), server].map(String::from), count.load(Relaxed)));
+                }
+            }
+            for instance in group.instances() {
+                let age = group.topology().staleness(&instance.name, now());
+                staleness
+                    .extend(age.map(|age| ([name, &instance.name].map(String::from), age.as_secs_f64())));
+            }
+        }
+        scrape.gauges("regent_proxy_sessions", "Client sessions.", ["group", "port"], sessions);
+        let help = "Routed transactions. Whatever needs the primary counts as strong.";
+        scrape.counters(
+            "regent_proxy_transactions_total",
+            help,
+            ["group", "consistency", "server"],
+            transactions,
+        );
+        let help = "An upper bound on how far an instance is behind the primary.";
+        scrape.gauges("regent_proxy_staleness_seconds", help, ["group", "server"], staleness);
+        scrape.durations(&self.shared.waits);
+    }
+
+    fn each<T>(&self, value: impl Fn(&Group) -> T) -> Vec<([String; 1], T)> {
+        self.groups.iter().map(|group| ([group.name.to_string()], value(group))).collect()
+    }
+
+    fn by_key(&self, counts: fn(&Group) -> &Mutex<BTreeMap<String, u64>>) -> Vec<([String; 2], u64)> {
+        let series = self.groups.iter().flat_map(|group| {
+            counts(group)
+                .locked()
+                .clone()
+                .into_iter()
+                .map(|(key, count)| ([group.name.to_string(), key], count))
+        });
+        series.collect()
+    }
+}
+
+fn group_status(group: &Group) -> Value {
+    let instances = group.instances();
+    let silent_peers = group.peers.silent();
+    let topology = group.topology();
+    let instances = instances.iter().map(|instance| {
+        let observation = topology.observation(&instance.name);
+        let server = observation.and(topology.server(&instance.name));
+        json!({
+            "name": *instance.name,
+            "address": instance.address,
+            "role": observation.map(|observation| role_name(observation.role)),
+            "position": observation.and_then(|observation| observation.position).map(|position| position.to_string()),
+            "round_trip_ms": server.map(|server| server.round_trip.as_micros() as f64 / 1e3),
+            "staleness_ms": topology.staleness(&instance.name, now()).map(|age| age.as_millis() as u64),
+            "problem": *instance.problem.locked(),
+        })
+    });
+    json!({
+        "name": group.name,
+        "primary": topology.ready().map(|name| &**name),
+        "sessions": group.statistics.sessions(),
+        "waiting_sessions": group.statistics.waiting.load(Relaxed),
+        "silent_peers": silent_peers,
+        "instances": instances.collect::<Vec<_>>(),
+    })
+}

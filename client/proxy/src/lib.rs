@@ -1,0 +1,409 @@
+//! `regent-proxy` gives applications one PostgreSQL address that survives failovers.
+//!
+//! This crate has the sockets and tasks; `regent-proxy-core` decides. `discovery` learns a group's instances from the
+//! nodes, and `control` asks the gate of each where the primary is. A client passes `login`, and then `relay` moves its
+//! bytes, while `router` finds the server for each transaction.
+
+mod cancel;
+mod check;
+mod config;
+mod control;
+mod discovery;
+mod doubts;
+mod group;
+mod http;
+mod login;
+mod peers;
+mod relay;
+mod router;
+mod scram;
+mod statistics;
+mod tls;
+mod upstream;
+mod wire;
+
+pub use check::check;
+pub use config::{Config, EXAMPLES};
+
+use group::Group;
+use http::ProxySite;
+use login::{Login, Visitor};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use regent_client::{Client, Tls};
+use regent_config::Problems;
+use regent_proto::http::Tokens;
+use regent_proto::http::metrics::Durations;
+use regent_proto::scram::{ITERATIONS, Key, Verifier};
+use regent_proto::transport::warn_rarely;
+use regent_proxy_core::notice::Notice;
+use regent_proxy_core::statements::Texts;
+use regent_proxy_core::topology::Roster;
+use regent_proxy_core::{Tier, Time};
+use regent_runtime::lock::Lock;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, Mutex};
+use std::time::{Duration, Instant, SystemTime};
+use tls::{Acceptor, Connector};
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+use tracing::Instrument;
+use tracing::field::Empty;
+
+/// The PostgreSQL role of the control connections.
+const ROLE: &str = "regent_proxy";
+const LIMITS: Limits = Limits { waiting_sessions: 10_000, waiting_bytes: 64 << 20 };
+/// The most connections that have not logged in yet. Further ones wait in the listen queue.
+const MOST_LOGINS: usize = 4096;
+const DRAIN_TIME: Duration = Duration::from_secs(30);
+const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How much may wait for a server. Further sessions get an error at once.
+pub struct Limits {
+    pub waiting_sessions: usize,
+    pub waiting_bytes: usize,
+}
+
+fn now() -> Time {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    START.elapsed()
+}
+
+fn shutting_down(code: &str) -> Notice {
+    Notice::error(code, "regent-proxy is shutting down", "Connect to another proxy, or try again shortly.")
+}
+
+/// The SQL that creates the proxy's role. It has the verifier of the password, not the password.
+pub fn setup_sql(password: Option<&str>) -> String {
+    let last = match password {
+        Some(password) => {
+            format!("ALTER ROLE {ROLE} PASSWORD '{}';", regent_proto::scram::verifier(password))
+        }
+        None => format!(
+            "-- REGENT_PASSWORD was not set. Give the role a password, in psql with: \\password {ROLE}"
+        ),
+    };
+    format!("{}{last}\n", include_str!("setup.sql"))
+}
+
+/// The configuration and the files that it names. A reload replaces it as a whole.
+#[derive(Clone)]
+struct Settings {
+    config: Config,
+    nodes: Client,
+    to_clients: Option<Acceptor>,
+    upstream: Connector,
+    to_peers: Connector,
+    /// Peers log in with the proxy's own password.
+    verifier: Verifier,
+}
+
+impl Settings {
+    fn load(config: Config, tls: Option<&Tls>) -> Result<Settings, Problems> {
+        let places = &config.places;
+        Tokens::check(config.http_token_file.as_deref(), tls.is_some())
+            .map_err(|error| places.problem("", error.to_string()))?;
+        let (to_clients, upstream) = Settings::read_certificates(&config)?;
+        Ok(Settings {
+            nodes: discovery::client(&config, tls).map_err(|why| places.problem("nodes", why))?,
+            to_clients,
+            upstream,
+            to_peers: Connector::load(&Default::default()).map_err(|why| places.problem("peers", why))?,
+            verifier: Verifier::derive(&config.password, &rand::random::<[u8; 16]>(), ITERATIONS).0,
+            config,
+        })
+    }
+
+    fn read_certificates(config: &Config) -> Result<(Option<Acceptor>, Connector), Problems> {
+        let places = &config.places;
+        let acceptor = config
+            .client_certificate()
+            .map(|(name, cert, key)| Acceptor::load(cert, key).map_err(|why| places.problem(name, why)));
+        let upstream = Connector::load(&config.upstream_parameters);
+        Ok((
+            acceptor.transpose()?,
+            upstream.map_err(|why| places.problem("upstream_parameters.sslrootcert", why))?,
+        ))
+    }
+}
+
+fn load_tls(config: &Config) -> Result<Option<Tls>, Problems> {
+    let files = config
+        .tls_keys()
+        .files()
+        .map_err(|missing| config.places.problem(missing.key, missing.to_string()))?;
+    Ok(files.map(Tls::load).transpose().map_err(|error| config.places.problem("", error.to_string()))?)
+}
+
+/// What all groups share.
+struct Shared {
+    settings: Mutex<Arc<Settings>>,
+    /// Toward nodes and visitors over HTTP.
+    tls: Option<Tls>,
+    texts: Texts,
+    cancels: cancel::Cancels,
+    decoy_seed: Key,
+    /// When the ports were opened.
+    started: Time,
+    nodes_heard: Mutex<Option<Time>>,
+    waits: Durations,
+    waiting: Semaphore,
+    waiting_bytes: Semaphore,
+    logins: Arc<Semaphore>,
+    sessions: TaskTracker,
+    most_connections: usize,
+    is_draining: AtomicBool,
+    end: CancellationToken,
+}
+
+impl Shared {
+    fn new(settings: Settings, tls: Option<Tls>, limits: Limits) -> Shared {
+        let descriptors = descriptor_limit();
+        let logins = MOST_LOGINS.min(descriptors / 16);
+        // Control connections, peers, nodes and HTTP keep theirs, however many clients come.
+        let reserved = logins + http::MOST_CONNECTIONS + 32 * (1 + settings.config.groups.len());
+        let help = "How long transactions waited for a server or for replay, unless their session stayed at the primary.";
+        Shared {
+            settings: Mutex::new(Arc::new(settings)),
+            tls,
+            texts: Texts::default(),
+            cancels: cancel::Cancels::default(),
+            decoy_seed: rand::random(),
+            started: now(),
+            nodes_heard: Mutex::default(),
+            waits: Durations::new("regent_proxy_wait_seconds", help, &["group", "consistency"]),
+            waiting: Semaphore::new(limits.waiting_sessions),
+            waiting_bytes: Semaphore::new(limits.waiting_bytes),
+            logins: Arc::new(Semaphore::new(logins)),
+            sessions: TaskTracker::new(),
+            most_connections: descriptors.saturating_sub(reserved),
+            is_draining: AtomicBool::new(false),
+            end: CancellationToken::new(),
+        }
+    }
+
+    fn settings(&self) -> Arc<Settings> {
+        self.settings.locked().clone()
+    }
+
+    fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::Relaxed)
+    }
+
+    /// Runs a task until the proxy ends. Its panic ends the process.
+    fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        regent_runtime::task::essential(name, self.end.clone().run_until_cancelled_owned(Box::pin(task)))
+    }
+
+    /// Whether there are file descriptors for another connection. A new session leaves a tenth to existing ones.
+    fn check_room(&self, is_new_session: bool) -> Result<(), Notice> {
+        if wire::open_count()
+            < self.most_connections - if is_new_session { self.most_connections / 10 } else { 0 }
+        {
+            return Ok(());
+        }
+        let hint = "Raise the limit on open files of regent-proxy (LimitNOFILE), or use smaller pools.";
+        Err(Notice::error("53300", "sorry, too many clients already", hint))
+    }
+
+    /// A place among the waiting sessions.
+    fn wait(&self, bytes: usize) -> Result<(SemaphorePermit<'_>, SemaphorePermit<'_>), Notice> {
+        let place =
+            self.waiting.try_acquire().ok().zip(self.waiting_bytes.try_acquire_many(bytes as u32).ok());
+        place.ok_or_else(|| {
+            Notice::unavailable("no server is available, and too many sessions are waiting for one")
+        })
+    }
+
+    /// Of the certificate that expires first.
+    fn certificate_expiry(&self) -> Option<SystemTime> {
+        let own = self
+            .tls
+            .as_ref()
+            .map(|tls| SystemTime::UNIX_EPOCH + Duration::from_millis(tls.expires_unix_ms()));
+        own.into_iter().chain(self.settings().to_clients.as_ref().map(|acceptor| acceptor.expiry)).min()
+    }
+
+    /// Renewed certificates take effect without a reload, as they do for nodes and agents.
+    async fn follow_certificates(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(CERTIFICATE_INTERVAL).await;
+            let old = self.settings();
+            let config = old.config.clone();
+            match tokio::task::spawn_blocking(move || Settings::read_certificates(&config)).await {
+                Ok(Ok((to_clients, upstream))) => {
+                    let mut current = self.settings.locked();
+                    if Arc::ptr_eq(&current, &old) {
+                        *current = Arc::new(Settings { to_clients, upstream, ..Settings::clone(&old) });
+                    }
+                }
+                Ok(Err(problems)) => {
+                    warn_rarely(format!("{problems}. The previous certificates stay in use"))
+                }
+                Err(_) => return,
+            }
+        }
+    }
+}
+
+/// Raises the soft limit, which is usually 1,024, to the hard one.
+fn descriptor_limit() -> usize {
+    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap_or((1024, 1024));
+    setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map_or(soft, |()| hard) as usize
+}
+
+/// A running proxy. Dropping it closes all its connections.
+pub struct Proxy {
+    site: Arc<ProxySite>,
+    addresses: Vec<SocketAddr>,
+    revocations: Vec<AbortOnDropHandle<()>>,
+}
+
+impl Proxy {
+    /// Opens the ports. Clients wait until the proxy knows the instances. Needs a Tokio runtime.
+    pub fn start(config: Config) -> Result<Proxy, Problems> {
+        Proxy::with_limits(config, LIMITS)
+    }
+
+    pub fn with_limits(config: Config, limits: Limits) -> Result<Proxy, Problems> {
+        let tls = load_tls(&config)?;
+        let settings = Settings::load(config.clone(), tls.as_ref())?;
+        let mut ports = Vec::new();
+        for (index, group) in config.groups.iter().enumerate() {
+            for (tier, address) in group.ports() {
+                let port = listen(address).map_err(|error| {
+                    let what = format!(
+                        "cannot listen on {address}: {error}. Stop what uses it, or choose another address"
+                    );
+                    config.places.problem(&format!("groups.{index}.{}", tier.name()), what)
+                });
+                ports.push((index, tier, port?));
+            }
+        }
+        let shared = Arc::new(Shared::new(settings, tls, limits));
+        let groups: Arc<[_]> =
+            (0..config.groups.len()).map(|index| Arc::new(Group::new(shared.clone(), index))).collect();
+        for group in groups.iter() {
+            group.peers.configure(group, &config.peers);
+            shared.spawn("failure detection", group.clone().tick());
+            shared.spawn("log of changes", statistics::log_changes(group.clone()));
+        }
+        let mut addresses = Vec::new();
+        for (index, tier, (listener, address)) in ports {
+            tracing::info!("group {}: the {} port is {address}", groups[index].name, tier.name());
+            addresses.push(address);
+            shared.spawn("listener", accept(listener, tier, groups[index].clone(), groups.clone()));
+        }
+        let site = Arc::new(ProxySite { shared: shared.clone(), groups });
+        shared.spawn("HTTP", site.clone().serve());
+        shared.spawn("certificates", shared.clone().follow_certificates());
+        Ok(Proxy { site, addresses, revocations: discovery::revocations(&shared) })
+    }
+
+    /// Learns the instances from the nodes from now on.
+    pub fn follow_nodes(&self) {
+        for group in self.site.groups.iter() {
+            self.site.shared.spawn("discovery", discovery::follow(group.clone()));
+        }
+    }
+
+    /// Sets the instances of a group in place of the nodes.
+    pub fn set_roster(&self, group: &str, roster: Roster) {
+        if let Some(group) = self.site.groups.iter().find(|one| one.name.as_str() == group) {
+            group.set_roster(roster);
+        }
+    }
+
+    /// For each group in turn: its strong, causal and eventual port, as far as it has them.
+    pub fn addresses(&self) -> &[SocketAddr] {
+        &self.addresses
+    }
+
+    /// The content of `/status`.
+    pub fn status(&self) -> serde_json::Value {
+        self.site.status()
+    }
+
+    /// Takes over the whole configuration, or nothing of it.
+    pub fn reload(&mut self, config: Config) -> Result<(), Problems> {
+        let shared = &self.site.shared;
+        if let Some(key) = shared.settings().config.needs_restart(&config) {
+            return Err(config.places.problem(key, "this change needs a restart of the proxy").into());
+        }
+        let settings = Arc::new(Settings::load(config, shared.tls.as_ref())?);
+        *shared.settings.locked() = settings.clone();
+        for group in self.site.groups.iter() {
+            group.peers.configure(group, &settings.config.peers);
+            group.changes.send_replace(());
+        }
+        self.revocations = discovery::revocations(shared);
+        Ok(())
+    }
+
+    /// Refuses new sessions, and ends each one between two transactions. The ports stay open for cancel requests, and
+    /// for peers, who would otherwise miss the last commits.
+    pub async fn drain(&self) {
+        let shared = &self.site.shared;
+        tracing::info!("shutting down; sessions left: {}", shared.sessions.len());
+        shared.is_draining.store(true, Ordering::Relaxed);
+        self.site.groups.iter().for_each(|group| group.changes.send_replace(()));
+        shared.sessions.close();
+        if tokio::time::timeout(DRAIN_TIME, shared.sessions.wait()).await.is_err() {
+            tracing::warn!("closing {} sessions that are still in a transaction", shared.sessions.len());
+        }
+    }
+}
+
+impl Drop for Proxy {
+    fn drop(&mut self) {
+        self.site.shared.end.cancel();
+    }
+}
+
+fn listen(address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    let address = socket.local_addr()?;
+    Ok((socket.listen(MOST_LOGINS as u32)?, address))
+}
+
+async fn accept(listener: TcpListener, port: Tier, group: Arc<Group>, groups: Arc<[Arc<Group>]>) {
+    let shared = &group.shared;
+    // Dropping the set ends the connections. A panic in one of them ends only that one.
+    let mut connections = tokio::task::JoinSet::new();
+    loop {
+        let (stream, client) = tokio::select! {
+            Some(_) = connections.join_next() => continue,
+            accepted = listener.accept() => match accepted {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    warn_rarely(format!("cannot accept a connection: {error}"));
+                    tokio::time::sleep(router::PAUSE).await;
+                    continue;
+                }
+            },
+        };
+        let permit = shared.logins.clone().acquire_owned().await;
+        let address = client.ip().to_canonical();
+        let login = Login { group: group.clone(), port, address, settings: shared.settings() };
+        let login = Box::pin(login.run(stream));
+        let sessions = shared.sessions.clone();
+        let groups = groups.clone();
+        let connection = async move {
+            let visitor = login.await;
+            drop(permit);
+            match visitor {
+                Some(Visitor::Client(mut relay)) => sessions.track_future(relay.run()).await,
+                Some(Visitor::Peer(mut peer)) => drop(peers::answer(&mut peer, &groups).await),
+                None => {}
+            }
+        };
+        let span = tracing::error_span!("session", %client, user = Empty, database = Empty, application_name = Empty);
+        connections.spawn(connection.instrument(span));
+    }
+}

@@ -1,0 +1,349 @@
+//! From an accepted connection to a session: TLS, the startup packet, authentication, and the first server.
+
+use crate::cancel::{self, Cancel};
+use crate::control::explain;
+use crate::group::Group;
+use crate::relay::Relay;
+use crate::router::{PAUSE, Router, Want};
+use crate::scram::{self, Secret};
+use crate::statistics::count;
+use crate::tls::{ALPN, Acceptor};
+use crate::upstream::{Account, Link, Method, NEEDS_SCRAM};
+use crate::wire::{Failure, Wire};
+use crate::{Settings, now, peers, shutting_down};
+use regent_proto::scram::Verifier;
+use regent_proto::transport::warn_rarely;
+use regent_proxy_core::frame::{message, split_string};
+use regent_proxy_core::notice::Notice;
+use regent_proxy_core::session::{Demand, Session};
+use regent_proxy_core::startup::{Greeting, Startup};
+use regent_proxy_core::topology::{Name, Topology};
+use regent_proxy_core::{Side, Tier};
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+use tokio_util::either::Either;
+use tracing::Span;
+
+/// The time for a client's own part of the login.
+const PATIENCE: Duration = Duration::from_secs(15);
+/// The first byte of a TLS handshake. No valid startup packet begins with it.
+const TLS_HANDSHAKE: u8 = 0x16;
+/// PostgreSQL cuts role names and `application_name` to this length.
+const LONGEST_NAME: usize = 63;
+/// If this machine is lost, the server releases the locks of its sessions after 11 s instead of two hours.
+const KEEPALIVES: [(&str, &str); 3] =
+    [("tcp_keepalives_idle", "5"), ("tcp_keepalives_interval", "2"), ("tcp_keepalives_count", "3")];
+
+pub(crate) enum Visitor {
+    Client(Box<Relay>),
+    Peer(Wire),
+}
+
+pub(crate) struct Login {
+    pub group: Arc<Group>,
+    pub port: Tier,
+    pub address: IpAddr,
+    pub settings: Arc<Settings>,
+}
+
+impl Login {
+    /// `None` if the connection has been dealt with.
+    pub async fn run(self, stream: TcpStream) -> Option<Visitor> {
+        let (mut client, greeting) = timeout(PATIENCE, self.greet(stream)).await.ok()?.ok()?;
+        let failure = match greeting.and_then(|greeting| self.check(&client, greeting)) {
+            Ok(Greeting::Cancel { key, is_forwarded }) => {
+                let _ = timeout(PATIENCE, cancel::handle(&self.group.shared, key, is_forwarded)).await;
+                return None;
+            }
+            Ok(Greeting::Login(startup)) if startup.mentions(peers::PARAMETER) => {
+                match self.authenticate(&mut client, &startup, self.settings.verifier.clone()).await {
+                    Ok(_) => {
+                        return client
+                            .send(&scram::request(scram::OK, &[]))
+                            .await
+                            .ok()
+                            .map(|()| Visitor::Peer(client));
+                    }
+                    Err(failure) => failure,
+                }
+            }
+            Ok(Greeting::Login(startup)) => match Box::pin(self.start_session(&mut client, startup)).await {
+                Ok((session, router, cancel)) => {
+                    return Some(Visitor::Client(Box::new(Relay::new(client, session, router, cancel))));
+                }
+                Err(failure) => failure,
+            },
+            Ok(Greeting::Tls | Greeting::Gss) => {
+                Notice::violation("encryption was negotiated already").into()
+            }
+            Err(error) => error.into(),
+        };
+        if let Failure::Refused(error) = failure {
+            warn_rarely(format!("login from {} failed: {error}", self.address));
+            count(&self.group.statistics.errors, &error.code);
+            let _ = timeout(PATIENCE, client.send(&error.fatal().encode())).await;
+        }
+        None
+    }
+
+    async fn greet(&self, stream: TcpStream) -> io::Result<(Wire, Result<Greeting, Notice>)> {
+        let mut first = [0];
+        stream.peek(&mut first).await?;
+        let mut client = Wire::plain(stream)?;
+        if let (Some(acceptor), [TLS_HANDSHAKE]) = (&self.settings.to_clients, first) {
+            client = encrypt(client, acceptor, true).await?;
+        }
+        loop {
+            let (greeting, length) = match Greeting::read(&client.input) {
+                Ok(Some(greeting)) => greeting,
+                Ok(None) => {
+                    client.fill().await?;
+                    continue;
+                }
+                Err(error) => return Ok((client, Err(error))),
+            };
+            client.input.consume(length);
+            match (greeting, &self.settings.to_clients) {
+                (greeting, _) if client.is_encrypted() => return Ok((client, Ok(greeting))),
+                (Greeting::Tls, Some(_)) if !client.input.is_empty() => {
+                    return Ok((
+                        client,
+                        Err(Notice::violation("received unencrypted data after SSL request")),
+                    ));
+                }
+                (Greeting::Tls, Some(acceptor)) => {
+                    client.send(b"S").await?;
+                    client = encrypt(client, acceptor, false).await?;
+                }
+                (Greeting::Tls | Greeting::Gss, _) => client.send(b"N").await?,
+                (greeting, _) => return Ok((client, Ok(greeting))),
+            }
+        }
+    }
+
+    fn check(&self, client: &Wire, greeting: Greeting) -> Result<Greeting, Notice> {
+        let config = &self.settings.config;
+        if !config.admits(self.address) {
+            let message = format!("regent-proxy accepts no connections from {}", self.address);
+            return Err(Notice::error(
+                "28000",
+                message,
+                "Add the address to `networks` in the proxy's configuration.",
+            ));
+        }
+        // Most clients send cancel requests without TLS.
+        let Greeting::Login(startup) = &greeting else { return Ok(greeting) };
+        if !client.is_encrypted() && !self.address.is_loopback() && !config.insecure {
+            return Err(Notice::error(
+                "28000",
+                "regent-proxy requires TLS",
+                "Connect with sslmode=require or stricter.",
+            ));
+        }
+        if startup.is_replication() {
+            let message = "regent-proxy does not carry replication connections";
+            return Err(Notice::error("0A000", message, "Connect to the PostgreSQL server directly."));
+        }
+        Ok(greeting)
+    }
+
+    async fn start_session(
+        &self,
+        client: &mut Wire,
+        mut startup: Startup,
+    ) -> Result<(Session, Router, Cancel), Failure> {
+        for name in ["user", "database", "application_name"] {
+            Span::current().record(name, &*String::from_utf8_lossy(cut(startup.get(name), LONGEST_NAME)));
+        }
+        if self.group.shared.is_draining() {
+            return Err(shutting_down("57P03").into());
+        }
+        self.group.shared.check_room(true)?;
+        let warm_up = (self.group.shared.started + peers::WARM_UP).saturating_sub(now());
+        if !self.settings.config.peers.is_empty() && !warm_up.is_zero() {
+            sleep(warm_up).await;
+        }
+        if let Some(negotiation) = startup.negotiate() {
+            client.send(&negotiation).await?;
+        }
+        let hold = self.group.config().hold();
+        let verifier = timeout(hold, self.verifier(startup.get("user"))).await.map_err(|_| {
+            let message =
+                format!("regent-proxy cannot check passwords at any instance of group {}", self.group.name);
+            Notice::error("57P03", message, "The proxy's log and `regent-proxy --check` say why.")
+        })?;
+        let secret = match verifier {
+            Some(verifier) => Some(self.authenticate(client, &startup, verifier).await?),
+            None => None,
+        };
+        let mut session =
+            Session::new(self.port, self.group.shared.texts.clone(), startup.mentions("regent.report"));
+        let mut router = Router::new(self.group.clone(), self.account(startup, secret));
+        let demand = Demand { tier: self.port, after: None, hash: 0, is_failed: false };
+        let want = Want { demand, settings: None, pin: None, bytes: 0, avoided: Vec::new() };
+        let side = match router.account.secret {
+            Some(_) => timeout(hold, router.find(want)).await.map_err(|_| router.timed_out(self.port))??,
+            None => Box::pin(self.pass_through(client, &mut router, &want)).await?,
+        };
+        let link =
+            router.link(Some(side)).ok_or_else(|| io::Error::other("the server connection is gone"))?;
+        let cancel = Cancel::register(self.group.shared.clone(), link.welcome.key);
+        cancel.aim_at(Some(link));
+        session.attach(side, link.id, link.has_reports);
+        client.send(&self.welcome(&mut session, link, &cancel)).await?;
+        Ok((session, router, cancel))
+    }
+
+    fn account(&self, mut startup: Startup, secret: Option<Secret>) -> Account {
+        for (name, value) in KEEPALIVES {
+            if !startup.mentions(name) {
+                startup.set(name, value);
+            }
+        }
+        if self.settings.config.show_client {
+            let suffix = format!(" - {}", self.address);
+            let name = [cut(startup.get("application_name"), LONGEST_NAME - suffix.len()), suffix.as_bytes()]
+                .concat();
+            startup.set("application_name", name);
+        }
+        Account { startup, port: self.port, secret, expects_scram: false.into() }
+    }
+
+    fn welcome(&self, session: &mut Session, link: &mut Link, cancel: &Cancel) -> Vec<u8> {
+        if link.welcome.method == Method::Relayed {
+            session.pin("a login without SCRAM");
+        }
+        let mut messages = vec![scram::request(scram::OK, &[])];
+        for (tag, body) in std::mem::take(&mut link.welcome.messages) {
+            if tag != b'S' || session.take_parameter(&body) {
+                messages.push(message(tag, &[&body]));
+            } else if split_string(&body).0 == b"in_hot_standby" {
+                let value = if self.port == Tier::Eventual { "on\0" } else { "off\0" };
+                messages.push(message(b'S', &[b"in_hot_standby\0", value.as_bytes()]));
+            }
+        }
+        messages.extend([message(b'K', &[&cancel.key]), message(b'Z', &[b"I"])]);
+        messages.concat()
+    }
+
+    /// The primary has the newest passwords. The read ports ask nearby, because they log in nearby.
+    fn verifier_source(&self, topology: &Topology, avoided: &[Name]) -> Option<Name> {
+        let primary = topology.ready().filter(|name| self.port == Tier::Strong && !avoided.contains(name));
+        primary.or_else(|| topology.nearest_server(avoided)).cloned()
+    }
+
+    async fn verifier(&self, user: &[u8]) -> Option<Verifier> {
+        let hex: Vec<String> = cut(user, LONGEST_NAME).iter().map(|byte| format!("{byte:02x}")).collect();
+        let sql = format!("SELECT regent_proxy.verifier(pg_catalog.decode('{}', 'hex'))", hex.concat());
+        let mut avoided = Vec::new();
+        loop {
+            let source = self.verifier_source(&self.group.topology(), &avoided);
+            let Some(instance) = source.as_ref().and_then(|name| self.group.instance(name)) else {
+                avoided.clear();
+                sleep(PAUSE).await;
+                continue;
+            };
+            let reply = tokio::select! {
+                reply = instance.query(sql.clone()) => reply,
+                () = self.group.until(|topology| self.verifier_source(topology, &avoided) != source) => continue,
+            };
+            match reply.map(|reply| (reply.error, reply.rows.concat())) {
+                Some((None, stored)) => return Verifier::parse(&stored),
+                // The name is not valid in the server's encoding.
+                Some((Some(error), _)) if error.code.starts_with("22") => return None,
+                Some((Some(error), _)) => {
+                    warn_rarely(format!(
+                        "instance {} cannot check passwords: {}",
+                        instance.name,
+                        explain(&error.into())
+                    ));
+                }
+                None => {}
+            }
+            avoided.push(instance.name.clone());
+        }
+    }
+
+    async fn authenticate(
+        &self,
+        client: &mut Wire,
+        startup: &Startup,
+        verifier: Verifier,
+    ) -> Result<Secret, Failure> {
+        timeout(PATIENCE, scram::accept(client, verifier))
+            .await??
+            .ok_or_else(|| wrong_password(startup).into())
+    }
+
+    /// For a role without a verifier: the server authenticates the client itself, for example by LDAP.
+    async fn pass_through(
+        &self,
+        client: &mut Wire,
+        router: &mut Router,
+        want: &Want<'_>,
+    ) -> Result<Side, Failure> {
+        // Such a session has one connection for good, so on the causal port that must be to the primary.
+        let tier = if self.port == Tier::Eventual { Tier::Eventual } else { Tier::Strong };
+        let want = Want { demand: Demand { tier, ..want.demand }, avoided: Vec::new(), ..*want };
+        let deadline = now() + self.group.config().hold();
+        let (side, instance) = loop {
+            match router
+                .choose(&want)
+                .await?
+                .and_then(|choice| Some((choice.side, self.group.instance(&choice.server)?)))
+            {
+                Some(choice) => break choice,
+                None if now() > deadline => return Err(router.timed_out(tier).into()),
+                None => sleep(PAUSE).await,
+            }
+        };
+        match timeout(PATIENCE, Link::open(&self.group, instance, &router.account, side, Some(client)))
+            .await?
+        {
+            // The server trusts the address of the proxy, which says nothing about a client on another machine.
+            Ok(link) if link.welcome.method == Method::Trust && !self.address.is_loopback() => link.close(),
+            Ok(link) => {
+                router.links[side as usize] = Some(link);
+                return Ok(side);
+            }
+            Err(Failure::Refused(error)) if error.code == NEEDS_SCRAM => {}
+            Err(Failure::Io(error)) if !client.has_ended() => {
+                return Err(Notice::unavailable(format!("the login at PostgreSQL failed: {error}")).into());
+            }
+            Err(failure) => return Err(failure),
+        }
+        let startup = &router.account.startup;
+        warn_rarely(
+            "a role does not exist, has no SCRAM password, or is too privileged for the proxy".to_owned(),
+        );
+        self.authenticate(client, startup, scram::decoy(startup.get("user"), &self.group.shared.decoy_seed))
+            .await?;
+        Err(wrong_password(startup).into())
+    }
+}
+
+async fn encrypt(client: Wire, acceptor: &Acceptor, is_direct: bool) -> io::Result<Wire> {
+    let Either::Left(stream) = client.socket else { return Ok(client) };
+    let stream = Box::pin(acceptor.tls.accept(stream)).await;
+    let stream = stream
+        .inspect_err(|error| warn_rarely(format!("the TLS handshake with a client failed: {error}")))?;
+    // As in PostgreSQL: without it, a client of another protocol could be led here.
+    if is_direct && stream.get_ref().1.alpn_protocol() != Some(ALPN) {
+        return Err(io::Error::other("direct TLS without ALPN"));
+    }
+    Ok(Wire::encrypted(stream, acceptor.binding.clone()))
+}
+
+fn wrong_password(startup: &Startup) -> Notice {
+    let user = String::from_utf8_lossy(cut(startup.get("user"), LONGEST_NAME));
+    let hint = "Superusers and replication roles cannot log in through regent-proxy.";
+    Notice::error("28P01", format!("password authentication failed for user \"{user}\""), hint)
+}
+
+fn cut(bytes: &[u8], length: usize) -> &[u8] {
+    &bytes[..bytes.len().min(length)]
+}

@@ -1,0 +1,173 @@
+//! The command line of the proxy.
+
+use clap::Parser;
+use regent_config::{Document, Problems, variables};
+use regent_proxy::{Config, EXAMPLES, Proxy, check, setup_sql};
+use regent_runtime::signal::Signals;
+use regent_runtime::{log, version};
+use serde_json::json;
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+const PROGRAM: &str = "regent-proxy";
+/// Bad usage or configuration.
+const EXIT_USAGE: u8 = 2;
+
+/// Gives applications one PostgreSQL address that survives failovers.
+///
+/// REGENT_PASSWORD is the password of the PostgreSQL role regent_proxy. SIGHUP reloads the configuration. SIGTERM lets
+/// open transactions finish, for up to 30 s.
+#[derive(Parser)]
+#[command(name = PROGRAM, version = version::FULL, arg_required_else_help = true)]
+struct Flags {
+    /// The group to serve, without a configuration file.
+    #[arg(required_unless_present_any = ["config", "print_sql"], conflicts_with = "config", requires = "nodes")]
+    group: Option<String>,
+    /// The configuration, a TOML file.
+    #[arg(long, value_name = "FILE", env = "REGENT_PROXY_CONFIG", conflicts_with_all = ["nodes", "listen", "causal", "eventual"])]
+    config: Option<PathBuf>,
+    /// The region in which this proxy runs.
+    #[arg(long)]
+    region: Option<String>,
+    /// The nodes, as HOST:PORT with commas.
+    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',')]
+    nodes: Vec<String>,
+    /// The strong port, which leads to the primary.
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:6432")]
+    listen: String,
+    /// The causal port: reads come from a nearby standby and include earlier writes.
+    #[arg(long, value_name = "ADDRESS")]
+    causal: Option<String>,
+    /// The eventual port: read-only, from the nearest standby.
+    #[arg(long, value_name = "ADDRESS")]
+    eventual: Option<String>,
+    /// Where to serve /healthz, /status and /metrics, or "off" [default: port 6480].
+    #[arg(long, value_name = "ADDRESS")]
+    http_listen: Option<String>,
+    /// The certificate authority of the cluster.
+    #[arg(long, value_name = "FILE")]
+    tls_ca: Option<String>,
+    /// A certificate of the role reader. Clients are shown it too.
+    #[arg(long, value_name = "FILE")]
+    tls_cert: Option<String>,
+    /// The private key of that certificate.
+    #[arg(long, value_name = "FILE")]
+    tls_key: Option<String>,
+    /// Check the configuration, log in at every instance, and exit.
+    #[arg(long)]
+    check: bool,
+    /// Print the SQL that creates the role regent_proxy, and exit.
+    #[arg(long)]
+    print_sql: bool,
+}
+
+impl Flags {
+    fn load(&self) -> Result<Config, Problems> {
+        let mut document = match &self.config {
+            Some(file) => Document::load(file, EXAMPLES)?,
+            None => Document::parse("command line", self.as_toml().as_bytes(), EXAMPLES)?,
+        };
+        document.override_by_variables(&variables::PROXY, std::env::vars_os())?;
+        for (key, value) in [
+            ("region", &self.region),
+            ("http_listen", &self.http_listen),
+            ("tls_ca", &self.tls_ca),
+            ("tls_cert", &self.tls_cert),
+            ("tls_key", &self.tls_key),
+        ] {
+            if let Some(value) = value {
+                document.override_by_flag(key, value.clone());
+            }
+        }
+        Config::read(&document)
+    }
+
+    /// A JSON string is also a TOML string.
+    fn as_toml(&self) -> String {
+        let mut lines: Vec<_> =
+            self.nodes.iter().map(|node| format!("[[nodes]]\naddress = {}", json!(node))).collect();
+        lines.push(format!("[[groups]]\nstrong = {}", json!(self.listen)));
+        for (key, value) in [("name", &self.group), ("causal", &self.causal), ("eventual", &self.eventual)] {
+            lines.extend(value.iter().map(|value| format!("{key} = {}", json!(value))));
+        }
+        lines.join("\n")
+    }
+
+    fn fail(&self, mut problems: Problems) -> ExitCode {
+        // There is no file whose lines could be named.
+        for problem in problems.0.iter_mut().filter(|problem| problem.place.starts_with("command line")) {
+            problem.place.clear();
+            let flags = [
+                ("groups.strong", "--listen"),
+                ("groups.name", "GROUP"),
+                ("groups.", "--"),
+                ("nodes.address", "--nodes"),
+                ("region", "--region"),
+            ];
+            problem.key = flags.iter().fold(problem.key.clone(), |key, (from, to)| key.replace(from, to));
+        }
+        log::print(PROGRAM, &problems);
+        ExitCode::from(EXIT_USAGE)
+    }
+}
+
+fn main() -> ExitCode {
+    let flags = Flags::parse();
+    if flags.print_sql {
+        let password = std::env::var("REGENT_PASSWORD").ok().filter(|password| !password.is_empty());
+        let written = std::io::stdout().write_all(setup_sql(password.as_deref()).as_bytes());
+        return written.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
+    let config = match flags.load() {
+        Ok(config) => config,
+        Err(problems) => return flags.fail(problems),
+    };
+    let _log =
+        log::init(PROGRAM, config.log_format, log::filter_from("REGENT_LOG").as_deref().unwrap_or("info"));
+    // Idle workers cost each message a wake-up, and one thread relays for several CPUs of PostgreSQL.
+    let workers = std::thread::available_parallelism().map_or(1, |cpus| cpus.get().div_ceil(2));
+    match tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build() {
+        Ok(runtime) if flags.check => runtime.block_on(Box::pin(report(config))),
+        Ok(runtime) => runtime.block_on(Box::pin(run(&flags, config))),
+        Err(error) => {
+            log::print(PROGRAM, &format!("cannot start threads: {error}"));
+            Ok(ExitCode::FAILURE)
+        }
+    }
+    .unwrap_or_else(|problems| flags.fail(problems))
+}
+
+async fn report(config: Config) -> Result<ExitCode, Problems> {
+    let lines = check(config).await?;
+    for line in &lines {
+        match line {
+            Ok(finding) => drop(writeln!(std::io::stdout(), "{finding}")),
+            Err(problem) => log::print(PROGRAM, problem),
+        }
+    }
+    Ok(if lines.iter().all(Result::is_ok) { ExitCode::SUCCESS } else { ExitCode::from(EXIT_USAGE) })
+}
+
+async fn run(flags: &Flags, config: Config) -> Result<ExitCode, Problems> {
+    let mut stop = Signals::stop();
+    let mut reload = Signals::reload();
+    tracing::info!("{PROGRAM} {} starts", version::FULL);
+    let mut proxy = Proxy::start(config)?;
+    proxy.follow_nodes();
+    loop {
+        tokio::select! {
+            () = stop.recv() => break,
+            () = reload.recv() => match flags.load().and_then(|config| proxy.reload(config)) {
+                Ok(()) => tracing::info!("the configuration was reloaded"),
+                Err(problems) => tracing::error!("the configuration was not reloaded: {problems}"),
+            },
+        }
+    }
+    // A second signal ends the proxy at once.
+    tokio::select! {
+        () = proxy.drain() => {}
+        () = stop.recv() => {}
+    }
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,169 @@
+//! The other proxies of the region. A causal read asks each of them for its required position first, so that it sees
+//! what an application has written through any of them.
+
+use crate::group::Group;
+use crate::scram::Secret;
+use crate::upstream::{Proof, log_in};
+use crate::wire::{Failure, Wire};
+use crate::{ROLE, now};
+use regent_proto::transport::warn_rarely;
+use regent_proxy_core::Time;
+use regent_proxy_core::frame::{message, split_string};
+use regent_proxy_core::position::Position;
+use regent_proxy_core::startup::Startup;
+use regent_runtime::lock::Lock;
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+/// The startup parameter by which a proxy knows its peers.
+pub(crate) const PARAMETER: &str = "regent.peer";
+/// A proxy with peers listens for this long before it serves a client. So if its address has refused connections at
+/// shorter intervals, it has served nobody in between.
+pub(crate) const WARM_UP: Duration = Duration::from_millis(500);
+/// How often a peer is asked while no read needs it, and how long a read waits for it.
+const INTERVAL: Duration = Duration::from_millis(100);
+const PATIENCE: Duration = Duration::from_secs(2);
+
+type Answer = oneshot::Sender<Option<Position>>;
+
+/// Its task ends when this is dropped.
+#[derive(Clone)]
+struct Peer {
+    questions: mpsc::UnboundedSender<Answer>,
+    is_silent: Arc<AtomicBool>,
+}
+
+#[derive(Default)]
+pub(crate) struct Peers(Mutex<BTreeMap<String, Peer>>);
+
+impl Peers {
+    pub fn configure(&self, group: &Arc<Group>, addresses: &[String]) {
+        let mut peers = self.0.locked();
+        peers.retain(|address, _| addresses.contains(address));
+        for address in addresses {
+            peers.entry(address.clone()).or_insert_with(|| {
+                let (questions, receiver) = mpsc::unbounded_channel();
+                let is_silent = Arc::new(AtomicBool::new(true));
+                let caller =
+                    Caller { group: group.clone(), address: address.clone(), wire: None, refused: None };
+                group.shared.spawn("peer connection", caller.run(receiver, is_silent.clone()));
+                Peer { questions, is_silent }
+            });
+        }
+    }
+
+    /// The required position of each peer, as of some time after this call began; `None` for a silent one.
+    pub async fn ask(&self) -> Vec<Option<Position>> {
+        let peers: Vec<Peer> = self.0.locked().values().cloned().collect();
+        futures::future::join_all(peers.into_iter().map(Peer::ask)).await
+    }
+
+    pub fn silent(&self) -> Vec<String> {
+        self.0
+            .locked()
+            .iter()
+            .filter(|(_, peer)| peer.is_silent.load(Relaxed))
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+}
+
+impl Peer {
+    async fn ask(self) -> Option<Position> {
+        if self.is_silent.load(Relaxed) {
+            return None;
+        }
+        let (sender, answer) = oneshot::channel();
+        self.questions.send(sender).ok()?;
+        timeout(INTERVAL, answer).await.inspect_err(|_| self.is_silent.store(true, Relaxed)).ok()?.ok()?
+    }
+}
+
+struct Caller {
+    group: Arc<Group>,
+    address: String,
+    wire: Option<Wire>,
+    /// When the last attempt began, if the address refused it.
+    refused: Option<Time>,
+}
+
+impl Caller {
+    async fn run(mut self, mut questions: mpsc::UnboundedReceiver<Answer>, is_silent: Arc<AtomicBool>) {
+        let mut batch = Vec::new();
+        // One question serves all reads that arrived before it was sent.
+        while timeout(INTERVAL, questions.recv_many(&mut batch, usize::MAX)).await != Ok(0) {
+            let position = self.position().await;
+            is_silent.store(position.is_none(), Relaxed);
+            for answer in batch.drain(..) {
+                let _ = answer.send(position);
+            }
+        }
+    }
+
+    async fn position(&mut self) -> Option<Position> {
+        let began = now();
+        let refused = self.refused.take();
+        match timeout(PATIENCE, self.call()).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok(position) => position,
+            Err(Failure::Io(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+                if refused.is_none_or(|refused| now() > refused + WARM_UP / 2) {
+                    self.group.topology().miss_positions(now());
+                }
+                self.refused = Some(began);
+                Some(Position::default())
+            }
+            Err(failure) => {
+                warn_rarely(format!(
+                    "peer {} does not answer: {failure}. Causal reads go to the primary meanwhile. If its machine is \
+                     gone for good, remove it from peers and reload",
+                    self.address
+                ));
+                None
+            }
+        }
+    }
+
+    async fn call(&mut self) -> Result<Option<Position>, Failure> {
+        let mut wire = match self.wire.take() {
+            Some(wire) => wire,
+            None => self.connect().await?,
+        };
+        let reply = wire.query(self.group.name.as_str()).await?;
+        self.wire = Some(wire);
+        Ok(reply.rows.first().and_then(|text| Position::parse(text)))
+    }
+
+    /// SCRAM with channel binding proves each proxy to the other, so no certificate is checked.
+    async fn connect(&self) -> Result<Wire, Failure> {
+        let settings = self.group.shared.settings();
+        let wire = Wire::plain(TcpStream::connect(&self.address).await?)?;
+        let mut wire = wire.secure(&self.address, &settings.to_peers).await?;
+        let mut startup = Startup::default();
+        startup.set("user", ROLE);
+        startup.set(PARAMETER, "on");
+        let secret = Secret::Password(settings.config.password.clone());
+        log_in(&mut wire, startup, Proof::Scram { secret: &secret, is_expected: true }).await?;
+        Ok(wire)
+    }
+}
+
+/// Answers an authenticated peer. Each of its queries is the name of a group.
+pub(crate) async fn answer(peer: &mut Wire, groups: &[Arc<Group>]) -> Result<(), Failure> {
+    let ready = message(b'Z', &[b"I"]);
+    peer.send(&ready).await?;
+    while let (b'Q', body) = peer.receive().await? {
+        let group = groups.iter().find(|group| group.name.as_str().as_bytes() == split_string(&body).0);
+        let position = group.map_or(Some(Position::default()), |group| group.topology().required(&[]));
+        let text = position.map(|position| position.to_string()).unwrap_or_default();
+        let row = message(b'D', &[&[0, 1], &(text.len() as u32).to_be_bytes(), text.as_bytes()]);
+        peer.send(&[&row[..], &ready].concat()).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,324 @@
+//! The loop of a session: it moves bytes between the sockets and the core's [`Session`], and routes transactions.
+
+mod recovery;
+
+use crate::cancel::Cancel;
+use crate::config::{LostCommits, Uncommitted};
+use crate::doubts::{Item, Verdict};
+use crate::group::Group;
+use crate::now;
+use crate::router::{PAUSE, Router, Want};
+use crate::statistics::{Counted, Destination, count};
+use crate::wire::{Failure, Wire};
+use futures::StreamExt;
+use regent_proxy_core::notice::{Notice, Severity};
+use regent_proxy_core::session::{Admission, Demand, Event, Next, Refusal, Session};
+use regent_proxy_core::topology::Name;
+use regent_proxy_core::{Side, Tier, Time};
+use std::future::{pending, poll_fn};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+use tokio_stream::wrappers::WatchStream;
+
+/// The time for the last bytes of a session.
+const FAREWELL: Duration = Duration::from_secs(2);
+/// A client that sends more than this while it waits has not left, and is not read further.
+const READ_AHEAD: usize = 1 << 10;
+
+/// What has happened to the transaction that is being routed or run.
+#[derive(Default)]
+struct Attempt {
+    /// Whether it is back in the session's input, so that the next routing continues this attempt.
+    is_returned: bool,
+    deadline: Option<Time>,
+    hash: u64,
+    refusal: Option<(Refusal, Name)>,
+    has_lost_server: bool,
+    /// The timeline whose primary has said that an earlier run did not commit.
+    absent_on: Option<u32>,
+}
+
+/// What the loop cannot do without waiting.
+enum Task {
+    Route(Demand),
+    Recover(Option<Box<Notice>>),
+    End,
+}
+
+pub(crate) struct Relay {
+    client: Wire,
+    session: Session,
+    router: Router,
+    cancel: Cancel,
+    group: Arc<Group>,
+    changes: WatchStream<()>,
+    attempt: Attempt,
+    may_repeat: bool,
+    /// A question that was put to the likely next primary before the connection was given up.
+    early_question: Option<(Item, oneshot::Receiver<Verdict>)>,
+}
+
+impl Relay {
+    pub fn new(client: Wire, session: Session, router: Router, cancel: Cancel) -> Relay {
+        let group = router.group.clone();
+        let changes = WatchStream::new(group.changes.subscribe());
+        let attempt = Attempt::default();
+        Relay {
+            client,
+            session,
+            router,
+            cancel,
+            group,
+            changes,
+            attempt,
+            may_repeat: false,
+            early_question: None,
+        }
+    }
+
+    pub async fn run(&mut self) {
+        let group = self.group.clone();
+        let _counted = Counted::new(&group.statistics.sessions[self.router.account.port as usize]);
+        match self.serve().await {
+            Ok(()) => {}
+            Err(Failure::Io(error)) => tracing::debug!("the client has left: {error}"),
+            Err(Failure::Refused(error)) => {
+                if !group.shared.is_draining() {
+                    tracing::info!("session ended: {error}");
+                }
+                self.session.end(&error.fatal());
+            }
+        }
+        self.publish();
+        if self.session.is_idle() {
+            self.router.links.iter_mut().filter_map(Option::take).for_each(crate::upstream::Link::close);
+        }
+        self.router.links = [None, None];
+        let _ = timeout(FAREWELL, self.client.send(self.session.output())).await;
+    }
+
+    async fn serve(&mut self) -> Result<(), Failure> {
+        loop {
+            // The rare paths are boxed, so that an idle session does not pay for their state.
+            match poll_fn(|cx| self.pump(cx)).await? {
+                Task::Route(demand) => Box::pin(self.route(demand)).await?,
+                Task::Recover(error) => Box::pin(self.recover(error)).await?,
+                Task::End => return Ok(()),
+            }
+        }
+    }
+
+    fn pump(&mut self, cx: &mut Context<'_>) -> Poll<Result<Task, Failure>> {
+        loop {
+            // This comes first: no byte passes to or from a primary that has been replaced.
+            while let Poll::Ready(Some(())) = self.changes.poll_next_unpin(cx) {
+                if !self.review()? {
+                    return Poll::Ready(Ok(Task::Recover(None)));
+                }
+            }
+            let next = self.forward()?;
+            if let Some(link) = self.router.link(self.session.side()) {
+                // After a failed write the server's last words can still be read, and then its end.
+                let written =
+                    link.wire.write_some(cx, &self.session.to_server).unwrap_or(self.session.to_server.len());
+                self.session.to_server.consume(written);
+            }
+            let was_backlogged = !self.session.can_read_server();
+            self.publish();
+            let written = self.client.write_some(cx, self.session.output())?;
+            self.session.wrote(written);
+            match next {
+                Next::Route(_) if !self.session.can_read_server() => return Poll::Pending,
+                Next::Route(demand) => return Poll::Ready(Ok(Task::Route(demand))),
+                Next::Terminate if self.session.to_server.is_empty() => return Poll::Ready(Ok(Task::End)),
+                _ if was_backlogged && written > 0 => continue,
+                _ => {}
+            }
+            if let Some(task) = ready!(self.read(cx))? {
+                return Poll::Ready(Ok(task));
+            }
+        }
+    }
+
+    fn forward(&mut self) -> Result<Next, Notice> {
+        let is_draining = self.group.shared.is_draining();
+        if is_draining && self.session.is_idle() && self.session.from_client.is_empty() {
+            return Err(crate::shutting_down("57P01"));
+        }
+        if self.session.from_client.is_empty() {
+            return Ok(Next::Wait);
+        }
+        let link = self.router.link(self.session.side());
+        let admission =
+            link.map_or_else(Admission::default, |link| self.group.topology().admission(&link.instance.name));
+        loop {
+            let next = self.session.forward(admission)?;
+            let Next::Route(demand) = next else { return Ok(next) };
+            // The usual case needs no routing: the session is at the primary, and stays there.
+            let is_at_primary = admission.is_open && self.session.side() == Some(Side::Primary);
+            if !is_at_primary || demand.tier != Tier::Strong || demand.is_failed || self.attempt.is_returned {
+                return Ok(next);
+            }
+            self.begin_attempt(demand);
+            self.admit(Tier::Strong, Destination::Primary);
+        }
+    }
+
+    /// Ready if anything was read.
+    fn read(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Task>, Failure>> {
+        if self.session.can_read_server()
+            && let Some(link) = self.router.link(self.session.side())
+            && let Poll::Ready(result) = link.wire.poll_read(cx, &mut self.session.from_server)
+        {
+            if result.is_err() {
+                return Poll::Ready(Ok(Some(Task::Recover(None))));
+            }
+            self.group.topology().hear(&link.instance.name, now());
+            return Poll::Ready(Ok(match self.session.receive(self.may_repeat)? {
+                None => None,
+                Some(Event::Ended) => Some(Task::End),
+                Some(Event::Interrupted(error)) => Some(Task::Recover(Some(error))),
+                Some(Event::Refused(refusal)) => {
+                    self.attempt.is_returned = true;
+                    self.attempt.refusal = Some((refusal, link.instance.name.clone()));
+                    None
+                }
+            }));
+        }
+        if !self.session.can_read_client() {
+            return Poll::Pending;
+        }
+        ready!(self.client.poll_read(cx, &mut self.session.from_client))?;
+        Poll::Ready(Ok(None))
+    }
+
+    /// Must precede every write to the client: what it learns is required of all later causal reads.
+    fn publish(&mut self) {
+        if let Some(position) = self.session.take_position() {
+            self.group.topology().require(position);
+        }
+        while let Some(code) = self.session.take_code() {
+            count(&self.group.statistics.errors, code);
+        }
+    }
+
+    /// Follows a change of topology or configuration. Returns whether the current connection may still be used.
+    fn review(&mut self) -> Result<bool, Notice> {
+        self.may_repeat = self.group.config().uncommitted_statements == Uncommitted::Retry;
+        for side in Side::BOTH {
+            let slot = &mut self.router.links[side as usize];
+            if slot
+                .as_ref()
+                .is_some_and(|link| !self.group.topology().is_current(&link.instance.name, link.opened))
+            {
+                if self.session.side() == Some(side) {
+                    return Ok(false);
+                }
+                *slot = None;
+            }
+        }
+        self.check_commit()?;
+        self.anticipate();
+        Ok(true)
+    }
+
+    fn check_commit(&mut self) -> Result<(), Notice> {
+        let Some(position) = self.session.check_commit(self.group.topology().lineage()) else {
+            return Ok(());
+        };
+        tracing::error!(
+            "an acknowledged commit at {position} was lost in a failover; `regent history` shows the lost WAL"
+        );
+        match self.group.config().lost_commits {
+            LostCommits::Warn => Ok(()),
+            LostCommits::End => Err(Notice::lost_commit(position)),
+        }
+    }
+
+    fn begin_attempt(&mut self, demand: Demand) {
+        if !std::mem::take(&mut self.attempt.is_returned) {
+            self.attempt = Attempt { hash: demand.hash, ..Attempt::default() };
+            self.cancel.take();
+        }
+    }
+
+    fn admit(&mut self, tier: Tier, destination: Destination) {
+        self.group.statistics.transactions[tier as usize][destination as usize].fetch_add(1, Relaxed);
+        self.session.admit();
+    }
+
+    async fn route(&mut self, mut demand: Demand) -> Result<(), Failure> {
+        self.begin_attempt(demand);
+        let began = now();
+        let deadline = *self.attempt.deadline.get_or_insert(began + self.group.config().hold());
+        let mut avoided = Vec::new();
+        match self.attempt.refusal.take() {
+            Some((Refusal::NeedsPrimary, _)) => self.group.note_write(self.attempt.hash),
+            Some((Refusal::RecoveryConflict, server)) => avoided.push(server),
+            Some((Refusal::NoLease, _)) => sleep(PAUSE).await,
+            None => {}
+        }
+        if demand.tier == Tier::Causal && self.group.is_write(demand.hash) {
+            demand = Demand { tier: Tier::Strong, after: None, ..demand };
+        }
+        let settings = &self.session.reports().settings;
+        if let Some(link) = self.router.link(self.session.side()) {
+            link.settings.clone_from(settings);
+        }
+        self.cancel.aim_at(None);
+        let pin = self.session.side().zip(self.session.pins());
+        let want =
+            Want { demand, settings: Some(settings), pin, bytes: self.session.from_client.len(), avoided };
+        let found = tokio::select! {
+            biased;
+            () = self.cancel.requested() => Err(Notice::cancelled()),
+            found = self.router.find(want), if now() < deadline => found,
+            () = sleep(deadline.saturating_sub(began)) => Err(self.router.timed_out(demand.tier)),
+            error = until_gone(&mut self.client) => return Err(error.into()),
+        };
+        self.group.shared.waits.observe(&[self.group.name.as_str(), demand.tier.name()], now() - began);
+        self.check_verdict()?;
+        self.check_commit()?;
+        match found {
+            Ok(side) => self.attach(side, demand.tier),
+            Err(error) if error.severity == Severity::Fatal => return Err(error.into()),
+            Err(error) => {
+                // The router may have replaced the connection, or changed its settings.
+                self.session.detach();
+                self.cancel.aim_at(self.router.link(self.session.side()).as_deref());
+                self.session.reject(&error)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn attach(&mut self, side: Side, tier: Tier) {
+        let Some(link) = &mut self.router.links[side as usize] else { return };
+        link.welcome.messages = Vec::new();
+        self.session.attach(side, link.id, link.has_reports);
+        self.cancel.aim_at(Some(link));
+        let topology = self.group.topology();
+        let destination = match topology.roster().members.get(&link.instance.name) {
+            _ if topology.primary() == Some(&link.instance.name) => Destination::Primary,
+            Some(member) if member.is_local => Destination::LocalStandby,
+            _ => Destination::RemoteStandby,
+        };
+        drop(topology);
+        self.admit(tier, destination);
+    }
+}
+
+/// A client that has given up must not have its statement run later.
+async fn until_gone(client: &mut Wire) -> io::Error {
+    while client.input.len() < READ_AHEAD {
+        if let Err(error) = client.fill().await {
+            return error;
+        }
+    }
+    pending().await
+}

@@ -1,0 +1,135 @@
+//! A session has lost its server connection: finds out why, and what became of the work in flight.
+
+use super::{Relay, until_gone};
+use crate::control::Instance;
+use crate::doubts::{Item, Verdict};
+use crate::group::Group;
+use crate::now;
+use crate::statistics::count;
+use crate::wire::Failure;
+use regent_proxy_core::Side;
+use regent_proxy_core::notice::Notice;
+use regent_proxy_core::session::Outcome;
+use regent_proxy_core::topology::Role;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// A postmaster that shuts down signals all of its backends within this time.
+const SHUTDOWN_SPREAD: Duration = Duration::from_millis(100);
+const SURVIVAL_PATIENCE: Duration = Duration::from_secs(1);
+
+impl Relay {
+    /// While the primary is suspect, prepares for its loss, so that no round trip is needed afterwards.
+    pub(super) fn anticipate(&mut self) {
+        let is_exposed = self.session.side() != Some(Side::Reader) && !self.session.is_idle();
+        let settings = &self.session.reports().settings;
+        self.router.anticipate((is_exposed && self.session.pins().is_none()).then_some(settings));
+        if self.group.topology().ready().is_some() {
+            self.early_question = None;
+        } else if let (Ok(Some(doubt)), Some(link)) =
+            (self.session.doubt(), self.router.link(self.session.side()))
+        {
+            let item = Item::new(doubt, link);
+            if self.early_question.as_ref().is_none_or(|(earlier, _)| *earlier != item) {
+                self.early_question =
+                    Some((item, self.group.doubts.add(item, Some(link.instance.name.clone()))));
+            }
+        }
+    }
+
+    /// `error` is what the server said last.
+    pub(super) async fn recover(&mut self, error: Option<Box<Notice>>) -> Result<(), Failure> {
+        let Some(side) = self.session.side() else { return Ok(()) };
+        let Some(link) = self.router.links[side as usize].take() else { return Ok(()) };
+        self.cancel.aim_at(None);
+        let had_work = self.session.has_work_in_flight();
+        if side == Side::Primary && !self.session.is_idle() && self.session.pins().is_none() {
+            self.router.anticipate(Some(&self.session.reports().settings));
+        }
+        let item = self.session.lose().map(|doubt| doubt.map(|doubt| Item::new(doubt, &link)));
+        let instance = link.instance.clone();
+        drop(link);
+        // `pg_terminate_backend` sends the same error as a shutdown, and must neither be hidden nor undone.
+        if let Some(error) = error.filter(|error| error.code == "57P01")
+            && timeout(SURVIVAL_PATIENCE, survives(&self.group, &instance)).await == Ok(true)
+        {
+            return Err((*error).into());
+        }
+        let outcome = match item? {
+            Some(item) => self.find_outcome(item).await?,
+            None => Outcome::Absent,
+        };
+        // A statement that crashes its server must not go on to crash one after the other.
+        let is_vetoed = self.attempt.has_lost_server || side == Side::Primary && !self.may_repeat;
+        let veto =
+            if self.cancel.take() { Some(Notice::cancelled()) } else { is_vetoed.then(Notice::rolled_back) };
+        self.check_commit()?;
+        self.session.recover(outcome, veto)?;
+        self.attempt.is_returned = had_work && self.session.is_idle() && !self.session.from_client.is_empty();
+        self.attempt.has_lost_server = had_work;
+        self.attempt.deadline = None;
+        self.group.statistics.moved.fetch_add(1, Relaxed);
+        Ok(())
+    }
+
+    async fn find_outcome(&mut self, item: Item) -> Result<Outcome, Failure> {
+        let early = self.early_question.take().filter(|(earlier, _)| *earlier == item);
+        let verdict = match early.and_then(|(_, mut verdict)| verdict.try_recv().ok()) {
+            Some(verdict) => Some(verdict),
+            None => tokio::select! {
+                verdict = timeout(self.group.config().hold(), self.group.doubts.add(item, None)) => {
+                    verdict.ok().and_then(Result::ok)
+                }
+                error = until_gone(&mut self.client) => return Err(error.into()),
+            },
+        };
+        let outcomes = &self.group.statistics.outcomes;
+        let Some(Verdict { outcome: Some(outcome), timeline }) = verdict else {
+            count(outcomes, "unknown");
+            return Err(Failure::Refused(Notice::unknown_outcome(match verdict {
+                Some(_) => {
+                    "The primary lacks the WAL to tell, or the transaction has changed the state of the session."
+                }
+                None => "No primary could be asked in time.",
+            })));
+        };
+        count(outcomes, if outcome == Outcome::Absent { "rolled_back" } else { "committed" });
+        let _ =
+            timeout(SURVIVAL_PATIENCE, self.group.until(|topology| topology.lineage().timeline >= timeline))
+                .await;
+        self.check_verdict()?;
+        self.attempt.absent_on = (outcome == Outcome::Absent).then_some(timeline);
+        Ok(outcome)
+    }
+
+    /// In `async`, a second failover can promote a standby that has the first run of a statement after all.
+    pub(super) fn check_verdict(&self) -> Result<(), Notice> {
+        match self.attempt.absent_on {
+            Some(timeline) if self.group.topology().lineage().has_lost_timeline(timeline) => {
+                Err(Notice::unknown_outcome(
+                    "A second failover has discarded the timeline that lacked the commit.",
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Whether a server that has just ended a session goes on as before.
+async fn survives(group: &Group, instance: &Instance) -> bool {
+    let ended = now();
+    let mut observed = instance.observed.subscribe();
+    loop {
+        let server = group.topology().server(&instance.name).cloned().unwrap_or_default();
+        match server.observation {
+            Some(observation) if server.reachable_since < ended && observation.role != Role::Fenced => {
+                if observation.asked > ended + SHUTDOWN_SPREAD {
+                    return true;
+                }
+            }
+            _ => return false,
+        }
+        let _ = observed.changed().await;
+    }
+}

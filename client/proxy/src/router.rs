@@ -1,0 +1,318 @@
+//! Finds a session the server connection for its next transaction, and waits while there is none.
+
+use crate::group::Group;
+use crate::now;
+use crate::statistics::Counted;
+use crate::upstream::{Account, Link};
+use crate::wire::Failure;
+use regent_proxy_core::notice::{Notice, Severity};
+use regent_proxy_core::position::Position;
+use regent_proxy_core::reads::Preference;
+use regent_proxy_core::session::Demand;
+use regent_proxy_core::topology::{Name, Phase, Topology};
+use regent_proxy_core::{Side, Tier};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+/// The pause after every server has failed a transaction.
+pub(crate) const PAUSE: Duration = Duration::from_millis(50);
+/// How long the primary may take to flush a position that `regent.after` names. An asynchronous commit needs up to
+/// three times `wal_writer_delay`.
+const FLUSH_TIME: Duration = Duration::from_millis(600);
+const FAIL_TRANSACTION: &str = "BEGIN; SHOW \"regent-proxy: this transaction was lost with its server\"";
+
+pub(crate) struct Want<'a> {
+    pub demand: Demand,
+    /// `None` at login, where the session takes those of its first server.
+    pub settings: Option<&'a str>,
+    /// The connection that the session cannot leave, and why.
+    pub pin: Option<(Side, &'a str)>,
+    /// The size of the messages that wait.
+    pub bytes: usize,
+    /// Servers that have failed this transaction.
+    pub avoided: Vec<Name>,
+}
+
+pub(crate) struct Choice {
+    pub side: Side,
+    pub server: Name,
+    /// What the server has to replay first.
+    required: Option<Position>,
+}
+
+type Opening = AbortOnDropHandle<Result<Link, Failure>>;
+
+pub(crate) struct Router {
+    pub group: Arc<Group>,
+    pub account: Arc<Account>,
+    pub links: [Option<Link>; 2],
+    /// A login at the likely next primary. It takes several round trips, and survives the promotion.
+    advance: Option<(Name, Opening)>,
+    seed: u64,
+    /// Why the last attempt failed.
+    failure: Option<Failure>,
+}
+
+impl Router {
+    pub fn new(group: Arc<Group>, account: Account) -> Router {
+        Router {
+            group,
+            account: Arc::new(account),
+            links: [None, None],
+            advance: None,
+            seed: rand::random(),
+            failure: None,
+        }
+    }
+
+    pub fn link(&mut self, side: Option<Side>) -> Option<&mut Link> {
+        self.links[side? as usize].as_mut()
+    }
+
+    /// Does not give up by itself. When cancelled, it leaves no connection in the middle of an exchange.
+    pub async fn find(&mut self, mut want: Want<'_>) -> Result<Side, Notice> {
+        let group = self.group.clone();
+        self.failure = None;
+        self.check_after(want.demand.after).await?;
+        let mut changes = group.changes.subscribe();
+        let mut place = None;
+        loop {
+            changes.mark_unchanged();
+            if let Some(choice) = self.choose(&want).await? {
+                match self.prepare(&choice, &want).await {
+                    Ok(true) => return Ok(choice.side),
+                    Ok(false) if choice.side == Side::Primary => continue,
+                    Ok(false) => {}
+                    Err(Failure::Refused(error)) if choice.side == Side::Primary && !is_transient(&error) => {
+                        return Err(error.fatal());
+                    }
+                    Err(failure) => self.failure = Some(failure),
+                }
+                want.avoided.push(choice.server);
+                continue;
+            }
+            // A standby may merely lack a new role or database, but every server has been tried now.
+            if let Some(Failure::Refused(error)) = &self.failure
+                && (!is_transient(error) || error.code == "53300" && want.settings.is_none())
+            {
+                return Err(error.clone().fatal());
+            }
+            if place.is_none() {
+                place = Some((group.shared.wait(want.bytes)?, Counted::new(&group.statistics.waiting)));
+            }
+            if want.demand.tier != Tier::Eventual && want.pin.is_none() {
+                self.anticipate(want.settings.or(Some("")));
+            }
+            let is_polling = want.demand.tier != Tier::Strong || !want.avoided.is_empty();
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = sleep(PAUSE), if is_polling => {}
+            }
+            want.avoided.clear();
+        }
+    }
+
+    /// The error for a transaction that has waited for `hold`.
+    pub fn timed_out(&self, tier: Tier) -> Notice {
+        let config = self.group.config();
+        let hold = humantime::format_duration(config.hold());
+        let server = if tier == Tier::Strong { "primary" } else { "server for this read" };
+        let error = Notice::unavailable(format!("group {} has had no {server} for {hold}", config.name));
+        match (&self.failure, config.max_staleness, self.group.topology().freshest(now())) {
+            (Some(failure), ..) => {
+                error.with_detail(format!("The last attempt to connect failed: {failure}."))
+            }
+            (None, Some(limit), Some((age, name))) if tier == Tier::Eventual => error.with_detail(format!(
+                "The freshest instance, {name}, may be {} ms behind; max_staleness is {} ms.",
+                age.as_millis(),
+                limit.as_millis()
+            )),
+            _ => error,
+        }
+    }
+
+    /// With the settings of a busy session, logs in at the likely next primary. Gives up a login that is not needed.
+    pub fn anticipate(&mut self, settings: Option<&str>) {
+        let phase = self.group.topology().phase().clone();
+        let (Phase::Ready(name) | Phase::Waiting { candidate: Some(name) }) = &phase else { return };
+        if matches!(phase, Phase::Ready(_)) {
+            self.advance.take_if(|(server, _)| server != name);
+        } else if self.advance.is_none()
+            && let Some(settings) = settings
+        {
+            self.advance = Some((name.clone(), self.open(name, Side::Primary, settings)));
+        }
+    }
+
+    fn open(&self, server: &Name, side: Side, settings: &str) -> Opening {
+        let group = self.group.clone();
+        let account = self.account.clone();
+        let instance = group.instance(server).ok_or_else(|| io::Error::other("the instance was removed"));
+        let settings = settings.to_owned();
+        AbortOnDropHandle::new(tokio::spawn(async move {
+            let mut link = Link::open(&group, instance?, &account, side, None).await?;
+            if !settings.is_empty() {
+                link.apply(&settings).await?;
+            }
+            Ok(link)
+        }))
+    }
+
+    pub async fn choose(&mut self, want: &Want<'_>) -> Result<Option<Choice>, Notice> {
+        let Demand { tier, after, .. } = want.demand;
+        let is_causal = tier == Tier::Causal;
+        let peers = if is_causal { self.group.peers.ask().await } else { Vec::new() };
+        let limit = if tier == Tier::Eventual { self.group.config().max_staleness } else { None };
+        let topology = self.group.topology();
+        let required =
+            if is_causal { topology.required(&peers).and_then(|own| after.max(Some(own))) } else { after };
+        if let Some((side, pins)) = want.pin {
+            let link = self.links[side as usize]
+                .as_ref()
+                .filter(|link| topology.is_current(&link.instance.name, link.opened));
+            if side == Side::Reader && tier != Tier::Eventual {
+                return Err(Notice::pinned(pins));
+            }
+            let server = link.ok_or_else(|| Notice::pinned(pins))?.instance.name.clone();
+            let is_usable = match side {
+                Side::Primary => topology.ready() == Some(&server),
+                Side::Reader => want.avoided.is_empty() && topology.is_within(&server, limit, now()),
+            };
+            return Ok(is_usable.then_some(Choice { side, server, required }));
+        }
+        let current = self.links[Side::Reader as usize].as_ref().map(|link| &link.instance.name);
+        let preference = Preference { current, avoided: &want.avoided, seed: self.seed };
+        let reader = match required {
+            _ if tier == Tier::Eventual => topology.eventual_server(limit, preference, now()),
+            Some(required) if is_causal => topology.causal_standby(required, preference, now()),
+            _ => None,
+        };
+        Ok(match (reader, topology.ready()) {
+            (Some(server), _) => Some(Choice { side: Side::Reader, server, required }),
+            (None, Some(server)) if tier != Tier::Eventual && !want.avoided.contains(server) => {
+                Some(Choice { side: Side::Primary, server: server.clone(), required: None })
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns whether the transaction can start on the chosen server now.
+    async fn prepare(&mut self, choice: &Choice, want: &Want<'_>) -> Result<bool, Failure> {
+        let group = self.group.clone();
+        let began = now();
+        if want.pin.is_none() {
+            tokio::select! {
+                biased;
+                connected = self.connect(choice, want.settings) => connected?,
+                () = group.until(|topology| !topology.is_current(&choice.server, began)) => return Ok(false),
+            }
+        }
+        let Some(link) = &self.links[choice.side as usize] else { return Ok(false) };
+        let established = link.established;
+        let is_ready = match choice.required {
+            Some(required) => {
+                let patience = group.topology().causal_patience();
+                self.observe(&choice.server, patience, |topology| {
+                    topology.has_reached(&choice.server, established, required)
+                })
+                .await
+            }
+            None => choice.side == Side::Reader || group.topology().ready() == Some(&choice.server),
+        };
+        if is_ready && want.demand.is_failed {
+            // A pinned session must not go on without its connection: `choose` ends it if this is cancelled.
+            let slot = &mut self.links[choice.side as usize];
+            let Some(mut link) = slot.take() else { return Ok(false) };
+            link.query(FAIL_TRANSACTION).await?;
+            *slot = Some(link);
+        }
+        Ok(is_ready)
+    }
+
+    async fn connect(&mut self, choice: &Choice, settings: Option<&str>) -> Result<(), Failure> {
+        let mut link =
+            self.links[choice.side as usize].take().and_then(|link| self.keep_if_usable(link, choice));
+        if link.is_none()
+            && choice.side == Side::Primary
+            && let Some((_, opening)) = self.advance.take().filter(|(server, _)| *server == choice.server)
+            && let Ok(Ok(early)) = opening.await
+        {
+            link = self.keep_if_usable(early, choice);
+        }
+        let mut link = match link {
+            Some(link) => link,
+            None => self.open(&choice.server, choice.side, "").await.map_err(io::Error::other)??,
+        };
+        if let Some(settings) = settings {
+            link.apply(settings).await?;
+        }
+        self.links[choice.side as usize] = Some(link);
+        Ok(())
+    }
+
+    fn keep_if_usable(&self, mut link: Link, choice: &Choice) -> Option<Link> {
+        let is_right = link.instance.name == choice.server
+            && self.group.topology().is_current(&choice.server, link.opened);
+        if is_right && !link.wire.has_ended() {
+            return Some(link);
+        }
+        link.close();
+        None
+    }
+
+    /// Asks a server's gate until the condition holds. It gives up with the first answer to a question from after
+    /// `patience`, or if that answer is overdue.
+    async fn observe(&self, server: &str, patience: Duration, holds: impl Fn(&Topology) -> bool) -> bool {
+        if holds(&self.group.topology()) {
+            return true;
+        }
+        let Some(instance) = self.group.instance(server) else { return false };
+        let began = now();
+        let round_trip =
+            self.group.topology().server(server).map_or(Duration::ZERO, |server| server.round_trip);
+        let mut observed = instance.observed.subscribe();
+        let asking = async {
+            loop {
+                instance.wanted.notify_one();
+                let _ = observed.changed().await;
+                let asked = self.group.topology().observation(server).map(|observation| observation.asked);
+                if holds(&self.group.topology()) || asked.is_none_or(|asked| asked > began + patience) {
+                    return;
+                }
+                // Quick at first, because replay is usually about to get there.
+                sleep((now() - began) / 4).await;
+            }
+        };
+        let _ = timeout(patience + round_trip * 2 + PAUSE, asking).await;
+        holds(&self.group.topology())
+    }
+
+    /// A position from a cookie may be anything. It never becomes the required position of other sessions.
+    async fn check_after(&self, after: Option<Position>) -> Result<(), Notice> {
+        let Some(after) = after else { return Ok(()) };
+        let Some(primary) = self.group.topology().ready().cloned() else { return Ok(()) };
+        if self
+            .observe(&primary, FLUSH_TIME, |topology| {
+                topology.knows(after) || topology.ready() != Some(&primary)
+            })
+            .await
+        {
+            return Ok(());
+        }
+        let message =
+            format!("regent.after is {after}, a position that group {} has not reached", self.group.name);
+        Err(Notice::error(
+            "22023",
+            message,
+            "Set it to a value of regent.commit from this group, or RESET regent.after.",
+        ))
+    }
+}
+
+/// The server starts, stops or is out of connections. The proxy's own 57P01 is final.
+fn is_transient(error: &Notice) -> bool {
+    error.severity != Severity::Fatal && matches!(error.code.as_str(), "57P01" | "57P02" | "57P03" | "53300")
+}

@@ -1,0 +1,256 @@
+//! What sessions on the strong port see when their server goes away.
+
+use crate::lab::*;
+use crate::raw::*;
+use crate::server::{LONG, Server, until};
+use regent_proxy::Proxy;
+use regent_proxy_core::frame::{message, query};
+use serde_json::Value;
+
+#[tokio::test]
+async fn sessions_move_with_their_state_unless_they_are_pinned() {
+    const STATE: &str = "SELECT concat_ws(',', current_user, current_setting('timezone'), \
+                         current_setting('myapp.tenant'), current_setting('search_path'))";
+    let mut lab = Lab::start(&[""]).await;
+    let mut free = Raw::connect_with(lab.port(STRONG), "-c search_path=url -c timezone=UTC").await;
+    free.sql(
+        "SET timezone = 'Asia/Tokyo'; SET ROLE tenant; SET myapp.tenant = 'o''b'; SET search_path = x, y",
+    )
+    .await;
+    let names: Vec<String> = (0..10).map(|index| format!("s{index}")).collect();
+    free.ask(&synced(&names.iter().map(|name| parse(name, STATE)).collect::<Vec<_>>())).await;
+    let driver = lab.log_in(STRONG, "").await.unwrap();
+    let statement = driver.prepare(WHERE).await.unwrap();
+    let mut open = lab.raw(STRONG).await;
+    assert_eq!(open.sql("BEGIN; INSERT INTO t VALUES (1)").await, "BEGIN INSERT ZT");
+    let mut copying = lab.raw(STRONG).await;
+    assert_eq!(copying.ask(&synced(&[parse("", "COPY t FROM STDIN"), execute("")])).await, "1 2 G");
+    let mut pinned = Vec::new();
+    for (sql, pin) in [
+        ("CREATE TEMP TABLE x ()", "by: temp"),
+        ("LISTEN x", "by: listen"),
+        ("SELECT pg_advisory_lock(1)", "by: lock"),
+    ] {
+        let mut session = lab.raw(STRONG).await;
+        session.sql(sql).await;
+        pinned.push((session, pin));
+    }
+    lab.catch_up().await;
+    lab.kill(0);
+    lab.promote().await;
+
+    for name in names[1..].iter().chain(&names[1..]) {
+        assert_eq!(free.ask(&synced(&[execute(name)])).await, "2 =tenant,Asia/Tokyo,o'b,x, y SELECT ZI");
+    }
+    assert_eq!(free.sql("SELECT count(*) FROM pg_prepared_statements").await, "=9 SELECT ZI");
+    assert_eq!(free.sql("DEALLOCATE s0").await, "DEALLOCATE ZI");
+    assert_eq!(free.sql(&format!("RESET ALL; {STATE}")).await, "RESET =tenant,UTC,,url SELECT ZI");
+    assert_eq!(driver.query_one(&statement, &[]).await.unwrap().get::<_, &str>(0), "b");
+    for (sql, expected) in [
+        ("SELECT 1", "40001 ZE"),
+        ("SELECT 1", "25P02 ZE"),
+        ("ROLLBACK", "ROLLBACK ZI"),
+        ("TABLE t", "SELECT ZI"),
+    ] {
+        assert_eq!(open.sql(sql).await, expected);
+    }
+    assert_eq!(copying.ask(&synced(&[message(b'd', &[b"2\n"]), message(b'c', &[])])).await, "40001 ZI");
+    assert_eq!(copying.sql("TABLE t").await, "SELECT ZI");
+    for (mut session, pin) in pinned {
+        assert_eq!(session.answer().await, "57P01 closed");
+        assert!(session.texts.contains(pin), "{}", session.texts);
+    }
+}
+
+/// Starts each kind of commit. They all wait for the advisory lock `base`.
+async fn commits_in_flight(lab: &Lab, base: i32) -> Vec<Raw> {
+    let [text, prepared, single, procedure, two_phase] =
+        [1, 2, 3, 4, 5].map(|row| format!("INSERT INTO t VALUES ({base} + {row})"));
+    let mut sessions = Vec::new();
+    for (before, last) in [
+        (format!("BEGIN; {text}"), query("COMMIT")),
+        (format!("BEGIN; {prepared}"), synced(&[execute("end")])),
+        (String::new(), query(&single)),
+        (String::new(), query(&format!("DO 'BEGIN {procedure}; COMMIT; END'"))),
+        (format!("BEGIN; {two_phase}"), query(&format!("PREPARE TRANSACTION '{base}'"))),
+    ] {
+        let mut session = lab.raw(STRONG).await;
+        session.ask(&synced(&[parse("end", "COMMIT")])).await;
+        session.sql(&before).await;
+        session.send(&last).await;
+        sessions.push(session);
+    }
+    sessions
+}
+
+#[tokio::test]
+async fn commits_in_flight_get_their_true_outcome_and_nothing_of_a_frozen_primary() {
+    let lab = Lab::start(&[""]).await;
+    let blocker = lab.servers[0].connect().await;
+    let setup = "CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql
+                     AS 'BEGIN PERFORM pg_advisory_xact_lock_shared(NEW.v / 10 * 10); RETURN NULL; END';
+                 CREATE CONSTRAINT TRIGGER hold AFTER INSERT ON t INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hold();
+                 SELECT pg_advisory_lock(10), pg_advisory_lock(20)";
+    blocker.batch_execute(setup).await.unwrap();
+    let mut surviving = commits_in_flight(&lab, 10).await;
+    let mut lost = commits_in_flight(&lab, 20).await;
+    lab.until_waiting(0, "advisory", 10).await;
+    lab.networks[0].is_frozen.send_replace(true);
+    blocker.batch_execute("SELECT pg_advisory_unlock(10)").await.unwrap();
+    lab.until(0, "count(*) = 4 FROM t").await;
+    lab.stop_replication().await;
+    blocker.batch_execute("SELECT pg_advisory_unlock(20)").await.unwrap();
+    lab.until(0, "count(*) = 8 FROM t").await;
+    lab.promote().await;
+    lab.networks[0].is_frozen.send_replace(false);
+
+    let answers = futures::future::join_all(surviving.iter_mut().map(Raw::answer)).await;
+    assert_eq!(answers, ["COMMIT ZI", "2 COMMIT ZI", "RG002 ZI", "08007 closed", "08007 closed"]);
+    let answers = futures::future::join_all(lost.iter_mut().map(Raw::answer)).await;
+    assert_eq!(answers, ["40001 ZI", "40001 ZI", "INSERT ZI", "DO ZI", "08007 closed"]);
+    assert_eq!(lab.rows(1).await, "11 12 13 14 23 24");
+    for session in surviving[..3].iter_mut().chain(&mut lost[..4]) {
+        assert_eq!(session.sql(WHERE).await, "=b SELECT ZI");
+    }
+}
+
+#[tokio::test]
+async fn a_lost_commit_is_reported_once_and_never_counts_as_replayed() {
+    let mut lab = Lab::start(&["", ""]).await;
+    let mut writer = lab.raw(CAUSAL).await;
+    let mut other = lab.raw(STRONG).await;
+    lab.stop_replication().await;
+    writer.sql("INSERT INTO t SELECT generate_series(1, 5000)").await;
+    lab.until(2, "count(*) > 0 FROM t").await;
+    lab.kill(0);
+    lab.promote().await;
+    assert_eq!(other.sql("INSERT INTO t VALUES (7)").await, "INSERT ZI");
+    // The standby c is on the abandoned timeline, with a higher LSN than the new row has.
+    assert_eq!(writer.sql("SELECT max(v) FROM t").await, "RG001 =7 SELECT ZI");
+    assert_eq!(writer.sql("SELECT max(v) FROM t").await, "=7 SELECT ZI");
+}
+
+#[tokio::test]
+async fn a_closed_gate_repeats_only_what_has_committed_nothing() {
+    let mut lab = Lab::start(&[]).await;
+    let blocker = lab.servers[0].connect().await;
+    let setup = "CREATE PROCEDURE parts() LANGUAGE plpgsql AS 'BEGIN FOR n IN 1..10 LOOP
+                     PERFORM pg_advisory_xact_lock_shared(n); INSERT INTO t VALUES (n); COMMIT; END LOOP; END';
+                 SELECT pg_advisory_lock(4)";
+    blocker.batch_execute(setup).await.unwrap();
+    let mut procedure = lab.raw(STRONG).await;
+    let mut single = lab.raw(STRONG).await;
+    let mut block = lab.raw(STRONG).await;
+    procedure.send(&query("CALL parts()")).await;
+    single
+        .send(&synced(&[
+            parse("s", "INSERT INTO t SELECT 20 FROM pg_advisory_xact_lock_shared(4)"),
+            execute("s"),
+        ]))
+        .await;
+    block.sql("BEGIN; INSERT INTO t VALUES (30)").await;
+    lab.until_waiting(0, "advisory", 2).await;
+    lab.servers[0].lease().close();
+    drop(blocker);
+    assert_eq!(block.ask(&synced(&[parse("", "COMMIT"), execute("")])).await, "1 2 40001 ZI");
+    assert_eq!(procedure.answer().await, "25006 ZI");
+    until_status(&lab.proxy, "/waiting_sessions", 1).await;
+
+    lab.proxy.reload(config("", "hold = '100ms'")).unwrap();
+    assert_eq!(block.sql("BEGIN").await, "57P03 ZI");
+    lab.proxy.reload(config("", "")).unwrap();
+    procedure.send(&query("INSERT INTO t VALUES (40)")).await;
+    until_status(&lab.proxy, "/waiting_sessions", 2).await;
+    drop(procedure);
+    until_status(&lab.proxy, "/waiting_sessions", 1).await;
+    lab.servers[0].lease().open_until(2, until(LONG));
+    assert_eq!(single.answer().await, "1 2 INSERT ZI");
+    assert_eq!(block.sql("SELECT 1").await, "=1 SELECT ZI");
+    assert_eq!(lab.rows(0).await, "1 2 3 20");
+}
+
+#[tokio::test]
+async fn a_crash_in_place_is_hidden_and_a_terminated_backend_is_not() {
+    const SLOW: &str = "INSERT INTO t SELECT 1 FROM pg_advisory_xact_lock(1)";
+    let mut lab = Lab::start(&[]).await;
+    let blocker = lab.servers[0].connect().await;
+    blocker.batch_execute("SELECT pg_advisory_lock(1)").await.unwrap();
+    let mut session = lab.raw(STRONG).await;
+    session.send(&query(SLOW)).await;
+    lab.until_waiting(0, "advisory", 1).await;
+    lab.admin(0, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'raw'").await;
+    assert_eq!(session.answer().await, "57P01 closed");
+
+    let careful = Proxy::start(config("", "hold = '20s'\nuncommitted_statements = 'fail'")).unwrap();
+    lab.introduce(&careful).await;
+    let mut sessions = [lab.raw(STRONG).await, Raw::connect(careful.addresses()[STRONG]).await];
+    for session in &mut sessions {
+        session.send(&query(SLOW)).await;
+    }
+    lab.until_waiting(0, "advisory", 2).await;
+    lab.kill(0);
+    lab.servers[0].child = Server::spawn(&lab.servers[0].dir);
+    assert_eq!([sessions[0].answer().await, sessions[1].answer().await], ["INSERT ZI", "40001 ZI"]);
+    assert_eq!(lab.rows(0).await, "1");
+}
+
+#[tokio::test]
+async fn a_cancel_key_follows_its_session() {
+    let mut lab = Lab::start(&[""]).await;
+    let peer = Proxy::start(config(&format!("peers = ['{}']", lab.port(STRONG)), "")).unwrap();
+    let mut session = lab.raw(STRONG).await;
+    lab.kill(0);
+    until_status(&lab.proxy, "/primary", Value::Null).await;
+    session.send(&query("SELECT 1")).await;
+    until_status(&lab.proxy, "/waiting_sessions", 1).await;
+    cancel(lab.port(STRONG), session.key).await;
+    assert_eq!(session.answer().await, "57014 ZI");
+    lab.promote().await;
+    for address in [lab.port(STRONG), peer.addresses()[STRONG]] {
+        session.send(&query("SELECT pg_sleep(60)")).await;
+        lab.until_waiting(1, "PgSleep", 1).await;
+        cancel(address, (u64::from_be_bytes(session.key) ^ 1).to_be_bytes()).await;
+        lab.until_waiting(1, "PgSleep", 1).await;
+        cancel(address, session.key).await;
+        assert_eq!(session.answer().await, "57014 ZI");
+    }
+}
+
+#[tokio::test]
+async fn a_restored_copy_at_the_address_gets_no_session() {
+    let mut lab = Lab::start(&[]).await;
+    let (dir, shm) = lab.servers[0].copied("");
+    std::fs::remove_file(dir.path().join("data/regent.origin")).unwrap();
+    std::fs::write(dir.path().join("data/regent.restored"), "").unwrap();
+    let copy = Server::run(dir, shm);
+    copy.connect().await.batch_execute("INSERT INTO t VALUES (1)").await.unwrap();
+    // The control connection stays with the true primary, and only new connections are misled.
+    let [socket, other] = [&lab.servers[0], &copy].map(|server| server.dir.path().join(".s.PGSQL.5432"));
+    std::fs::remove_file(&socket).unwrap();
+    std::os::unix::fs::symlink(other, socket).unwrap();
+    lab.proxy.reload(config("", "hold = '500ms'")).unwrap();
+    assert_eq!(code(lab.log_in(STRONG, "").await), "57P03");
+    lab.proxy.set_roster("g", roster([Network::to(&copy).await.address]));
+    until_status(&lab.proxy, "/instances/0/problem", "the server there is a restored copy of the database")
+        .await;
+}
+
+#[tokio::test]
+async fn a_server_without_the_reports_is_served_but_its_sessions_stay() {
+    let mut lab = Lab::start(&[""]).await;
+    lab.servers[0].set("shared_preload_libraries = ''");
+    lab.servers[0].restart();
+    until_status(&lab.proxy, "/instances/0/position", Value::Null).await;
+    until_status(&lab.proxy, "/primary", "a").await;
+    let mut session = lab.raw(STRONG).await;
+    assert_eq!(session.sql("SHOW regent.report").await, "42704 ZI");
+    assert_eq!(session.sql("INSERT INTO t VALUES (1)").await, "INSERT ZI");
+    let reader = lab.log_in(CAUSAL, "").await.unwrap();
+    assert_eq!(
+        reader.query_one(WHERE, &[]).await.unwrap().get::<_, &str>(0),
+        "a",
+        "its commits have no positions"
+    );
+    lab.promote().await;
+    assert_eq!(session.answer().await, "57P01 closed");
+}

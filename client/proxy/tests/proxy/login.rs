@@ -1,0 +1,104 @@
+//! Passwords, TLS, and the life of the process.
+
+use crate::lab::*;
+use crate::server::{pg_bin, server_user};
+use std::os::unix::fs::PermissionsExt;
+use tokio::process::Command;
+
+#[tokio::test]
+async fn passwords_are_those_of_postgres() {
+    let mut lab = Lab::start(&[""]).await;
+    let roles = "SET password_encryption = 'scram-sha-256';
+                 CREATE ROLE boss SUPERUSER LOGIN PASSWORD 'pw'; CREATE ROLE deputy LOGIN PASSWORD 'pw' IN ROLE boss;
+                 CREATE ROLE copier REPLICATION LOGIN PASSWORD 'pw'; CREATE ROLE \"ö'x\" LOGIN PASSWORD 'pw';
+                 CREATE ROLE expired LOGIN PASSWORD 'pw' VALID UNTIL '2001-01-01';
+                 SET password_encryption = md5; CREATE ROLE old LOGIN PASSWORD 'pw'";
+    lab.admin(0, roles).await;
+    for parameters in [
+        "password=other",
+        "user=boss",
+        "user=deputy",
+        "user=copier",
+        "user=expired",
+        "user=nobody",
+        "user=old password=x",
+    ] {
+        assert_eq!(code(lab.log_in(STRONG, parameters).await), "28P01", "{parameters}");
+    }
+    for parameters in ["user=old", "user='ö\\'x'"] {
+        assert_eq!(code(lab.log_in(STRONG, parameters).await), "ok", "{parameters}");
+    }
+    let client = lab.log_in(STRONG, "").await.unwrap();
+    assert_eq!(code(client.batch_execute("SELECT regent_proxy.verifier('app')").await), "42501");
+    client.batch_execute("ALTER ROLE app PASSWORD 'new'").await.unwrap();
+    assert_eq!(code(lab.log_in(STRONG, "password=new").await), "ok");
+    lab.catch_up().await;
+    lab.kill(0);
+    lab.promote().await;
+    assert_eq!(code(client.batch_execute("SELECT 1").await), "28P01");
+}
+
+#[tokio::test]
+async fn libpq_verifies_the_proxy_and_the_proxy_verifies_postgres() {
+    let mut lab = Lab::start(&[]).await;
+    let dir = lab.servers[0].dir.path().join("data");
+    for name in ["server", "proxy"] {
+        let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        let key = dir.join(name).with_extension("key");
+        std::fs::write(key.with_extension("crt"), identity.cert.pem()).unwrap();
+        std::fs::write(&key, identity.signing_key.serialize_pem()).unwrap();
+        std::fs::set_permissions(&key, PermissionsExt::from_mode(0o600)).unwrap();
+        nix::unistd::chown(&key, server_user().map(|user| user.uid), None).unwrap();
+    }
+    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    lab.servers[0].set(&format!("ssl = on\nlisten_addresses = '127.0.0.1'\nport = {}", address.port()));
+    lab.servers[0].restart();
+    lab.proxy.set_roster("g", roster([address]));
+    let dir = dir.display();
+    for (root, hold, expected) in [("server", "20s", "t\n"), ("proxy", "500ms", "invalid peer certificate")] {
+        let tls = format!(
+            "client_tls_cert = '{dir}/proxy.crt'\nclient_tls_key = '{dir}/proxy.key'\n\
+             upstream_parameters = {{ sslmode = 'verify-full', sslrootcert = '{dir}/{root}.crt' }}"
+        );
+        lab.proxy.reload(config(&tls, &format!("hold = '{hold}'"))).unwrap();
+        let url = format!(
+            "postgresql://app:pw@{}/postgres?sslmode=verify-full&sslrootcert={dir}/proxy.crt&channel_binding=require",
+            lab.port(STRONG)
+        );
+        let sql = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
+        let output = Command::new(pg_bin("psql")).args(["-XAtc", sql, &url]).output().await.unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(text.contains(expected) && output.status.success() == (root == "server"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn draining_lets_transactions_finish() {
+    let lab = Lab::start(&[]).await;
+    let mut idle = lab.raw(STRONG).await;
+    let mut busy = lab.raw(STRONG).await;
+    busy.sql("BEGIN; INSERT INTO t VALUES (1)").await;
+    tokio::join!(lab.proxy.drain(), async {
+        assert_eq!(idle.answer().await, "57P01 closed");
+        assert_eq!(code(lab.log_in(STRONG, "").await), "57P03");
+        assert_eq!(lab.proxy.status()["healthy"], false);
+        assert_eq!(busy.sql("COMMIT").await, "COMMIT ZI");
+        assert_eq!(busy.answer().await, "57P01 closed");
+    });
+}
+
+#[tokio::test]
+async fn mistakes_on_the_command_line_are_named() {
+    for (flags, expected) in [
+        ("--region r --listen :6432", "--listen: 0.0.0.0:6432 is reachable from other machines"),
+        ("--region r --causal 127.0.0.1:6432", "--causal: 127.0.0.1:6432 is used twice"),
+        ("--region r --tls-ca ca.pem", "tls_cert: missing"),
+        ("", "--region: missing"),
+    ] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_regent-proxy"));
+        command.env("REGENT_PASSWORD", "secret").args(["--check", "--nodes", "127.0.0.1:1", "g"]);
+        let output = command.args(flags.split_whitespace()).output().await.unwrap();
+        let text = String::from_utf8(output.stderr).unwrap();
+        assert!(text.contains(expected) && output.status.code() == Some(2), "{text}");
+    }
+}

@@ -1,0 +1,15 @@
+//! The proxy in front of real servers with the gate. The tests play the agents and the nodes themselves: they write
+//! the lease files and promote. `chaos/tests/live` has the proxy in whole clusters.
+
+#![allow(clippy::unwrap_used)] // clippy.toml allows it in tests, but not in their helpers
+
+mod failover;
+mod lab;
+mod limits;
+mod login;
+mod protocol;
+mod raw;
+mod reads;
+#[allow(dead_code)] // the gate's own tests use the rest
+#[path = "../../../gate/tests/gate/server.rs"]
+mod server;
