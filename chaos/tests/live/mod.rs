@@ -17,6 +17,7 @@ mod lost;
 mod modes;
 mod moved;
 mod planned;
+mod processes;
 mod rejoined;
 mod restarted;
 mod role;

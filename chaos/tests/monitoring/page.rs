@@ -47,6 +47,12 @@ async fn the_page_follows_a_failover_a_thousand_groups_and_the_end_of_its_node()
     let took_over = format!("text('changes').includes('took over from {}')", instance(HOME));
     browser.until(&format!("{took_over} && text('changes').includes('The gate was open')")).await?;
     browser.until("text('problems').includes('node_unreachable')").await?;
+    browser
+        .until(&format!(
+            "['nodes', 'instances'].every((id) => text(id).includes('{}'))",
+            regent_core::VERSION
+        ))
+        .await?;
     look(&browser, "failover", DESK).await?;
     look(&browser, "phone", PHONE).await?;
 
