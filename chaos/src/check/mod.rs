@@ -6,6 +6,7 @@
 
 mod command;
 mod day;
+mod excuse;
 mod rows;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -17,10 +18,10 @@ use regent_core::log::state::Change;
 use regent_world::history::Log;
 
 pub use command::{Args, print, run, write};
+pub use excuse::excuse_for_excess;
 pub use verdict::{Finding, Outcome, Verdict};
 
 use crate::clock::ms_between;
-use crate::flushes::{self, Slow};
 use crate::history::Outcome as WriteOutcome;
 use crate::invariants::{
     epochs, heals, idle_clients, one_writable_primary, promoted_after_votes, promotions,
@@ -72,36 +73,6 @@ fn late_links(end: &End) -> Option<String> {
         };
         format!("links were late by {:.1} ms at p99.9, more than {more}", links.p999_ms)
     })
-}
-
-/// Why the machine may have caused a delay: late links, or a slow disk between these moments.
-fn excuse(end: &End, from_ns: u64, to_ns: u64) -> Option<String> {
-    let meanwhile = end.slow_flushes.iter().filter(|slow| slow.from_ns < to_ns && from_ns < slow.to_ns);
-    let longest = meanwhile.map(Slow::ms).max_by(f64::total_cmp);
-    let flush = longest
-        .map(|ms| format!("the machine's disk took {ms:.0} ms for a flush, more than {}", flushes::LIMIT_MS));
-    let both: Vec<String> = late_links(end).into_iter().chain(flush).collect();
-    (!both.is_empty()).then(|| both.join("; "))
-}
-
-/// The same for something that took this much too long between two moments. Links and flushes that are a little late
-/// do not explain it. Neither does a busy machine, on which everything takes twice the time, unless it was busy for
-/// long enough.
-fn excuse_for_excess(end: &End, from_ns: u64, to_ns: u64, excess_ms: f64) -> Option<String> {
-    if end.lateness.is_some_and(|links| !links.faithful()) {
-        return late_links(end);
-    }
-    let ms_within = |times: &[Slow]| {
-        let overlap = |time: &Slow| ms_between(time.from_ns.max(from_ns), time.to_ns.min(to_ns)).max(0.0);
-        times.iter().map(overlap).sum::<f64>()
-    };
-    let flushes_ms = ms_within(&end.slow_flushes);
-    if flushes_ms >= excess_ms {
-        return Some(format!("the machine's disk needed {flushes_ms:.0} ms for flushes meanwhile"));
-    }
-    let busy_ms = ms_within(&end.busy);
-    (busy_ms / 2.0 >= excess_ms)
-        .then(|| format!("the machine had too few processors for {busy_ms:.0} ms meanwhile"))
 }
 
 /// The longest time without an acknowledgement to any client. It counts from the first fault until all
@@ -200,7 +171,8 @@ fn healed(record: &Record) -> Finding {
         trouble: end.trouble.clone(),
     };
     let bound = Duration::from_millis(run.heals_within_ms);
-    let excuse = || excuse(end, run.off_ns, end.served_ns.unwrap_or(end.ended_ns));
+    let healed_ns = end.served_ns.max(end.whole_ns).unwrap_or(end.ended_ns);
+    let excuse = excuse::for_duration(end, run.off_ns, healed_ns, run.heals_within_ms);
     match heals::check(&seen, bound) {
         Ok(took) => {
             let refused =
@@ -211,9 +183,9 @@ fn healed(record: &Record) -> Finding {
                 bound.as_secs_f64(),
                 refused.count()
             );
-            Finding::in_time(NAME, words, Vec::new(), excuse())
+            Finding::in_time(NAME, words, Vec::new(), None)
         }
-        Err(heals::Violation::InTime(why)) => Finding::in_time(NAME, String::new(), vec![why], excuse()),
+        Err(heals::Violation::InTime(why)) => Finding::in_time(NAME, String::new(), vec![why], excuse),
         Err(heals::Violation::AtAll(why)) => Finding::always(NAME, String::new(), vec![why]),
     }
 }
@@ -246,11 +218,10 @@ fn promotions_of(record: &Record) -> Finding {
 
 /// Why the machine may have silenced a primary that was voted out for its silence.
 fn excuse_for_silence(record: &Record, change: &Change) -> Option<String> {
-    const LONG_ENOUGH_NS: u64 = 1_000_000_000;
     let votes =
         record.events.iter().filter(|event| event.event == "vote" && event.epoch == Some(change.epoch.0));
     let voted_ns = votes.map(|vote| vote.t_ns).min()?;
-    excuse(&record.end, voted_ns.saturating_sub(LONG_ENOUGH_NS), voted_ns)
+    excuse::for_silence(&record.end, voted_ns)
 }
 
 fn write_gap(record: &Record) -> Finding {
@@ -262,7 +233,10 @@ fn write_gap(record: &Record) -> Finding {
     let allowed = bound.map_or("no bound".to_owned(), |bound| format!("allowed {bound} ms"));
     let words = format!("{gap:.0} ms, {allowed}");
     let too_long = |(from, to): &(u64, u64)| bound.is_some_and(|bound| ms_between(*from, *to) > bound as f64);
-    let excuses = gaps(record).into_iter().filter(too_long).map(|(from, to)| excuse(&record.end, from, to));
+    let excuses = gaps(record)
+        .into_iter()
+        .filter(too_long)
+        .map(|(from, to)| excuse::for_duration(&record.end, from, to, bound?));
     let excuse = excuses.collect::<Option<Vec<String>>>().and_then(|all| all.into_iter().next());
     Finding::in_time("write gap", words, broken.into_iter().collect(), excuse)
 }

@@ -5,6 +5,7 @@ use regent_world::history::linearizable_assignment::Operation;
 
 use super::testing::{EAST, MS, S, good};
 use super::*;
+use crate::flushes::Slow;
 use crate::history::Outcome as WriteOutcome;
 use crate::invariants::testing::{vote, write};
 use crate::timeline::Event;
@@ -129,7 +130,7 @@ fn a_slow_machine_excuses_only_delays_and_idle_clients_make_a_run_invalid() {
             flushed(10_500 * MS, 11 * S),
             flushed(10_511 * MS, 11 * S),
         ),
-        (|record| record.run.heals_within_ms = 1, flushed(15 * S, 16 * S), flushed(19 * S, 20 * S)),
+        (|record| record.run.heals_within_ms = 4_500, flushed(15 * S, 16 * S), flushed(19 * S, 20 * S)),
     ] {
         assert_eq!(outcome(timed), Outcome::Broken);
         let with = |excuse: &dyn Fn(&mut Record)| {
@@ -138,7 +139,6 @@ fn a_slow_machine_excuses_only_delays_and_idle_clients_make_a_run_invalid() {
             timed(&mut both);
             judge(&both).outcome
         };
-        assert_eq!(with(&late), Outcome::Safe);
         assert_eq!(with(&slow), Outcome::Safe);
         assert_eq!(with(&not_slow), Outcome::Broken, "a disk that was slow at another time");
     }
@@ -158,4 +158,50 @@ fn a_slow_machine_excuses_only_delays_and_idle_clients_make_a_run_invalid() {
         })
     });
     assert_eq!(idle, Outcome::Invalid);
+}
+
+#[test]
+fn a_slow_machine_excuses_no_more_than_the_delay_that_it_caused() {
+    fn links(record: &mut Record, p999_ms: f64, max_ms: f64) {
+        record.end.lateness =
+            record.end.lateness.map(|links| wan::LatenessReport { p999_ms, max_ms, ..links });
+    }
+    fn minute_without_writes(record: &mut Record) {
+        record.writes.push(write(2000, 1, 2, 70 * S, 71 * S));
+        record.end.rows.as_mut().unwrap().0.insert(2000);
+        record.end.served_ns = Some(71 * S);
+        record.end.ended_ns = 72 * S;
+    }
+    type Damage = fn(&mut Record);
+    let failures: [Damage; 5] = [
+        |record| record.run.gap_within_ms = Some(500),
+        |record| record.run.gap_within_ms = Some(200),
+        |record| record.run.promotions = [0, 0],
+        |record| record.run.heals_within_ms = 1_000,
+        minute_without_writes,
+    ];
+    // Whether the machine explains each failure. The gap of the first two is 521 ms.
+    let machines: [(Damage, [bool; 5]); 5] = [
+        (|record| links(record, 2.1, 5.0), [true, false, false, false, false]),
+        (|record| links(record, 2.1, 400.0), [true, true, true, false, false]),
+        (|record| links(record, 60.0, 80.0), [true, true, false, false, false]),
+        (
+            |record| record.end.slow_flushes = vec![Slow { from_ns: 10 * S, to_ns: 10_101 * MS }],
+            [true, false, false, false, false],
+        ),
+        (
+            |record| record.end.busy = vec![Slow { from_ns: 0, to_ns: 72 * S }],
+            [true, false, true, false, false],
+        ),
+    ];
+    for (row, (machine, expected)) in machines.into_iter().enumerate() {
+        let excused = failures.map(|failure| {
+            assert_eq!(broken(failure).len(), 1);
+            let mut record = good();
+            machine(&mut record);
+            failure(&mut record);
+            judge(&record).outcome != Outcome::Broken
+        });
+        assert_eq!(excused, expected, "row {row}");
+    }
 }

@@ -91,17 +91,16 @@ impl Finding {
 }
 
 impl Outcome {
-    /// `unlike` means that the run differed too much from its plan to show anything.
+    /// `unlike` means that the run differed too much from its plan to show that a theorem holds.
     pub fn of(findings: &[Finding], unlike: bool) -> Outcome {
         let broken: Vec<&Finding> = findings.iter().filter(|one| !one.holds()).collect();
-        if broken.iter().any(|one| !one.timed) {
+        if broken.iter().any(|one| !one.timed || one.excuse.is_none()) {
             return Outcome::Broken;
         }
         match (unlike, broken.is_empty()) {
             (true, _) => Outcome::Invalid,
             (_, true) => Outcome::Holds,
-            _ if broken.iter().all(|one| one.excuse.is_some()) => Outcome::Safe,
-            _ => Outcome::Broken,
+            _ => Outcome::Safe,
         }
     }
 
@@ -134,7 +133,7 @@ mod tests {
             (vec![slow(None), slow(Some("links"))], false, Outcome::Broken),
             (vec![good(), in_time()], false, Outcome::Holds),
             (vec![good(), slow(Some("links"))], true, Outcome::Invalid),
-            (vec![good(), slow(None)], true, Outcome::Invalid),
+            (vec![good(), slow(None)], true, Outcome::Broken),
             (vec![good()], true, Outcome::Invalid),
             (vec![unsafe_(), slow(Some("links"))], true, Outcome::Broken),
         ] {

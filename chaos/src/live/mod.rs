@@ -43,6 +43,10 @@ use testbed::Testbed;
 /// is broken, but some runs show less than they should, or are not possible here.
 pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let tally = tally_of(args)?;
+    if args.require_verdict && !tally.has_verdict() {
+        eprintln!("regent-chaos: no scenario was judged: the table above says why");
+        return Ok(ExitCode::FAILURE);
+    }
     Ok(ExitCode::from(tally.code()))
 }
 

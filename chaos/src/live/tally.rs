@@ -172,6 +172,13 @@ impl Tally {
         self.number(RunOutcome::Skipped) > 0
     }
 
+    /// Whether any run shows that the theorems hold, or that one is broken.
+    pub fn has_verdict(&self) -> bool {
+        self.lines
+            .iter()
+            .any(|line| matches!(line.result, RunOutcome::Judged(outcome) if outcome != Outcome::Invalid))
+    }
+
     /// 0: all runs hold. 1: some are broken, or could not be played. 3: none is broken, but some show less
     /// than they should, or were not played.
     pub fn code(&self) -> u8 {
@@ -360,5 +367,16 @@ mod tests {
         let mut ended_early = Tally::default();
         ended_early.stop();
         assert_eq!(ended_early.code(), 3);
+    }
+
+    #[test]
+    fn runs_that_are_skipped_or_invalid_give_no_verdict() {
+        let [holds, _, _, _, invalid, skipped] = RunOutcome::ALL;
+        let mut tally = Tally::default();
+        for result in [skipped, invalid, holds] {
+            assert!(!tally.has_verdict());
+            tally.lines.push(line("name", result, None));
+        }
+        assert!(tally.has_verdict());
     }
 }

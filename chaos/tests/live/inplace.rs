@@ -3,20 +3,24 @@
 use std::process::Stdio;
 
 use anyhow::{Context, ensure};
-use regent_chaos::clock::now_ns;
+use regent_chaos::check::excuse_for_excess;
+use regent_chaos::clock::{ms_between, now_ns};
 use regent_chaos::cluster::Process;
 use regent_chaos::cluster::superuser::as_superuser;
 use regent_chaos::cluster::topology::{GROUP, REGIONS, instance};
+use regent_chaos::flushes::Flushes;
 use regent_chaos::history::{Outcome, Write};
+use regent_chaos::pressure::Pressure;
+use regent_chaos::record::End;
+use regent_core::planned::restart::IN_PLACE;
 use tokio::time::timeout;
 
 use super::stage::{HOME, LONG, Stage, play};
 
 /// A parameter that takes effect only at a start. A standby accepts any value of it on its primary.
 const PARAMETER: &str = "track_activity_query_size";
-/// How often the test restarts a primary to see one restart in place. After a slow start, as on a busy
-/// machine, the next restart of that instance uses a switchover.
-const TRIES: usize = 5;
+/// The default of `regent.commit_wait`. The gate refuses commits that have waited for longer.
+const COMMIT_WAIT_MS: f64 = 1_000.0;
 
 #[test]
 fn a_standby_and_then_the_primary_are_restarted_and_no_write_is_refused() {
@@ -25,6 +29,8 @@ fn a_standby_and_then_the_primary_are_restarted_and_no_write_is_refused() {
         let standby = before.heir.context("a whole group has an heir")?;
         let writing = stage.start_following().await?;
         let since_ns = now_ns();
+        let flushes = Flushes::start(stage.cluster.run_dir().path())?;
+        let pressure = Pressure::start()?;
 
         let said = stage.regent_ends(0, &["restart", &instance(standby), "--pending", "--yes"])?;
         ensure!(said.contains("nothing to do"), "regent said: {said}");
@@ -35,39 +41,54 @@ fn a_standby_and_then_the_primary_are_restarted_and_no_write_is_refused() {
             "{before:?}, then {between:?}"
         );
 
-        let (mut stayed, mut slow) = (false, false);
-        for size in (0..TRIES).map(|number| format!("{}B", 2222 + number)) {
-            let view = stage.whole().await?;
-            let primary = view.primary.context("a whole group has a primary")?;
-            let said = restart(stage, primary, &size).await?;
-            let waited = said.split_once("commits waited for about ").map(|(_, waited)| waited);
-            let waited = waited.with_context(|| format!("regent said: {said}"))?;
-            // The gate refuses commits that have waited for a second. This test does not judge how long a
-            // busy machine takes.
-            slow |=
-                !waited.split_once(" ms").is_some_and(|(ms, _)| ms.parse::<u32>().is_ok_and(|ms| ms < 700));
-            let now = stage.whole().await?;
-            stayed = said.contains("restarted in place");
-            let same = (view.epoch, view.primary) == (now.epoch, now.primary);
-            ensure!(stayed == same, "{said}: {view:?}, then {now:?}");
-            if stayed {
-                break;
-            }
+        // With the other regions drained, the primary stays even if its last start was slow.
+        let others: Vec<usize> = (0..stage.cluster.regions()).filter(|region| *region != HOME).collect();
+        for region in &others {
+            stage.regent_ends(0, &["drain", REGIONS[*region]])?;
         }
-        if !stayed {
-            eprintln!("not seen: no restart of a primary was expected to be quick, {TRIES} times");
+        let said = restart(stage, HOME, "2222B").await?;
+        for region in &others {
+            stage.regent_ends(0, &["undrain", REGIONS[*region]])?;
         }
+        ensure!(said.contains("restarted in place"), "regent said: {said}");
+        let after = stage.whole().await?;
+        ensure!(
+            (after.epoch, after.primary) == (before.epoch, Some(HOME)),
+            "{said}: {before:?}, then {after:?}"
+        );
 
-        stage.judge(writing).await?;
-        let refused = |write: &&Write| {
-            let by_gate = matches!(&write.outcome, Outcome::Failed(why) if why.starts_with("25006"));
-            write.invoked_ns > since_ns && by_gate
-        };
-        let writes = stage.history.writes();
-        let refused = writes.iter().find(refused);
-        ensure!(refused.is_none() || slow, "a write was refused: {refused:?}");
-        Ok(())
+        // Now the nodes choose the way.
+        let said = restart(stage, HOME, "2223B").await?;
+        ensure!(said.contains("commits waited for about "), "regent said: {said}");
+        let last = stage.judge(writing).await?;
+        let has_stayed = (last.epoch, last.primary) == (before.epoch, Some(HOME));
+        ensure!(said.contains("restarted in place") == has_stayed, "{said}: {before:?}, then {last:?}");
+
+        let machine = End { slow_flushes: flushes.slow(), busy: pressure.busy(), ..End::default() };
+        expect_no_refusal(&stage.history.writes(), since_ns, &machine)
     });
+}
+
+/// A refusal passes only if the client has waited as long as the gate allows, and the machine explains that wait.
+fn expect_no_refusal(writes: &[Write], since_ns: u64, machine: &End) -> anyhow::Result<()> {
+    for write in writes.iter().filter(|write| write.invoked_ns > since_ns) {
+        if !matches!(&write.outcome, Outcome::Failed(why) if why.starts_with("25006")) {
+            continue;
+        }
+        let served = writes.iter().filter(|other| other.receipt().is_some());
+        let (earlier, later): (Vec<&Write>, Vec<&Write>) =
+            served.partition(|other| other.acknowledged_ns() <= write.invoked_ns);
+        let from_ns = earlier.into_iter().map(Write::acknowledged_ns).max().unwrap_or(since_ns);
+        let next = later.into_iter().filter(|other| other.client == write.client && other.id > write.id);
+        let to_ns = next.map(Write::acknowledged_ns).min().unwrap_or_else(now_ns);
+        let gap_ms = ms_between(from_ns, to_ns);
+        let excuse = excuse_for_excess(machine, from_ns, to_ns, gap_ms - IN_PLACE.as_secs_f64() * 1e3);
+        ensure!(
+            gap_ms >= COMMIT_WAIT_MS && excuse.is_some(),
+            "refused in a gap of {gap_ms:.0} ms: {write:?}"
+        );
+    }
+    Ok(())
 }
 
 /// The regular inspection has almost never found the line yet. If it has, the nodes refuse with the same words.
