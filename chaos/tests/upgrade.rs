@@ -3,12 +3,16 @@
 //! work together.
 //!
 //! `deploy/test upgrade` builds the released programs, and names them to this test. Without them, the test
-//! reports that it is skipped.
+//! reports that it is skipped. [`samples`] and [`wire`] need only what each release has left in `chaos/releases`.
 
 #![allow(clippy::unwrap_used, reason = "a test ends where it cannot go on")]
 
+#[path = "upgrade/samples.rs"]
+mod samples;
 #[path = "upgrade/stage.rs"]
 mod stage;
+#[path = "upgrade/wire.rs"]
+mod wire;
 
 use anyhow::ensure;
 use regent_chaos::cluster::run_dir::Programs;

@@ -114,8 +114,7 @@ pub struct Options {
     pub wrong_build: Option<&'static WrongBuild>,
     /// Whether the flushes of each node are counted ([`Cluster::flushes`]).
     pub count_flushes: bool,
-    /// Programs of an older version, with which every region begins. [`RunDir::install`] replaces them. They have
-    /// no TLS.
+    /// Programs of an older version, with which every region begins. [`RunDir::install`] replaces them.
     pub older: Option<Programs>,
     pub tls: bool,
     /// Whether the server of the first region was there before Regent. [`Cluster::adopt`] starts its agent.
@@ -197,7 +196,7 @@ impl Cluster {
             ChosenNetwork::Relays(round_trips) => Network::Relays(Relays::start()?, *round_trips),
             ChosenNetwork::Emulated(network) => Network::Emulated(network.clone()),
         };
-        let tls = (options.tls && options.older.is_none()).then_some(TlsMode::Required);
+        let tls = options.tls.then_some(TlsMode::Required);
         let round_trips = network.round_trips();
         let number = round_trips.regions();
         ensure!(instances <= number, "{instances} instances: expected at most {number}");

@@ -40,7 +40,7 @@ const WARM: usize = 20;
 
 pub struct Stage {
     pub cluster: Cluster,
-    released: Programs,
+    pub released: Programs,
     present: Programs,
     history: History,
     account: Account,
@@ -50,7 +50,8 @@ impl Stage {
     /// Starts the released version in all regions.
     pub async fn build(released: Programs) -> anyhow::Result<Stage> {
         let over_relays = Options::over_relays(RoundTrips::parse(ROUND_TRIPS)?);
-        let options = Options { older: Some(released.clone()), ..over_relays };
+        let tls = has_command(&released, "pki")?;
+        let options = Options { tls, older: Some(released.clone()), ..over_relays };
         let (cluster, account) = setup::start_with(options).await?;
         let history = cluster.new_history()?;
         Ok(Stage { cluster, released, present: Programs::find()?, history, account })
@@ -132,9 +133,27 @@ impl Stage {
 
         self.succeeds(&self.present, &["restart", &instance(region), "--yes"]).await?;
         self.is_well(&format!("PostgreSQL in {} is restarted", REGIONS[region]), begun).await?;
-        // Only the new gate has this parameter.
-        let restored = as_superuser(&self.cluster, region, "show regent.restored")?;
-        ensure!(restored == "off", "regent.restored is {restored}");
+        let maps = fs::read_to_string(format!(
+            "/proc/{}/maps",
+            self.cluster.postmaster(region)?.context("PostgreSQL does not run")?
+        ))?;
+        // The line of a replaced file ends in `(deleted)`.
+        ensure!(
+            maps.lines().any(|line| line.ends_with("regent_gate.so")),
+            "PostgreSQL still has the released gate"
+        );
+        let node = self.cluster.node(region).to_string();
+        self.seen("the status shows which regions are upgraded", || {
+            let said =
+                self.regent(&self.present, &["--endpoints", &node, "status", GROUP, "-o", "json"]).ok()?;
+            let status: Value = serde_json::from_str(&said).ok()?;
+            let processes =
+                status["nodes"].as_array()?.iter().chain(status["groups"][0]["instances"].as_array()?);
+            let upgraded = processes
+                .filter(|one| one["region"] == REGIONS[region] && one["version"] == regent_core::VERSION);
+            (upgraded.count() == 2).then_some(())
+        })
+        .await?;
         Ok(())
     }
 
@@ -220,21 +239,13 @@ impl Stage {
     }
 
     /// Repeats a command until it succeeds: it is refused while the group is busy with an earlier change.
-    async fn succeeds(&self, programs: &Programs, args: &[&str]) -> anyhow::Result<()> {
+    pub async fn succeeds(&self, programs: &Programs, args: &[&str]) -> anyhow::Result<()> {
         let done = self.seen("a command succeeds", || self.regent(programs, args).ok()).await;
         done.map(drop).with_context(|| format!("{:?}", self.regent(programs, args)))
     }
 
-    /// Runs `regent` of a version. Returns its output; any exit code but 0 is an error.
     fn regent(&self, programs: &Programs, args: &[&str]) -> anyhow::Result<String> {
-        let nodes = (0..self.cluster.regions()).map(|region| self.cluster.node(region).to_string());
-        let mut command = Command::new(programs.bin_dir.join("regent"));
-        command.args(args).env("REGENT_ENDPOINTS", nodes.collect::<Vec<_>>().join(","));
-        let output = command.output().context("cannot run regent")?;
-        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        let (said, complained) = (text(&output.stdout), text(&output.stderr));
-        ensure!(output.status.success(), "regent {args:?}: {}: {said}{complained}", output.status);
-        Ok(said)
+        regent(&self.cluster, programs, args)
     }
 
     /// The marker of a node's store. A new store has another one.
@@ -255,6 +266,23 @@ impl Stage {
     async fn seen<T>(&self, what: &str, look: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
         self.cluster.seen(WAIT, what, look).await
     }
+}
+
+/// Runs `regent` of a version. Returns its output; any exit code but 0 is an error.
+pub fn regent(cluster: &Cluster, programs: &Programs, args: &[&str]) -> anyhow::Result<String> {
+    let mut command = Command::new(programs.bin_dir.join("regent"));
+    command.args(args).envs(cluster.variables_of_admin());
+    let output = command.output().context("cannot run regent")?;
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    let (said, complained) = (text(&output.stdout), text(&output.stderr));
+    ensure!(output.status.success(), "regent {args:?}: {}: {said}{complained}", output.status);
+    Ok(said)
+}
+
+/// Whether `regent` of a release has a command. Releases before 0.4.0 all call themselves 0.1.0.
+pub fn has_command(programs: &Programs, command: &str) -> anyhow::Result<bool> {
+    let help = Command::new(programs.bin_dir.join("regent")).args([command, "--help"]).output();
+    Ok(help.context("cannot run the released regent")?.status.success())
 }
 
 /// The facts of a status without problems that do not change from one call to the next.

@@ -136,7 +136,9 @@ pub(super) fn failed(action: &'static str, path: &Path, source: io::Error) -> Ag
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::upkeep::group_parameters::GroupParameters;
     use regent_core::ids::Epoch;
+    use serde_json::{Value, json};
 
     #[tokio::test]
     async fn the_record_comes_back_and_another_instance_cannot_use_it() {
@@ -184,5 +186,35 @@ mod tests {
         assert!(Store::obstacle(&state).is_some_and(|why| why.contains("No such file")));
         let error = store.save(&Durable::default()).await.unwrap_err().to_string();
         assert!(error.contains("cannot make durable"), "{error}");
+    }
+
+    /// Whether `present` has all values of `stored`. Objects may have got further fields.
+    fn has_all(present: &Value, stored: &Value) -> bool {
+        match stored {
+            Value::Object(fields) => fields.iter().all(|(key, value)| has_all(&present[key], value)),
+            Value::Array(items) => {
+                items.iter().enumerate().all(|(index, item)| has_all(&present[index], item))
+            }
+            _ => present == stored,
+        }
+    }
+
+    #[test]
+    fn the_state_of_every_release_is_read_whole() {
+        let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/releases");
+        for version in include_str!("../../../deploy/releases").split_whitespace().step_by(2) {
+            for region in ["us-east", "us-west", "eu-west"] {
+                let dir = samples.join(version).join("agents").join(region);
+                let stored: Value = serde_json::from_slice(&fs::read(dir.join(RECORD)).unwrap()).unwrap();
+                let durable = Store::read(&dir, &format!("orders/orders-{region}")).unwrap().unwrap();
+                assert!(has_all(&json!(durable), &stored["durable"]), "{version}: {durable:?} from {stored}");
+                // Groups have had parameters since 0.2.0.
+                if version != "0.1.0" {
+                    let stored =
+                        serde_json::from_slice(&fs::read(dir.join("parameters.json")).unwrap()).unwrap();
+                    assert!(has_all(&json!(GroupParameters::load(&dir)), &stored), "{version}: {stored}");
+                }
+            }
+        }
     }
 }
