@@ -122,14 +122,15 @@ impl Router {
         let server = if tier == Tier::Strong { "primary" } else { "server for this read" };
         let error = Notice::unavailable(format!("group {} has had no {server} for {hold}", config.name));
         match (&self.failure, config.max_staleness, self.group.topology().freshest(now())) {
+            (_, Some(limit), Some((age, name))) if tier == Tier::Eventual && age > limit => error
+                .with_detail(format!(
+                    "The freshest instance, {name}, may be {} ms behind; max_staleness is {} ms.",
+                    age.as_millis(),
+                    limit.as_millis()
+                )),
             (Some(failure), ..) => {
                 error.with_detail(format!("The last attempt to connect failed: {failure}."))
             }
-            (None, Some(limit), Some((age, name))) if tier == Tier::Eventual => error.with_detail(format!(
-                "The freshest instance, {name}, may be {} ms behind; max_staleness is {} ms.",
-                age.as_millis(),
-                limit.as_millis()
-            )),
             _ => error,
         }
     }

@@ -254,11 +254,6 @@ impl Topology {
         self.primary = Some((name.clone(), observation.epoch));
         self.position = observation.position.or(self.position);
         if let Some(lineage) = lineage {
-            // A peer that still follows an earlier primary learns from this that its lineage is old.
-            self.require(Position {
-                timeline: lineage.timeline,
-                lsn: lineage.ends.last().map_or(0, |end| end.lsn),
-            });
             self.lineage = lineage;
         }
         match observation.position {

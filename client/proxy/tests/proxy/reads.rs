@@ -96,7 +96,7 @@ async fn what_writes_locks_or_listens_works_only_on_the_causal_port() {
             "{sql}"
         );
     }
-    let refusals = lab.servers[1].log().matches("cannot execute nextval()").count();
+    let refusals = lab.servers[1].log().matches("STATEMENT:  SELECT nextval").count();
     assert_eq!(refusals, 3, "the causal port tries a text once");
 }
 

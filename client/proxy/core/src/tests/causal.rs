@@ -25,6 +25,8 @@ struct World {
     servers: [Wal; 3],
     started: [Time; 3],
     primary: usize,
+    /// The WAL of each primary when it was promoted.
+    promotions: Vec<Wal>,
     proxies: [Topology; 2],
     /// Every record that a client has written or read.
     exposed: Vec<Position>,
@@ -47,6 +49,7 @@ impl World {
                 let timeline = end(&self.servers[self.primary]).timeline + 1;
                 self.servers[server].push(timeline);
                 self.primary = server;
+                self.promotions.push(self.servers[server].clone());
             }
             _ => self.read(proxy, server),
         }
@@ -118,8 +121,9 @@ impl World {
 
     /// Nothing is promised about a lost record, even if another failover brings it back.
     fn forget_lost(&mut self) {
-        let wal = &self.servers[self.primary];
-        self.exposed.retain(|record| has(wal, *record));
+        for wal in &self.promotions {
+            self.exposed.retain(|record| record.timeline >= end(wal).timeline || has(wal, *record));
+        }
     }
 }
 
@@ -133,6 +137,7 @@ pub fn no_read_is_stale() {
             servers: [vec![1], vec![1], vec![1]],
             started: [Time::ZERO; 3],
             primary: 0,
+            promotions: Vec::new(),
             proxies: [roster(), roster()],
             exposed: Vec::new(),
             reads: 0,
