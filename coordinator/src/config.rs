@@ -3,9 +3,11 @@
 //! The source is a TOML file. Environment variables (`REGENT_LISTEN` and so on) override the file, and flags
 //! override both.
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use regent_config::{Document, Examples, HttpListen, Places, Problem, Problems, variables};
 use regent_core::ids::{GroupName, RegionName};
 use regent_proto::transport::{MissingKey, TlsFiles, TlsKeys, TlsMode};
+pub use regent_runtime::log::Format as LogFormat;
 use serde::Deserialize;
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -64,14 +66,9 @@ pub struct Peer {
     pub advertise: Option<String>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum LogFormat {
-    /// Human-readable.
-    #[default]
-    Text,
-    /// One JSON object per line.
-    Json,
+fn log_formats() -> impl TypedValueParser<Value = LogFormat> {
+    PossibleValuesParser::new(["text", "json"])
+        .map(|word| if word == "json" { LogFormat::Json } else { LogFormat::Text })
 }
 
 fn default_round_trip() -> u64 {
@@ -103,7 +100,7 @@ pub struct Flags {
     #[arg(long)]
     pub audit: Option<PathBuf>,
     /// The format of log lines
-    #[arg(long)]
+    #[arg(long, value_parser = log_formats())]
     pub log_format: Option<LogFormat>,
     /// Whether callers have to use TLS: required or optional
     #[arg(long)]

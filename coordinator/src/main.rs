@@ -2,15 +2,14 @@
 
 use clap::Parser;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use regent_coordinator::config::{Config, Flags, LogFormat};
+use regent_coordinator::config::{Config, Flags};
 use regent_coordinator::{check, raft, reload, security, server};
+use regent_runtime::signal::Signals;
+use regent_runtime::{log, task, version};
 use std::fmt::Display;
-use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use tracing_subscriber::EnvFilter;
 
 /// Exit code: the node cannot run with its configuration, or with what it finds on the machine.
 const REFUSED: u8 = 2;
@@ -22,7 +21,7 @@ const FAILED: u8 = 1;
 /// Flags override environment variables (REGENT_LISTEN for `listen`), which override the file. `peers` can be set
 /// only in the file, and the TLS keys have no variables. REGENT_LOG sets the log level.
 #[derive(Parser)]
-#[command(name = "regentd", version)]
+#[command(name = "regentd", version = version::FULL)]
 struct Args {
     /// The configuration file
     #[arg(long, value_name = "FILE", env = "REGENT_CONFIG")]
@@ -61,41 +60,29 @@ fn main() -> ExitCode {
         println!("valid: node {node} of cluster {cluster} in {region}, {} nodes in all", peers.len());
         return ExitCode::SUCCESS;
     }
-    log(config.log_format);
+    let _log = log::init("regentd", config.log_format, &log_filter());
     faults.iter().for_each(|fault| tracing::error!("{fault}"));
     hints.iter().for_each(|hint| tracing::warn!("{hint}"));
     allow_connections();
-    match runtime.block_on(run(config, args)) {
+    let code = match runtime.block_on(run(config, args)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error @ server::ServeError::Server(_)) => fail(&error, FAILED),
         Err(error) => fail(&error, REFUSED),
-    }
+    };
+    drop(runtime); // its threads may still log
+    code
 }
 
 async fn run(config: Config, args: Args) -> Result<(), server::ServeError> {
-    match signal(SignalKind::hangup()) {
-        Ok(hangups) => drop(tokio::spawn(reload::listen(hangups, args.config, args.flags, config.clone()))),
-        Err(error) => tracing::warn!("this node cannot be reloaded, only restarted: {error}"),
-    }
+    task::auxiliary("reload", reload::listen(Signals::reload(), args.config, args.flags, config.clone()));
     let stop = CancellationToken::new();
     let listener = server::bind(&config).await?;
-    tokio::spawn(on_signal(stop.clone()));
+    task::essential("stop signal", on_signal(Signals::stop(), stop.clone()));
     server::run(config, listener, stop).await
 }
 
-async fn on_signal(stop: CancellationToken) {
-    let (Ok(mut terminate), Ok(mut interrupt)) =
-        (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
-    else {
-        tracing::warn!(
-            "cannot listen for SIGTERM and SIGINT: stop this node with SIGKILL, which loses nothing"
-        );
-        return;
-    };
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-    }
+async fn on_signal(mut signals: Signals, stop: CancellationToken) {
+    signals.recv().await;
     stop.cancel();
 }
 
@@ -109,19 +96,13 @@ fn allow_connections() {
     }
 }
 
-fn log(format: LogFormat) {
+fn log_filter() -> String {
     // REGENT_LOG only changes the usual filter, because it may name nothing but the agent on the same machine.
     let changes = std::env::var("REGENT_LOG").unwrap_or_default();
-    let usual = || EnvFilter::new(format!("info,{},{changes}", raft::LOG_FILTER));
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| usual());
-    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    match format {
-        LogFormat::Text => lines.with_target(false).with_ansi(std::io::stderr().is_terminal()).init(),
-        LogFormat::Json => lines.json().init(),
-    }
+    log::filter_from("RUST_LOG").unwrap_or_else(|| format!("info,{},{changes}", raft::LOG_FILTER))
 }
 
 fn fail(error: &dyn Display, code: u8) -> ExitCode {
-    error.to_string().lines().for_each(|line| eprintln!("regentd: {line}"));
+    log::print("regentd", error);
     ExitCode::from(code)
 }

@@ -4,6 +4,7 @@
 use crate::raft::Settings;
 use regent_core::ids::NodeId;
 use regent_proto::transport::{Dialer, Limits, Target};
+use regent_runtime::task;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -35,7 +36,7 @@ impl PeerChannel {
         let mut renewals = target.renewals();
         let channel = Arc::new(watch::Sender::new(target.connect_lazily()));
         let current = channel.clone();
-        let renewing = tokio::spawn(async move {
+        let renewing = task::auxiliary("peer certificate renewal", async move {
             while let Some(renewed) = renewals.next().await {
                 current.send_replace(renewed);
             }

@@ -5,12 +5,13 @@
 
 use crate::check;
 use crate::config::{Config, Flags};
+use regent_runtime::signal::Signals;
 use std::path::{Path, PathBuf};
-use tokio::signal::unix::Signal;
 
 /// Looks at the file at each signal. `present` is the configuration that the node runs with.
-pub async fn listen(mut hangups: Signal, file: PathBuf, flags: Flags, present: Config) {
-    while hangups.recv().await.is_some() {
+pub async fn listen(mut hangups: Signals, file: PathBuf, flags: Flags, present: Config) {
+    loop {
+        hangups.recv().await;
         let (file, flags, present) = (file.clone(), flags.clone(), present.clone());
         // On a thread of its own: a disk that hangs must not stop the node.
         let looked = tokio::task::spawn_blocking(move || look(&file, &flags, &present)).await;

@@ -14,6 +14,7 @@ use futures::FutureExt;
 use futures::future::{Fuse, FusedFuture};
 use regent_core::ids::NodeId;
 use regent_proto::transport::{Dialer, Tls};
+use regent_runtime::task;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -125,8 +126,14 @@ async fn serve(
     let peer_streams =
         PeerStreams::new(config.clone(), settings, peers.clone(), handle.clone(), node.outboxes());
     let places = Places::default();
-    tokio::spawn(security::observe(config.clone(), tls.clone(), handle.clone(), end.clone()));
-    tokio::spawn(end.clone().run_until_cancelled_owned(union_agents.clone().follow(raft.state())));
+    task::essential(
+        "node health",
+        security::observe(config.clone(), tls.clone(), handle.clone(), end.clone()),
+    );
+    task::auxiliary(
+        "union orders",
+        end.clone().run_until_cancelled_owned(union_agents.clone().follow(raft.state())),
+    );
     let parts = rpc::Parts {
         union_agents,
         config: config.clone(),
@@ -147,11 +154,15 @@ async fn serve(
         tls: tls.clone(),
         places: places.clone(),
     };
-    services.readers().spawn(http::run(parts, end.clone()));
+    {
+        let readers = services.readers();
+        let _context = readers.enter();
+        task::auxiliary("HTTP server", http::run(parts, end.clone()));
+    }
     let address = listener.local_addr().unwrap_or(config.listen);
     let server = tokio::spawn(rpc::serve(services, listener, tls, places, end.clone()));
     let (abort_server, mut server) = (server.abort_handle(), server.fuse());
-    let peer_streams = tokio::spawn(peer_streams.run(raft.clone(), end.clone()));
+    let peer_streams = task::essential("peer streams", peer_streams.run(raft.clone(), end.clone()));
     found(&raft, &peers, &config).await?;
     announce(&config, address, &audit);
     let end_of_node = CancellationToken::new();

@@ -3,10 +3,11 @@
 pub mod api;
 pub mod convert;
 pub mod http;
-pub mod lock;
 pub mod rights;
 pub mod scram;
 pub mod transport;
+
+pub use regent_runtime::lock;
 
 /// The services Leadership, Witness and Admin, and their messages.
 #[allow(clippy::all)] // generated; the .proto file has the comments

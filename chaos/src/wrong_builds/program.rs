@@ -39,7 +39,7 @@ pub fn run(args: &Args) -> anyhow::Result<bool> {
             Which::Node => node(args).await,
             Which::Agent => {
                 let config = agent::Config::load(&args.config)?;
-                Ok(Box::pin(agent::run(config, terminated)).await?)
+                Ok(Box::pin(agent::run(config)).await?)
             }
         }
     })?;

@@ -10,6 +10,7 @@ use crate::tasks::program::Running;
 use regent_core::agent::{Event, Note, Task};
 use regent_core::ids::Epoch;
 use regent_core::message::Role;
+use regent_runtime::task;
 use serde::Deserialize;
 use std::io;
 use std::process::Stdio;
@@ -159,7 +160,7 @@ pub(super) struct Notifier {
 impl Notifier {
     pub fn new(hooks: Hooks) -> Notifier {
         let (queue, mut told) = mpsc::unbounded_channel::<(Hooks, &'static str, Occasion)>();
-        tokio::spawn(async move {
+        task::auxiliary("hooks", async move {
             while let Some((hooks, name, occasion)) = told.recv().await {
                 hooks.run_notification(name, &occasion).await;
             }

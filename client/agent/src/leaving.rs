@@ -2,7 +2,8 @@
 //! happen before.
 
 use regent_core::agent::{Event, Leaving};
-use std::future::Future;
+use regent_runtime::signal::Signals;
+use regent_runtime::task;
 use std::os::unix::process::parent_id;
 use std::process::Stdio;
 use std::time::Duration;
@@ -15,25 +16,19 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// Programs that are the first process of a container, and end with the one that they have started.
 const CONTAINER_INITS: [&str; 5] = ["catatonit", "docker-init", "dumb-init", "podman-init", "tini"];
 
-/// Waits for a signal to end, and tells the agent why it was sent. `stop` waits for one signal.
+/// Waits for a signal to end, and tells the agent why it was sent.
 ///
 /// The task ends when the agent must end at once: at the second signal, or if the reason is not known.
-pub(super) fn watch<S, F>(stop: S, events: mpsc::Sender<Event>) -> JoinHandle<()>
-where
-    S: Fn() -> F + Send + Sync + 'static,
-    F: Future<Output = ()> + Send + 'static,
-{
-    tokio::spawn(async move {
-        stop().await;
-        let again = stop();
-        tokio::pin!(again);
+pub(super) fn watch(mut stop: Signals, events: mpsc::Sender<Event>) -> JoinHandle<()> {
+    task::essential("stop signal", async move {
+        stop.recv().await;
         let why = tokio::select! {
-            () = &mut again => None,
+            () = stop.recv() => None,
             why = reason("systemctl") => why,
         };
         if let Some(why) = why {
             let _ = events.send(Event::Leaving(why)).await; // this fails only when the agent has ended
-            again.await;
+            stop.recv().await;
         }
     })
 }

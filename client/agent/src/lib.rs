@@ -34,9 +34,10 @@ mod union;
 mod upkeep;
 
 pub use configuration::check::{Finding, check};
-pub use configuration::config::{CloneConfig, Config, ConfigError, FenceConfig, LogFormat};
+pub use configuration::config::{CloneConfig, Config, ConfigError, FenceConfig};
 pub use hooks::{HookError, HooksConfig};
 pub use http::stand_in;
+pub use regent_runtime::log::Format as LogFormat;
 
 use crate::postgres::{Adopted, PostgresError, Server, StreamNames};
 use audit::Audit;
@@ -53,14 +54,14 @@ use regent_core::log::state::TTL_RANGE;
 use regent_core::time::Time;
 use regent_gate::{CommitsFile, GateError, LeaseFile, boottime_ns};
 use regent_proto::transport::Tls;
+use regent_runtime::signal::Signals;
+use regent_runtime::task;
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use store::{Store, first_record};
 use tasks::{Known, Tasks};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use upkeep::addresses::AddressKeeper;
@@ -208,17 +209,13 @@ fn now() -> Time {
     Time(boottime_ns())
 }
 
-/// Runs the agent until it is told to end, or cannot go on. `stop` waits for one signal to end. On SIGHUP,
+/// Runs the agent until it is told to end, or cannot go on. SIGTERM and SIGINT end it. On SIGHUP,
 /// the agent reads its configuration again.
 ///
 /// A running PostgreSQL is left running, unless another instance had to take over first. Its gate closes by
 /// itself when the lease ends, and the next start of the agent finds it.
-pub async fn run<S, F>(mut config: Config, stop: S) -> Result<(), AgentError>
-where
-    S: Fn() -> F + Send + Sync + 'static,
-    F: Future<Output = ()> + Send + 'static,
-{
-    let hangups = signal(SignalKind::hangup()); // from here on, it does not end the process
+pub async fn run(mut config: Config) -> Result<(), AgentError> {
+    let hangups = Signals::reload(); // from here on, it does not end the process
     config.remember_peers()?;
     if config.is_exposed() {
         tracing::warn!(
@@ -302,20 +299,17 @@ where
         parameter_source.clone(),
         readings.clone(),
     );
-    tokio::spawn(check::report(config.clone(), server.clone(), known));
+    task::auxiliary("configuration check", check::report(config.clone(), server.clone(), known));
     let parameters = ParameterKeeper::new(server.clone(), monitor.clone(), configs.clone(), shared);
-    tokio::spawn(parameters.run());
-    match hangups {
-        Ok(hangups) => drop(tokio::spawn(reload::listen(hangups, in_force, monitor.clone()))),
-        Err(error) => tracing::warn!("the agent cannot be reloaded, only restarted: {error}"),
-    }
+    task::auxiliary("parameters", parameters.run());
+    task::auxiliary("reload", reload::listen(hangups, in_force, monitor.clone()));
     let hooks = Hooks::new(&config);
     let addresses = AddressKeeper::start(server.clone(), monitor.clone(), configs.clone());
     let union = union::start(server.clone(), monitor.clone(), configs.clone());
     let tasks = Tasks::new(server.clone(), &config, hooks.clone(), events.clone(), monitor);
     let fence = fenced(&config)?;
     let (unanswered, notifier) = (Unanswered::default(), Notifier::new(hooks));
-    let ended = leaving::watch(stop, events.clone());
+    let ended = leaving::watch(Signals::stop(), events.clone());
     let links = BTreeMap::new();
     let mut shell = Shell {
         server: server.clone(),

@@ -12,6 +12,7 @@ use regent_proto::convert::{Addressee, AgentWriter, Understood, is_dismissal, ta
 use regent_proto::transport::{Dialer, Limits, Target, follow_revocations, reason, root_cause, warn_rarely};
 use regent_proto::v1::WitnessMessage;
 use regent_proto::v1::witness_client::WitnessClient;
+use regent_runtime::task;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::StreamExt;
@@ -51,7 +52,8 @@ impl Link {
         let (queue, outbox) = mpsc::channel(QUEUE);
         let (address, present) = watch::channel(address);
         let to = Addressee { cluster: config.cluster.clone(), node };
-        let stream = tokio::spawn(run(to, config.dialer.clone(), present, outbox, receivers));
+        let stream =
+            task::essential("witness stream", run(to, config.dialer.clone(), present, outbox, receivers));
         Link { queue, address, _stream: AbortOnDropHandle::new(stream) }
     }
 

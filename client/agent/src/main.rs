@@ -5,15 +5,14 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use regent_agent::adoption::{AdoptionError, Plan, adopt, release};
 use regent_agent::{Config, Finding, LogFormat, check, relay, run, stand_in};
+use regent_runtime::{log, version};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use tokio::signal::unix::{SignalKind, signal};
-use tracing_subscriber::EnvFilter;
 
 /// Manage one PostgreSQL server: start, monitor, promote, fence and rejoin it.
 #[derive(Parser)]
-#[command(name = "regent-agent", version, args_conflicts_with_subcommands = true)]
+#[command(name = "regent-agent", version = version::FULL, args_conflicts_with_subcommands = true)]
 struct Flags {
     #[command(flatten)]
     config: ConfigFlag,
@@ -77,7 +76,7 @@ fn main() -> ExitCode {
         None => &flags.config,
         Some(Command::Adopt { config, .. } | Command::Release { config, .. }) => config,
         Some(Command::Relay { libraries, json_log }) => {
-            log(if *json_log { LogFormat::Json } else { LogFormat::Text }, false);
+            let _log = init_log(if *json_log { LogFormat::Json } else { LogFormat::Text }, false);
             relay::run(libraries.as_deref());
             return ExitCode::SUCCESS;
         }
@@ -94,8 +93,7 @@ fn main() -> ExitCode {
         Ok(config) => config,
         Err(error) => return fail(&error, EXIT_USAGE),
     };
-    log(config.log_format, flags.command.is_some() || flags.check);
-    tell_defects();
+    let _log = init_log(config.log_format, flags.command.is_some() || flags.check);
     let runtime = match tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return fail(&error, 1),
@@ -104,7 +102,7 @@ fn main() -> ExitCode {
         return checked(&path, &runtime.block_on(check(config)));
     }
     match flags.command {
-        None => match runtime.block_on(Box::pin(run(config, stop))) {
+        None => match runtime.block_on(Box::pin(run(config))) {
             // PostgreSQL stays up. Work on it that is still under way ends with this process.
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => fail(&error, 1),
@@ -139,9 +137,10 @@ fn checked(path: &Path, findings: &[Finding]) -> ExitCode {
     for finding in findings {
         match finding {
             Finding::Refusal(what) | Finding::Fault(what) => say(what),
-            Finding::Hint(what) => eprintln!("regent-agent: note: {what}"),
+            Finding::Hint(what) => say(&format_args!("note: {what}")),
         }
     }
+    log::flush();
     if findings.iter().all(|finding| matches!(finding, Finding::Hint(_))) {
         println!("{}: the configuration is valid", path.display());
         return ExitCode::SUCCESS;
@@ -158,29 +157,10 @@ fn ended(result: Result<(), AdoptionError>) -> ExitCode {
 }
 
 /// A command for people reports its own steps. Of the library's log it shows only the warnings.
-fn log(format: LogFormat, quiet: bool) {
+fn init_log(format: LogFormat, quiet: bool) -> log::FlushGuard {
     // The name that the agent's log had in the release before it had a crate of its own.
-    let wanted = std::env::var("REGENT_LOG").map(|filter| filter.replace("regent_client", "regent_agent"));
-    let filter = wanted.ok().and_then(|filter| EnvFilter::try_new(filter).ok());
-    let filter = filter.unwrap_or_else(|| EnvFilter::new(if quiet { "warn" } else { "info" }));
-    let builder =
-        tracing_subscriber::fmt().with_env_filter(filter).with_target(false).with_writer(std::io::stderr);
-    match format {
-        LogFormat::Text => builder.with_ansi(false).init(),
-        LogFormat::Json => builder.json().init(),
-    }
-}
-
-/// A panic is a defect of this program. It goes to the log like everything else, with the place and text that
-/// a developer needs.
-fn tell_defects() {
-    std::panic::set_hook(Box::new(|panic| {
-        let payload = panic.payload();
-        let words = payload.downcast_ref::<String>().map(String::as_str);
-        let words = words.or_else(|| payload.downcast_ref::<&str>().copied()).unwrap_or_default();
-        let place = panic.location().map_or_else(String::new, |at| format!(" ({}:{})", at.file(), at.line()));
-        tracing::error!("a defect of regent-agent{place}: {words}. Please report this line");
-    }));
+    let filter = log::filter_from("REGENT_LOG").map(|filter| filter.replace("regent_client", "regent_agent"));
+    log::init("regent-agent", format, filter.as_deref().unwrap_or(if quiet { "warn" } else { "info" }))
 }
 
 fn fail(error: &dyn Display, code: u8) -> ExitCode {
@@ -189,21 +169,5 @@ fn fail(error: &dyn Display, code: u8) -> ExitCode {
 }
 
 fn say(words: &dyn Display) {
-    for line in words.to_string().lines() {
-        eprintln!("regent-agent: {line}");
-    }
-}
-
-/// Waits for a signal to end.
-async fn stop() {
-    let (Ok(mut term), Ok(mut int)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
-    else {
-        // Without signal handlers the default applies: a signal ends the process, which is what the handlers
-        // are for.
-        return std::future::pending().await;
-    };
-    tokio::select! {
-        _ = term.recv() => {}
-        _ = int.recv() => {}
-    }
+    log::print("regent-agent", words);
 }

@@ -7,9 +7,10 @@ use nix::fcntl::{Flock, FlockArg};
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, access};
 use regent_core::agent::Durable;
+use regent_runtime::file::replace;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -102,10 +103,10 @@ impl Store {
     /// When this returns, the record is on disk.
     pub async fn save(&self, durable: &Durable) -> Result<(), AgentError> {
         let record = Record { version: VERSION, owner: self.owner.clone(), durable: durable.clone() };
-        let (dir, path) = (self.dir.clone(), self.path());
+        let path = self.path();
         let text =
             serde_json::to_vec(&record).map_err(|error| failed("write", &path, io::Error::other(error)))?;
-        let written = tokio::task::spawn_blocking(move || replace(&dir, &path, &text)).await;
+        let written = tokio::task::spawn_blocking(move || replace(&path, &text)).await;
         let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
         written.map_err(|source| failed("make durable", &self.path(), source))
     }
@@ -117,16 +118,6 @@ pub(super) fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, AgentError> 
 
 pub(super) fn remove_if_there(path: &Path) -> Result<(), AgentError> {
     if_found(fs::remove_file(path)).map(drop).map_err(|source| failed("remove", path, source))
-}
-
-/// Replaces a file as a whole, durably.
-pub(super) fn replace(dir: &Path, path: &Path, text: &[u8]) -> io::Result<()> {
-    let new = path.with_extension("json.new");
-    let mut file = File::create(&new)?;
-    file.write_all(text)?;
-    file.sync_all()?;
-    fs::rename(&new, path)?;
-    File::open(dir)?.sync_all()
 }
 
 pub(super) fn failed(action: &'static str, path: &Path, source: io::Error) -> AgentError {

@@ -32,7 +32,7 @@ const EXIT_CODES: &str = "Exit codes:
 
 /// Inspect and manage a Regent high availability cluster.
 #[derive(Debug, Parser)]
-#[command(name = "regent", version, after_help = EXIT_CODES, max_term_width = 100)]
+#[command(name = "regent", version = regent_runtime::version::FULL, after_help = EXIT_CODES, max_term_width = 100)]
 pub struct Args {
     /// Node addresses, separated by commas. One reachable node is enough.
     #[arg(

@@ -1,9 +1,9 @@
 //! Writes files so that a reader sees the old or the new contents, and a key so that only its owner sees it.
 
 use crate::PkiError;
-use std::fs::{DirBuilder, File, OpenOptions};
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use regent_runtime::file::replace_as;
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 /// The mode of a file with a secret, and that of any other.
@@ -32,17 +32,5 @@ pub fn write_key(path: &Path, text: &str) -> Result<(), PkiError> {
 }
 
 fn replace(path: &Path, text: &str, mode: u32) -> Result<(), PkiError> {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(".new");
-    let new = path.with_file_name(name);
-    // What an interrupted command has left may have another mode.
-    let _ = std::fs::remove_file(&new);
-    let written = || {
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(&new, path)?;
-        path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
-    };
-    written().map_err(PkiError::file(path))
+    replace_as(path, text.as_bytes(), mode, None).map_err(PkiError::file(path))
 }

@@ -15,6 +15,7 @@ use regent_proto::http::{
 };
 use regent_proto::rights::Server;
 use regent_proto::transport::{HttpPort, Identity, Tls};
+use regent_runtime::task;
 use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +54,7 @@ pub async fn run(parts: Parts, end: CancellationToken) {
     };
     let tokens = Tokens::default();
     if let Some(file) = config.http_token_file.clone() {
-        tokio::spawn(end.clone().run_until_cancelled_owned(tokens.clone().follow(file)));
+        task::auxiliary("HTTP tokens", end.clone().run_until_cancelled_owned(tokens.clone().follow(file)));
     }
     let Some(port) = end.run_until_cancelled(HttpPort::open(address)).await else { return };
     tracing::info!("the status page and the metrics are served on {}", port.address().unwrap_or(address));

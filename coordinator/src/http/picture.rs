@@ -8,6 +8,7 @@ use bytes::Bytes;
 use regent_core::ids::GroupName;
 use regent_proto::api::History;
 use regent_proto::http::{Answer, StatusCode, document, text};
+use regent_runtime::task;
 use regent_status::picture::{GroupPicture, Picture};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +28,10 @@ pub struct Pictures {
 impl Pictures {
     pub fn start(node: Handle, end: CancellationToken) -> Pictures {
         let (last, viewer) = (watch::Sender::new(None), Arc::new(Notify::new()));
-        tokio::spawn(end.run_until_cancelled_owned(draw_for_viewers(node, last.clone(), viewer.clone())));
+        task::auxiliary(
+            "status page",
+            end.run_until_cancelled_owned(draw_for_viewers(node, last.clone(), viewer.clone())),
+        );
         Pictures { last, viewer }
     }
 

@@ -4,13 +4,14 @@
 //! but proves nothing. So there is no retry and no degraded mode. The process ends, and the next start reads
 //! what was really written.
 
+use regent_runtime::{log, task};
 use std::fmt::Display;
 use std::path::Path;
 
 /// `EX_IOERR` of sysexits.h.
 pub const EXIT_IO: i32 = 74;
 /// `EX_SOFTWARE` of sysexits.h.
-pub const EXIT_SOFTWARE: i32 = 70;
+pub const EXIT_SOFTWARE: i32 = task::EXIT_SOFTWARE;
 
 /// Ends the process because a file could not be written.
 pub fn end_for_io(file: &Path, error: impl Display) -> ! {
@@ -31,10 +32,7 @@ pub fn end_for_raft(error: impl Display) -> ! {
 }
 
 fn end(code: i32, line: &str) -> ! {
-    // Written to the log and to stderr: the log may be on the disk that failed.
     tracing::error!("{line}");
-    eprintln!("regentd: {line}");
-    // Not `exit`: destructors would flush the store, and might wait for the disk that failed.
-    // SAFETY: `_exit` has no preconditions and does not return.
-    unsafe { libc::_exit(code) }
+    log::print("regentd", &line); // whatever the filter of the log
+    task::exit_now(code)
 }

@@ -7,10 +7,11 @@
 //! - `used`: the store durably contains its own first record.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
+use regent_runtime::file::replace;
 use serde::{Deserialize, Serialize};
 
 use super::error::StartError;
@@ -125,7 +126,7 @@ impl DataDir {
         let path = self.dir.join(MARKER);
         let marker = Marker { identity: self.identity.clone(), stage };
         let json = serde_json::to_vec_pretty(&marker).map_err(|e| StartError::corrupt(&path, e))?;
-        write_durably(&path, &json).map_err(StartError::io(&path))?;
+        replace(&path, &json).map_err(StartError::io(&path))?;
         // The directory may be new itself: its name must survive too.
         if let Some(parent) = self.dir.parent().filter(|p| !p.as_os_str().is_empty()) {
             File::open(parent).and_then(|d| d.sync_all()).map_err(StartError::io(parent))?;
@@ -142,20 +143,6 @@ pub fn inspect(dir: &Path, cluster_id: &str, node_id: u64) -> Result<(), StartEr
 /// Whether no node has ever used this directory.
 pub fn is_unused(dir: &Path) -> bool {
     !dir.join(MARKER).exists()
-}
-
-/// Replaces a file, and returns when the new contents are durable. A power cut leaves either the old or the
-/// new contents.
-pub fn write_durably(path: &Path, contents: &[u8]) -> io::Result<()> {
-    let tmp = path.with_extension("tmp");
-    let mut file = File::create(&tmp)?;
-    file.write_all(contents)?;
-    file.sync_all()?;
-    std::fs::rename(&tmp, path)?;
-    match path.parent().filter(|p| !p.as_os_str().is_empty()) {
-        Some(dir) => File::open(dir)?.sync_all(),
-        None => Ok(()),
-    }
 }
 
 /// The marker, if there is one and it belongs to this node. It may be missing only in an empty directory.
@@ -183,7 +170,7 @@ fn read_marker(dir: &Path, cluster_id: &str, node_id: u64) -> Result<Option<Mark
 fn only_ours(dir: &Path) -> Result<(), StartError> {
     for entry in std::fs::read_dir(dir).map_err(StartError::io(dir))? {
         let name = entry.map_err(StartError::io(dir))?.file_name();
-        if ![LOCK, "identity.tmp", "lost+found"].iter().any(|ours| name == *ours) {
+        if ![LOCK, "identity.json.new", "identity.tmp", "lost+found"].iter().any(|ours| name == *ours) {
             return Err(StartError::Unmarked { dir: dir.to_owned(), marker: MARKER });
         }
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics, ServerState};
+use regent_runtime::task;
 use tokio::sync::watch;
 
 use super::fatal;
@@ -48,7 +49,7 @@ fn judge(metrics: &RaftMetrics<Types>, lease: Duration) -> (Leadership, Option<D
 /// Watches the leadership until Raft stops. If Raft stops by itself, the process ends.
 pub fn watch(mut metrics: MetricsWatch, lease: Duration) -> watch::Receiver<Leadership> {
     let (tell, told) = watch::channel(judge(&metrics.borrow_and_update(), lease).0);
-    tokio::spawn(async move {
+    task::essential("Raft leadership", async move {
         let ended = follow(&mut metrics, lease, &tell).await;
         // A stopped node must not count as the leader.
         tell.send_modify(|known| known.ready = false);

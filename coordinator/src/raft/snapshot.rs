@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::changes::{Changes, ChangesFile};
 use super::error::StartError;
 use super::fatal;
-use super::identity::{SNAPSHOT_CHANGES, write_durably};
+use super::identity::SNAPSHOT_CHANGES;
 use super::record::{self, BadRecord};
 use super::types::{LogId, SnapshotMeta, Types};
 
@@ -122,7 +122,7 @@ impl SnapshotFile {
         if newest.large.is_some() {
             bytes.insert(0, WITH_CHANGES);
         }
-        if let Err(e) = write_durably(&self.path, &bytes) {
+        if let Err(e) = regent_runtime::file::replace(&self.path, &bytes) {
             fatal::end_for_io(&self.path, e);
         }
         newest.changes.clear();

@@ -10,6 +10,7 @@ use crate::raft::{Raft, Settings};
 use regent_core::ids::NodeId;
 use regent_core::log::level::Level;
 use regent_proto::convert::NodeHello;
+use regent_runtime::task;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -79,7 +80,7 @@ impl PeerStreams {
         let hello = NodeHello { cluster, from, to, level: Level::PRESENT, takes_several: true };
         let (settings, dialer) = (self.settings, self.peers.dialer().clone());
         let stream = PeerStream { hello, address: address.to_owned(), settings, dialer, outbox };
-        self.tasks.spawn(stream.run(stop.clone()));
+        task::essential("peer stream", self.tasks.track_future(stream.run(stop.clone())));
         stop.drop_guard()
     }
 }

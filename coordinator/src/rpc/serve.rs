@@ -8,6 +8,7 @@ use super::places::Places;
 use super::{MOST_PATIENCE, Services};
 use futures::future::try_join;
 use regent_proto::transport::{Connection, Handshakes, Tls, accept};
+use regent_runtime::task;
 use std::io;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -76,7 +77,7 @@ pub async fn serve(
     let (to_others, of_others) = unbounded_channel();
     let [of_processes, of_others] = [of_processes, of_others].map(UnboundedReceiverStream::new);
     let sorting = sort(incoming, places, to_processes, to_others);
-    let sorting = tokio::spawn(end.clone().run_until_cancelled_owned(sorting));
+    let sorting = task::essential("connection admission", end.clone().run_until_cancelled_owned(sorting));
     let others = others.serve_with_incoming_shutdown(of_others, end.clone().cancelled_owned());
     let others = apart.handle().spawn(others);
     let processes = processes.serve_with_incoming_shutdown(of_processes, end.cancelled_owned());

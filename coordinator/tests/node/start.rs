@@ -76,7 +76,10 @@ fn a_right_configuration_passes_the_check_and_nothing_is_started() {
 #[test]
 fn the_program_says_its_own_name() {
     let said = String::from_utf8(regentd(&["--version"]).stdout).unwrap();
-    assert!(said.starts_with("regentd "), "{said}");
+    assert_eq!(
+        said,
+        format!("regentd {} ({})\n", env!("CARGO_PKG_VERSION"), regent_runtime::version::COMMIT)
+    );
 }
 
 #[test]

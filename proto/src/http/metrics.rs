@@ -7,6 +7,7 @@ use crate::transport::Tls;
 use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, HistogramOpts, HistogramVec, Opts, Registry, TextEncoder};
+use regent_runtime::{log, task, version};
 use std::collections::HashMap;
 use std::time::Duration;
 
@@ -52,8 +53,23 @@ impl Scrape {
         let labels: HashMap<String, String> =
             labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let mut scrape = Scrape(Registry::new_custom(None, Some(labels)));
-        let build = [([program.to_owned(), env!("CARGO_PKG_VERSION").to_owned()], 1.0)];
-        scrape.gauges("regent_build_info", "The program and its version.", ["program", "version"], build);
+        let build = [([program, version::RELEASE, version::COMMIT].map(str::to_owned), 1.0)];
+        scrape.gauges(
+            "regent_build_info",
+            "The program and its version.",
+            ["program", "version", "commit"],
+            build,
+        );
+        scrape.counter(
+            "regent_log_lines_dropped_total",
+            "Log lines that could not be written.",
+            log::dropped_lines(),
+        );
+        scrape.gauge(
+            "regent_crashed_tasks",
+            "Background tasks that have crashed.",
+            task::failed().len() as f64,
+        );
         let expiry = tls.map(|tls| tls.expires_unix_ms() as f64 / 1e3);
         scrape.gauge("regent_certificate_expiry_timestamp_seconds", "When its certificate expires.", expiry);
         scrape

@@ -5,6 +5,7 @@ use super::log;
 use super::stream::{Connection, describe, tls_error};
 use super::tls::Tls;
 use super::trust::identity_of;
+use regent_runtime::task;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -72,7 +73,7 @@ pub fn accept(
     handshakes: Handshakes,
 ) -> impl Stream<Item = io::Result<Connection>> + Send + 'static {
     let (ready, connections) = mpsc::channel(64);
-    tokio::spawn(async move {
+    task::essential("accept", async move {
         let mut listener = std::pin::pin!(listener);
         let (mut in_progress, turns) =
             (InProgress::new("callers are in a handshake"), Arc::new(Semaphore::new(TURNS)));

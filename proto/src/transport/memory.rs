@@ -8,8 +8,8 @@ use super::credentials::TlsError;
 use super::identity::Process;
 use super::log;
 use crate::lock::Lock;
+use regent_runtime::file::replace;
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, OnceLock};
 
@@ -99,15 +99,4 @@ fn name(process: &Process) -> String {
         Process::Node(id) => format!("node/{id}"),
         Process::Agent { group, instance, .. } => format!("agent/{group}/{instance}"),
     }
-}
-
-/// Writes a file as a whole, durably.
-pub(super) fn replace(path: &Path, contents: &[u8]) -> std::io::Result<()> {
-    let new = path.with_extension("new");
-    let mut file = std::fs::File::create(&new)?;
-    file.write_all(contents)?;
-    file.sync_all()?;
-    std::fs::rename(&new, path)?;
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    std::fs::File::open(dir)?.sync_all()
 }

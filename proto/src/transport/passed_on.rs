@@ -1,11 +1,12 @@
 //! The revocation lists that nodes have passed on to this process. A file keeps them for its next start.
 
-use super::memory::replace;
 use super::revocations::{List, newest, to_pem};
 use super::{Dialer, Tls, log};
 use crate::lock::Lock;
 use crate::v1::GetNewerRequest;
 use crate::v1::revocations_client::RevocationsClient;
+use regent_runtime::file::replace;
+use regent_runtime::task;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::{Mutex, OnceLock};
@@ -68,7 +69,7 @@ impl PassedOn {
 /// certificate.
 pub fn follow_revocations(dialer: &Dialer, node: Channel) -> Option<AbortOnDropHandle<()>> {
     let tls = dialer.tls()?.clone();
-    Some(AbortOnDropHandle::new(tokio::spawn(follow(tls, node))))
+    Some(AbortOnDropHandle::new(task::auxiliary("revocation lists", follow(tls, node))))
 }
 
 async fn follow(tls: Tls, node: Channel) {

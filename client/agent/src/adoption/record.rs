@@ -50,7 +50,7 @@ impl Record {
         let path = file(state_dir);
         let failed = |source| AgentError::Store { action: "make durable", path: path.clone(), source };
         let text = serde_json::to_vec_pretty(self).map_err(|error| failed(io::Error::other(error)))?;
-        store::replace(state_dir, &path, &text).map_err(failed)
+        regent_runtime::file::replace(&path, &text).map_err(failed)
     }
 
     pub fn remove(state_dir: &Path) -> Result<(), AgentError> {

@@ -14,6 +14,7 @@ use regent_core::process::address::{address, bare};
 use regent_proto::transport::{
     Dialer, Holder, Identity, MissingKey, Tls, TlsError, TlsFiles, TlsKeys, TlsMode,
 };
+use regent_runtime::log::Format as LogFormat;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -151,15 +152,6 @@ pub struct CloneConfig {
 
 fn a_day() -> u64 {
     86_400
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum LogFormat {
-    #[default]
-    Text,
-    /// One JSON object per line.
-    Json,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

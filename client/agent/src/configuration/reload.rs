@@ -9,16 +9,21 @@ use crate::configuration::check::{self, Finding};
 use crate::configuration::config::PostgresConfig;
 use crate::observe::monitor::{About, Monitor};
 use crate::postgres::{CommandLine, Settings, items};
+use regent_runtime::signal::Signals;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::runtime::Handle;
-use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 
 /// Reads the configuration at each signal, and passes it on if it is right.
-pub(crate) async fn listen(mut hangups: Signal, in_force: watch::Sender<Arc<Config>>, monitor: Arc<Monitor>) {
-    while hangups.recv().await.is_some() {
+pub(crate) async fn listen(
+    mut hangups: Signals,
+    in_force: watch::Sender<Arc<Config>>,
+    monitor: Arc<Monitor>,
+) {
+    loop {
+        hangups.recv().await;
         let present = in_force.borrow().clone();
         let warning = match read(present.file.clone()).await {
             Ok(mut new) => {

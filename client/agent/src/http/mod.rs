@@ -15,6 +15,7 @@ use regent_proto::http::{Access, Answer, Request, Site, Tokens};
 use regent_proto::lock::Lock;
 use regent_proto::rights::Server;
 use regent_proto::transport::{HttpPort, warn_rarely};
+use regent_runtime::task;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -61,7 +62,12 @@ impl Http {
         let (disk, ports) = (Arc::new(Semaphore::new(1)), Mutex::default());
         let (tasks, end) = (TaskTracker::new(), CancellationToken::new());
         let site = Arc::new(AgentSite { readings, configs, disk, ports, tasks, end });
-        runtime.spawn(site.end.clone().run_until_cancelled_owned(listen(site.clone(), config)));
+        let context = runtime.enter();
+        task::auxiliary(
+            "HTTP listener",
+            site.end.clone().run_until_cancelled_owned(listen(site.clone(), config)),
+        );
+        drop(context);
         Some(Http { runtime: Some(runtime), site })
     }
 
@@ -121,7 +127,7 @@ pub(crate) fn has_port_of_postgres(config: &Config) -> bool {
 async fn listen(site: Arc<AgentSite>, config: Arc<Config>) {
     let access = Access { tls: config.dialer.tls().cloned(), tokens: Tokens::default() };
     if let Some(file) = config.http_token_file.clone() {
-        tokio::spawn(access.tokens.clone().follow(file));
+        task::auxiliary("HTTP tokens", access.tokens.clone().follow(file));
     }
     // The stand-in answers until its connection is dropped.
     let (inherited, stand_in) = stand_in::take_ports(&config).await.unzip();
@@ -139,7 +145,10 @@ async fn listen(site: Arc<AgentSite>, config: Arc<Config>) {
     }
     site.ports.locked().retain(|port| port.address().is_ok_and(|address| addresses.contains(&address)));
     for address in addresses {
-        site.tasks.spawn(answer_at(site.clone(), address, access.clone()));
+        task::auxiliary(
+            "HTTP server",
+            site.tasks.track_future(answer_at(site.clone(), address, access.clone())),
+        );
     }
 }
 

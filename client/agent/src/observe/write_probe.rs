@@ -8,6 +8,7 @@ use crate::postgres::{ProbeSessions, Server};
 use crate::{Config, now};
 use regent_core::agent::Event;
 use regent_gate::CommitsFile;
+use regent_runtime::task;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ pub(crate) fn start(
     config: watch::Receiver<Arc<Config>>,
     events: mpsc::Sender<Event>,
 ) {
-    tokio::spawn(async move {
+    task::essential("write probe", async move {
         let mut kept = ProbeSessions::default();
         // Ends with `monitor`, which knows whether PostgreSQL is primary, or with the agent's loop.
         loop {
@@ -64,7 +65,7 @@ pub(crate) fn watch_commits(
     events: mpsc::Sender<Event>,
 ) {
     let owner = server.settings().run_as.map(|run_as| (run_as.uid, run_as.gid));
-    tokio::spawn(async move {
+    task::essential("commit progress", async move {
         let mut read_for = server.postmaster_pid();
         while primary.wait_for(|primary| *primary).await.is_ok() {
             let postmaster = server.postmaster_pid();

@@ -3,11 +3,12 @@
 //! These functions block for as long as the disk does, so they are called in `off_thread`.
 
 use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use nix::sys::statvfs::statvfs;
+use regent_runtime::file;
 
 use crate::tasks::work::Work;
 
@@ -30,6 +31,8 @@ pub(crate) async fn off_thread<T: Send + 'static>(
     };
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,
+        // The runtime is shutting down, and drops this task next.
+        Err(failed) if failed.is_cancelled() => std::future::pending().await,
         Err(failed) => std::panic::resume_unwind(failed.into_panic()),
     }
 }
@@ -54,20 +57,8 @@ pub(crate) fn room_in(path: &Path) -> Result<u64, PostgresError> {
 
 /// Replaces a file. After a crash there is either the old text or the new, never a part.
 pub(crate) fn write_whole(path: &Path, text: &str, owner: Option<RunAs>) -> Result<(), PostgresError> {
-    let unfinished = sibling(path, "new");
-    let failed = |source| PostgresError::File { what: "write", path: path.to_owned(), source };
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&unfinished)
-        .map_err(failed)?;
-    file.write_all(&encoding::bytes(text)).map_err(failed)?;
-    own(&unfinished, owner)?;
-    file.sync_all().map_err(failed)?;
-    fs::rename(&unfinished, path).map_err(failed)?;
-    sync_parent(path)
+    let owner = owner.map(|owner| (owner.uid, owner.gid));
+    file::replace_as(path, &encoding::bytes(text), 0o600, owner).map_err(PostgresError::file("write", path))
 }
 
 /// Like [`write_whole`], unless the file has this text already. Most starts change nothing, and a flush costs
@@ -144,7 +135,7 @@ pub(crate) fn own(path: &Path, owner: Option<RunAs>) -> Result<(), PostgresError
 /// Makes a rename durable.
 pub(crate) fn sync_parent(path: &Path) -> Result<(), PostgresError> {
     let parent = path.parent().unwrap_or(Path::new("/"));
-    File::open(parent).and_then(|dir| dir.sync_all()).map_err(PostgresError::file("flush", parent))
+    file::sync_parent(path).map_err(PostgresError::file("flush", parent))
 }
 
 /// This file exists in a copied or rewound directory from its first start until its server has answered. Only

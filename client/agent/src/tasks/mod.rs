@@ -22,6 +22,7 @@ use regent_core::agent::{Event, Spares, Task, Upstream};
 use regent_core::ids::{Epoch, InstanceName, Lsn};
 use regent_core::log::tail::Tail;
 use regent_proto::lock::Lock;
+use regent_runtime::task;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::Future;
@@ -192,7 +193,7 @@ impl Tasks {
         let runner = &self.runner;
         let spares = self.spares.get_or_insert_with(|| {
             let (spares, wanted) = watch::channel(Spares::default());
-            tokio::spawn(runner.clone().keep_connections(wanted));
+            task::auxiliary("relay connections", runner.clone().keep_connections(wanted));
             spares
         });
         spares.send_if_modified(|spares| std::mem::replace(spares, wanted.clone()) != wanted);

@@ -18,6 +18,7 @@ use keeper::Keeper;
 use regent_core::ids::NodeId;
 use regent_core::union::orders::Orders;
 use regent_core::union::question::{Answer, FromUnionAgent, ToUnionAgent};
+use regent_runtime::task;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -43,8 +44,11 @@ pub(crate) fn start(
     let (newest, orders) = watch::channel(None::<Arc<Orders>>);
     let (reporter, mut reports) = mpsc::channel(1);
     let group = configs.borrow().group.clone();
-    tokio::spawn(Box::pin(Keeper::new(server.clone(), configs).run(orders, monitor.primary(), reporter)));
-    tokio::spawn(async move {
+    task::auxiliary(
+        "union upkeep",
+        Box::pin(Keeper::new(server.clone(), configs).run(orders, monitor.primary(), reporter)),
+    );
+    task::auxiliary("union messages", async move {
         let (mut nodes, questions) = (BTreeMap::new(), Arc::new(Semaphore::new(QUESTIONS)));
         loop {
             tokio::select! {

@@ -7,6 +7,7 @@ use futures::future::join_all;
 use regent_core::ids::InstanceName;
 use regent_core::log::state::Group;
 use regent_proto::transport::Host;
+use regent_runtime::task;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,8 +38,10 @@ impl AddressKeeper {
         configs: watch::Receiver<Arc<Config>>,
     ) -> AddressKeeper {
         let (registered, changes) = watch::channel(Registered::new());
-        let tasks =
-            [tokio::spawn(know_instances(changes, configs)), tokio::spawn(follow_moves(server, monitor))];
+        let tasks = [
+            task::auxiliary("instance addresses", know_instances(changes, configs)),
+            task::auxiliary("upstream address", follow_moves(server, monitor)),
+        ];
         AddressKeeper { registered, _tasks: tasks.map(AbortOnDropHandle::new) }
     }
 

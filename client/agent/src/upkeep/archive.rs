@@ -4,6 +4,7 @@
 use crate::observe::monitor::{About, Monitor};
 use crate::postgres::{ArchiveSeen, Histories, Server};
 use crate::with_causes;
+use regent_runtime::task;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ const MISSING: &str = "the WAL archive lacks timeline histories or WAL from befo
 /// stuck.
 pub(crate) fn start(server: Arc<Server>, monitor: Arc<Monitor>) {
     let mut primary = monitor.primary();
-    tokio::spawn(async move {
+    task::auxiliary("archive gaps", async move {
         loop {
             let mut gaps = Gaps::default();
             while *primary.borrow_and_update() {
@@ -81,7 +82,7 @@ impl Gaps {
 
 /// Starts to look at what waits for the archive, as long as PostgreSQL is primary.
 pub(crate) fn watch(server: Arc<Server>, monitor: Arc<Monitor>) {
-    tokio::spawn(async move {
+    task::auxiliary("archiver", async move {
         let (mut primary, mut seen) = (monitor.primary(), None);
         while primary.wait_for(|primary| *primary).await.is_ok() {
             match server.archiver(seen).await {

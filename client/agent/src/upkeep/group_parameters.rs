@@ -7,7 +7,7 @@
 
 use crate::configuration::config::ConfigError;
 use crate::postgres::Settings;
-use crate::{Config, store, with_causes};
+use crate::{Config, with_causes};
 use regent_core::ids::Revision;
 use regent_core::log::state::Group;
 use regent_core::postgres::setup::SharedParameters;
@@ -89,7 +89,7 @@ impl GroupParameters {
     }
 
     pub fn save(&self, state_dir: &Path) -> io::Result<()> {
-        store::replace(state_dir, &file(state_dir), &serde_json::to_vec(self)?)
+        regent_runtime::file::replace(&file(state_dir), &serde_json::to_vec(self)?)
     }
 
     /// The settings of the configuration, with the parameters of the group that it does not set itself.

@@ -19,6 +19,7 @@ use regent_core::log::state::Group;
 use regent_core::log::tags::never_promoted;
 use regent_core::message::Role;
 use regent_proto::api::{GroupStatus, InstanceStatus};
+use regent_runtime::task;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +57,7 @@ pub(crate) fn start(
     parameters: ParameterSource,
     readings: Arc<Readings>,
 ) {
-    tokio::spawn(keep_outside_slots(server.clone(), monitor.clone()));
+    task::auxiliary("outside slots", keep_outside_slots(server.clone(), monitor.clone()));
     let config = configs.borrow_and_update().clone();
     let client = match config.client() {
         Ok(client) => client,
@@ -84,7 +85,7 @@ pub(crate) fn start(
         parameters,
         readings,
     };
-    tokio::spawn(async move {
+    task::auxiliary("slots", async move {
         loop {
             updater.update(&monitor).await;
             tokio::time::sleep(INTERVAL).await;

@@ -47,7 +47,7 @@ pub async fn report(
         report.add("This machine", "No node or agent was found. Name its configuration with --config FILE.");
     }
     let of_machine = std::mem::take(&mut report.text);
-    report.add("Report", &format!("regent {}, at {}", env!("CARGO_PKG_VERSION"), time(now_unix_ms())));
+    report.add("Report", &format!("regent {}, at {}", regent_runtime::version::FULL, time(now_unix_ms())));
     let of_cluster = match cluster {
         Ok((client, nodes)) => report.add_cluster(&client, &nodes).await,
         Err(error) => Err(error),

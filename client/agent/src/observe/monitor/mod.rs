@@ -18,6 +18,7 @@ use regent_core::status::ProblemKind;
 use regent_core::time::Time;
 use regent_gate::boottime_ns;
 use regent_proto::lock::Lock;
+use regent_runtime::task;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -259,14 +260,14 @@ impl Monitor {
 pub(crate) fn start(server: Arc<Server>, state_dir: PathBuf, events: mpsc::Sender<Event>) -> Arc<Monitor> {
     let monitor = Arc::new(Monitor::default());
     monitor.request();
-    tokio::spawn(watch_exits(server.clone(), monitor.clone(), events.clone()));
-    tokio::spawn(watch_starts(server.clone(), monitor.clone()));
-    tokio::spawn(watch_free_space(server.clone(), monitor.clone()));
-    tokio::spawn(watch_writable(server.clone(), state_dir, monitor.clone()));
-    tokio::spawn(watch_setup(server.clone(), monitor.clone()));
-    tokio::spawn(watch_service(server.clone(), monitor.clone()));
-    tokio::spawn(watch_wal_end(server.clone(), monitor.clone()));
-    tokio::spawn(observe_regularly(server, monitor.clone(), events));
+    task::essential("postmaster exits", watch_exits(server.clone(), monitor.clone(), events.clone()));
+    task::auxiliary("postmaster starts", watch_starts(server.clone(), monitor.clone()));
+    task::auxiliary("free space", watch_free_space(server.clone(), monitor.clone()));
+    task::auxiliary("writable directories", watch_writable(server.clone(), state_dir, monitor.clone()));
+    task::auxiliary("server setup", watch_setup(server.clone(), monitor.clone()));
+    task::auxiliary("server inspection", watch_service(server.clone(), monitor.clone()));
+    task::auxiliary("end of WAL", watch_wal_end(server.clone(), monitor.clone()));
+    task::essential("observation", observe_regularly(server, monitor.clone(), events));
     monitor
 }
 

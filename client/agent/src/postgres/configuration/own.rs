@@ -19,7 +19,7 @@ use super::config::{self, FIXED_FILE};
 use super::encoding::read_text;
 use super::error::PostgresError;
 use super::files;
-use super::settings::{RunAs, Settings, sibling};
+use super::settings::{RunAs, Settings};
 
 /// The parameter with the libraries that are loaded at the start.
 pub(crate) const LIBRARIES: &str = "shared_preload_libraries";
@@ -249,8 +249,7 @@ pub(crate) fn put_back(
 fn rewrite(path: &Path, text: &str) -> Result<(), PostgresError> {
     let path = path.canonicalize().map_err(PostgresError::file("find", path))?;
     let was = fs::metadata(&path).map_err(PostgresError::file("examine", &path))?;
-    files::write_whole(&path, text, Some(RunAs { uid: was.uid(), gid: was.gid() }))
-        .inspect_err(|_| drop(fs::remove_file(sibling(&path, "new"))))?;
+    files::write_whole(&path, text, Some(RunAs { uid: was.uid(), gid: was.gid() }))?;
     let mode = fs::Permissions::from_mode(was.mode() & 0o7777);
     fs::set_permissions(&path, mode).map_err(PostgresError::file("change the mode of", &path))
 }

@@ -233,6 +233,10 @@ impl Server {
         };
         log_wait("a new connection", begun);
         *connecting = None;
+        if ended.as_ref().is_err_and(|failed| failed.is_cancelled()) {
+            // The runtime is shutting down, and drops this task next.
+            return std::future::pending().await;
+        }
         ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))
     }
 }
