@@ -25,7 +25,12 @@ fn each_kind_of_problem_has_one_alert_and_each_alert_its_section() {
             covered.push(kind);
         }
     }
-    let notes = [ProblemKind::AgentRestarts, ProblemKind::OtherTuning, ProblemKind::UnloggedTables];
+    let notes = [
+        ProblemKind::AgentRestarts,
+        ProblemKind::LeaseMarginThin,
+        ProblemKind::OtherTuning,
+        ProblemKind::UnloggedTables,
+    ];
     let mut expected: Vec<&str> =
         ProblemKind::ALL.iter().filter(|kind| !notes.contains(kind)).map(|kind| kind.word()).collect();
     expected.sort_unstable();

@@ -5,7 +5,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use regent_coordinator::config::{Config, Flags};
 use regent_coordinator::{check, raft, reload, security, server};
 use regent_runtime::signal::Signals;
-use regent_runtime::{log, task, version};
+use regent_runtime::{log, priority, task, version};
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -43,6 +43,7 @@ fn main() -> ExitCode {
         return fail(&error, REFUSED);
     }
     let (mut faults, mut hints) = (check::faults(&config), check::hints(&config));
+    priority::raise();
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => return fail(&error, FAILED),

@@ -133,6 +133,7 @@ fn protection(config: &Config, tls: Option<&Tls>) -> Protection {
     };
     Protection {
         version: regent_core::VERSION.to_owned(),
+        warnings: regent_proto::process::warnings(),
         tls: word.to_owned(),
         certificate_expires_unix_ms: tls.map(Tls::expires_unix_ms),
         certificate_needs_renewal: tls.is_some_and(Tls::needs_renewal),

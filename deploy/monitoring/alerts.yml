@@ -115,6 +115,15 @@ groups:
           summary: "A setting in {{ $labels.cluster }} is not in force: {{ $labels.kind }}"
           documentation: docs/alerts.md#regentconfiguration
 
+      - alert: RegentProcessTrouble
+        expr: regent:problems{kind=~"log_blocked|task_crashed|cpu_throttled"} > 0
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node or an agent of {{ $labels.cluster }} has a problem: {{ $labels.kind }}"
+          documentation: docs/alerts.md#regentprocesstrouble
+
       - alert: RegentUnionTrouble
         expr: regent:problems{kind=~"union_silent|union_task_failed|union_table_missing|union_link_down|union_link_behind|union_gap|union_clock|union_slot_near_limit|union_state_stuck|union_state_waits"} > 0
         for: 2m

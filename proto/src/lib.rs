@@ -3,6 +3,7 @@
 pub mod api;
 pub mod convert;
 pub mod http;
+pub mod process;
 pub mod rights;
 pub mod scram;
 pub mod transport;

@@ -95,7 +95,7 @@ struct Region {
     shim: Option<Shim>,
     disk: Option<Disk>,
     /// The pipes of logs that are never read.
-    unread: Vec<PipeReader>,
+    unread: Vec<(Process, PipeReader)>,
     /// Whether its agent must not start, because its server was not adopted yet.
     awaits_adoption: bool,
 }

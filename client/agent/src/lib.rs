@@ -47,10 +47,12 @@ use hooks::{Hooks, Notifier};
 use http::{Http, Readings};
 use link::{Link, Receivers};
 use observe::monitor::About;
+use observe::own_process::OwnProcess;
 use observe::{monitor, write_probe};
 use regent_core::agent::{Agent, Effect, Event, Identity, Leaving, Unanswered};
 use regent_core::ids::{GroupName, InstanceName, Life, NodeId};
 use regent_core::log::state::TTL_RANGE;
+use regent_core::message::ToWitness;
 use regent_core::time::Time;
 use regent_gate::{CommitsFile, GateError, LeaseFile, boottime_ns};
 use regent_proto::transport::Tls;
@@ -327,6 +329,7 @@ pub async fn run(mut config: Config) -> Result<(), AgentError> {
         notifier,
         readings,
         http,
+        process: OwnProcess::watch(),
         restarts: false,
         configs,
         events,
@@ -352,6 +355,7 @@ struct Shell {
     notifier: Notifier,
     readings: Arc<Readings>,
     http: Option<Http>,
+    process: OwnProcess,
     /// Whether this agent was told to end, and only restarts.
     restarts: bool,
     /// The configuration that is in force.
@@ -390,6 +394,7 @@ impl Shell {
             }
             let seen = Fence::seen_in(&event);
             self.place.watch(&mut self.lease);
+            self.process.note_lease(&self.agent);
             let effects = self.agent.step(event, now());
             // Before the effects, which may wait for the disk: an instance that has stepped down passes no check.
             self.readings.set_health(|gate_until| self.agent.health(gate_until, now()));
@@ -503,7 +508,10 @@ impl Shell {
                     self.lease.open_until(epoch.0, deadline.0);
                 }
                 Effect::Close => self.lease.close(),
-                Effect::Send(node, message) => {
+                Effect::Send(node, mut message) => {
+                    if let ToWitness::Report(report) = &mut message {
+                        report.warnings.extend(self.process.warnings());
+                    }
                     self.unanswered.sent(node, &message);
                     if let Some(link) = self.links.get(&node) {
                         link.send(message);

@@ -350,6 +350,18 @@ fn symptom_of(primary: &str, symptom: Symptom) -> String {
         SymptomKind::TaskFailed => {
             return format!("The PostgreSQL of {primary} could not be started or promoted.");
         }
+        SymptomKind::CpuThrottled => {
+            return format!(
+                "The nodes did not hear the agent of {primary}. Around that time it reported CPU throttling: raise or \
+                 remove the CPU limit of its container or unit."
+            );
+        }
+        SymptomKind::LeaseMarginThin => {
+            return format!(
+                "The nodes did not hear the agent of {primary}. Around that time it reported a thin lease margin: check \
+                 CPU load and network latency to the nodes."
+            );
+        }
         SymptomKind::Unanswered => format!("The PostgreSQL of {primary} did not answer"),
         SymptomKind::CommitsHang => format!("Commits of clients did not reach the disk of {primary}"),
         SymptomKind::TestsFail => format!("No test commit succeeded on {primary}"),

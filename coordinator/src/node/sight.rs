@@ -138,6 +138,13 @@ impl Knowledge {
             (*id, &node.region, neighbours.state_of(*id), expiry)
         });
         let mut problems = node_problems(nodes);
+        for id in neighbours.members.keys().filter(|id| neighbours.state_of(**id) != NodeState::Unreachable) {
+            for warning in self.protection.get(id).into_iter().flat_map(|protection| &protection.warnings) {
+                problems.push(
+                    Problem::new(warning.kind, format!("node {id}: {}", warning.detail)).about_node(*id),
+                );
+            }
+        }
         let members = neighbours.members.keys().filter_map(|id| self.protection.get(id));
         let callers: BTreeMap<&String, &u64> =
             members.flat_map(|protection| &protection.expiring_callers).collect();

@@ -8,11 +8,11 @@ use super::places::Places;
 use super::{MOST_PATIENCE, Services};
 use futures::future::try_join;
 use regent_proto::transport::{Connection, Handshakes, Tls, accept};
-use regent_runtime::task;
+use regent_runtime::{priority, task};
 use std::io;
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::runtime::{Handle, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_stream::{Stream, StreamExt};
@@ -36,7 +36,9 @@ pub struct Apart(Option<Runtime>);
 
 impl Apart {
     pub fn new() -> io::Result<Apart> {
-        Ok(Apart(Some(Runtime::new()?)))
+        Ok(Apart(Some(
+            Builder::new_multi_thread().on_thread_start(priority::reset_thread).enable_all().build()?,
+        )))
     }
 
     pub(super) fn handle(&self) -> Handle {

@@ -3,7 +3,9 @@
 use super::support::{Cluster, config_text, eventually, free_address, until};
 use nix::sys::resource::{Resource, getrlimit};
 use regent_proto::v1::GetStatusRequest;
+use std::io::Write;
 use std::net::TcpListener;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::{Command, Output};
 
@@ -183,4 +185,28 @@ async fn a_node_may_open_as_much_as_the_hard_limit_says() {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     eventually("it serves", || async { node.status().await.ok() }).await;
     assert_eq!(node.limit_descriptors(most), most);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_a_blocked_log_serves_and_every_status_names_it() {
+    let mut cluster = Cluster::start().await;
+    cluster.leader().await;
+    let path = cluster.dir.path().join("pipe");
+    nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    let mut pipe =
+        std::fs::File::options().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(&path).unwrap();
+    while pipe.write(&[0; 4096]).is_ok() {}
+    cluster.node(1).kill();
+    cluster.node(1).start_with(&format!("exec 2>'{}'", path.display()));
+    for node in &cluster.nodes {
+        let problem = eventually("the blocked log is named", || async {
+            node.status()
+                .await
+                .ok()?
+                .problems
+                .into_iter()
+                .find(|problem| problem.kind.word() == "log_blocked")
+        });
+        assert!(problem.await.text.starts_with("node 1: the log is blocked"));
+    }
 }

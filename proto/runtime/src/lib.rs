@@ -4,13 +4,16 @@
 //! - [`signal`]: the requests to stop and to reload.
 //! - [`task`]: background tasks that cannot die unnoticed.
 //! - [`mod@file`]: atomic, durable replacement of a file.
+//! - [`priority`] and [`cgroup`]: getting CPU time under load, and noticing a limit that withholds it.
 //! - [`version`]: the release and the commit.
 //!
 //! The crate knows nothing of groups, leases or PostgreSQL, and depends on no other crate of Regent.
 
+pub mod cgroup;
 pub mod file;
 pub mod lock;
 pub mod log;
+pub mod priority;
 pub mod signal;
 pub mod task;
 pub mod version;

@@ -3,6 +3,7 @@
 //! Where a type derives `Serialize`, that is its format in `-o json` and `-o yaml`: see [`json`].
 
 use super::{Group, json};
+use regent_core::fitness::Trouble;
 use regent_core::ids::{Epoch, InstanceName, NodeId, Position, RegionName};
 use regent_core::message::{Role, Step};
 use regent_core::status::{NodeState, Problem};
@@ -94,6 +95,8 @@ pub struct Protection {
     pub plain: Vec<String>,
     /// See [`Tls::expiring_callers`](crate::transport::Tls::expiring_callers).
     pub expiring_callers: BTreeMap<String, u64>,
+    /// See [`process::warnings`](crate::process::warnings).
+    pub warnings: Vec<Trouble>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -25,6 +25,8 @@ impl From<Symptom> for v1::Symptom {
             SymptomKind::Ended => Kind::Ended,
             SymptomKind::TaskFailed => Kind::TaskFailed,
             SymptomKind::NotPrimary => Kind::NotPrimary,
+            SymptomKind::CpuThrottled => Kind::CpuThrottled,
+            SymptomKind::LeaseMarginThin => Kind::LeaseMarginThin,
             _ => Kind::default(),
         };
         v1::Symptom { kind: kind.into(), lasted_us: micros(symptom.lasted), limit_us: micros(symptom.limit) }
@@ -41,6 +43,8 @@ pub(super) fn symptom(wire: v1::Symptom) -> Option<Symptom> {
         Kind::Ended => SymptomKind::Ended,
         Kind::TaskFailed => SymptomKind::TaskFailed,
         Kind::NotPrimary => SymptomKind::NotPrimary,
+        Kind::CpuThrottled => SymptomKind::CpuThrottled,
+        Kind::LeaseMarginThin => SymptomKind::LeaseMarginThin,
     };
     let [lasted, limit] = [wire.lasted_us, wire.limit_us].map(Duration::from_micros);
     Some(Symptom { kind, lasted, limit })

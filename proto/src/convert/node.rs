@@ -6,6 +6,7 @@ use super::field::{
     optional_name, real_epoch, required, revision, span, text,
 };
 use super::group::lives;
+use super::problem::{troubles, wire_troubles};
 use super::vote::{ids, texts};
 use crate::api::Protection;
 use crate::transport::MOST_EXPIRING;
@@ -140,6 +141,7 @@ impl From<Protection> for v1::Protection {
         let callers = protection.expiring_callers.into_iter().take(MOST_EXPIRING);
         v1::Protection {
             version: protection.version,
+            warnings: wire_troubles(protection.warnings),
             tls: protection.tls,
             certificate_expires_unix_ms: protection.certificate_expires_unix_ms,
             certificate_needs_renewal: protection.certificate_needs_renewal,
@@ -165,6 +167,7 @@ impl TryFrom<v1::Protection> for Protection {
         Ok(Protection {
             expiring_callers,
             version: text("protection.version", wire.version)?,
+            warnings: troubles("protection.warnings", wire.warnings, String::new())?,
             tls: text("protection.tls", wire.tls)?,
             certificate_expires_unix_ms: wire.certificate_expires_unix_ms,
             certificate_needs_renewal: wire.certificate_needs_renewal,

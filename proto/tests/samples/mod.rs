@@ -224,6 +224,7 @@ fn trouble() -> impl Strategy<Value = Trouble> {
 pub fn protection() -> impl Strategy<Value = Protection> {
     sample!(Protection {
         version: "[0-9.]{0,8}",
+        warnings: vec(trouble(), 0..3),
         tls: "[a-z]{1,8}",
         certificate_expires_unix_ms: option::of(any::<u64>()),
         certificate_needs_renewal: any::<bool>(),

@@ -1,7 +1,7 @@
 //! Takes away what a process needs from the machine: processor time, memory, descriptors, and a reader of its
 //! log.
 
-use std::io::{ErrorKind, PipeWriter, Write};
+use std::io::{BufRead, BufReader, ErrorKind, PipeWriter, Write};
 use std::path::Path;
 
 use anyhow::{Context, ensure};
@@ -85,14 +85,22 @@ impl Cluster {
         fill(&full)?;
         self.start_logging(region, which, Log::Pipe(full))?;
         // A closed pipe would return an error to its writer. This one makes the writer wait.
-        self.regions[region].unread.push(unread);
+        self.regions[region].unread.push((which, unread));
         Ok(())
     }
 
-    /// Starts it again with its log in its file.
+    /// Copies the pipe into the usual log file from now on. A restart could cause a failover of its own.
     pub fn unblock_log(&mut self, region: usize, which: Process) -> anyhow::Result<()> {
-        self.kill_process(region, which)?;
-        self.start_process(region, which)
+        let path = self.run.region(region).join(format!("{}.log", which.names().1));
+        for (_, pipe) in self.regions[region].unread.extract_if(.., |(process, _)| *process == which) {
+            let mut file = processes::append(&path)?;
+            let mut lines = BufReader::new(pipe).lines();
+            // Ends with the process.
+            std::thread::spawn(move || {
+                lines.try_for_each(|line| writeln!(file, "{}", line?.trim_start_matches('.')))
+            });
+        }
+        Ok(())
     }
 }
 

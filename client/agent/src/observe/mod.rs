@@ -3,6 +3,7 @@
 pub(crate) mod copies;
 pub(crate) mod monitor;
 pub(crate) mod nearness;
+pub(crate) mod own_process;
 pub(crate) mod reach;
 pub(crate) mod supply;
 pub(crate) mod write_probe;

@@ -28,6 +28,7 @@ pub(crate) struct Running {
 
 impl Running {
     pub(crate) fn start(command: &mut Command) -> io::Result<Running> {
+        regent_runtime::priority::lower(command.as_std_mut());
         let child = command.process_group(0).kill_on_drop(true).spawn()?;
         let group = child.id().and_then(|id| i32::try_from(id).ok()).ok_or(io::ErrorKind::NotFound)?;
         Ok(Running { child, group: Group(Pid::from_raw(group)), ended: false, work: Work::current() })

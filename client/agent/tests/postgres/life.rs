@@ -333,3 +333,14 @@ fn is_open(file: &Path) -> bool {
     let mut descriptors = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
     descriptors.any(|descriptor| descriptor.path().read_link().is_ok_and(|target| target == file))
 }
+
+#[tokio::test]
+async fn sessions_have_a_lower_priority_than_the_agent() {
+    regent_runtime::priority::raise();
+    let (_bench, server) = lone_primary().await;
+    let of_session: String = value(&server, "select pg_read_file('/proc/self/stat')").await;
+    let of_agent = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+    let [session, agent] = [of_session, of_agent]
+        .map(|stat| stat.rsplit_once(") ").unwrap().1.split(' ').nth(16).unwrap().parse::<i32>().unwrap());
+    assert_eq!(session, (agent + 5).clamp(0, 19));
+}

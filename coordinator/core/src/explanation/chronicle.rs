@@ -1,6 +1,6 @@
 //! Collects what a node hears during a change of primary, and keeps the last changes of each group.
 
-use super::{Ballot, Candidate, Condition, Explanation, Moments, Silence, Testimony};
+use super::{Ballot, Candidate, Condition, Explanation, Moments, Silence, Symptom, SymptomKind, Testimony};
 use crate::fitness::{Obstacle, fitness_for_vote};
 use crate::ids::{Epoch, GroupName, InstanceName, Lsn, NodeId};
 use crate::leader::view::GroupView;
@@ -8,6 +8,7 @@ use crate::log::state::Group;
 use crate::majority::vote::{Certificate, Reason, Vote};
 use crate::message::{Release, Report, Role};
 use crate::mutant::{self, Mutant};
+use crate::status::ProblemKind;
 use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,6 +19,8 @@ pub const KEPT: usize = 8;
 pub const BALLOTS: usize = 64;
 /// Votes that have decided nothing for this long do not belong to the next failure.
 const STALE: Duration = Duration::from_secs(5);
+/// For so long after its last report, a primary that was starved can still tell why it fell silent.
+const HINDSIGHT: Duration = Duration::from_secs(15);
 
 /// A group when something is heard of it.
 #[derive(Clone, Copy)]
@@ -129,6 +132,8 @@ impl Chronicle {
             return;
         };
         explanation.reason = release.reason;
+        // A primary that steps down was not silent.
+        explanation.symptom.take_if(|symptom| PRESSURES.iter().any(|(_, kind)| *kind == symptom.kind));
         explanation.symptom = release.symptom.or(explanation.symptom);
         if before.as_ref() != Some(explanation) {
             self.unstored.insert(release.group.clone());
@@ -183,7 +188,7 @@ impl Chronicle {
     /// Called for every report, so a calm group costs one lookup.
     pub fn reported(&mut self, report: &Report, me: NodeId, now: Time) {
         if let Some(chronicle) = self.groups.get_mut(&report.group)
-            && chronicle.follow(report, now)
+            && (chronicle.follow(report, now) | chronicle.explain_silence(report, now))
         {
             self.unstored.insert(report.group.clone());
         }
@@ -310,7 +315,7 @@ impl GroupChronicle {
                 to: None,
                 reason,
                 at_unix_ms: scene.now_unix_ms,
-                symptom: last_report.and_then(|(report, _)| report.symptom),
+                symptom: last_report.and_then(|(report, _)| report.symptom.or(pressure(report, reason))),
                 ballots: Vec::new(),
                 candidates: candidates(scene, &from, epoch, primary_flushed),
                 moments: Moments::default(),
@@ -348,6 +353,21 @@ impl GroupChronicle {
         Some((explanation, now.since(self.clock?.begun)))
     }
 
+    /// A load spike silences an agent before it can report one. Returns whether this report adds that cause.
+    fn explain_silence(&mut self, report: &Report, now: Time) -> bool {
+        let (Some(explanation), Some(clock)) = (self.explanations.last_mut(), self.clock) else {
+            return false;
+        };
+        if now > clock.begun + HINDSIGHT
+            || explanation.from != report.instance
+            || explanation.symptom.is_some()
+        {
+            return false;
+        }
+        explanation.symptom = pressure(report, explanation.reason);
+        explanation.symptom.is_some()
+    }
+
     /// Follows the standbys until the new primary is promoted. Returns whether that has just happened.
     fn follow(&mut self, report: &Report, now: Time) -> bool {
         let (Some(explanation), Some(clock)) = (self.explanations.last_mut(), self.clock) else {
@@ -369,6 +389,18 @@ impl GroupChronicle {
         }
         false
     }
+}
+
+/// The warnings that can explain the silence of an agent, the more specific first.
+const PRESSURES: [(ProblemKind, SymptomKind); 2] = [
+    (ProblemKind::CpuThrottled, SymptomKind::CpuThrottled),
+    (ProblemKind::LeaseMarginThin, SymptomKind::LeaseMarginThin),
+];
+
+fn pressure(report: &Report, reason: Reason) -> Option<Symptom> {
+    let (_, symptom) =
+        PRESSURES.iter().find(|(kind, _)| report.warnings.iter().any(|warning| warning.kind == *kind))?;
+    matches!(reason, Reason::Silent | Reason::Joined).then_some(Symptom::sudden(*symptom))
 }
 
 fn lag_bytes(primary_flushed: Option<Lsn>, report: &Report) -> Option<u64> {

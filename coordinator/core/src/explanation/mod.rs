@@ -61,6 +61,10 @@ pub enum SymptomKind {
     TaskFailed,
     /// PostgreSQL was stopped or still a standby for too long.
     NotPrimary,
+    /// The agent fell silent, and reported CPU throttling just before or after.
+    CpuThrottled,
+    /// The agent fell silent, and reported a thin lease margin just before or after.
+    LeaseMarginThin,
 }
 
 impl Symptom {

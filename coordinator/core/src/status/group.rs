@@ -3,6 +3,7 @@
 use super::certificates::proxy_renewal;
 use super::electorate::{Voter, at_risk};
 use super::{Degree, Expiry, Form, NO_LEADER, Problem, ProblemKind, Sight, renewal};
+use crate::agent::Pressure;
 use crate::fitness::{Trouble, doubts};
 use crate::ids::{InstanceName, NodeId};
 use crate::leader::forecast::{TooFar, too_far};
@@ -199,7 +200,7 @@ impl<'a> Look<'a> {
         }
         let fresh: Vec<&Report> = self.view.all_fresh(self.group, now).collect();
         for report in &fresh {
-            found.extend(reported(&report.instance, &report.warnings));
+            found.extend(warned(report));
         }
         for Report { instance, .. } in fresh {
             for doubt in doubts(self.group, self.view, instance) {
@@ -236,6 +237,18 @@ fn reported<'a>(instance: &'a InstanceName, troubles: &'a [Trouble]) -> impl Ite
         let form = if place == 0 { Form::Clause } else { Form::Continuation };
         Problem { form, ..Problem::of_instance(instance, trouble.kind, &trouble.detail) }
     })
+}
+
+/// Notes are listed apart from problems, so none of them continues the text of another.
+fn warned(report: &Report) -> Vec<Problem> {
+    let warnings = report.warnings.iter().cloned();
+    let (notes, problems): (Vec<_>, Vec<_>) =
+        warnings.partition(|warning| Pressure::degree(warning.kind, &report.warnings) == Degree::Note);
+    let notes = notes.into_iter().map(|note| Problem {
+        degree: Degree::Note,
+        ..Problem::of_instance(&report.instance, note.kind, note.detail)
+    });
+    reported(&report.instance, &problems).chain(notes).collect()
 }
 
 pub fn ttl_too_short(group: &Group, primary: &InstanceName, far: TooFar) -> String {

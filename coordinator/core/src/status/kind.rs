@@ -125,6 +125,12 @@ kinds! {
     CommitsHang = "commits_hang",
     PostgresCertificateExpires = "postgres_certificate_expires",
 
+    // Reported by a process about itself.
+    LogBlocked = "log_blocked",
+    TaskCrashed = "task_crashed",
+    CpuThrottled = "cpu_throttled",
+    LeaseMarginThin = "lease_margin_thin",
+
     // A group of a union.
     UnionSilent = "union_silent",
     UnionTaskFailed = "union_task_failed",

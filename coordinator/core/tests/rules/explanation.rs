@@ -4,7 +4,9 @@ use super::*;
 use regent_core::explanation::{
     Chronicle, Condition, Explanation, KEPT, News, Phase, Scene, Silence, Symptom, SymptomKind, Testimony,
 };
+use regent_core::fitness::Trouble;
 use regent_core::message::Release;
+use regent_core::status::ProblemKind;
 
 const ME: NodeId = NodeId(1);
 
@@ -131,4 +133,24 @@ fn only_the_last_changes_are_kept() {
     assert_eq!(node.chronicle.take_unstored(9), [group()]);
     node.chronicle.forget(&group());
     assert_eq!((node.chronicle.take_unstored(9), node.changes()), (vec![group()], &[][..]));
+}
+
+#[test]
+fn throttling_explains_a_silence_if_the_old_primary_reports_it_before_or_soon_after() {
+    for (name, after_ms, is_cause) in
+        [("a", 0, true), ("a", 900, true), ("b", 900, false), ("a", 60_000, false)]
+    {
+        let throttled =
+            Report { warnings: vec![Trouble::new(ProblemKind::CpuThrottled, "")], ..report(name, 10) };
+        let mut node = Chronicler::new();
+        if after_ms == 0 {
+            node.view.report(&throttled, at(0));
+        }
+        node.decide(470, [1, 2], 2, "b");
+        if after_ms > 0 {
+            node.chronicle.reported(&throttled, ME, at(after_ms));
+        }
+        let expected = is_cause.then_some(Symptom::sudden(SymptomKind::CpuThrottled));
+        assert_eq!(node.changes()[0].symptom, expected, "{name} after {after_ms} ms");
+    }
 }

@@ -1,6 +1,7 @@
 //! What the status says of a group, as values.
 
 use super::*;
+use regent_core::agent::Pressure;
 use regent_core::fitness::Trouble;
 use regent_core::log::state::Pause;
 use regent_core::status::{Degree, Problem, ProblemKind, Sight, group_problems, texts, troubles};
@@ -54,6 +55,45 @@ fn what_an_agent_reports_is_a_problem_of_its_instance_with_its_kind() {
     assert_eq!(kinds, expected);
     assert_eq!(troubles(&found), ["c: it hangs; it is full", "c: it keeps WAL"]);
     assert_eq!(texts(&found, Problem::with_group), ["g: c: it hangs; it is full", "g: c: it keeps WAL"]);
+}
+
+#[test]
+fn cpu_throttling_is_a_problem_only_when_it_eats_into_the_lease() {
+    use ProblemKind::{CpuThrottled, LeaseMarginThin};
+    let ttl = Duration::from_millis(250);
+    // The seconds before now with throttling, and those with a late renewal.
+    for (throttled, late, expected) in [
+        (vec![], vec![40, 30, 20, 10, 10, 10], vec![]),
+        (vec![], vec![50, 40, 30, 20, 10], vec![(LeaseMarginThin, Degree::Note)]),
+        (vec![30], vec![10], vec![(CpuThrottled, Degree::Note)]),
+        (vec![9], vec![10], vec![(CpuThrottled, Degree::Problem), (LeaseMarginThin, Degree::Note)]),
+        (vec![60], vec![60], vec![]),
+    ] {
+        let mut pressure = Pressure::default();
+        for age in (0..70_u64).rev() {
+            let now = Time(NOW.0 - age * 1_000_000_000);
+            if throttled.contains(&age) {
+                pressure.note_throttling(now);
+            }
+            pressure.note_lease(now + ttl / 5, ttl, now);
+            for (_, margin_ms) in late.iter().zip(0..).filter(|(second, _)| **second == age) {
+                pressure.note_lease(now + Duration::from_millis(margin_ms), ttl, now);
+            }
+        }
+        let primary = Report { warnings: pressure.warnings(NOW), ..report_of("a") };
+        let found = problems(&begun(), &view(&[primary, report_of("b"), report_of("c")]));
+        let found: Vec<_> = found.iter().map(|problem| (problem.kind, problem.degree)).collect();
+        assert_eq!(found, expected, "{throttled:?}, {late:?}");
+    }
+}
+
+#[test]
+fn a_partition_is_no_thin_lease_margin() {
+    let mut pressure = Pressure::default();
+    for second in 0..20 {
+        pressure.note_lease(NOW, Duration::from_millis(250), NOW + Duration::from_secs(second));
+    }
+    assert_eq!(pressure.warnings(NOW + Duration::from_secs(20)), []);
 }
 
 /// The witnesses wait for the agent of the primary, which has said that it restarts.

@@ -421,6 +421,7 @@ fn spawn(
     for (name, value) in given {
         command.arg("-c").arg(format!("{name}={value}"));
     }
+    regent_runtime::priority::lower(&mut command);
     user::run_as(&mut command, settings.run_as);
     command.stdin(Stdio::null()).stdout(log).stderr(errors);
     // SAFETY: both are plain system calls, and nothing else is done between fork and exec.

@@ -1,0 +1,68 @@
+//! Gives a daemon CPU priority over the programs that it starts.
+//!
+//! A busy PostgreSQL can have hundreds of runnable processes, and the scheduler would give lease renewal the share of
+//! one of them. Only the difference between nice values counts, so a daemon that may not lower its own value raises
+//! that of its children instead. Nice values order the processes of one control group: they do not lift its CPU limit.
+
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::sync::OnceLock;
+
+/// Nine times the CPU share of an ordinary process.
+const PREFERRED: i32 = -10;
+/// Three times the share. A wider gap would let a backup on the same machine starve the children.
+const SMALLEST_GAP: i32 = 5;
+
+static NICE_OF_CHILDREN: OnceLock<i32> = OnceLock::new();
+
+/// Raises the priority if that is permitted and the operator has chosen none. Linux keeps a nice value for each thread,
+/// so call this before starting any.
+pub fn raise() {
+    if nice() == 0 {
+        set_nice(PREFERRED);
+    }
+    NICE_OF_CHILDREN.get_or_init(|| below(nice()));
+}
+
+/// Makes a program and its descendants run below this process. Does nothing unless [`raise`] was called.
+pub fn lower(command: &mut Command) {
+    let Some(&nice) = NICE_OF_CHILDREN.get() else { return };
+    // SAFETY: between fork and exec this makes one system call, and neither allocates nor locks.
+    unsafe {
+        command.pre_exec(move || {
+            set_nice(nice);
+            Ok(())
+        });
+    }
+}
+
+/// Gives up a raised priority for the calling thread, whose load is up to clients.
+pub fn reset_thread() {
+    set_nice(nice().max(0));
+}
+
+/// Children never inherit a raised priority.
+fn below(nice: i32) -> i32 {
+    (nice + SMALLEST_GAP).max(0)
+}
+
+fn nice() -> i32 {
+    // SAFETY: takes no pointer, and cannot fail for the calling thread.
+    unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) }
+}
+
+/// Without permission, the value stays as it is.
+fn set_nice(nice: i32) {
+    // SAFETY: takes no pointer.
+    unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, nice) };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn children_keep_the_ordinary_priority_where_the_daemon_has_a_higher_one() {
+        assert_eq!([-20, -10, -2, 0, 3].map(below), [0, 0, 3, 5, 8]);
+    }
+}
