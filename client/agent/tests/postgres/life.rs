@@ -251,6 +251,22 @@ async fn lock_files_whose_number_belongs_to_no_server_stop_no_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn lock_files_that_are_torn_or_name_a_thread_stop_no_start() {
+    let (_bench, server) = lone_primary().await;
+    let settings = server.settings();
+    let socket_lock = settings.socket_dir.join(format!(".s.PGSQL.{}.lock", settings.port));
+    let thread = tokio::spawn(async { nix::unistd::gettid() }).await.unwrap();
+    for contents in [String::new(), "\0".repeat(90), format!("{thread}\n/ha")] {
+        kill_server(&server).await;
+        std::fs::write(settings.data_dir.join("postmaster.pid"), &contents).unwrap();
+        std::fs::write(&socket_lock, &contents).unwrap();
+        std::fs::write(settings.data_dir.join("postmaster.opts"), "").unwrap();
+        assert!(matches!(server.adopt().await.unwrap(), Adopted::NotRunning { .. }), "{contents:?}");
+        start_primary(&server).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn stopping_gets_harder_until_it_helps() {
     let (_bench, server) = lone_primary().await;
     let pid = server.observe().await.pid.unwrap();

@@ -280,9 +280,9 @@ impl Server {
             Holder::None => None,
         };
         kill_leftovers(self.data_dir()).await?;
-        if let Some(pid) = stale {
+        if stale.is_some() || lockfile::is_torn(self.data_dir()) {
             tracing::info!(
-                pid,
+                pid = stale,
                 "removing postmaster.pid: no server of this data directory has the process id in it"
             );
             let path = lockfile::lock_path(self.data_dir());
