@@ -5,6 +5,7 @@ use regent_core::agent::{Event, Leaving};
 use regent_runtime::signal::Signals;
 use regent_runtime::task;
 use std::os::unix::process::parent_id;
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::Command;
@@ -24,7 +25,7 @@ pub(super) fn watch(mut stop: Signals, events: mpsc::Sender<Event>) -> JoinHandl
         stop.recv().await;
         let why = tokio::select! {
             () = stop.recv() => None,
-            why = reason("systemctl") => why,
+            why = reason("systemctl", is_systemd_service()) => why,
         };
         if let Some(why) = why {
             let _ = events.send(Event::Leaving(why)).await; // this fails only when the agent has ended
@@ -33,12 +34,31 @@ pub(super) fn watch(mut stop: Signals, events: mpsc::Sender<Event>) -> JoinHandl
     })
 }
 
-/// `None` without a systemd that answers: then it is not known what becomes of PostgreSQL.
-async fn reason(systemctl: &str) -> Option<Leaving> {
+/// Needs no D-Bus: see sd_booted(3) and systemd.exec(5).
+fn is_systemd_service() -> bool {
+    Path::new("/run/systemd/system").is_dir() && std::env::var_os("INVOCATION_ID").is_some()
+}
+
+/// `None` without systemd: then it is not known what becomes of PostgreSQL.
+async fn reason(systemctl: &str, is_service: bool) -> Option<Leaving> {
     let init = std::fs::read_to_string("/proc/1/comm").unwrap_or_default();
     if ends_container(std::process::id(), parent_id(), init.trim()) {
         return Some(Leaving::Shutdown);
     }
+    let answer = ask_systemd(systemctl).await;
+    if answer.is_some() || !is_service {
+        return answer;
+    }
+    // Only root can ask without D-Bus, which a shutdown stops early. A wrong guess costs a switchover, which loses
+    // nothing. Any other choice would turn a shutdown into a failover.
+    tracing::warn!(
+        "systemd does not say whether the machine is shutting down, so the agent assumes that it is, and a primary \
+         switches over: install D-Bus, and add After=dbus.service to the agent's unit"
+    );
+    Some(Leaving::Shutdown)
+}
+
+async fn ask_systemd(systemctl: &str) -> Option<Leaving> {
     let mut ask = Command::new(systemctl);
     ask.arg("is-system-running").stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
     let said = tokio::time::timeout(PATIENCE, ask.output()).await.ok()?.ok()?;
@@ -80,11 +100,18 @@ mod tests {
             ("degraded", 1, Some(Leaving::Restart)),
             ("stopping", 1, Some(Leaving::Shutdown)),
             ("offline", 1, None),
+            ("unknown", 1, None),
             ("", 1, None),
         ] {
             script(&systemctl, &format!("[ \"$1\" = is-system-running ] && echo {says}\nexit {code}"));
-            assert_eq!(reason(systemctl.to_str().unwrap()).await, expected, "{says:?}");
+            let systemctl = systemctl.to_str().unwrap();
+            assert_eq!(reason(systemctl, false).await, expected, "{says:?}");
+            assert_eq!(
+                reason(systemctl, true).await,
+                expected.or(Some(Leaving::Shutdown)),
+                "{says:?} to a service"
+            );
         }
-        assert_eq!(reason("/no/systemctl").await, None);
+        assert_eq!(reason("/no/systemctl", false).await, None);
     }
 }
