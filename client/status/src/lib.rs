@@ -3,6 +3,7 @@
 
 pub mod explanation;
 pub mod page;
+pub mod parameters;
 pub mod picture;
 pub mod problems;
 mod processes;

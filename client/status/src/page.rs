@@ -1,6 +1,7 @@
 //! The status for people to read: first what is wrong, then the nodes, then each group.
 
 use crate::Terminal;
+use crate::parameters::shown;
 use crate::problems::in_words;
 use crate::processes::{proxies, version_cell, version_column};
 use crate::protection::{COLUMN, cell, unprotected};
@@ -167,7 +168,8 @@ fn facts(status: &GroupStatus) -> Vec<(&'static str, String, Tone)> {
         ("terms", terms(group), Tone::Plain),
     ];
     if !group.parameters.is_empty() {
-        let parameters = group.parameters.iter().map(|(name, value)| format!("{name} = {value}"));
+        let parameters =
+            group.parameters.iter().map(|(name, value)| format!("{name} = {}", shown(name, value)));
         facts.push(("parameters", brief(&list(parameters)), Tone::Plain));
     }
     if let Some(desired) = &group.desired_electorate {

@@ -1,6 +1,7 @@
 //! `regent report`: one text with what another person needs to find a fault. It has the status, and the configuration
 //! and the logs of the nodes and agents on this machine. [`secrets`] decides what is left out.
 
+mod output;
 mod programs;
 mod secrets;
 
@@ -56,14 +57,14 @@ pub async fn report(
         report.add("The cluster cannot be asked", &error.to_string());
     }
     session.write(&report.secrets.remove_from(&(report.text + &of_machine)))?;
-    session.remark("regent: passwords, values of parameters and statements are left out. Read the report before you pass it on")?;
+    session.remark("regent: passwords, values of parameters, statements and the output of hooks are left out. Read the report before you pass it on")?;
     Ok(Exit::Ok)
 }
 
 impl Report {
     fn add(&mut self, heading: &str, text: &str) {
         self.text += &format!("===== {}\n", clean(heading));
-        text.lines().for_each(|line| self.text += &format!("{}\n", clean(line)));
+        text.lines().for_each(|line| self.text += &format!("{}\n", output::hide(&clean(line))));
         self.text.push('\n');
     }
 

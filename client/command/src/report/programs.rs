@@ -1,5 +1,6 @@
 //! Finds the nodes and agents of this machine, their configuration and their logs.
 
+use super::output::first_lines;
 use regent_config::Document;
 use serde_json::Value;
 use std::fs::{self, File};
@@ -20,7 +21,7 @@ pub struct Program {
     pub pid: Option<u32>,
     /// The user of the process, unless that is root.
     user: Option<u32>,
-    /// Those of the process that begin with `REGENT_`.
+    /// The environment of the process.
     pub variables: Vec<(String, String)>,
 }
 
@@ -62,7 +63,6 @@ fn running(pid: u32) -> Option<Program> {
     };
     let environment = texts(pid, "environ");
     let variables = environment.iter().filter_map(|line| line.split_once('='));
-    let variables = variables.filter(|(name, _)| name.to_ascii_uppercase().starts_with("REGENT_"));
     let variables: Vec<(String, String)> =
         variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let after_flag = arguments.windows(2).find(|pair| pair[0] == "--config").map(|pair| pair[1].as_str());
@@ -114,14 +114,14 @@ impl Program {
         if let Some(file) =
             self.pid.map(|pid| PathBuf::from(format!("/proc/{pid}/fd/2"))).filter(|file| file.is_file())
         {
-            return self.end_of(&file).unwrap_or_else(|why| why);
+            return self.end_of(&file).map_or_else(|why| why, |log| first_lines(&log));
         }
         let is_agent = read_config(&self.config).is_ok_and(|config| config["postgres"].is_object());
         let program = if is_agent { "_COMM=regent-agent" } else { "_COMM=regentd" };
         let mut journal = Command::new("journalctl");
         journal.args(["--no-pager", "--quiet", "--output=cat", JOURNAL_LINES, program]).stdin(Stdio::null());
         match journal.output() {
-            Ok(output) if !output.stdout.is_empty() => String::from_utf8_lossy(&output.stdout).into_owned(),
+            Ok(output) if !output.stdout.is_empty() => first_lines(&String::from_utf8_lossy(&output.stdout)),
             _ => {
                 "The log is in no file, and journalctl shows none to this user: run `regent report` as root."
                     .to_owned()

@@ -1,13 +1,15 @@
 //! What a report leaves out. Every value of a configuration is a secret, except those that are named here. Each secret
 //! is also removed wherever a log or a message repeats it.
 
+use regent_status::parameters::HIDDEN;
 use regent_status::words::clean;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-const HIDDEN: &str = "(hidden)";
 /// A shorter text would be found in many harmless places.
 const SHORTEST: usize = 4;
+/// Shorter words with letters and digits are mostly names, like `eu-central-1`.
+const SHORTEST_TOKEN: usize = 16;
 
 /// The keys with names, addresses and paths. A table stands for all of its keys.
 const PUBLIC: [&str; 39] = [
@@ -69,7 +71,15 @@ impl Secrets {
     pub fn show_variables(&mut self, variables: &[(String, String)]) -> String {
         let mut text = String::new();
         for (name, value) in variables {
-            let key = name["REGENT_".len()..].to_ascii_lowercase().replace("__", ".");
+            let Some(key) =
+                name.to_ascii_lowercase().strip_prefix("regent_").map(|key| key.replace("__", "."))
+            else {
+                // Hooks and PostgreSQL's commands inherit the other variables.
+                if names_secret(name) && value.len() >= SHORTEST {
+                    self.insert(value);
+                }
+                continue;
+            };
             let shown =
                 if PUBLIC_VARIABLES.contains(&key.as_str()) { value } else { self.judge(&key, value) };
             text += &format!("{name}={shown}\n");
@@ -117,16 +127,38 @@ impl Secrets {
         if value.len() >= SHORTEST
             && (!is_word(value) || key.contains("pass") || key.matches('.').count() > 2)
         {
-            // Logs in JSON, and messages that quote, have it with escapes.
-            let escaped = Value::from(value).to_string();
-            self.0.extend([
-                value.to_owned(),
-                clean(value).to_string(),
-                escaped[1..escaped.len() - 1].to_owned(),
-            ]);
+            self.insert(value);
+            credentials_in(value).for_each(|word| self.insert(word));
         }
         HIDDEN
     }
+
+    fn insert(&mut self, secret: &str) {
+        // Logs in JSON, and messages that quote, have it with escapes.
+        let escaped = Value::from(secret).to_string();
+        self.0.extend([
+            secret.to_owned(),
+            clean(secret).to_string(),
+            escaped[1..escaped.len() - 1].to_owned(),
+        ]);
+    }
+}
+
+/// The words of a command, URL or connection string that look like a token, or follow a word like `--password`. Messages
+/// quote them without the rest.
+fn credentials_in(value: &str) -> impl Iterator<Item = &str> {
+    let words = value.split(|letter: char| letter.is_whitespace() || "=&?:@/,;'\"".contains(letter));
+    let mut previous = "";
+    words.filter(|word| !word.is_empty()).filter(move |word| {
+        let is_announced = names_secret(std::mem::replace(&mut previous, *word));
+        let is_mixed = word.contains(char::is_alphabetic) && word.contains(char::is_numeric);
+        (is_announced && word.len() >= SHORTEST) || (is_mixed && word.len() >= SHORTEST_TOKEN)
+    })
+}
+
+fn names_secret(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    ["pass", "secret", "token", "key", "credential", "bearer"].iter().any(|part| name.contains(part))
 }
 
 /// A number with a unit, or a switch.
