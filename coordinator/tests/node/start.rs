@@ -200,12 +200,8 @@ async fn a_node_with_a_blocked_log_serves_and_every_status_names_it() {
     cluster.node(1).start_with(&format!("exec 2>'{}'", path.display()));
     for node in &cluster.nodes {
         let problem = eventually("the blocked log is named", || async {
-            node.status()
-                .await
-                .ok()?
-                .problems
-                .into_iter()
-                .find(|problem| problem.kind.word() == "log_blocked")
+            let problems = node.status().await.ok()?.problems?.problems;
+            problems.into_iter().find(|problem| problem.kind == "log_blocked")
         });
         assert!(problem.await.text.starts_with("node 1: the log is blocked"));
     }

@@ -30,6 +30,13 @@ struct Periods {
     throttled: u64,
 }
 
+/// Whether this process runs under a CPU limit.
+pub fn is_limited() -> bool {
+    let mut throttling = Throttling::of_this_process();
+    throttling.sample();
+    !throttling.last.is_empty()
+}
+
 impl Throttling {
     pub fn of_this_process() -> Throttling {
         Throttling::with_mounts(&read("/proc/self/mountinfo"))

@@ -4,6 +4,7 @@
 //! one of them. Only the difference between nice values counts, so a daemon that may not lower its own value raises
 //! that of its children instead. Nice values order the processes of one control group: they do not lift its CPU limit.
 
+use crate::cgroup;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::OnceLock;
@@ -11,7 +12,9 @@ use std::sync::OnceLock;
 /// Nine times the CPU share of an ordinary process.
 const PREFERRED: i32 = -10;
 /// Three times the share. A wider gap would let a backup on the same machine starve the children.
-const SMALLEST_GAP: i32 = 5;
+const GAP: i32 = 5;
+/// Under a CPU limit the daemon needs more of what little there is, and the children lose nothing to programs outside.
+const GAP_UNDER_LIMIT: i32 = 15;
 
 static NICE_OF_CHILDREN: OnceLock<i32> = OnceLock::new();
 
@@ -21,7 +24,7 @@ pub fn raise() {
     if nice() == 0 {
         set_nice(PREFERRED);
     }
-    NICE_OF_CHILDREN.get_or_init(|| below(nice()));
+    NICE_OF_CHILDREN.get_or_init(|| below(nice(), cgroup::is_limited()));
 }
 
 /// Makes a program and its descendants run below this process. Does nothing unless [`raise`] was called.
@@ -42,8 +45,8 @@ pub fn reset_thread() {
 }
 
 /// Children never inherit a raised priority.
-fn below(nice: i32) -> i32 {
-    (nice + SMALLEST_GAP).max(0)
+fn below(nice: i32, is_limited: bool) -> i32 {
+    (nice + if is_limited { GAP_UNDER_LIMIT } else { GAP }).max(0)
 }
 
 fn nice() -> i32 {
@@ -62,7 +65,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn children_keep_the_ordinary_priority_where_the_daemon_has_a_higher_one() {
-        assert_eq!([-20, -10, -2, 0, 3].map(below), [0, 0, 3, 5, 8]);
+    fn children_are_lowered_only_as_far_as_the_gap_needs() {
+        assert_eq!([-20, -10, -2, 0, 3].map(|nice| below(nice, false)), [0, 0, 3, 5, 8]);
+        assert_eq!([-20, -10, 0].map(|nice| below(nice, true)), [0, 5, 15]);
     }
 }

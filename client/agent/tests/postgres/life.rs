@@ -358,5 +358,5 @@ async fn sessions_have_a_lower_priority_than_the_agent() {
     let of_agent = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
     let [session, agent] = [of_session, of_agent]
         .map(|stat| stat.rsplit_once(") ").unwrap().1.split(' ').nth(16).unwrap().parse::<i32>().unwrap());
-    assert_eq!(session, (agent + 5).clamp(0, 19));
+    assert!(session >= (agent + 5).clamp(0, 19), "nice {session} beside {agent}");
 }
