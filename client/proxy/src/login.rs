@@ -195,6 +195,7 @@ impl Login {
         cancel.aim_at(Some(link));
         session.attach(side, link.id, link.has_reports);
         client.send(&self.welcome(&mut session, link, &cancel)).await?;
+        router.account.tier.get_or_init(|| session.reports().tier.name());
         Ok((session, router, cancel))
     }
 
@@ -210,7 +211,7 @@ impl Login {
                 .concat();
             startup.set("application_name", name);
         }
-        Account { startup, port: self.port, secret, expects_scram: false.into() }
+        Account { startup, port: self.port, secret, expects_scram: false.into(), tier: Default::default() }
     }
 
     fn welcome(&self, session: &mut Session, link: &mut Link, cancel: &Cancel) -> Vec<u8> {
@@ -232,7 +233,9 @@ impl Login {
 
     /// The primary has the newest passwords. The read ports ask nearby, because they log in nearby.
     fn verifier_source(&self, topology: &Topology, avoided: &[Name]) -> Option<Name> {
-        let primary = topology.ready().filter(|name| self.port == Tier::Strong && !avoided.contains(name));
+        let primary = topology
+            .ready()
+            .filter(|name| (self.port == Tier::Strong || !avoided.is_empty()) && !avoided.contains(name));
         primary.or_else(|| topology.nearest_server(avoided)).cloned()
     }
 
@@ -252,6 +255,12 @@ impl Login {
                 () = self.group.until(|topology| self.verifier_source(topology, &avoided) != source) => continue,
             };
             match reply.map(|reply| (reply.error, reply.rows.concat())) {
+                // A standby may not have a new role yet.
+                Some((None, stored))
+                    if stored.is_empty()
+                        && avoided.is_empty()
+                        && self.group.topology().ready().is_some_and(|primary| *primary != instance.name) => {
+                }
                 Some((None, stored)) => return Verifier::parse(&stored),
                 // The name is not valid in the server's encoding.
                 Some((Some(error), _)) if error.code.starts_with("22") => return None,
@@ -340,7 +349,7 @@ async fn encrypt(client: Wire, acceptor: &Acceptor, is_direct: bool) -> io::Resu
 
 fn wrong_password(startup: &Startup) -> Notice {
     let user = String::from_utf8_lossy(cut(startup.get("user"), LONGEST_NAME));
-    let hint = "Superusers and replication roles cannot log in through regent-proxy.";
+    let hint = "Superusers and replication roles cannot use SCRAM through regent-proxy; connect to PostgreSQL directly.";
     Notice::error("28P01", format!("password authentication failed for user \"{user}\""), hint)
 }
 

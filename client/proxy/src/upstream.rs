@@ -10,10 +10,13 @@ use regent_proxy_core::notice::Notice;
 use regent_proxy_core::startup::{CancelKey, Greeting, Startup};
 use regent_proxy_core::{Side, Tier, Time};
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Waker};
+
+/// PostgreSQL sends about twenty at login.
+const MOST_MESSAGES: usize = 256;
 
 /// How the proxy answers a server that asks for a password.
 pub(crate) enum Proof<'a> {
@@ -94,7 +97,7 @@ pub(crate) async fn log_in(
                     .await?;
                 welcome.method = Method::Scram;
             }
-            (b'R', ..) if is_expected && welcome.method != Method::Scram => {
+            (b'R' | b'Z', ..) if is_expected && welcome.method != Method::Scram => {
                 return Err(io::Error::other("the server did not ask for SCRAM").into());
             }
             (b'R', Some(scram::OK), _) => proof = Proof::None,
@@ -113,7 +116,8 @@ pub(crate) async fn log_in(
             (b'E', ..) => return Err(Notice::decode(&body).into()),
             (b'K', ..) => welcome.key = body.try_into().unwrap_or_default(),
             (b'Z', ..) => return Ok(welcome),
-            _ => welcome.messages.push((tag, body)),
+            _ if welcome.messages.len() < MOST_MESSAGES => welcome.messages.push((tag, body)),
+            _ => return Err(io::Error::other("the server does not finish the login").into()),
         }
     }
 }
@@ -125,6 +129,8 @@ pub(crate) struct Account {
     pub secret: Option<Secret>,
     /// Whether the last login used SCRAM.
     pub expects_scram: AtomicBool,
+    /// The tier at the first login. Later ones keep it, whatever `ALTER ROLE` has set since.
+    pub tier: OnceLock<&'static str>,
 }
 
 /// A server connection of a session.
@@ -162,6 +168,9 @@ impl Link {
             startup.set("regent.report", account.port.name());
             startup.set("regent.session", format!("{id:016x}"));
             startup.set("regent.read_only", if side == Side::Reader { "on" } else { "off" });
+            if let Some(tier) = account.tier.get() {
+                startup.set("regent.consistency", tier);
+            }
         } else if side == Side::Reader {
             startup.set("default_transaction_read_only", "on");
         }

@@ -12,6 +12,8 @@ use std::collections::VecDeque;
 
 /// With more changes of kind than this, an exchange counts as a script.
 const MOST_KINDS: usize = 16;
+/// The worst that a statement or portal of unknown text can be.
+const UNKNOWN: Statement = Statement { kind: Kind::Script { may_begin: false }, text: None };
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Ending {
@@ -33,7 +35,6 @@ pub(crate) enum Commits {
     /// All of it or none, as its last action.
     AtEnd,
     InParts,
-    Untraceably,
 }
 
 #[derive(Default)]
@@ -101,7 +102,7 @@ impl Exchange {
             (b'H', _) => self.has_flush = true,
             (b'Q', _) => {
                 let text = split_string(body).0;
-                let kind = if frame.rest > 0 { Kind::Untraceable } else { sql::classify_query(text) };
+                let kind = if frame.rest > 0 { sql::script(text) } else { sql::classify_query(text) };
                 if context.side.is_none() {
                     self.hash = statements::hash(text);
                 }
@@ -121,13 +122,13 @@ impl Exchange {
         match (frame.tag, frame.body()) {
             (b'P', body) => {
                 let (name, text) = split_string(body);
-                let statement = match sql::classify(split_string(text).0) {
-                    kind if frame.rest == 0 => Statement { kind, text: context.statements.texts.keep(text) },
-                    // The words that decide may be behind a long comment.
-                    kind @ (Kind::Query | Kind::Write) if sql::starts_with_dml(text) => {
-                        Statement { kind, text: None }
+                let statement = if frame.rest == 0 {
+                    Statement {
+                        kind: sql::classify(split_string(text).0),
+                        text: context.statements.texts.keep(text),
                     }
-                    _ => Statement { kind: Kind::Untraceable, text: None },
+                } else {
+                    UNKNOWN
                 };
                 self.refer_to(&statement);
                 self.steps.push_back(Step::Parse(key(name).to_vec(), statement));
@@ -144,8 +145,7 @@ impl Exchange {
             (b'C', _) => self.steps.push_back(Step::ClosePortal),
             (_, body) => {
                 let portal = self.portal.as_ref().filter(|(name, _)| name == split_string(body).0);
-                let statement =
-                    portal.map_or_else(|| self.unknown(context), |(_, statement)| statement.clone());
+                let statement = portal.map_or(UNKNOWN, |(_, statement)| statement.clone());
                 let text = statement.text.as_ref().map_or(&[][..], |text| &text.bytes);
                 self.execute(statement.kind, text, context);
             }
@@ -156,15 +156,6 @@ impl Exchange {
         self.needs_server |= !matches!(statement.kind, Kind::Commit | Kind::Rollback);
         self.lacks_text |= statement.text.is_none();
         self.hash = statement.text.as_ref().map_or(0, |text| text.hash);
-    }
-
-    /// The worst that a statement or portal of unknown text can be.
-    fn unknown(&self, context: &Context<'_>) -> Statement {
-        let mut steps = context.earlier.iter().chain([self]).flat_map(|exchange| &exchange.steps);
-        let is_untraceable = context.statements.had_untraceable
-            || steps.any(|step| matches!(step, Step::Parse(_, Statement { kind: Kind::Untraceable, .. })));
-        let kind = if is_untraceable { Kind::Untraceable } else { Kind::Script { may_begin: false } };
-        Statement { kind, text: None }
     }
 
     /// The statement that the name will have when the server gets this far, and whether the server lacks it.
@@ -191,8 +182,7 @@ impl Exchange {
 
     /// Prepares the statement again if the server lacks it.
     fn provide(&mut self, name: &[u8], context: &mut Context<'_>) -> Statement {
-        let (statement, is_missing) =
-            self.look_up(name, context).unwrap_or_else(|| (self.unknown(context), false));
+        let (statement, is_missing) = self.look_up(name, context).unwrap_or((UNKNOWN, false));
         if is_missing && let Some(text) = &statement.text {
             self.prepare(name, &text.bytes, Step::Restore(name.to_vec()), context.to_server);
         }
@@ -226,7 +216,6 @@ impl Exchange {
         match (&self.kinds[..], kind) {
             ([.., Kind::Query | Kind::Write, Kind::Query | Kind::Write], Kind::Query | Kind::Write) => {}
             (kinds, _) if kinds.len() < MOST_KINDS => self.kinds.push(kind),
-            (kinds, _) if kinds.contains(&Kind::Untraceable) => {}
             _ => self.kinds = vec![Kind::Script { may_begin: true }, kind],
         }
     }
@@ -248,12 +237,15 @@ impl Exchange {
                     *is_in_block = false;
                 }
                 Kind::Script { may_begin } => {
-                    commits = commits.max(Commits::InParts);
+                    commits = Commits::InParts;
                     *is_in_block |= may_begin;
                 }
-                Kind::Untraceable => commits = Commits::Untraceably,
+                Kind::TwoPhase => {
+                    commits = Commits::InParts;
+                    *is_in_block = false;
+                }
                 _ if *is_in_block => {}
-                Kind::Procedure => commits = commits.max(Commits::InParts),
+                Kind::Procedure => commits = Commits::InParts,
                 _ => has_implicit_transaction = true,
             }
         }

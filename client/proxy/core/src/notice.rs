@@ -106,7 +106,7 @@ impl Notice {
         Notice::error(
             "57P03",
             message,
-            "Nothing was run. Try again; `regent status` shows the state of the group.",
+            "Nothing was committed. Try again; `regent status` shows the state of the group.",
         )
     }
 

@@ -25,8 +25,8 @@ pub(crate) enum Kind {
     Script {
         may_begin: bool,
     },
-    /// May commit without leaving a marker in the WAL, as two-phase commit does.
-    Untraceable,
+    /// A command of two-phase commit. No transaction block is open after it.
+    TwoPhase,
 }
 
 /// The text of a `Query` message, which may have several statements.
@@ -34,13 +34,18 @@ pub(crate) fn classify_query(text: &[u8]) -> Kind {
     match text.iter().position(|byte| *byte == b';') {
         // What looks like a comment behind it may be the rest of a literal.
         Some(end) if text[end..].iter().any(|byte| *byte != b';' && !byte.is_ascii_whitespace()) => {
-            if contains(text, "prepare") {
-                return Kind::Untraceable;
-            }
-            Kind::Script { may_begin: contains(text, "begin") || contains(text, "start") }
+            script(text)
         }
         _ => classify(text),
     }
+}
+
+/// For a text that may have several statements, or of which only the beginning is known.
+pub(crate) fn script(text: &[u8]) -> Kind {
+    // In a function body, `BEGIN` starts no transaction.
+    let before_bodies = text.split(|byte| *byte == b'$').next().unwrap_or_default();
+    let mut parts = before_bodies.split(|byte| *byte == b';');
+    Kind::Script { may_begin: parts.any(|part| matches!(classify(part), Kind::Begin { .. })) }
 }
 
 /// The text of one statement.
@@ -53,12 +58,14 @@ pub(crate) fn classify(text: &[u8]) -> Kind {
             Kind::Begin { is_read_only: Some(false) }
         }
         b"begin" | b"start" => Kind::Begin { is_read_only: words.has("only").then_some(true) },
-        b"commit" | b"rollback" if words.has("prepared") => Kind::Untraceable,
-        b"prepare" if words.has("transaction") => Kind::Untraceable,
+        b"commit" | b"rollback" if words.has("prepared") => Kind::TwoPhase,
+        b"prepare" if words.has("transaction") => Kind::TwoPhase,
         b"commit" | b"end" if words.is_noise() => Kind::Commit,
         b"rollback" | b"abort" if words.is_noise() => Kind::Rollback,
         b"rollback" if words.has("to") => Kind::RollbackToSavepoint,
         b"commit" | b"end" | b"rollback" | b"abort" => Kind::Script { may_begin: false },
+        // Drivers ask this to find out whether they have reached the primary.
+        b"show" if words.has("transaction_read_only") => Kind::Write,
         b"set" | b"reset" | b"show" | b"discard" => Kind::Setting,
         b"deallocate" => Kind::Deallocate,
         b"call" | b"do" | b"vacuum" | b"analyze" | b"analyse" | b"cluster" | b"reindex" | b"repack" => {
@@ -73,13 +80,6 @@ pub(crate) fn classify(text: &[u8]) -> Kind {
         }
         _ => Kind::Write,
     }
-}
-
-/// Whether the beginning of a statement is enough to classify it.
-pub(crate) fn starts_with_dml(text: &[u8]) -> bool {
-    let mut space = [0; 16];
-    let word = lower_case(Words(text).next().unwrap_or_default(), &mut space);
-    matches!(word, b"select" | b"with" | b"insert" | b"update" | b"delete" | b"merge")
 }
 
 /// The name in `DEALLOCATE [PREPARE] name`. Some drivers close statements of the extended protocol in this way.

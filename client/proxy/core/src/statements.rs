@@ -102,8 +102,6 @@ pub(crate) struct Statements {
     entries: BTreeMap<Vec<u8>, Entry>,
     /// For each side, statements that the server has and the client does not.
     stale: [Vec<Vec<u8>>; 2],
-    /// Whether any statement was ever [`Kind::Untraceable`]. A portal of unknown origin may then be one.
-    pub had_untraceable: bool,
 }
 
 impl Statements {
@@ -117,6 +115,10 @@ impl Statements {
         Some((&entry.statement, side.is_some_and(|side| !entry.is_on[side as usize])))
     }
 
+    pub fn count(&self) -> usize {
+        self.entries.len()
+    }
+
     pub fn can_move(&self) -> bool {
         self.entries.iter().all(|(name, entry)| name.is_empty() || entry.statement.text.is_some())
     }
@@ -126,7 +128,6 @@ impl Statements {
         match step {
             Step::Parse(name, statement) => {
                 self.remove(&name, side);
-                self.had_untraceable |= statement.kind == Kind::Untraceable;
                 self.entries
                     .insert(name, Entry { statement, is_on: Side::BOTH.map(|one| Some(one) == side) });
             }
@@ -162,6 +163,13 @@ impl Statements {
     pub fn forget(&mut self, side: Side) {
         self.entries.values_mut().for_each(|entry| entry.is_on[side as usize] = false);
         self.stale[side as usize].clear();
+    }
+
+    /// Any `Query`, also one of the proxy, destroys the unnamed statement.
+    pub fn forget_unnamed(&mut self, side: Side) {
+        if let Some(entry) = self.entries.get_mut(&[][..]) {
+            entry.is_on[side as usize] = false;
+        }
     }
 
     pub fn take_stale(&mut self, side: Side) -> Vec<Vec<u8>> {

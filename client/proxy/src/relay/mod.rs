@@ -35,6 +35,7 @@ const READ_AHEAD: usize = 1 << 10;
 struct Attempt {
     /// Whether it is back in the session's input, so that the next routing continues this attempt.
     is_returned: bool,
+    /// Until when it is sent again after its first refusal.
     deadline: Option<Time>,
     hash: u64,
     refusal: Option<(Refusal, Name)>,
@@ -255,7 +256,10 @@ impl Relay {
     async fn route(&mut self, mut demand: Demand) -> Result<(), Failure> {
         self.begin_attempt(demand);
         let began = now();
-        let deadline = *self.attempt.deadline.get_or_insert(began + self.group.config().hold());
+        let mut deadline = began + self.group.config().hold();
+        if self.attempt.refusal.is_some() {
+            deadline = *self.attempt.deadline.get_or_insert(deadline);
+        }
         let mut avoided = Vec::new();
         match self.attempt.refusal.take() {
             Some((Refusal::NeedsPrimary, _)) => self.group.note_write(self.attempt.hash),

@@ -89,7 +89,7 @@ impl Relay {
             count(outcomes, "unknown");
             return Err(Failure::Refused(Notice::unknown_outcome(match verdict {
                 Some(_) => {
-                    "The primary lacks the WAL to tell, or the transaction has changed the state of the session."
+                    "The primary lacks the WAL to tell, or the transaction used two-phase commit or changed the session."
                 }
                 None => "No primary could be asked in time.",
             })));

@@ -122,6 +122,11 @@ async fn roles_sessions_and_tokens_choose_the_consistency() {
     let audit = lab.log_in(EVENTUAL, "").await.unwrap();
     assert_eq!(audit.query_one(WHERE, &[]).await.unwrap().get::<_, &str>(0), "a");
 
+    lab.admin(0, "ALTER ROLE app RESET regent.consistency").await;
+    lab.catch_up().await;
+    let earlier = lab.log_in(STRONG, "").await.unwrap();
+    lab.admin(0, "ALTER ROLE app SET regent.consistency = eventual").await;
+
     let mut distant = lab.raw(CAUSAL).await;
     until_at(&mut distant, "b").await;
     for (token, expected) in [("'; x", "22023 ZI"), ("1:FF/0", "SET ZI"), ("99:0/1", "SET ZI")] {
@@ -137,6 +142,13 @@ async fn roles_sessions_and_tokens_choose_the_consistency() {
     let token = position.split(' ').find_map(|pair| pair.strip_prefix("at=")).unwrap();
     assert_eq!(distant.sql(&format!("SET regent.after = '{token}'")).await, "SET ZI");
     assert_eq!(distant.sql(LATEST).await, "=5 SELECT ZI");
+
+    lab.promote().await;
+    assert_eq!(
+        code(earlier.batch_execute("INSERT INTO t VALUES (6)").await),
+        "ok",
+        "it keeps the tier of its login"
+    );
 }
 
 #[tokio::test]

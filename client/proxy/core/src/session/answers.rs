@@ -1,7 +1,7 @@
 //! From the server to the client.
 
 use super::{Session, Transaction};
-use crate::exchange::{Commits, Ending};
+use crate::exchange::Ending;
 use crate::frame::{Frame, field, split_string, two_strings};
 use crate::mutant::{self, Mutant};
 use crate::notice::Notice;
@@ -218,12 +218,11 @@ impl Session {
         {
             self.join_next(Ending::Skipping);
         }
-        let mut is_in_block = self.transaction.is_in_block();
         match (refusal, self.flights.front()) {
             (Some(refusal), Some(exchange)) if exchange.is_complete() => {
                 self.held.refusal = Some((refusal, frame.bytes.to_vec()));
             }
-            (Some(refusal), Some(exchange)) if exchange.commits(&mut is_in_block) <= Commits::AtEnd => {
+            (Some(refusal), Some(exchange)) if !exchange.has_reported_commit => {
                 self.pass_refusal(refusal, frame.bytes);
             }
             _ => self.pass_error(frame.bytes),

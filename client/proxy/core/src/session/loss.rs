@@ -12,6 +12,9 @@ use crate::position::Position;
 use crate::sql::Kind;
 use crate::{Side, Tier};
 
+/// Without a server whose memory sets a limit, a session may prepare only up to this many statements.
+const MOST_STATEMENTS: usize = 10_000;
+
 /// Work in flight may have committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Doubt {
@@ -52,9 +55,6 @@ impl Session {
         let commits = self.possible_commits().into_iter().max().unwrap_or(Commits::Nothing);
         if commits == Commits::Nothing || self.side == Some(Side::Reader) && self.has_reports {
             return Ok(None);
-        }
-        if commits == Commits::Untraceably {
-            return Err(Notice::unknown_outcome("Two-phase commits and very long queries cannot be traced."));
         }
         match self.flights.front().and_then(|exchange| exchange.since) {
             Some(since) if self.has_reports => {
@@ -194,7 +194,10 @@ impl Session {
         if self.expects_more(&exchange) || !self.can_read_server() {
             return Ok(Some(Next::Wait));
         }
-        let is_simple = exchange.is_complete() && !exchange.needs_server && length <= self.from_client.len();
+        let is_simple = exchange.is_complete()
+            && !exchange.needs_server
+            && length <= self.from_client.len()
+            && (exchange.steps.is_empty() || self.statements.count() < MOST_STATEMENTS);
         match (self.transaction, &exchange.kinds[..]) {
             (_, []) if is_simple => self.imitate(exchange, length, "")?,
             (Transaction::Committed { .. }, [Kind::Commit]) if is_simple => {

@@ -149,6 +149,9 @@ impl Session {
             self.statements.forget(side);
             self.from_server.clear();
         }
+        if self.side != Some(side) {
+            self.statements.forget_unnamed(side);
+        }
         if !has_reports {
             self.pin("a gate of an older release");
         }

@@ -130,7 +130,7 @@ impl World {
 #[test]
 pub fn no_read_is_stale() {
     let mut reads = 0;
-    for seed in 0..1500 {
+    for seed in 0..4000 {
         let mut world = World {
             random: StdRng::seed_from_u64(seed),
             now: Time::ZERO,

@@ -49,23 +49,23 @@ fn prepared_commit() -> Vec<u8> {
 #[test]
 pub fn whatever_may_commit_is_in_doubt() {
     for (is_in_block, bytes, expected) in [
-        (true, query("COMMIT"), Some(true)),
-        (true, prepared_commit(), Some(true)),
-        (true, query("/* a /* b */ */ -- c\n ;End Work;"), Some(true)),
-        (true, query("commit and chain"), Some(true)),
-        (true, query("SELECT ';--'; COMMIT"), Some(true)),
-        (true, [query("ROLLBACK"), query("INSERT")].concat(), Some(true)),
-        (true, query("SELECT CASE WHEN a THEN 1 END"), Some(false)),
-        (true, query("CALL p()"), Some(false)),
-        (true, query("PREPARE TRANSACTION 'x'"), None),
-        (false, query("COMMIT PREPARED 'x'"), None),
-        (false, query("SELECT f()"), Some(true)),
-        (false, query("BEGIN"), Some(false)),
-        (false, [query("BEGIN nonsense"), query("INSERT")].concat(), Some(true)),
+        (true, query("COMMIT"), true),
+        (true, prepared_commit(), true),
+        (true, query("/* a /* b */ */ -- c\n ;End Work;"), true),
+        (true, query("commit and chain"), true),
+        (true, query("SELECT ';--'; COMMIT"), true),
+        (true, [query("ROLLBACK"), query("INSERT")].concat(), true),
+        (true, query("SELECT CASE WHEN a THEN 1 END"), false),
+        (true, query("CALL p()"), false),
+        (true, query("PREPARE TRANSACTION 'x'"), true),
+        (false, query("COMMIT PREPARED 'x'"), true),
+        (false, query("SELECT f()"), true),
+        (false, query("BEGIN"), false),
+        (false, [query("BEGIN nonsense"), query("INSERT")].concat(), true),
     ] {
         let mut session = session(is_in_block);
         send(&mut session, &bytes);
-        assert_eq!(session.lose().ok().map(|doubt| doubt.is_some()), expected, "{}", bytes.escape_ascii());
+        assert_eq!(session.lose().unwrap().is_some(), expected, "{}", bytes.escape_ascii());
     }
 }
 
@@ -142,4 +142,19 @@ fn statement_texts_are_shared_and_bounded() {
     assert_eq!(kept.len(), 64);
     drop(kept);
     assert!(texts.keep(&text).is_some());
+}
+
+#[test]
+fn a_rejected_exchange_leaves_a_failed_block_only_if_it_began_one() {
+    for (sql, expected) in [
+        ("BEGIN", "57P03 ZI"),
+        ("SET x = 1; BEGIN; UPDATE", "57P03 ZE"),
+        ("DO $$ DECLARE x int; BEGIN x := 1; END $$", "57P03 ZI"),
+        ("SELECT ';', start_date", "57P03 ZI"),
+    ] {
+        let mut session = session(false);
+        session.from_client.push(&query(sql));
+        session.reject(&crate::notice::Notice::unavailable("")).unwrap();
+        assert_eq!(output(&mut session), expected, "{sql}");
+    }
 }
