@@ -122,6 +122,11 @@ impl History {
         id
     }
 
+    /// Corrects the instance of a write that went through a proxy.
+    pub fn set_instance(&self, id: u64, instance: usize) {
+        self.lock().writes.entry(id).and_modify(|write| write.instance = instance);
+    }
+
     /// Notes the outcome of a write. An acknowledgement has the time of its receipt.
     pub fn complete(&self, proc: &str, id: u64, outcome: Outcome) {
         let at_ns = if let Outcome::Acknowledged(receipt) = &outcome { receipt.at_ns } else { now_ns() };

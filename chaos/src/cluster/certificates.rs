@@ -3,7 +3,7 @@
 //! Usually everything uses TLS. A run can begin without it, and move over later.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Mutex;
@@ -135,8 +135,17 @@ impl Certificates {
         group: GroupName,
         instance: InstanceName,
     ) -> anyhow::Result<TlsFiles> {
-        let made =
-            self.authority.issue(Holder::Agent { region, group, instance }, &Names::default(), LASTS)?;
+        self.issue_another(Holder::Agent { region, group, instance }, &Names::default())
+    }
+
+    /// The same for a service that reads the status, and serves clients at `host`.
+    pub(super) fn issue_reader(&self, name: &str, host: IpAddr) -> anyhow::Result<TlsFiles> {
+        let names = Names { hosts: vec![host.to_string()], common_name: None };
+        self.issue_another(Holder::Reader(name.parse()?), &names)
+    }
+
+    fn issue_another(&self, holder: Holder, names: &Names) -> anyhow::Result<TlsFiles> {
+        let made = self.authority.issue(holder, names, LASTS)?;
         let files = self.files_of(&made.name, TlsMode::Required);
         give(&files.cert, self.owner.as_ref())?;
         give(&files.key, self.owner.as_ref())?;

@@ -1,4 +1,4 @@
-//! The configuration files of `regentd` and `regent-agent`. Only this module knows their keys.
+//! The configuration files of `regentd`, `regent-agent` and `regent-proxy`. Only this module knows their keys.
 
 use std::fmt::Write;
 use std::fs;
@@ -8,7 +8,8 @@ use regent_proto::transport::{TlsFiles, TlsMode};
 
 use super::Cluster;
 use super::certificates::Caller;
-use super::topology::{GROUP, REGIONS, instance};
+use super::groups::{Group, Member};
+use super::topology::REGIONS;
 use crate::shim;
 
 /// Most servers archive their WAL, and stop only when that is done. This archive keeps nothing, of which the status warns
@@ -23,7 +24,9 @@ impl Cluster {
         let dir = self.run.region(region);
         fs::write(dir.join("node.toml"), self.node_config(region))?;
         if region < self.instances() {
-            fs::write(dir.join("agent.toml"), self.agent_config(region))?;
+            let group = self.first_group();
+            let tls = self.tls_keys(Caller::Agent(region), self.regions[region].tls[1]);
+            fs::write(dir.join("agent.toml"), self.agent_config(&group, &group.members[region], &tls))?;
         }
         Ok(())
     }
@@ -61,22 +64,19 @@ impl Cluster {
         text
     }
 
-    fn agent_config(&self, here: usize) -> String {
-        let servers = &self.regions[here].seen_postgres;
+    pub(super) fn agent_config(&self, group: &Group, member: &Member, tls: &str) -> String {
+        let here = member.region;
         let mut text = format!(
-            "cluster = \"{CLUSTER}\"\ngroup = \"{GROUP}\"\ninstance = \"{instance}\"\nregion = \"{region}\"\n\
-             state_dir = \"{durable}/agent\"\naudit = \"{dir}/agent.audit\"\n{tls}",
-            instance = instance(here),
+            "cluster = \"{CLUSTER}\"\ngroup = \"{group}\"\ninstance = \"{instance}\"\nregion = \"{region}\"\n\
+             state_dir = \"{durable}/agent\"\naudit = \"{dir}/agent.audit\"\n{tls}{nodes}",
+            group = group.name,
+            instance = member.name,
             region = REGIONS[here],
-            dir = self.run.region(here).display(),
-            durable = self.durable(here).display(),
-            tls = self.tls_keys(Caller::Agent(here), self.regions[here].tls[1]),
+            dir = member.dir.display(),
+            durable = member.durable.display(),
+            nodes = self.node_tables(here),
         );
-        for (index, node) in self.regions[here].seen_nodes.iter().enumerate() {
-            let address = self.named(here, *node);
-            let _ = write!(text, "\n[[nodes]]\nid = {}\naddress = \"{address}\"\n", index + 1);
-        }
-        let own = servers[here];
+        let own = member.address();
         // PostgreSQL keeps less WAL and fewer empty segments than usual. A rewind copies all of them, and
         // here rewinds are frequent.
         let _ = write!(
@@ -86,33 +86,72 @@ impl Cluster {
              log_file = \"{dir}/postgres.log\"\nadvertise = \"{own}\"\n\
              networks = [\"{networks}\"]\nreplication_password = \"demo\"\n\n\
              [postgres.parameters]\ndynamic_shared_memory_type = \"mmap\"\nwal_keep_size = \"32MB\"\n\
-             min_wal_size = \"32MB\"\n{archive}\n[routes]\n",
+             min_wal_size = \"32MB\"\n{archive}",
             archive = if self.archives { ARCHIVE } else { "" },
             bin = self.postgres_bin().display(),
-            dir = self.run.region(here).display(),
-            durable = self.durable(here).display(),
+            dir = member.dir.display(),
+            durable = member.durable.display(),
             ip = own.ip(),
             port = own.port(),
             gate = self.run.gate_of(here).display(),
             lease = self.run.lease_dir(here).display(),
             networks = self.network.networks(),
         );
-        for (index, address) in servers.iter().enumerate().filter(|(index, _)| *index != here) {
-            let _ = writeln!(text, "\"{}\" = \"{}\"", instance(index), self.named(here, *address));
+        if let Some(count) = self.max_connections {
+            let _ = writeln!(text, "max_connections = \"{count}\"");
+        }
+        text + &self.routes(here, group.members.iter().filter(|other| other.name != member.name))
+    }
+
+    pub(super) fn proxy_config(
+        &self,
+        name: &str,
+        here: usize,
+        group: &Group,
+        strong: SocketAddr,
+        tls: &str,
+    ) -> String {
+        // The network of a run belongs to the harness alone, and most of its clients have no TLS.
+        format!(
+            "cluster = \"{CLUSTER}\"\nname = \"{name}\"\nregion = \"{region}\"\nnetworks = [\"{networks}\"]\n\
+             insecure = true\n{tls}{nodes}\n[[groups]]\nname = \"{group}\"\nstrong = \"{strong}\"\n{routes}",
+            region = REGIONS[here],
+            networks = self.network.networks(),
+            nodes = self.node_tables(here),
+            routes = self.routes(here, group.members.iter()),
+            group = group.name,
+        )
+    }
+
+    fn node_tables(&self, here: usize) -> String {
+        let mut text = String::new();
+        for (index, node) in self.regions[here].seen_nodes.iter().enumerate() {
+            let address = self.named(here, *node);
+            let _ = write!(text, "\n[[nodes]]\nid = {}\naddress = \"{address}\"\n", index + 1);
+        }
+        text
+    }
+
+    fn routes<'a>(&self, here: usize, members: impl Iterator<Item = &'a Member>) -> String {
+        let mut text = "\n[routes]\n".to_owned();
+        for member in members {
+            let _ = writeln!(text, "\"{}\" = \"{}\"", member.name, self.named(here, member.addresses[here]));
         }
         text
     }
 
     fn tls_keys(&self, caller: Caller, mode: Option<TlsMode>) -> String {
-        let Some(mode) = mode else { return String::new() };
-        let TlsFiles { ca, cert, key, revoked, .. } = self.certificates.files(caller, mode);
-        let mut text = format!("tls_ca = {ca:?}\ntls_cert = {cert:?}\ntls_key = {key:?}\n");
-        if let Some(revoked) = revoked {
-            let _ = writeln!(text, "tls_revoked = {revoked:?}");
-        }
-        if mode == TlsMode::Optional {
-            text += "tls = \"optional\"\n";
-        }
-        text
+        mode.map(|mode| keys_of(self.certificates.files(caller, mode))).unwrap_or_default()
     }
+}
+
+pub(super) fn keys_of(TlsFiles { mode, ca, cert, key, revoked }: TlsFiles) -> String {
+    let mut text = format!("tls_ca = {ca:?}\ntls_cert = {cert:?}\ntls_key = {key:?}\n");
+    if let Some(revoked) = revoked {
+        let _ = writeln!(text, "tls_revoked = {revoked:?}");
+    }
+    if mode == TlsMode::Optional {
+        text += "tls = \"optional\"\n";
+    }
+    text
 }

@@ -48,14 +48,14 @@ fn works_in(pid: i32, dir: &Path) -> bool {
     fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd.starts_with(dir))
 }
 
-/// The servers in the regions of `run` and on their disks.
+/// The servers in the regions of `run`, on their disks, and in the directories of further instances.
 fn servers(run: &Path) -> Vec<Left> {
     let children = |dir: &PathBuf| -> Vec<PathBuf> {
         fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
     };
     let first = children(&run.to_path_buf());
     let second: Vec<PathBuf> = first.iter().flat_map(children).collect();
-    let third: Vec<PathBuf> = second.iter().filter(|dir| dir.ends_with(DISK)).flat_map(children).collect();
+    let third: Vec<PathBuf> = second.iter().flat_map(children).collect();
     first.into_iter().chain(second).chain(third).filter_map(server).collect()
 }
 

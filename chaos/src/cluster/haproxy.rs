@@ -16,12 +16,13 @@ pub struct HaProxy {
     pub writes: SocketAddr,
     /// Leads to the standbys.
     pub reads: SocketAddr,
+    pub pid: u32,
     log: PathBuf,
     process: Option<Child>,
 }
 
 impl HaProxy {
-    /// The cluster needs three regions over relays.
+    /// The cluster needs three regions.
     pub fn start(cluster: &Cluster, region: usize) -> anyhow::Result<HaProxy> {
         let (writes, reads) = (cluster.free_address(region)?, cluster.free_address(region)?);
         let mut addresses = vec![
@@ -43,9 +44,11 @@ impl HaProxy {
         let dir = cluster.run_dir().region(region);
         std::fs::write(dir.join("haproxy.cfg"), config)?;
         let log = dir.join("haproxy.log");
-        let process = processes::spawn(Path::new("haproxy"), &["-db", "-f", "haproxy.cfg"], &dir, &log, None)
+        let mut command = cluster.network.command(region, Path::new("haproxy"), None)?;
+        command.args(["-db", "-f", "haproxy.cfg"]);
+        let process = processes::spawn_command(command, &dir, processes::append(&log)?, None)
             .context("HAProxy is needed: install the package haproxy")?;
-        Ok(HaProxy { writes, reads, log, process: Some(process) })
+        Ok(HaProxy { writes, reads, pid: process.id(), log, process: Some(process) })
     }
 
     /// Has a line for each server that went up or down.

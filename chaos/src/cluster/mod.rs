@@ -1,6 +1,7 @@
 //! Regions of real processes on one machine. Each region has a node, and most have an agent with its
 //! PostgreSQL. Only relays or an emulated network connect the regions ([`network`]). A run leaves nothing
-//! behind, however it ends ([`run_dir`]). The possible faults are in [`faults`].
+//! behind, however it ends ([`run_dir`]). The possible faults are in [`faults`]. Further processes are
+//! [`services`], and further groups are in [`groups`].
 
 pub mod admin;
 pub mod adopted;
@@ -14,14 +15,18 @@ pub mod emulated_network;
 pub mod ending;
 pub mod faults;
 mod flush_count;
+pub mod groups;
 pub mod haproxy;
 pub mod hold_up;
 pub mod http;
 pub mod lost_wal;
 pub mod network;
+pub mod pgbouncer;
 pub mod processes;
+pub mod proxy;
 pub mod run_dir;
 mod running;
+pub mod services;
 pub mod shell;
 pub mod superuser;
 pub mod topology;
@@ -32,10 +37,11 @@ use std::io::PipeReader;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Child;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use regent_proto::lock::Lock;
 use regent_proto::transport::TlsMode;
 use tokio::runtime::Handle;
 
@@ -55,18 +61,23 @@ use crate::shim::{Library, Shim};
 use crate::wan::LatenessReport;
 use crate::wan::relays::Relays;
 use crate::workload::Clients;
+use crate::workload::application::Endpoint;
 use crate::wrong_builds::WrongBuild;
 
 /// The running regions. Dropping it kills every process.
 pub struct Cluster {
     // Dropped in this order: the directory goes last, after everything that writes into it.
     regions: Vec<Region>,
+    services: Vec<services::Supervised>,
     network: Network,
     run: RunDir,
     programs: Programs,
     instances: usize,
     archives: bool,
     serves_http: bool,
+    max_connections: Option<u32>,
+    /// Ports that were handed out. Their servers may not listen yet, or be down.
+    ports: Mutex<BTreeSet<u16>>,
     wrong_build: Option<&'static WrongBuild>,
     certificates: Certificates,
     /// How the clients of the harness use TLS. `None`: not at all.
@@ -123,6 +134,8 @@ pub struct Options {
     pub archives: bool,
     /// Whether nodes and agents answer HTTP.
     pub http: bool,
+    /// Of each PostgreSQL, if not the default.
+    pub max_connections: Option<u32>,
 }
 
 pub enum ChosenNetwork {
@@ -147,6 +160,7 @@ impl Options {
             adopted: false,
             archives: false,
             http: true,
+            max_connections: None,
         }
     }
 
@@ -235,6 +249,9 @@ impl Cluster {
             instances,
             archives: options.archives,
             serves_http: options.http,
+            max_connections: options.max_connections,
+            ports: Mutex::new(taken),
+            services: Vec::new(),
             wrong_build: options.wrong_build,
             certificates,
             tls_of_clients: tls,
@@ -274,7 +291,7 @@ impl Cluster {
 
     /// An address in a region on which no server listens.
     pub fn free_address(&self, region: usize) -> anyhow::Result<SocketAddr> {
-        self.network.free_address(region, &mut BTreeSet::new())
+        self.network.free_address(region, &mut self.ports.locked())
     }
 
     /// The address at which processes in `from` reach a server in `to`. Over relays, it belongs to a new
@@ -351,6 +368,11 @@ impl Cluster {
         Clients { region: REGIONS[region], instances, runtime }
     }
 
+    /// For an application in a region that knows only this address.
+    pub fn endpoint(&self, region: usize, address: SocketAddr) -> Endpoint {
+        Endpoint { region: REGIONS[region], address, runtime: self.clients(region) }
+    }
+
     /// The directory for everything that a region's node, agent and PostgreSQL must not forget.
     pub(crate) fn durable(&self, region: usize) -> PathBuf {
         let disk = self.regions[region].disk.as_ref().map(|disk| disk.path().to_owned());
@@ -401,6 +423,6 @@ impl Drop for Cluster {
             let disks = self.regions.iter().filter_map(|region| region.disk.as_ref());
             disks.for_each(|disk| drop(disk.keep()));
         }
-        self.regions.iter_mut().flat_map(|region| region.processes.iter_mut()).for_each(processes::end);
+        (0..self.regions()).for_each(|region| self.end_processes(region));
     }
 }

@@ -56,16 +56,22 @@ impl Programs {
         }
         let programs = Programs::of_build(bin_dir)?;
         for name in ["regentd", "regent-agent", "regent", "regent-chaos"] {
-            let program = programs.bin_dir.join(name);
-            if !program.exists() {
-                let profile = if programs.bin_dir.ends_with("release") { " --release" } else { "" };
-                bail!("{} is missing: run `cargo build --workspace --bins{profile}`", program.display());
-            }
+            programs.require(name)?;
         }
         if !programs.gate.exists() {
             bail!("{} is missing: run `./deploy/build-gate`", programs.gate.display());
         }
         Ok(programs)
+    }
+
+    /// The path of a program, which must have been built.
+    pub fn require(&self, name: &str) -> anyhow::Result<PathBuf> {
+        let program = self.bin_dir.join(name);
+        if !program.exists() {
+            let profile = if self.bin_dir.ends_with("release") { " --release" } else { "" };
+            bail!("{} is missing: run `cargo build --workspace --bins{profile}`", program.display());
+        }
+        Ok(program)
     }
 
     /// The programs in `bin_dir`, the gate that `deploy/build-gate` has built beside it, and a PostgreSQL.
@@ -161,6 +167,15 @@ impl RunDir {
     /// The path of a copied program.
     pub fn program(&self, name: &str) -> PathBuf {
         self.path.join("bin").join(name)
+    }
+
+    /// Copies a program that only some runs need, and returns its path.
+    pub(super) fn add_program(&self, programs: &Programs, name: &str) -> anyhow::Result<PathBuf> {
+        let copy = self.program(name);
+        if !copy.exists() {
+            copy_program(&programs.require(name)?, &copy)?;
+        }
+        Ok(copy)
     }
 
     pub fn gate(&self) -> PathBuf {

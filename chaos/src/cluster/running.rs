@@ -42,12 +42,12 @@ impl Cluster {
         if region < self.instances() { &[Process::Node, Process::Agent] } else { &[Process::Node] }
     }
 
-    /// Starts a region's node and agent, unless they run.
+    /// Starts a region's node, agent and services, unless they run.
     pub fn start_processes(&mut self, region: usize) -> anyhow::Result<()> {
         for which in self.processes_of(region) {
             self.start_process(region, *which)?;
         }
-        Ok(())
+        self.start_services(region)
     }
 
     /// Starts a node or an agent, unless it runs.
@@ -82,12 +82,9 @@ impl Cluster {
         let replacement = self.wrong_build.map(|wrong_build| wrong_build.replacement_for(which));
         let program = replacement.as_ref().and_then(|replacement| replacement.program).unwrap_or(program);
         let program = self.run.program_of(region, program);
-        let mut command = self.network.command(region, &program, self.run.user())?;
+        let mut command = self.region_command(region, &program)?;
         command.args(replacement.iter().flat_map(|replacement| &replacement.args));
         command.arg("--config").arg(dir.join(format!("{name}.toml")));
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let path = [self.run.systemd(region)].into_iter().chain(std::env::split_paths(&path));
-        command.env("PATH", std::env::join_paths(path)?);
         if self.regions[region].tls[which as usize].is_none() {
             // The network of a run belongs to the harness alone. Older releases do not know the key, so it is no
             // key of the file.
@@ -97,9 +94,6 @@ impl Cluster {
         }
         if self.serves_http {
             command.env("REGENT_HTTP_LISTEN", self.http(region, which).to_string());
-        }
-        if let Some(shim) = &self.regions[region].shim {
-            command.envs(shim.environment());
         }
         if let Some(library) = replacement.and_then(|replacement| replacement.preload) {
             preload(&mut command, &self.run.program(library));
@@ -114,6 +108,18 @@ impl Cluster {
         let started = processes::spawn_command(command, &dir, output, self.run.user())?;
         self.regions[region].processes[which as usize] = Some(started);
         Ok(())
+    }
+
+    /// A program with the network, the `systemctl` and the shim of a region.
+    pub(super) fn region_command(&self, region: usize, program: &Path) -> anyhow::Result<Command> {
+        let mut command = self.network.command(region, program, self.run.user())?;
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let path = [self.run.systemd(region)].into_iter().chain(std::env::split_paths(&path));
+        command.env("PATH", std::env::join_paths(path)?);
+        if let Some(shim) = &self.regions[region].shim {
+            command.envs(shim.environment());
+        }
+        Ok(command)
     }
 
     /// Starts `regent-chaos` with another command in a region. The process is lost with the region. `log` is
@@ -140,7 +146,7 @@ impl Cluster {
                 }
             }
         }
-        Ok(())
+        self.check_services()
     }
 
     /// Id of a region's node or agent. `None` if the harness killed it.

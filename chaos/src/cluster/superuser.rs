@@ -1,5 +1,6 @@
 //! Statements for the servers of a cluster, with all rights and without a network.
 
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
@@ -30,10 +31,14 @@ pub fn end_sessions(cluster: &Cluster, region: usize, application: &str) -> anyh
 
 /// The command for that.
 pub fn psql(cluster: &Cluster, region: usize, sql: &str) -> Command {
-    let (dir, port) = (cluster.run_dir().region(region), cluster.postgres(region).port());
+    psql_at(cluster, &cluster.run_dir().region(region), cluster.postgres(region).port(), sql)
+}
+
+/// The same for the server whose socket is in `dir`.
+pub(super) fn psql_at(cluster: &Cluster, dir: &Path, port: u16, sql: &str) -> Command {
     let mut psql = processes::command("timeout", cluster.run_dir().user());
     psql.arg("30").arg(cluster.postgres_bin().join("psql")).env("PGCONNECT_TIMEOUT", "5");
     psql.args(["-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-U", "postgres", "-d", "postgres"]);
-    psql.arg("-h").arg(&dir).args(["-p", &port.to_string(), "-c", sql]).current_dir(&dir);
+    psql.arg("-h").arg(dir).args(["-p", &port.to_string(), "-c", sql]).current_dir(dir);
     psql
 }

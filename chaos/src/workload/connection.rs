@@ -23,6 +23,11 @@ pub struct Account {
 }
 
 impl Account {
+    pub fn url(&self, hosts: &[SocketAddr]) -> String {
+        let hosts: Vec<String> = hosts.iter().map(SocketAddr::to_string).collect();
+        format!("postgresql://{}:{}@{}/{}", self.user, self.password, hosts.join(","), self.database)
+    }
+
     pub fn login(&self, address: SocketAddr) -> Config {
         let mut config = Config::new();
         config.host(address.ip().to_string()).port(address.port());
@@ -104,7 +109,7 @@ impl Connection {
     }
 }
 
-fn rows(messages: Vec<SimpleQueryMessage>) -> Vec<SimpleQueryRow> {
+pub(super) fn rows(messages: Vec<SimpleQueryMessage>) -> Vec<SimpleQueryRow> {
     let row = |message| match message {
         SimpleQueryMessage::Row(row) => Some(row),
         _ => None,
@@ -120,7 +125,7 @@ fn sorted(error: tokio_postgres::Error) -> NoAnswer {
     }
 }
 
-fn words(error: &tokio_postgres::Error) -> String {
+pub(super) fn words(error: &tokio_postgres::Error) -> String {
     match error.as_db_error() {
         Some(db) => format!("{} {}", db.code().code(), db.message()),
         None => error.to_string(),

@@ -5,8 +5,11 @@
 //! primary. A write can lack an answer when the primary changes, or after [`PATIENCE`]. Its outcome is then
 //! *unknown*, never failed.
 
+pub mod application;
 mod connection;
 mod open;
+mod plain;
+mod psql;
 mod session;
 pub mod stubborn;
 
@@ -23,6 +26,7 @@ use crate::history::History;
 pub use connection::Account;
 use connection::Connection;
 pub use open::{OpenSession, open_session};
+pub use plain::PlainSession;
 
 /// Sessions in each region. Each writes at most every [`PACE`], which is a row every 10 ms where the primary
 /// is near. More sessions would not measure a gap better. They would take processor time from servers and

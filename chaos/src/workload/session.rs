@@ -16,7 +16,8 @@ use crate::cluster::topology::instance;
 use crate::history::{History, Outcome, Receipt};
 
 /// The timeline of the server's writes. On a standby, this is an error.
-const TIMELINE: &str = "('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int";
+pub(super) const TIMELINE: &str =
+    "('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int";
 /// How long after a failed connection the next attempt comes.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 

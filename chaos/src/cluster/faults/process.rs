@@ -32,7 +32,7 @@ impl Cluster {
         let at_ns = now_ns();
         self.cut(&Ways::Around(region))?;
         let processes = processes::kill_all_under(&self.run.region(region))?;
-        self.regions[region].processes.iter_mut().for_each(processes::end);
+        self.end_processes(region);
         self.regions[region].lost = true;
         Ok(Loss { at_ns, processes })
     }
@@ -41,7 +41,7 @@ impl Cluster {
     pub fn restore_region(&mut self, region: usize) -> anyhow::Result<()> {
         // The end of another fault may have started processes there meanwhile.
         processes::kill_all_under(&self.run.region(region))?;
-        self.regions[region].processes.iter_mut().for_each(processes::end);
+        self.end_processes(region);
         // A reboot empties a tmpfs.
         fs::remove_dir_all(self.run.lease_dir(region))?;
         self.run.make(&self.run.lease_dir(region))?;

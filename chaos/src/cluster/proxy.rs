@@ -1,0 +1,68 @@
+//! `regent-proxy` in a region. A cluster has no proxy until one is added.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use super::groups::Group;
+use super::services::{Service, ServiceId};
+use super::topology::REGIONS;
+use super::{Cluster, config, http, processes};
+use crate::wait::Wait;
+
+/// Of the role `regent_proxy`.
+const PASSWORD: &str = "demo-proxy";
+const READY: Wait = Wait::up_to(Duration::from_secs(30)).every_ms(20);
+
+#[derive(Clone, Copy, Debug)]
+pub struct Proxy {
+    pub region: usize,
+    pub service: ServiceId,
+    pub strong: SocketAddr,
+    pub http: SocketAddr,
+}
+
+impl Cluster {
+    /// Starts a proxy for the first group, and waits until it has found the primary.
+    pub async fn add_proxy(&mut self, region: usize) -> anyhow::Result<Proxy> {
+        self.add_proxy_for(&self.first_group(), region).await
+    }
+
+    pub async fn add_proxy_for(&mut self, group: &Group, region: usize) -> anyhow::Result<Proxy> {
+        let program = self.run.add_program(&self.programs, "regent-proxy")?;
+        self.create_proxy_role(group, &program).await?;
+        let name = format!("proxy-{}", self.services.len() + 1);
+        let strong = self.free_address(region)?;
+        let http = self.free_address(region)?;
+        let mut variables =
+            vec![("REGENT_PASSWORD", PASSWORD.to_owned()), ("REGENT_HTTP_LISTEN", http.to_string())];
+        let tls = if self.uses_tls() {
+            variables.push(("REGENT_HTTP_TOKEN_FILE", self.certificates.token_file().display().to_string()));
+            config::keys_of(self.certificates.issue_reader(&name, strong.ip())?)
+        } else {
+            String::new()
+        };
+        let file = self.run.region(region).join(format!("{name}.toml"));
+        fs::write(&file, self.proxy_config(&name, region, group, strong, &tls))?;
+        let args = vec!["--config".to_owned(), file.display().to_string()];
+        let service = self.add_service(Service { region, name, program, args, variables })?;
+        READY
+            .until_true(&format!("the proxy in {} finds the primary", REGIONS[region]), async || {
+                self.check_alive()?;
+                Ok(matches!(http::ask(http, "GET", "/healthz").await, Ok((200, _))))
+            })
+            .await?;
+        Ok(Proxy { region, service, strong, http })
+    }
+
+    async fn create_proxy_role(&self, group: &Group, program: &Path) -> anyhow::Result<()> {
+        if self.on_primary(group, "SELECT to_regrole('regent_proxy')").await?.is_empty() {
+            let mut command = Command::new(program);
+            command.arg("--print-sql").env_clear().env("REGENT_PASSWORD", PASSWORD);
+            self.on_primary(group, &processes::output(&mut command, "regent-proxy --print-sql")?).await?;
+        }
+        Ok(())
+    }
+}
