@@ -77,7 +77,7 @@ impl Common {
     fn plan(self, faults: Vec<Fault>, stay: bool) -> Plan {
         let (round_trips, json) = (self.distances.rtt, self.output.json);
         let (mode, trials) = (self.mode, self.trials.into());
-        Plan { round_trips, mode, policy: None, faults, trials, json, stay }
+        Plan { round_trips, mode, policy: None, faults, trials, json, stay, uses_proxies: false }
     }
 }
 
@@ -89,8 +89,8 @@ fn main() -> ExitCode {
             Box::pin(regent_chaos::union::demo::run(common.distances.rtt, !once)),
         )),
         Command::Demo { once, union: false, common } => {
-            let plan = common.plan(vec![Fault::Region], !once);
-            exit(run_until_stopped(!once, demo::run(plan)))
+            let plan = Plan { uses_proxies: true, ..common.plan(vec![Fault::Region], !once) };
+            exit(run_until_stopped(!once, Box::pin(demo::run(plan))))
         }
         #[cfg(feature = "harness")]
         Command::Harness(command) => command.run(),

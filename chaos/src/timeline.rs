@@ -119,7 +119,7 @@ fn words(event: &Event) -> Option<(String, Track, bool)> {
     let instance = event.instance.as_deref().unwrap_or("no instance");
     Some(match event.event.as_str() {
         "vote" => (format!("votes for {instance} in epoch {epoch}"), Track::Write, false),
-        "certificate" => (format!("holds the certificate for epoch {epoch}"), Track::Write, false),
+        "certificate" => (format!("has a majority of votes for epoch {epoch}"), Track::Write, false),
         "acted" => (format!("acts on epoch {epoch}"), Track::Write, false),
         "task" => {
             let task = event.task.clone()?;
@@ -129,12 +129,12 @@ fn words(event: &Event) -> Option<(String, Track, bool)> {
             (task, track, false)
         }
         "promoted" => ("PostgreSQL is promoted".to_string(), Track::Write, false),
-        "gate_open" => ("holds the lease, opens the gate".to_string(), Track::Write, false),
-        "gate_closed" => ("closes the gate".to_string(), Track::Write, false),
-        "called_off" => ("calls the switchover off".to_string(), Track::Write, false),
+        "gate_open" => ("holds the lease, accepts commits".to_string(), Track::Write, false),
+        "gate_closed" => ("is fenced: refuses commits".to_string(), Track::Write, false),
+        "called_off" => ("cancels the switchover".to_string(), Track::Write, false),
         "released" => (format!("releases epoch {epoch}"), Track::Write, false),
-        "leader" => (format!("leads Raft in term {}", event.term.unwrap_or(0)), Track::Beside, false),
-        "decided" => (format!("tells watchers of epoch {epoch}"), Track::Beside, false),
+        "leader" => (format!("is Raft leader in term {}", event.term.unwrap_or(0)), Track::Beside, false),
+        "decided" => (format!("notifies watchers of epoch {epoch}"), Track::Beside, false),
         "recorded" => (format!("epoch {epoch} is in the log"), Track::Beside, true),
         _ => return None,
     })
@@ -142,7 +142,7 @@ fn words(event: &Event) -> Option<(String, Track, bool)> {
 
 /// Prints steps: those on the way to the write on the left, and the others on the right.
 pub fn print(steps: &[Step]) {
-    println!("{}", dim(format!("{:>9}  {:<58}{}", "ms", "the way to the write", "beside it")));
+    println!("{}", dim(format!("{:>9}  {:<58}{}", "ms", "critical path", "in the background")));
     for step in steps {
         let text = format!("{:<14} {}", step.who, step.what);
         let ms = bold(format!("{:>9.1}", step.ms));

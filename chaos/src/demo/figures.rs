@@ -1,13 +1,16 @@
 //! The measurements of a trial, and whether they are good enough.
 
+use regent_core::log::replication::Mode;
 use serde::Serialize;
 
 use super::fault::Fault;
 use crate::clock::ms_between;
+use crate::cluster::topology::RoundTrips;
 use crate::history::Write;
 use crate::invariants::{accounted_rows, lost_within, one_writable_primary};
 use crate::timeline::Step;
 use crate::wan::LatenessReport;
+use crate::workload::application::Incidents;
 
 /// The longest write gap of one region's clients.
 #[derive(Clone, Debug, Serialize)]
@@ -15,6 +18,26 @@ pub struct ClientGap {
     pub region: &'static str,
     /// The longest time between two acknowledgements.
     pub gap_ms: f64,
+}
+
+/// What clients saw through `regent-proxy`.
+#[derive(Clone, Debug, Serialize)]
+pub struct Proxied {
+    /// The write gap of the slowest surviving region.
+    pub slowest_gap_ms: f64,
+    pub limit_ms: u64,
+    #[serde(flatten)]
+    pub incidents: Incidents,
+}
+
+impl Proxied {
+    /// One second holds for asynchronous commits at the usual latencies. Otherwise the failover alone may take most
+    /// of it, and a distant client adds a round trip each to hear of it, to write, and to wait for a standby.
+    pub fn limit_ms(mode: Mode, round_trips: RoundTrips) -> u64 {
+        let longest = round_trips.longest_ms();
+        let is_usual = mode == Mode::Async && longest <= RoundTrips::USUAL.longest_ms();
+        if is_usual { 1000 } else { 1000 + 3 * longest }
+    }
 }
 
 /// One trial, as the JSON file has it.
@@ -37,6 +60,8 @@ pub struct Trial {
     /// From the fault to the first acknowledgement by the new primary. `None` if the primary stayed.
     pub first_write_ms: Option<f64>,
     pub clients: Vec<ClientGap>,
+    /// `None` if clients connected directly.
+    pub proxied: Option<Proxied>,
     /// `None` if the primary stayed.
     pub new_primary: Option<&'static str>,
     /// Before and after the fault.
@@ -56,9 +81,18 @@ pub struct Trial {
 }
 
 impl Trial {
+    /// The write gap that is judged.
+    pub fn judged_gap_ms(&self) -> f64 {
+        self.proxied.as_ref().map_or(self.gap_ms, |proxied| proxied.slowest_gap_ms)
+    }
+
+    pub fn limit_ms(&self) -> u64 {
+        self.proxied.as_ref().map_or(self.fault.limit().as_millis() as u64, |proxied| proxied.limit_ms)
+    }
+
     /// Whether the write gap was short enough.
     pub fn in_time(&self) -> bool {
-        self.gap_ms < self.fault.limit().as_secs_f64() * 1e3
+        self.judged_gap_ms() < self.limit_ms() as f64
     }
 
     /// Whether the primary moved if it had to, and only then.
@@ -71,6 +105,7 @@ impl Trial {
 
     pub fn good(&self) -> bool {
         self.in_time()
+            && self.proxied.as_ref().is_none_or(|proxied| proxied.incidents.are_harmless())
             && self.moved_as_it_should()
             && self.one_writable_primary.holds()
             && self.accounted_rows.holds()

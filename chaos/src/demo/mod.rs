@@ -1,5 +1,6 @@
 //! `regent-chaos demo` and `regent-chaos bench failover`: three regions, faults, and their effects.
 
+mod clients;
 pub mod fault;
 pub mod figures;
 mod lost_regions;
@@ -11,6 +12,8 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 
+use crate::cluster::admin::Admin;
+use crate::cluster::run_dir::Programs;
 use crate::cluster::topology::RoundTrips;
 use fault::Fault;
 use regent_core::log::replication::{Mode, Policy};
@@ -28,11 +31,18 @@ pub struct Plan {
     pub json: Option<PathBuf>,
     /// Whether the regions stay up afterwards, until Ctrl-C.
     pub stay: bool,
+    /// Whether clients connect through `regent-proxy`, instead of finding the primary themselves.
+    pub uses_proxies: bool,
 }
 
 /// Returns whether every trial was good.
-pub async fn run(plan: Plan) -> anyhow::Result<bool> {
+pub async fn run(mut plan: Plan) -> anyhow::Result<bool> {
     report::title(&plan);
+    // An installation from before the proxy has only the other programs.
+    if plan.uses_proxies && Programs::find()?.require("regent-proxy").is_err() {
+        println!("  note: regent-proxy is not installed beside regent-chaos, so clients connect directly");
+        plan.uses_proxies = false;
+    }
     let mut trials = Trials::start(plan.round_trips, true, plan.mode, plan.policy).await?;
     let outcome = run_trials(&plan, &mut trials).await;
     if !matches!(outcome, Ok(true)) {
@@ -41,13 +51,17 @@ pub async fn run(plan: Plan) -> anyhow::Result<bool> {
         println!("logs are kept in {}", trials.cluster.run_dir().path().display());
     }
     if plan.stay && outcome.is_ok() {
-        report::how_to_try(&trials.cluster, &trials.account);
+        let primary = Admin::of(&trials.cluster)?.view().await?.primary;
+        report::how_to_try(&trials, primary);
         lost_regions::follow(&mut trials.cluster).await?;
     }
     outcome
 }
 
 async fn run_trials(plan: &Plan, trials: &mut Trials) -> anyhow::Result<bool> {
+    if plan.uses_proxies {
+        trials.start_proxies().await?;
+    }
     let mut measured = Vec::new();
     for fault in &plan.faults {
         for _ in 0..plan.trials {

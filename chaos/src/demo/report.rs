@@ -5,15 +5,14 @@ use std::collections::BTreeMap;
 use clap::ValueEnum;
 use serde_json::{Value, json};
 
-use super::Plan;
 use super::fault::{Fault, HOME};
 use super::figures::{Spread, Trial};
 use super::lost_regions;
-use crate::cluster::Cluster;
+use super::{Plan, Trials};
 use crate::cluster::topology::{GROUP, REGIONS, instance};
 use crate::terminal::{bold, dim, shell_word, verdict};
 use crate::timeline;
-use crate::workload::Account;
+use crate::workload::application::RESULT_LOST;
 
 pub fn title(plan: &Plan) {
     let trials = plan.trials * plan.faults.len();
@@ -26,14 +25,13 @@ pub fn trial(trial: &Trial) {
     println!("\n{} {}", bold(format!("Trial {}: {}", trial.number, trial.fault.words())), dim(place));
     timeline::print(&trial.timeline);
     println!();
-    let gap = format!(
-        "{:.0} ms without an acknowledgement, limit {}",
-        trial.gap_ms,
-        trial.fault.limit().as_millis()
-    );
-    line(trial.in_time(), "write gap", &gap);
+    let whose =
+        if trial.proxied.is_some() { "in the slowest region" } else { "without a commit in any region" };
+    let gap = format!("{:.0} ms {whose}, limit {} ms", trial.judged_gap_ms(), trial.limit_ms());
+    line(trial.in_time(), "write gap (RTO)", &gap);
     let clients = trial.clients.iter().map(|client| format!("{} {:.0} ms", client.region, client.gap_ms));
-    println!("  {:<6} {:<22} {}", "", dim("of the clients in"), dim(clients.collect::<Vec<_>>().join(", ")));
+    println!("  {:<6} {:<22} {}", "", dim("by client region"), dim(clients.collect::<Vec<_>>().join(", ")));
+    sessions(trial);
     let [before, after] = trial.epochs;
     let moved = match trial.new_primary {
         Some(region) => format!("moved to {region}, epoch {before} to {after}"),
@@ -44,9 +42,9 @@ pub fn trial(trial: &Trial) {
     rows(trial);
     loss(trial);
     println!(
-        "  {:<6} {:<22} {:.1} s, {} refused",
+        "  {:<6} {:<22} after {:.1} s; {} failed",
         "",
-        "back and streaming",
+        "replication restored",
         trial.rejoin_ms / 1e3,
         counted(trial.refused, ["write", "writes"])
     );
@@ -62,24 +60,39 @@ fn line(good: bool, what: &str, words: &str) {
     println!("  {:<6} {what:<22} {words}", verdict(good, if good { "ok    " } else { "FAILED" }));
 }
 
+fn sessions(trial: &Trial) {
+    let Some(proxied) = &trial.proxied else { return };
+    let incidents = &proxied.incidents;
+    let mut parts = vec![
+        format!("{} dropped", incidents.dropped_connections),
+        counted(incidents.unknown_outcomes, ["unknown commit outcome", "unknown commit outcomes"]),
+    ];
+    for (code, count) in &incidents.errors {
+        let meaning = match code.as_str() {
+            "40001" => "rolled back, safe to retry",
+            RESULT_LOST => "reported as committed without a result",
+            _ => "failed",
+        };
+        parts.push(format!("{count} {meaning} ({code})"));
+    }
+    line(incidents.are_harmless(), "client connections", &parts.join(", "));
+}
+
 fn s1(trial: &Trial) {
     let report = &trial.one_writable_primary;
     let words = match report.holds() {
-        true => format!(
-            "none of {} acknowledgements came from an old primary after the new one's",
-            report.acknowledged
-        ),
+        true => format!("none of {} commits was acknowledged by a replaced primary", report.acknowledged),
         false => {
             format!("two instances acknowledged writes at once: rows {:?} {:?}", report.late, report.shared)
         }
     };
-    line(report.holds(), "one writable primary", &words);
+    line(report.holds(), "no split brain", &words);
 }
 
 fn rows(trial: &Trial) {
     let report = &trial.accounted_rows;
     let mut words = format!(
-        "{} acknowledged = {} present + {} in lost WAL",
+        "{} acknowledged = {} present + {} only in the old primary's WAL",
         report.acknowledged,
         report.present,
         report.lost.len()
@@ -90,33 +103,35 @@ fn rows(trial: &Trial) {
             report.unaccounted, report.from_nowhere, report.reappeared
         );
     }
-    line(report.holds(), "every row accounted for", &words);
+    line(report.holds(), "all rows accounted for", &words);
 }
 
 fn loss(trial: &Trial) {
     let report = &trial.lost_within;
-    let Some(bound) = report.bound_ms else { return };
-    let words = match report.lost {
-        0 => "nothing acknowledged was lost".to_owned(),
+    let mut words = match report.lost {
+        0 => "none".to_owned(),
         lost => format!(
-            "{} lost, the oldest acknowledged {:.1} ms before the last ({:.1} at least), allowed {bound:.0} ms",
+            "{}, committed in the last {:.0} ms",
             counted(lost, ["row", "rows"]),
-            report.oldest_ms,
-            report.surely_ms
+            report.oldest_ms.max(1.0)
         ),
     };
-    line(report.holds(), "lost within the bound", &words);
+    match report.bound_ms {
+        _ if report.lost == 0 => {}
+        Some(bound) => words += &format!(" (at least {:.1} ms), limit {bound:.0} ms", report.surely_ms),
+        None => words += "; replication is asynchronous, try --mode 'sync 1'",
+    }
+    line(report.holds(), "data loss (RPO)", &words);
 }
 
 fn lateness(trial: &Trial) {
     let late = &trial.lateness;
-    let words =
-        format!("late by {:.2} ms at p99.9 ({} chunks, worst {:.1})", late.p999_ms, late.chunks, late.max_ms);
+    let words = format!("extra latency {:.2} ms at p99.9, worst {:.1} ms", late.p999_ms, late.max_ms);
     if late.valid() {
-        println!("  {:<6} {:<22} {}", "", dim("emulated links"), dim(words));
+        println!("  {:<6} {:<22} {}", "", dim("emulated network"), dim(words));
     } else {
-        let note = "over 2 ms: this machine was too busy, the figures are not valid (too long, if anything)";
-        println!("  {:<6} {:<22} {words}; {note}", "note", "emulated links");
+        let note = "this machine was busy, so the gap may be overstated";
+        println!("  {:<6} {:<22} {words}; {note}", "note", "emulated network");
     }
 }
 
@@ -134,7 +149,7 @@ pub fn table(trials: &[Trial]) {
         if of_fault.is_empty() {
             continue;
         }
-        let gap = Spread::of(of_fault.iter().map(|trial| trial.gap_ms));
+        let gap = Spread::of(of_fault.iter().map(|trial| trial.judged_gap_ms()));
         let good = of_fault.iter().filter(|trial| trial.good()).count();
         let valid = of_fault.iter().filter(|trial| trial.lateness.valid()).count();
         let figures = format!(
@@ -143,7 +158,7 @@ pub fn table(trials: &[Trial]) {
             of_fault.len(),
             gap.median,
             gap.worst,
-            fault.limit().as_millis(),
+            of_fault[0].limit_ms(),
         );
         println!("{}", verdict(good == of_fault.len(), figures));
     }
@@ -157,7 +172,7 @@ pub fn rows_of_all(trials: &[Trial]) {
     let at_home = trials.iter().filter(|trial| trial.heir == REGIONS[HOME]).count();
     let heirs = heirs(trials).into_iter().map(|(region, times)| format!("{region} {times}"));
     println!(
-        "{acknowledged} rows acknowledged, {lost} lost; the heir was in {}, in the primary's own region {at_home}",
+        "{acknowledged} rows acknowledged, {lost} lost; the failover candidate was in {}, in the primary's own region {at_home}",
         heirs.collect::<Vec<_>>().join(", ")
     );
 }
@@ -189,7 +204,8 @@ pub fn figures(plan: &Plan, trials: &[Trial]) -> Value {
 }
 
 /// Addresses and commands for regions that stay up.
-pub fn how_to_try(cluster: &Cluster, account: &Account) {
+pub fn how_to_try(trials: &Trials, primary: Option<usize>) {
+    let cluster = &trials.cluster;
     println!("\n{}", bold("The regions stay up until Ctrl-C. To try:"));
     let regent = shell_word(&cluster.run_dir().program("regent").display().to_string());
     for (name, value) in cluster.variables_of_admin() {
@@ -200,28 +216,41 @@ pub fn how_to_try(cluster: &Cluster, account: &Account) {
     {
         println!("  {regent} {command}");
     }
-    let Account { user, password, database } = account;
-    let hosts = (0..cluster.instances())
-        .map(|region| cluster.postgres(region).to_string())
-        .collect::<Vec<_>>()
-        .join(",");
-    println!("  psql 'postgresql://{user}:{password}@{hosts}/{database}?target_session_attrs=read-write'");
+    how_to_connect(trials, primary);
     println!(
         "  {}  {}",
         cluster.status_page(1),
-        dim("(your browser does not know the authority of this run)")
+        dim("(status page; your browser will warn about the demo's own CA)")
     );
     for region in 0..cluster.instances() {
         let dir = cluster.run_dir().region(region);
         let (name, address) = (instance(region), cluster.postgres(region));
         println!("  {}", dim(format!("{name:<18} {address:<22} files in {}", dir.display())));
     }
-    println!("\n{}", bold("To lose a region with every process in its directory, and to bring it back:"));
+    println!("\n{}", bold("To kill a region, and to bring it back:"));
     for region in cluster.names() {
         for command in lost_regions::commands(cluster.run_dir().path(), region) {
             println!("  {command}");
         }
     }
+}
+
+fn how_to_connect(Trials { cluster, account, proxies, .. }: &Trials, primary: Option<usize>) {
+    // A session ends with its proxy. So the first one is far from the region that the user will kill.
+    let mut proxies: Vec<_> = proxies.iter().rev().collect();
+    proxies.sort_by_key(|proxy| Some(proxy.region) == primary);
+    let Some(first) = proxies.first() else {
+        let hosts: Vec<_> = (0..cluster.instances()).map(|region| cluster.postgres(region)).collect();
+        println!("  psql '{}?target_session_attrs=read-write'", account.url(&hosts));
+        return;
+    };
+    let hosts: Vec<_> = proxies.iter().map(|proxy| proxy.strong).collect();
+    println!("  psql '{}'", account.url(&hosts));
+    let region = REGIONS[first.region];
+    println!(
+        "    {}",
+        dim(format!("(uses the proxy in {region}: the session survives the loss of any other region)"))
+    );
 }
 
 #[cfg(test)]

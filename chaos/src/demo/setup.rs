@@ -69,17 +69,23 @@ async fn prepare(cluster: &mut Cluster) -> anyhow::Result<Account> {
     }
     progress.done(REGIONS[..regions].join(", "));
 
-    let mut progress = Progress::begin("PostgreSQL in each, streaming");
+    let mut progress = Progress::begin("PostgreSQL streaming replication");
     let is_whole = |view: &View| {
         progress.tell(format!("{} of {} stream", view.streaming, view.standbys));
         view.is_whole()
     };
     let view = cluster.until("all standbys stream", WHOLE, is_whole).await?;
-    progress.done(&view.forecast);
+    progress.done(readiness(&view));
     let primary = view.primary.context("a whole group has a primary")?;
     let account = Account { user: "demo".into(), password: "demo".into(), database: "postgres".into() };
     let_writers_in(cluster, primary, &account)?;
     Ok(account)
+}
+
+pub(super) fn readiness(view: &View) -> String {
+    let [primary, candidate] =
+        [view.primary, view.heir].map(|region| region.map_or("none", |region| REGIONS[region]));
+    format!("primary: {primary}, failover candidate: {candidate}")
 }
 
 /// Ends with an error when a process ends that should run.

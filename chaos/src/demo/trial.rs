@@ -6,13 +6,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
+use super::clients::Writers;
 use super::fault::{Fault, HOME, arrange};
-use super::figures::{ClientGap, Trial, longest_silence};
+use super::figures::{ClientGap, Proxied, Trial, longest_silence};
 use super::report::counted;
 use super::setup;
 use crate::clock::ms_between;
 use crate::cluster::admin::View;
 use crate::cluster::faults::Kind;
+use crate::cluster::proxy::Proxy;
 use crate::cluster::topology::{REGIONS, RoundTrips, instance};
 use crate::cluster::{Cluster, Loss, Options, hold_up, lost_wal};
 use crate::history::{History, Outcome, Write};
@@ -21,6 +23,7 @@ use crate::invariants::{lost_within, one_writable_primary};
 use crate::terminal::Progress;
 use crate::timeline::{self, Step, Track};
 use crate::wait::Wait;
+use crate::workload::application::{Application, Style};
 use crate::workload::{Account, Table, Workload};
 use regent_core::log::replication::{Mode, Policy};
 
@@ -41,6 +44,8 @@ const WINDOW_NS: u64 = 1_000_000_000;
 pub struct Trials {
     pub cluster: Cluster,
     pub account: Account,
+    /// One for each region, or none.
+    pub proxies: Vec<Proxy>,
     history: History,
     tails: Vec<Tail>,
     lost: BTreeSet<u64>,
@@ -61,7 +66,17 @@ impl Trials {
         setup::set_mode_and_policy(&cluster, mode, policy).await?;
         let history = cluster.new_history()?;
         let (tails, lost) = (Vec::new(), BTreeSet::new());
-        Ok(Trials { cluster, account, history, tails, lost, mode, done: 0 })
+        Ok(Trials { cluster, account, proxies: Vec::new(), history, tails, lost, mode, done: 0 })
+    }
+
+    /// From now on, clients connect to the proxy of their region.
+    pub async fn start_proxies(&mut self) -> anyhow::Result<()> {
+        let progress = Progress::begin("regent-proxy in each region");
+        for region in 0..self.cluster.regions() {
+            self.proxies.push(self.cluster.add_proxy(region).await?);
+        }
+        progress.done("clients need only its URL");
+        Ok(())
     }
 
     /// Makes one fault, waits until the cluster is whole again, and checks everything that was ever written.
@@ -89,13 +104,15 @@ impl Trials {
         let end_ns = crate::clock::now_ns();
         let again = first.inspect_err(|_| timeline::print(&self.timeline(loss, None, end_ns)))?;
         drop(report);
+        workload.until_all_write(again.acknowledged_ns()).await?;
+        let resumed_ns = crate::clock::now_ns();
         let region = REGIONS[fault.region(heir)];
         let how = if fault.kind() == Kind::FreezeRegion { "stopped" } else { "killed" };
         progress.done(format!("{} {how} in {region}", counted(loss.processes, ["process", "processes"])));
         let first = self.history.first_after(old_timeline);
         self.read_tail(&old_files, old_timeline, first.as_ref())?;
         let (rejoin_ms, after) = self.heal(fault, heir).await?;
-        workload.stop().await;
+        let incidents = workload.stop().await?;
         let lost_before = self.lost.clone();
         let (one_writable_primary, accounted_rows) = self.check(&after).await?;
         let writes = self.history.writes();
@@ -106,7 +123,14 @@ impl Trials {
         let refused = |write: &&Write| {
             window.contains(&write.invoked_ns) && matches!(write.outcome, Outcome::Failed(_))
         };
+        let proxied = incidents.map(|incidents| {
+            let gaps =
+                self.survivors().map(|c| longest_silence(&writes, Some(REGIONS[c]), loss.at_ns..resumed_ns));
+            let limit_ms = Proxied::limit_ms(self.mode, self.cluster.round_trips);
+            Proxied { slowest_gap_ms: gaps.fold(0.0, f64::max), limit_ms, incidents }
+        });
         Ok(Trial {
+            proxied,
             number: self.done,
             fault,
             region,
@@ -135,7 +159,7 @@ impl Trials {
 
     /// Waits until all standbys stream, and the primary and the Raft leader are at home.
     async fn calm(&mut self) -> anyhow::Result<View> {
-        let progress = Progress::begin("primary and Raft leader together");
+        let progress = Progress::begin("primary and Raft leader");
         self.cluster.until_whole("calm", CALM).await?;
         let view = arrange(&self.cluster, HOME, HOME, CALM).await?;
         progress.done(format!("in {}, epoch {}", REGIONS[HOME], view.epoch));
@@ -157,12 +181,21 @@ impl Trials {
         }
     }
 
-    async fn start_writers(&self) -> anyhow::Result<Workload> {
+    async fn start_writers(&self) -> anyhow::Result<Writers> {
         let mut progress = Progress::begin("clients write");
         let written_before = self.history.acknowledged();
-        let clients = self.survivors().map(|region| self.cluster.writers(region));
-        let workload = Workload::start(clients.collect(), &self.account, &self.history);
+        let workload = if self.proxies.is_empty() {
+            let clients = self.survivors().map(|region| self.cluster.writers(region));
+            Writers::Direct(Workload::start(clients.collect(), &self.account, &self.history))
+        } else {
+            let applications = self.survivors().map(|region| {
+                let endpoint = self.cluster.endpoint(region, self.proxies[region].strong);
+                Application::start(&endpoint, Style::Pool, &self.account, &self.history)
+            });
+            Writers::Proxied(applications.collect())
+        };
         let start = Instant::now();
+        workload.until_all_write(0).await?;
         loop {
             let written = self.history.acknowledged() - written_before;
             if written >= WARM * self.survivors().count() && start.elapsed() > Duration::from_secs(2) {
@@ -220,7 +253,7 @@ impl Trials {
     }
 
     async fn heal(&mut self, fault: Fault, heir: usize) -> anyhow::Result<(f64, View)> {
-        let mut progress = Progress::begin(format!("{} comes back", REGIONS[fault.region(heir)]));
+        let mut progress = Progress::begin(format!("{} rejoins", REGIONS[fault.region(heir)]));
         let start = Instant::now();
         self.cluster.undo(fault.kind(), fault.region(heir))?;
         let is_whole = |view: &View| {
@@ -229,7 +262,7 @@ impl Trials {
         };
         let view = self.cluster.until("streaming again", CALM, is_whole).await?;
         let rejoin_ms = start.elapsed().as_secs_f64() * 1e3;
-        progress.done(&view.forecast);
+        progress.done(setup::readiness(&view));
         Ok((rejoin_ms, view))
     }
 
