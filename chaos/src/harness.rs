@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use regent_chaos::bench::{
-    fleet, half_dead, haproxy, http, idle, modes, reads, report, stopped_clock, tls, watch,
+    fleet, half_dead, haproxy, http, idle, modes, proxy, reads, report, stopped_clock, tls, watch,
 };
 use regent_chaos::demo::{self, fault::Fault};
 use regent_chaos::half_dead::Kind;
@@ -176,6 +176,16 @@ pub enum Bench {
         #[command(flatten)]
         output: Output,
     },
+    /// Compares regent-proxy with HAProxy, PgBouncer and libpq's host list. Needs the programs haproxy and
+    /// pgbouncer. Exit code 1: a client of regent-proxy saw an error that it should not
+    Proxy {
+        #[command(flatten)]
+        args: proxy::Args,
+        #[command(flatten)]
+        distances: Distances,
+        #[command(flatten)]
+        output: Output,
+    },
     /// Processor time and memory of each node and agent while nothing happens
     Idle {
         /// For how many seconds
@@ -256,6 +266,16 @@ impl Bench {
             }
             Bench::Haproxy { trials, distances, output } => {
                 output.tell("haproxy", &haproxy::measure(distances.rtt, trials.into()).await?)?;
+            }
+            Bench::Proxy { args, distances, output } => {
+                let json = output.json.as_deref();
+                let Some(network) = args.network(distances.rtt)? else {
+                    return proxy::run(&args, None, json).await;
+                };
+                // This thread only waits from here on, so the one in the network has to watch for signals.
+                return network.run(async || {
+                    until_told_to_stop(false, proxy::run(&args, Some(&network), json)).await
+                })?;
             }
             Bench::Idle { seconds, distances, output } => {
                 output.tell("idle", &idle::measure(distances.rtt, seconds).await?)?;

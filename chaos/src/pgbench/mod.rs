@@ -1,11 +1,14 @@
 //! Load without a fault: pgbench, over a server's own socket.
 
+mod running;
+
 use std::path::PathBuf;
 
 use anyhow::Context;
 
 use crate::cluster::run_dir::User;
 use crate::cluster::{Cluster, processes};
+pub use running::{Running, Summary};
 
 /// Writing sessions: far more than there are processors.
 pub const CLIENTS: u32 = 24;
