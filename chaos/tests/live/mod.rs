@@ -18,6 +18,7 @@ mod modes;
 mod moved;
 mod planned;
 mod processes;
+mod proxy;
 mod rejoined;
 mod restarted;
 mod role;

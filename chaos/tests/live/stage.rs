@@ -11,7 +11,7 @@ use anyhow::{Context, ensure};
 use regent_chaos::clock::{ms_between, now_ns};
 use regent_chaos::cluster::admin::{self, Admin, View};
 use regent_chaos::cluster::topology::{GROUP, RoundTrips, instance};
-use regent_chaos::cluster::{Cluster, Process, lost_wal, processes};
+use regent_chaos::cluster::{Cluster, Options, Process, lost_wal, processes};
 use regent_chaos::demo::{fault::bring_home, setup};
 use regent_chaos::history::{History, Outcome, Write};
 use regent_chaos::invariants::accounted_rows::{self, Tail};
@@ -45,7 +45,7 @@ static STAGE: Mutex<Option<Stage>> = Mutex::new(None);
 pub struct Stage {
     pub cluster: Cluster,
     pub history: History,
-    account: Account,
+    pub account: Account,
     readers: Readers,
     tails: Vec<Tail>,
     lost: BTreeSet<u64>,
@@ -121,7 +121,8 @@ fn waited(since: Instant, what: &str) {
 impl Stage {
     async fn build() -> anyhow::Result<Stage> {
         let round_trips = std::env::var(DISTANT).unwrap_or_else(|_| ROUND_TRIPS.to_owned());
-        let (cluster, account) = setup::start(RoundTrips::parse(&round_trips)?).await?;
+        let options = Options::over_relays(RoundTrips::parse(&round_trips)?);
+        let (cluster, account) = setup::start_with(Options { max_connections: Some(250), ..options }).await?;
         let history = cluster.new_history()?;
         let readers = Readers::default();
         Ok(Stage { cluster, history, account, readers, tails: Vec::new(), lost: BTreeSet::new(), copies: 0 })
@@ -339,6 +340,16 @@ impl Stage {
 
     /// Judges all writes since the stage was built.
     pub async fn verdict(&mut self, view: &View) -> anyhow::Result<()> {
+        self.verdict_of_writes(view).await?;
+        self.verdict_of_readers().await
+    }
+
+    /// Leaves the CPU time of the readers to a test with many clients.
+    pub fn stop_readers(&mut self) {
+        self.readers = Readers::default();
+    }
+
+    pub async fn verdict_of_writes(&mut self, view: &View) -> anyhow::Result<()> {
         let primary = view.primary.context("a whole group has a primary")?;
         let writes = self.history.writes();
         let writable = one_writable_primary::check(&writes);
@@ -347,7 +358,7 @@ impl Stage {
         let accounted = accounted_rows::check(&writes, &rows, &self.tails, &self.lost);
         ensure!(accounted.holds(), "rows are missing, or from nowhere: {accounted:?}");
         self.lost.extend(&accounted.lost);
-        self.verdict_of_readers().await
+        Ok(())
     }
 
     /// Judges everything that clients were told about the primary.
