@@ -159,6 +159,7 @@ reads_are_gated(void)
 static void
 before_read(void)
 {
+	note_busy(true);
 	note_read();
 	if (TransactionStartedDuringRecovery() && reads_need_primary())
 		require_lease("read");
@@ -205,6 +206,7 @@ gate_ProcessUtility(PlannedStmt *pstmt, const char *queryString,
 	bool		is_tracked = is_proxied() && context != PROCESS_UTILITY_SUBCOMMAND;
 	ProcessUtility_hook_type next = prev_ProcessUtility ? prev_ProcessUtility : standard_ProcessUtility;
 
+	note_busy(true);
 	if (is_tracked && restore_settings(pstmt->utilityStmt))
 		return;
 	if (is_tracked)

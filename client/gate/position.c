@@ -115,14 +115,21 @@ static const char *
 show_position(void)
 {
 	uint64		epoch;
+	bool		is_moving;
 	bool		is_open;
 	bool		is_standby;
 	Position	at;
 
-	/* The gate of one epoch must not be shown with the number of another. */
+	register_if_control();
+
+	/*
+	 * The gate of one epoch must not be shown with the number of another.  The
+	 * agent ends "moving" after it has closed the gate, so that is read first.
+	 */
 	do
 	{
 		epoch = lease_epoch();
+		is_moving = lease_is_moving();
 		is_open = is_leased_primary();
 	} while (epoch != lease_epoch());
 	is_standby = RecoveryInProgress();
@@ -130,7 +137,7 @@ show_position(void)
 	return psprintf("system=" UINT64_FORMAT " instance=%s role=%s gate=%s epoch=" UINT64_FORMAT " moving=%d at=" POSITION_FORMAT,
 					GetSystemIdentifier(), instance_name(), is_standby ? "standby" : "primary",
 					restored ? "restored" : is_open ? "open" : "closed",
-					epoch, lease_is_moving(), POSITION_ARGS(at));
+					epoch, is_moving, POSITION_ARGS(at));
 }
 
 static const char *

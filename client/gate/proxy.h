@@ -106,6 +106,8 @@ extern char *session_id;
 
 extern bool parse_session(const char **text, uint64 *id);
 extern void register_session(void);
+extern void register_if_control(void);
+extern void note_busy(bool is_busy);
 extern bool terminate_session(uint64 id);
 extern bool is_proxy_role(void);
 extern Size sessions_size(void);

@@ -40,7 +40,8 @@ note_read(void)
 
 /*
  * `end` is invalid for a commit that no standby needs.  The proxy must still learn
- * that it cannot repeat the message, so it gets the previous position again.
+ * that it cannot repeat the message, so it gets the previous position again, or an
+ * empty value.
  */
 void
 note_commit(XLogRecPtr end)
@@ -48,10 +49,9 @@ note_commit(XLogRecPtr end)
 	if (!serves_proxy())
 		return;
 	has_committed = true;
-	last_commit.timeline = primary_timeline();
 	if (XLogRecPtrIsInvalid(end))
 		return;
-	last_commit.lsn = end;
+	last_commit = (Position) {primary_timeline(), end};
 	has_read = false;
 }
 
@@ -74,7 +74,7 @@ report_position(const char *name, Position at)
 	char		text[POSITION_SIZE];
 
 	snprintf(text, sizeof(text), POSITION_FORMAT, POSITION_ARGS(at));
-	report(name, text);
+	report(name, XLogRecPtrIsInvalid(at.lsn) ? "" : text);
 }
 
 static void
@@ -108,7 +108,7 @@ before_ready(bool is_idle)
 	{
 		register_session();
 		report_server();
-		note_set();				/* a login trigger may have */
+		note_set();				/* for login triggers */
 	}
 	if (tier != session_tier())
 	{
@@ -125,6 +125,7 @@ before_ready(bool is_idle)
 	if (is_idle)
 		report("regent.settings", changed_settings());
 	report("regent.bound", changed_pins(is_idle));
+	note_busy(!is_idle);
 	has_committed = false;
 	has_read = false;
 }

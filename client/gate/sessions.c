@@ -1,5 +1,9 @@
 /*
  * sessions.c - the proxied sessions of this server, in shared memory.
+ *
+ * An outcome is final only when its session is gone.  And before a planned stop
+ * the agent waits until none has a transaction: pg_stat_activity does not tell
+ * them from direct clients at the same address.
  */
 #include "postgres.h"
 
@@ -15,11 +19,19 @@
 
 #define PROXY_ROLE "regent_proxy"
 
+typedef enum Activity
+{
+	ACTIVITY_NONE,
+	ACTIVITY_IDLE,
+	ACTIVITY_BUSY
+} Activity;
+
 /* Only its own backend writes an entry. */
 typedef struct ProxiedSession
 {
 	pg_atomic_uint64 id;
 	pg_atomic_uint32 pid;		/* 0 = no id; written after it */
+	pg_atomic_uint32 activity;
 } ProxiedSession;
 
 /* regent.session */
@@ -48,6 +60,7 @@ clear_entry(int code, Datum arg)
 {
 	pg_memory_barrier();
 	pg_atomic_write_u32(&own_entry->pid, 0);
+	pg_atomic_write_u32(&own_entry->activity, ACTIVITY_NONE);
 }
 
 /* Client backends have the first max_connections PGPROCs. */
@@ -76,6 +89,44 @@ register_session(void)
 	pg_atomic_write_u64(&own_entry->id, id);
 	pg_write_barrier();
 	pg_atomic_write_u32(&own_entry->pid, MyProcPid);
+}
+
+/* A proxy without sessions may open one at any moment, so its control connection counts as an idle one. */
+void
+register_if_control(void)
+{
+	if (own_entry != NULL || MyBackendType != B_BACKEND || !is_proxy_role())
+		return;
+	claim_entry();
+	pg_atomic_write_u32(&own_entry->activity, ACTIVITY_IDLE);
+}
+
+/* A session is busy from its first statement until it reports that no transaction is open. */
+void
+note_busy(bool is_busy)
+{
+	static Activity noted = ACTIVITY_NONE;
+	Activity	activity = is_busy ? ACTIVITY_BUSY : ACTIVITY_IDLE;
+
+	if (!serves_proxy() || activity == noted)
+		return;
+	noted = activity;
+	pg_atomic_write_u32(&own_entry->activity, activity);
+}
+
+static const char *
+show_proxied(void)
+{
+	static const char *const names[] = {"none", "idle", "busy"};
+	uint32		highest = ACTIVITY_NONE;
+
+	for (int i = 0; sessions != NULL && i < MaxConnections; i++)
+	{
+		uint32		activity = pg_atomic_read_u32(&sessions[i].activity);
+
+		highest = Max(highest, activity);
+	}
+	return names[highest];
 }
 
 /* Returns whether a backend with this id still exists. */
@@ -115,6 +166,7 @@ sessions_startup(void)
 	{
 		pg_atomic_init_u64(&sessions[i].id, 0);
 		pg_atomic_init_u32(&sessions[i].pid, 0);
+		pg_atomic_init_u32(&sessions[i].activity, ACTIVITY_NONE);
 	}
 }
 
@@ -133,6 +185,10 @@ check_session(char **value, void **extra, GucSource source)
 void
 define_sessions(void)
 {
+	static char *proxied;
+
+	DefineCustomStringVariable("regent.proxied", "Whether proxies are connected, and have open transactions.",
+							   NULL, &proxied, "", PGC_INTERNAL, UNLISTED, NULL, NULL, show_proxied);
 	DefineCustomStringVariable("regent.session", "The id that regent-proxy has given this connection.",
 							   NULL, &session_id, "", PGC_BACKEND, UNLISTED, check_session, NULL, NULL);
 }

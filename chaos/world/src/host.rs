@@ -140,6 +140,11 @@ impl World {
                 self.open_gate(who, epoch, deadline);
             }
             Effect::Close => self.close_gate(who),
+            Effect::Moving { until } => {
+                let words =
+                    if until.is_some() { "announces the stop to proxies" } else { "ends its announcement" };
+                self.say(|world| format!("{} {words}", world.name_of(who)));
+            }
             Effect::Send(id, message) => self.tell_witness(who, id, message),
             Effect::Start(task) => self.start_task(who, task),
             Effect::Ask(of) => self.hosts[who].asks = of.map(|of| self.host_index(&of.instance)),

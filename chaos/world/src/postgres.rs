@@ -4,7 +4,7 @@
 use crate::clock::MS;
 use crate::invariants::HostId;
 use crate::subscription::Worker;
-use regent_core::agent::{Filed, Observation, Task, Upstream, Waits};
+use regent_core::agent::{Filed, Observation, Proxied, Task, Upstream, Waits};
 use regent_core::ids::{Epoch, InstanceName, Lsn, Position};
 use regent_core::message::Role;
 use regent_core::postgres::bound::Bound;
@@ -100,6 +100,7 @@ pub struct Postgres {
     pub archives_for: u64,
     /// Whether its agent sees an archive, in which no file waits.
     pub has_archive: bool,
+    pub proxied: Proxied,
     /// Whether the next server that it is copied from or rewound to dies right after that.
     pub source_dies: bool,
     /// It neither works nor answers, and does not die.
@@ -158,6 +159,7 @@ impl Postgres {
             ends: None,
             archives_for: 0,
             has_archive: false,
+            proxied: Proxied::None,
             source_dies: false,
             hung: false,
             disk_stuck: false,
@@ -197,6 +199,7 @@ impl Postgres {
             behind: BTreeMap::new(), // without this, the same standbys continue to confirm
             system_id: self.system_id,
             gate_armed: true,
+            proxied: self.proxied,
             waits: Some(self.waits.clone()),
             room: matches!(self.files, Filed::Refused(_)).then_some(0),
             setup: self.setup.clone().filter(|_| self.runs()).map(Box::new),

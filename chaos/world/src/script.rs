@@ -7,7 +7,7 @@ use crate::links::End;
 use crate::postgres::Postgres;
 use crate::words::node_id;
 use crate::world::{NodeIndex, Proc, World};
-use regent_core::agent::{Event, Filed, Leaving};
+use regent_core::agent::{Event, Filed, Leaving, Proxied};
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
 use regent_core::log::command::{Command, Terms};
 use regent_core::log::replication::{Mode, Offer, Policy};
@@ -135,6 +135,8 @@ impl World {
             ["postgres", who, "is", "stopped"] => self.postgres_is_stopped(self.host(who)),
             ["postgres", who, "archives", "for", time] => self.postgres(who).archives_for = span(time),
             ["postgres", who, "has", "an", "archive"] => self.postgres(who).has_archive = true,
+            ["proxied", "sessions", "of", who, "are", "idle"] => self.postgres(who).proxied = Proxied::Idle,
+            ["proxied", "sessions", "of", who, "are", "busy"] => self.postgres(who).proxied = Proxied::Busy,
             ["postgres", who, "writes", "a", "megabyte"] => self.postgres(who).lsn += 1_000_000,
             ["postgres", who, "breaks"] => self.postgres(who).broken = true,
             ["postgres", who, "hangs"] => self.postgres(who).hung = true,

@@ -249,6 +249,7 @@ pub async fn run(mut config: Config) -> Result<(), AgentError> {
     if !lease.is_tmpfs() {
         return Err(AgentError::NotInMemory(config.lease_file()?));
     }
+    lease.moving_until(0); // a planned stop ends with its agent
     // 0 would be none.
     let life = lease.life(Life(rand::random_range(1..=u32::MAX)));
     agent.set_life(life);
@@ -444,13 +445,13 @@ impl Shell {
         let Some(group) = self.agent.group() else { return };
         if group.lives != *self.server.names().lives() {
             self.server.set_names(StreamNames::new(group.lives.clone()));
-            self.name_places();
+            self.lease.name_places(self.places());
         }
     }
 
-    fn name_places(&self) {
+    fn places(&self) -> Vec<String> {
         let names = self.server.names();
-        self.lease.name_places(self.agent.durable().places.iter().map(|name| names.of(name)));
+        self.agent.durable().places.iter().map(|name| names.of(name)).collect()
     }
 
     /// Has the next reports say what people should know of the agent's certificate.
@@ -502,12 +503,14 @@ impl Shell {
                     self.readings.flushes.observe(&[], now().since(begun));
                 }
                 Effect::Open { epoch, deadline, confirm, rpo } => {
-                    self.lease.set_rpo(rpo);
-                    self.name_places();
-                    self.lease.set_confirm(confirm);
-                    self.lease.open_until(epoch.0, deadline.0);
+                    self.lease.grant(epoch.0, deadline.0, &self.places(), confirm, rpo);
                 }
                 Effect::Close => self.lease.close(),
+                Effect::Moving { until: Some(until) } => {
+                    self.lease.moving_until(until.0);
+                    tracing::info!("proxies hold new transactions; waiting for open ones before the stop");
+                }
+                Effect::Moving { until: None } => self.lease.moving_until(0),
                 Effect::Send(node, mut message) => {
                     if let ToWitness::Report(report) = &mut message {
                         report.warnings.extend(self.process.warnings());

@@ -281,6 +281,22 @@ impl LeaseFile {
         page.magic.store(MAGIC, SeqCst);
     }
 
+    /// Opens the gate with all its conditions. The order matters: a place has its name before `confirm` asks for it,
+    /// and the deadline comes last, so that no commit passes under the new lease with the old conditions.
+    pub fn grant(
+        &self,
+        epoch: u64,
+        deadline_ns: u64,
+        places: &[String],
+        confirm: Words,
+        rpo: Option<Duration>,
+    ) {
+        self.set_rpo(rpo);
+        self.name_places(places);
+        self.set_confirm(confirm);
+        self.open_until(epoch, deadline_ns);
+    }
+
     /// Lets backends acknowledge commits under `epoch` until `deadline_ns` of `CLOCK_BOOTTIME`.
     ///
     /// A new epoch closes the gate first, so that no backend reads one epoch with the deadline of the other.

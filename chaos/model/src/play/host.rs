@@ -52,7 +52,7 @@ impl Play<'_> {
                     self.host_steps(at, Event::Inspected { ticket, obstacles: Vec::new() });
                 }
                 // No agent of the model is told to end.
-                Effect::Ask(None) | Effect::Leave => {}
+                Effect::Ask(None) | Effect::Moving { .. } | Effect::Leave => {}
                 Effect::Note(note) => self.host_notes(at, &note),
             }
         }

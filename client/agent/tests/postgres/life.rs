@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use regent_agent::postgres::*;
+use regent_core::agent::Proxied;
 
 use super::fixture::*;
 
@@ -327,6 +328,18 @@ async fn the_gate_is_armed_whatever_alter_system_says() {
     start_primary(&server).await;
     let seen = server.observe().await;
     assert!(seen.gate_armed && seen.pending_restart.is_empty(), "{seen:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn proxied_sessions_are_seen_if_the_gate_tells_of_them() {
+    let (_bench, server) = lone_primary().await;
+    assert_eq!(server.observe().await.proxied, Proxied::None);
+    for (word, expected) in [("idle", Proxied::Idle), ("busy", Proxied::Busy)] {
+        sql(&server, &format!("alter database postgres set regent.proxied = {word}")).await;
+        server.stop(Mode::Fast, PATIENCE).await.unwrap();
+        start_primary(&server).await;
+        assert_eq!(server.observe().await.proxied, expected);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

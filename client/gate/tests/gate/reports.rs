@@ -47,9 +47,10 @@ async fn every_message_that_commits_is_reported() {
     let (server, lease, admin) = primary("regent.commit_wait = 30s").await;
     let mut session = Proxied::connect(&server, "strong").await;
     assert!(session.run("SELECT * FROM t").await.reports.is_empty());
+    assert_eq!(session.run("NOTIFY a").await.report("commit"), Some(""));
     assert!(session.run(&format!("BEGIN; {INSERT}")).await.reports.is_empty());
     let first = session.run("COMMIT").await;
-    assert!(first.report("commit").is_some());
+    assert!(first.reports["commit"].starts_with("1:0/"));
     assert_eq!(session.run("INSERT INTO unlogged VALUES (1)").await.reports, first.reports);
     let partial = session.fails(&format!("DO $$ BEGIN {INSERT}; COMMIT; RAISE 'no'; END $$"), "P0001").await;
     assert!(partial.report("commit") > first.report("commit"));
@@ -67,6 +68,28 @@ async fn every_message_that_commits_is_reported() {
     assert_eq!((refusal.error.as_deref(), refusal.report("commit")), (Some(NO_LEASE), None));
     assert!(session.receive().await.error.unwrap().starts_with("57P01"));
     assert_eq!(rows(&admin).await, 3);
+}
+
+#[tokio::test]
+async fn the_agent_sees_the_transactions_of_proxies_only() {
+    let (server, lease, admin) = primary("regent.commit_wait = 30s").await;
+    sql(&admin, "BEGIN; SHOW regent.position").await.unwrap();
+    assert_eq!(shown(&server, "regent.proxied").await, "none");
+    let mut control = Proxied::connect_as(&server, "regent_proxy", "off").await;
+    control.run("SHOW regent.position").await;
+    assert_eq!(shown(&server, "regent.proxied").await, "idle");
+    let mut session = Proxied::connect(&server, "strong").await;
+    for (statement, expected) in [("BEGIN", "busy"), ("COMMIT", "idle")] {
+        session.run(statement).await;
+        assert_eq!(shown(&server, "regent.proxied").await, expected);
+    }
+    lease.grant(2, until(LONG), &[], Words([NOBODY, 0]), None);
+    session.send(INSERT).await;
+    until_waits(&admin, 1).await;
+    assert_eq!(shown(&server, "regent.proxied").await, "busy", "the commit is not acknowledged yet");
+    lease.set_confirm(Words([0, 0]));
+    drop((control, session));
+    eventually("all have left", async || shown(&server, "regent.proxied").await == "none").await;
 }
 
 #[tokio::test]

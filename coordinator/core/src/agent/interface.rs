@@ -111,6 +111,8 @@ pub enum Effect {
     },
     /// Let no commit pass.
     Close,
+    /// Tell proxies to hold new transactions until this time, or no longer.
+    Moving { until: Option<Time> },
     /// Send to one witness. If its stream is gone, the message is lost.
     Send(NodeId, ToWitness),
     /// Begin this task; its end comes back as `Done`. One task runs at a time, but a stop at once does not
@@ -181,6 +183,17 @@ pub enum Supply {
     Removed,
 }
 
+/// The sessions that proxies have at a server.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
+pub enum Proxied {
+    /// No proxy is connected, or the gate is too old to tell.
+    #[default]
+    None,
+    Idle,
+    /// At least one has an open transaction.
+    Busy,
+}
+
 /// What the shell sees of PostgreSQL.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Observation {
@@ -215,6 +228,7 @@ pub struct Observation {
     pub system_id: Option<u64>,
     /// The gate is loaded and reads the lease file.
     pub gate_armed: bool,
+    pub proxied: Proxied,
     /// The standbys that it waits for at a commit; none if the setting is not the agent's.
     pub waits: Option<Waits>,
     /// Parameters that were changed and wait for a restart.
@@ -260,6 +274,7 @@ impl Default for Observation {
             behind: BTreeMap::new(),
             system_id: None,
             gate_armed: false,
+            proxied: Proxied::None,
             waits: Some(Waits::default()),
             pending_restart: Vec::new(),
             locked_out: None,

@@ -60,7 +60,9 @@ pub use confirmation::{Confirmers, MOST_PLACES, NOBODY, Receipt, Waits, Words, s
 pub use departure::{Leaving, Left};
 pub use durable::{Decided, Durable};
 pub use health::{Check, Confirms, Demands, Health, Lag};
-pub use interface::{Effect, Event, Identity, Note, Observation, OnRewindFailure, Supply, Task, Upstream};
+pub use interface::{
+    Effect, Event, Identity, Note, Observation, OnRewindFailure, Proxied, Supply, Task, Upstream,
+};
 pub use links::REPORT_INTERVAL;
 pub use pressure::Pressure;
 pub use probe::{Answer, Filed, PROBE_TIMEOUT, Probe};
@@ -215,6 +217,7 @@ impl Agent {
         self.planned_stop.keep_asking(&self.decisions, &mut out);
         self.keep_confirmers(now, &mut out);
         self.keep_lease(now, &mut out);
+        self.planned_stop.withdraw_announcement(&mut out);
         if self.ends(now, &mut out) {
             return out.effects;
         }

@@ -97,6 +97,27 @@ fn promised_for_long(agent: &mut Agent, now: Time) -> Vec<agent::Effect> {
     [1, 2].into_iter().flat_map(|node| agent.step(heard(node), now)).collect()
 }
 
+#[test]
+fn proxies_neither_call_a_switchover_off_nor_wait_for_one_that_is() {
+    let withdrawal = agent::Effect::Moving { until: None };
+    for still_streams in [true, false] {
+        let (mut agent, task) = asked();
+        let busy = Observation { proxied: agent::Proxied::Busy, ..running(MIB, Some(MIB)) };
+        agent.step(agent::Event::Observed(busy), Time::ZERO);
+        agent.step(done(task, Ok(())), Time::ZERO);
+        agent.set_probe_timeout(WAIT * 10);
+        promised_for_long(&mut agent, Time::ZERO);
+        let effects = agent.step(reached(MIB), Time::ZERO + (WAIT - Duration::from_millis(10)));
+        assert!(effects.iter().any(|effect| matches!(effect, agent::Effect::Moving { until: Some(_) })));
+        assert!(!closes(&effects), "{effects:?}");
+        let event = if still_streams { agent::Event::Wake } else { seen(MIB, None) };
+        let effects = agent.step(event, Time::ZERO + WAIT);
+        let withdrawn_at = effects.iter().position(|effect| *effect == withdrawal).expect("a withdrawal");
+        assert_eq!(closes(&effects[..withdrawn_at]), still_streams, "{effects:?}");
+        assert_eq!(called_off(&effects).is_none(), still_streams, "{effects:?}");
+    }
+}
+
 /// Only a PostgreSQL that stopped cleanly has sent everything. Any other end during a switchover is a death,
 /// and after a stop that had to be hard the primary does not step down.
 #[test]

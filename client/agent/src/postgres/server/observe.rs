@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
+use regent_core::agent::Proxied;
 use serde::Deserialize;
 use tokio_postgres::Row;
 use tokio_postgres::types::PgLsn;
@@ -59,6 +60,7 @@ pub struct Observation {
     pub wal_segment: Option<u64>,
     /// Whether the gate is loaded and reads the lease file of the settings. False if the settings have none.
     pub gate_armed: bool,
+    pub proxied: Proxied,
     /// Changed parameters that need a restart.
     pub pending_restart: Vec<String>,
 }
@@ -153,6 +155,7 @@ select r.recovering,
   array(select pid from pg_stat_get_activity(null) where backend_type = 'walsender' and datid is not null)
     as subscribers,
   current_setting('synchronous_standby_names') as synchronous,
+  current_setting('regent.proxied', true) as proxied,
   extract(epoch from pg_conf_load_time())::float8 as loaded
 from (select pg_is_in_recovery() as recovering offset 0) r
 left join pg_stat_wal_receiver w on true";
@@ -230,6 +233,11 @@ impl Server {
             self.wal_rate.locked().record(written, now);
         }
         seen.synchronous = Some(row.column("synchronous"));
+        seen.proxied = match row.column::<Option<String>>("proxied").as_deref() {
+            Some("busy") => Proxied::Busy,
+            Some("idle") => Proxied::Idle,
+            _ => Proxied::None,
+        };
         seen.gate_armed = gate_armed(&self.settings, &checked);
         // A parameter on the command line can differ from the file for ever: a restart does not change that.
         let fixed = config::required(&self.settings, &Kept::default());

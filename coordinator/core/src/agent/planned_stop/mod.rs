@@ -22,6 +22,7 @@
 
 mod inspection;
 mod outside;
+mod proxies;
 mod restart;
 mod switchover;
 
@@ -174,6 +175,8 @@ pub(super) struct PlannedStop {
     request: Option<Request>,
     /// The instance that is asked how far it has flushed.
     asked: Option<Upstream>,
+    /// When proxies were told to hold new transactions.
+    announced: Option<Time>,
 }
 
 impl PlannedStop {

@@ -99,7 +99,7 @@ impl PlannedStop {
         }
         let mut next = Next::Nothing;
         let is_near = self.at(Step::CatchUp) && self.heir_is_near(LAG_TO_HOLD, parts);
-        if is_near && self.delay(parts).is_none() {
+        if is_near && self.delay(parts).is_none() && self.drain_proxies(parts.postgres.seen(), now, out) {
             self.hold(parts.decisions, now, out);
             if let Some(request) = &mut self.request {
                 request.stays_until = now + announced_stay(&request.wish, parts.postgres.seen());

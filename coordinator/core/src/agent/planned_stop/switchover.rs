@@ -68,7 +68,8 @@ impl PlannedStop {
         let mut next = Next::Nothing;
         let is_near = self.at(Step::CatchUp) && self.successor_is_near(LAG_TO_HOLD, parts);
         let is_delayed = self.delay(parts).is_some() || self.awaits_other_standbys(parts, now);
-        if is_near && !is_delayed && self.may_step_down(parts) {
+        let is_ready = is_near && !is_delayed && self.may_step_down(parts);
+        if is_ready && self.drain_proxies(parts.postgres.seen(), now, out) {
             self.hold(parts.decisions, now, out);
             next = Next::CloseGate("another instance is to take over");
         }
