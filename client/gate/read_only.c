@@ -96,7 +96,8 @@ show_in_hot_standby_or_unleased(void)
 static const char *
 show_read_only_or_unleased(void)
 {
-	return XactReadOnly || lacks_lease() ? "on" : "off";
+	/* Drivers that want a standby must accept the eventual port, even while it uses the primary. */
+	return XactReadOnly || session_tier() == TIER_EVENTUAL || lacks_lease() ? "on" : "off";
 }
 
 /* ---------- start ---------- */

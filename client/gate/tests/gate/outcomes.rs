@@ -44,7 +44,7 @@ async fn a_living_primary_ends_the_session_before_it_answers() {
         ),
         (INSERT, "SELECT 1", "absent"),
         ("BEGIN", INSERT, "absent"),
-        ("CREATE TEMP TABLE removed_at_exit (); BEGIN", INSERT, "absent"),
+        ("CREATE TEMP TABLE removed_at_exit (); COMMIT; BEGIN", INSERT, "absent"),
         ("BEGIN; SET my.x = 1; INSERT INTO t VALUES (1)", "COMMIT", "unknown"),
         ("", "CREATE TEMP TABLE x ()", "unknown"),
         ("BEGIN; INSERT INTO t VALUES (1)", "PREPARE TRANSACTION 'x'", "unknown"),

@@ -177,6 +177,7 @@ async fn each_tier_refuses_what_it_cannot_promise() {
         eventual.fails(statement, "25006 refuse_if_read_only").await;
     }
     lease.close();
+    assert_eq!(eventual.value("SHOW transaction_read_only").await, "on");
     assert_eq!(eventual.value("SELECT count(*) FROM t").await, "0");
     eventual.fails("SET regent.consistency = strong; SELECT 1", NO_LEASE).await;
 
