@@ -53,7 +53,7 @@ groups:
           documentation: docs/alerts.md#regentarchivefails
 
       - alert: RegentDiskFills
-        expr: regent:problems{kind=~"disk_full|wal_kept"} > 0
+        expr: regent:problems{kind=~"disk_full|disk_low|wal_kept"} > 0
         for: 1m
         labels:
           severity: critical
@@ -98,7 +98,7 @@ groups:
           documentation: docs/alerts.md#regentcommitsunprotected
 
       - alert: RegentHeirDiffers
-        expr: regent:problems{kind=~"clients_kept_out|standbys_kept_out|slots_missing|other_archive|missing_rights|tls_missing|read_only|software_missing|other_sorting|other_settings|promotion_unlimited|would_not_start"} > 0
+        expr: regent:problems{kind=~"clients_kept_out|standbys_kept_out|slots_missing|other_archive|missing_rights|tls_missing|read_only|software_missing|other_sorting|other_settings|promotion_unlimited|would_not_start|rejoin_blocked"} > 0
         for: 15m
         labels:
           severity: warning

@@ -3,7 +3,7 @@
 //! These functions block for as long as the disk does, so they are called in `off_thread`.
 
 use std::fs::{self, File, OpenOptions, Permissions};
-use std::io;
+use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
@@ -15,6 +15,9 @@ use crate::tasks::work::Work;
 use super::encoding;
 use super::error::PostgresError;
 use super::settings::{RunAs, sibling};
+
+/// How much of two files is compared at once, in bytes.
+const PART: u64 = 1 << 20;
 
 /// Runs file work on a thread of its own, so that a stuck disk cannot stop the agent's loop.
 pub(crate) async fn off_thread<T: Send + 'static>(
@@ -80,6 +83,21 @@ pub(crate) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         other => other.map(Some),
+    }
+}
+
+/// Whether two files have the same content.
+pub(crate) fn same(one: &Path, other: &Path) -> io::Result<bool> {
+    let (mut one, mut other) = (File::open(one)?, File::open(other)?);
+    let (mut here, mut there) = (Vec::new(), Vec::new());
+    loop {
+        here.clear();
+        there.clear();
+        (&mut one).take(PART).read_to_end(&mut here)?;
+        (&mut other).take(PART).read_to_end(&mut there)?;
+        if here != there || here.is_empty() {
+            return Ok(here == there);
+        }
     }
 }
 

@@ -20,6 +20,7 @@
 mod columns;
 mod configuration;
 mod copy;
+mod disks;
 mod encoding;
 mod error;
 mod files;
@@ -61,6 +62,7 @@ pub use command_line::CommandLine;
 pub use conf::Setting;
 pub use configuration::defaults::all as defaults;
 pub(crate) use conninfo::first_value;
+pub use copy::permissions::PermissionCheck;
 pub use directory::{Cluster, ControlState, Directory};
 pub(crate) use environment::withhold as withhold_variables;
 pub use error::PostgresError;

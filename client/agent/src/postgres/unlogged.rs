@@ -25,6 +25,11 @@ const PAUSE_FACTOR: u32 = 100;
 /// A disk that has hung once must not end the searches for hours.
 const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 
+/// How long to leave the disk alone after a visit of all files that began at `start`.
+pub(crate) fn pause_after_search(start: Instant) -> Duration {
+    (start.elapsed() * PAUSE_FACTOR).min(LONGEST_PAUSE)
+}
+
 /// A repeated search in the files. A session in each database would be in the way of `DROP DATABASE`.
 #[derive(Debug, Default)]
 pub(super) struct Search {
@@ -39,7 +44,7 @@ impl Search {
         if self.next.is_none_or(|next| next <= start) {
             let data_dir = data_dir.to_owned();
             self.found = off_thread(move || Ok(databases_in(&data_dir))).await.unwrap_or_default();
-            self.next = Some(Instant::now() + (start.elapsed() * PAUSE_FACTOR).min(LONGEST_PAUSE));
+            self.next = Some(Instant::now() + pause_after_search(start));
         }
         &self.found
     }

@@ -30,12 +30,13 @@ pub(crate) fn start(server: Arc<Server>, monitor: Arc<Monitor>) {
         loop {
             let mut gaps = Gaps::default();
             while *primary.borrow_and_update() {
-                let before = gaps.warning;
+                let before = gaps.warning();
                 gaps.fill(&server).await;
-                if gaps.warning != before && !gaps.warning.is_empty() {
-                    tracing::warn!("{}", gaps.warning);
+                let warning = gaps.warning();
+                if warning != before && !warning.is_empty() {
+                    tracing::warn!("{warning}");
                 }
-                monitor.set_warning(About::Archive, gaps.warning.to_owned());
+                monitor.set_warning(About::Archive, warning);
                 if let Ok(Err(_)) = tokio::time::timeout(AGAIN, primary.changed()).await {
                     return; // the agent's loop has ended
                 }
@@ -59,6 +60,18 @@ struct Gaps {
 }
 
 impl Gaps {
+    fn warning(&self) -> String {
+        match self.seen.damaged.first() {
+            Some(copy) if !self.are_filled => format!(
+                "the WAL file {} has the wrong size in the archive, so a restore would stop there. Remove it from the \
+                 archive: the agent then runs archive_command for its intact copy, {}",
+                copy.file_name().unwrap_or_default().display(),
+                copy.display()
+            ),
+            _ => self.warning.to_owned(),
+        }
+    }
+
     async fn fill(&mut self, server: &Server) {
         if self.are_filled {
             if let Err(error) = server.free_stuck_archiver().await {

@@ -193,6 +193,41 @@ async fn a_restore_has_everything_from_an_archive_that_goes_by_the_marks_of_the_
     nothing_is_missing_after_a_failover(&bench, commands).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_half_archived_file_is_reported_and_replaced_after_its_removal() {
+    let bench = Bench::new();
+    let archive = archive_in(&bench);
+    let fetch = format!("cp {}/%f %p", archive.display());
+    let a = new_primary(archives(&bench, "a", &archive)).await;
+    let backup = backed_up(&bench, &a);
+    let b = new_standby(with_parameters(archives(&bench, "b", &archive), &[("restore_command", &fetch)]), &a)
+        .await;
+    archived(&a, 1).await;
+    let name: String = value(&a, "select last_archived_wal from pg_stat_archiver").await;
+    sql(&a, "insert into t values (2)").await;
+    shows_rows(&b, 2).await;
+    a.stop(Mode::Immediate, PATIENCE).await.unwrap();
+    std::fs::File::options().write(true).open(archive.join(&name)).unwrap().set_len(5 << 20).unwrap();
+
+    promote(&b).await;
+    let mut seen = ArchiveSeen::default();
+    until_some("the file is reported", async || {
+        assert_eq!(b.archive_histories(&mut seen).await.unwrap(), Histories::Missing);
+        seen.damaged.iter().any(|copy| copy.ends_with(&name)).then_some(())
+    })
+    .await;
+    archived(&b, 3).await;
+
+    // Neither a checkpoint that recycles the file nor a restart of the agent ends the repair.
+    std::fs::remove_file(bench.path("b/pg_wal").join(&name)).unwrap();
+    let mut seen = ArchiveSeen::default();
+    assert_eq!(b.archive_histories(&mut seen).await.unwrap(), Histories::Missing);
+    std::fs::remove_file(archive.join(&name)).unwrap();
+    assert_eq!(b.archive_histories(&mut seen).await.unwrap(), Histories::Archived);
+    b.stop(Mode::Fast, PATIENCE).await.unwrap();
+    assert_eq!(restored_rows(&a, &backup, &fetch).await, 3);
+}
+
 /// The archive refuses a file that it has, and `restore_command` cannot fetch it.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_archive_that_hides_a_file_does_not_keep_the_archiver_from_others() {

@@ -17,6 +17,7 @@ mod encodings;
 #[path = "../../../tests/fake/mod.rs"]
 mod fake;
 mod fence;
+mod files;
 mod fixture;
 mod life;
 mod locked_out;

@@ -3,6 +3,7 @@
 pub mod access;
 pub mod archive;
 pub mod bound;
+pub mod disk;
 pub mod password;
 pub mod processes;
 pub mod proxy;

@@ -117,6 +117,9 @@ kinds! {
     ParametersOverruled = "parameters_overruled",
     LeaseFileRemoved = "lease_file_removed",
     ArchiveIncomplete = "archive_incomplete",
+    /// The permissions of a file would make a rewind or a copy fail.
+    RejoinBlocked = "rejoin_blocked",
+    DiskLow = "disk_low",
     ReplicationRole = "replication_role",
     WalKept = "wal_kept",
     NodeWithoutPromise = "node_without_promise",

@@ -35,6 +35,8 @@ const RECORD_INTERVAL: Duration = Duration::from_secs(3);
 /// The time between observations of a server that refuses the agent's login. Each costs it a process and a
 /// line in its log.
 const LOCKED_OUT_INTERVAL: Duration = Duration::from_millis(500);
+/// The time between checks of file permissions.
+const PERMISSIONS_INTERVAL: Duration = Duration::from_secs(5);
 /// The time between looks at the setup of the server.
 const SETUP_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between looks for a server that was started without the agent.
@@ -57,6 +59,10 @@ pub(crate) enum About {
     Lease,
     /// What the WAL archive lacks.
     Archive,
+    /// Files that would prevent a rewind or a copy.
+    Permissions,
+    /// File systems that are nearly full.
+    Disks,
     /// The role that instances connect to each other as.
     Role,
     /// WAL that is kept for other instances.
@@ -81,6 +87,8 @@ impl About {
             About::Parameters => ProblemKind::ParametersOverruled,
             About::Lease => ProblemKind::LeaseFileRemoved,
             About::Archive => ProblemKind::ArchiveIncomplete,
+            About::Permissions => ProblemKind::RejoinBlocked,
+            About::Disks => ProblemKind::DiskLow,
             About::Role => ProblemKind::ReplicationRole,
             About::Slots | About::OutsideSlots => ProblemKind::WalKept,
             About::Nodes => ProblemKind::NodeWithoutPromise,
@@ -266,6 +274,7 @@ pub(crate) fn start(server: Arc<Server>, state_dir: PathBuf, events: mpsc::Sende
     task::auxiliary("writable directories", watch_writable(server.clone(), state_dir, monitor.clone()));
     task::auxiliary("server setup", watch_setup(server.clone(), monitor.clone()));
     task::auxiliary("server inspection", watch_service(server.clone(), monitor.clone()));
+    task::auxiliary("file permissions", watch_permissions(server.clone(), monitor.clone()));
     task::auxiliary("end of WAL", watch_wal_end(server.clone(), monitor.clone()));
     task::essential("observation", observe_regularly(server, monitor.clone(), events));
     monitor
@@ -318,7 +327,18 @@ async fn watch_writable(server: Arc<Server>, state_dir: PathBuf, monitor: Arc<Mo
             let directory = server.unwritable_directory().await;
             monitor.facts.locked().unwritable = found.or(directory);
         }
+        monitor.set_warning(About::Disks, server.low_disks(&state_dir).await.unwrap_or_default());
         tokio::time::sleep(RECORD_INTERVAL).await;
+    }
+}
+
+/// This visits every file, so it is a task of its own.
+async fn watch_permissions(server: Arc<Server>, monitor: Arc<Monitor>) {
+    let mut check = postgres::PermissionCheck::default();
+    loop {
+        monitor
+            .set_warning(About::Permissions, server.inaccessible_files(&mut check).await.unwrap_or_default());
+        tokio::time::sleep(PERMISSIONS_INTERVAL).await;
     }
 }
 

@@ -74,6 +74,11 @@ impl OwnFiles {
         }
     }
 
+    /// `name` is relative to the data directory.
+    pub(crate) fn contains(&self, name: &Path) -> bool {
+        self.0.contains_key(&text_of_path(name))
+    }
+
     /// Makes these the configuration in a directory.
     pub(crate) fn restore(&self, dir: &Path, owner: Option<RunAs>) -> Result<(), PostgresError> {
         for (name, entry) in &self.0 {

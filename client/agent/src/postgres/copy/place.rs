@@ -19,7 +19,7 @@ use super::files::{make_directory, remove_if_there, rewind_mark, sync_parent};
 use super::settings::{RunAs, sibling};
 
 /// The directory itself, if `data_dir` is a link to it. It may be missing yet.
-fn behind_links(data_dir: &Path) -> PathBuf {
+pub(super) fn behind_links(data_dir: &Path) -> PathBuf {
     let mut path = data_dir.to_owned();
     // The kernel follows no more links than this either.
     for _ in 0..40 {

@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 
 use super::configuration::own_files::OwnFiles;
 use super::error::PostgresError;
+use super::extra_files::ExtraFiles;
 use super::lineage::{Lineage, fork, segment, shared};
 use super::lsn::{Lsn, timeline_of_segment};
-use super::settings::Upstream;
+use super::run::NO_STATISTICS_FILES_SINCE;
+use super::settings::{Settings, Upstream};
 use super::{Cluster, Mode, Role, Server, conninfo, files, hostaddr, lockfile, tail};
 
 /// Time limit for the first checkpoint of a new primary, and for a killed standby to become consistent.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// From this major version on, `pg_rewind` can be told where the configuration is.
-const CONFIG_FILE_SINCE: u32 = 15;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rewind {
@@ -62,6 +62,15 @@ fn remove_void_wal(pg_wal: &Path, lineage: &Lineage) -> Result<(), PostgresError
     Ok(())
 }
 
+/// Saves what `pg_rewind` would destroy, and marks the directory as half rewound. After an error it has no mark.
+fn save_files(settings: &Settings) -> Result<(OwnFiles, ExtraFiles), PostgresError> {
+    let own_files = OwnFiles::save(settings)?;
+    match ExtraFiles::move_aside(settings, &own_files) {
+        Ok(extra_files) => Ok((own_files, extra_files)),
+        Err(error) => files::remove_if_there(&files::rewind_mark(&settings.data_dir)).and(Err(error)),
+    }
+}
+
 impl Server {
     /// Rewinds the stopped server to where it can follow the upstream, which has to be a primary.
     pub async fn rewind_from(&self, upstream: &Upstream) -> Result<Rewind, PostgresError> {
@@ -99,6 +108,7 @@ impl Server {
         }
         let common = here[..shared(&here, &there)].last().map(|(timeline, _)| *timeline);
         let parted = common.zip(fork(&here, &there));
+        self.expect_readable(upstream).await?;
         self.checkpointed(upstream).await?;
         if cluster.was_standby() && !cluster.is_clean() {
             self.shut_down_cleanly().await?;
@@ -134,20 +144,22 @@ impl Server {
             let signal = self.data_dir().join("standby.signal");
             files::off_thread(move || files::remove_if_there(&signal)).await?;
         }
-        let elsewhere = self.settings.own.as_ref().and_then(|own| own.config_file.as_ref());
-        let told = self.version() >= CONFIG_FILE_SINCE;
-        if let Some(file) = elsewhere.filter(|_| was_killed && !told) {
-            self.recover(file).await?;
-        }
         let settings = self.settings.clone();
-        let own_files = files::off_thread(move || OwnFiles::save(&settings)).await?;
-        let mut tool = self.upstream_tool("pg_rewind").arg("-D").arg(self.data_dir());
-        if let Some(file) = elsewhere.filter(|_| told) {
-            // If the server was killed, `pg_rewind` recovers it first, which needs the server's
-            // configuration.
-            tool = tool.arg("--config-file").arg(file);
+        if was_killed {
+            match self.recover().await {
+                Err(PostgresError::Tool { output, .. }) => {
+                    // The mark keeps a server from being started on it.
+                    files::off_thread(move || OwnFiles::save(&settings)).await?;
+                    return Ok(Rewind::Failed { reason: output });
+                }
+                result => result?,
+            }
         }
-        let ran = tool
+        let (own_files, extra_files) = files::off_thread(move || save_files(&settings)).await?;
+        let ran = self
+            .upstream_tool("pg_rewind")
+            .arg("-D")
+            .arg(self.data_dir())
             .arg("--source-server")
             .arg(hostaddr::add(&conninfo::of_copy(&self.settings, upstream, Some("postgres"))))
             .run()
@@ -162,6 +174,7 @@ impl Server {
                         remove_void_wal(&settings.data_dir.join("pg_wal"), &lineage)?;
                     }
                     own_files.restore(&settings.data_dir, settings.run_as)?;
+                    extra_files.move_back();
                     // The files of the upstream's agent came with the others.
                     super::clone::as_standby_of(&settings, &again, &settings.data_dir)?;
                     files::remove_if_there(&files::rewind_mark(&settings.data_dir))?;
@@ -173,19 +186,31 @@ impl Server {
                     None => Rewind::NotNeeded,
                 })
             }
-            Err(PostgresError::Tool { output, .. }) => Ok(Rewind::Failed { reason: output }),
-            Err(other) => Err(other),
+            Err(error) => {
+                files::off_thread(move || {
+                    extra_files.move_back();
+                    match error {
+                        PostgresError::Tool { output, .. } => Ok(Rewind::Failed { reason: output }),
+                        other => Err(other),
+                    }
+                })
+                .await
+            }
         }
     }
 
-    /// Recovers a killed primary as `pg_rewind` does. Older versions of it look for the configuration only in
-    /// the data directory, and would fail. The directory for temporary statistics may be gone since a boot, so
-    /// the one in the data directory is used.
-    async fn recover(&self, config_file: &Path) -> Result<(), PostgresError> {
-        let tool = self.tool("postgres").args(["--single", "-F", "-D"]).arg(self.data_dir());
-        let tool = tool.args(["-c", "stats_temp_directory=pg_stat_tmp"]);
-        let tool = tool.arg("-c").arg(format!("config_file={}", config_file.display())).arg("template1");
-        tool.run().await.map(drop)
+    /// Recovers a killed primary. `pg_rewind` would do that too, but only after the files of extensions have been
+    /// moved aside, and before version 15 without a configuration outside of the data directory.
+    async fn recover(&self) -> Result<(), PostgresError> {
+        let mut tool = self.tool("postgres").args(["--single", "-D"]).arg(self.data_dir());
+        if self.version() < NO_STATISTICS_FILES_SINCE {
+            // The configured directory may be gone since a boot.
+            tool = tool.args(["-c", "stats_temp_directory=pg_stat_tmp"]);
+        }
+        if let Some(file) = self.settings.own.as_ref().and_then(|own| own.config_file.as_ref()) {
+            tool = tool.arg("-c").arg(format!("config_file={}", file.display()));
+        }
+        tool.arg("template1").run().await.map(drop)
     }
 
     /// Waits until the control file of a new primary has its new timeline. Before that, a rewind would see

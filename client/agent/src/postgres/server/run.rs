@@ -25,7 +25,7 @@ const LISTEN_PATIENCE: Duration = Duration::from_secs(30);
 /// The parameter with the directory for temporary statistics.
 const STATISTICS: &str = "stats_temp_directory";
 /// From this major version on, statistics are not written to files while the server runs.
-const NO_STATISTICS_FILES_SINCE: u32 = 15;
+pub(crate) const NO_STATISTICS_FILES_SINCE: u32 = 15;
 
 /// The file in which a process of PostgreSQL gives up the protection that it has inherited.
 const OOM_FILE: &str = "PG_OOM_ADJUST_FILE";

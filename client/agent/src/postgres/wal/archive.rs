@@ -14,7 +14,7 @@
 //! lost primary had not archived stays missing.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::error::PostgresError;
@@ -45,6 +45,8 @@ pub struct ArchiveSeen {
     overwrites: Option<bool>,
     /// The last history with which PostgreSQL's archiver has failed.
     pub(super) refused: Option<Refused>,
+    /// The intact copies of the WAL files that the archive has with a wrong size.
+    pub damaged: Vec<PathBuf>,
 }
 
 /// The result of checking the archive.
@@ -63,7 +65,7 @@ pub(super) struct Archive {
     pub(super) timeline: u32,
     /// The size of a WAL file, in bytes.
     pub(super) segment: u64,
-    by: By,
+    pub(super) by: By,
     pub(super) fetch: String,
     /// The last file that was archived, and when.
     pub(super) stored: Option<String>,
@@ -74,7 +76,7 @@ pub(super) struct Archive {
 }
 
 /// What PostgreSQL archives by.
-enum By {
+pub(super) enum By {
     Nothing,
     Command(String),
     Library,

@@ -16,8 +16,7 @@
 //!   for an archive that is out of reach. So a file counts as missing only if the archive returns another one
 //!   just after that.
 
-use std::fs::{self, File};
-use std::io::Read;
+use std::fs;
 use std::path::Path;
 
 use super::archive::{Archive, ArchiveSeen, Histories, LOOK};
@@ -33,8 +32,6 @@ use super::{Server, files, process};
 const ENOUGH: usize = 4;
 /// An archive has a history if it has refused it so often, and accepted other files after each time.
 const REFUSALS: u32 = 2;
-/// How much of two files is compared at once, in bytes.
-const PART: u64 = 1 << 20;
 
 /// A history with which PostgreSQL's archiver has failed. From then on, it gets one history at a time.
 #[derive(Debug, Clone, Copy)]
@@ -87,7 +84,8 @@ impl Server {
             }
         }
         missing.extend(self.missing_wal(archive).await?);
-        if missing.is_empty() {
+        seen.damaged = self.repair_archive(archive).await?;
+        if missing.is_empty() && seen.damaged.is_empty() {
             self.note_archived(archive.timeline).await?;
             return Ok(Histories::Archived);
         }
@@ -108,16 +106,22 @@ impl Server {
             || self.fetches(archive, stored).await?)
     }
 
-    /// The complete WAL files of earlier timelines that the archive lacks, and this server has.
+    /// The complete WAL files of earlier timelines that the archive lacks, and this server has. Those that it has with
+    /// a wrong size are left to `damaged`.
     async fn missing_wal(&self, archive: &Archive) -> Result<Vec<String>, PostgresError> {
         let lineage = parse(archive.timeline, &self.local_history(archive.timeline).await?);
         let (pg_wal, size) = (self.pg_wal(), archive.segment);
         let candidates = files::off_thread(move || Ok(before_promotion(&pg_wal, &lineage, size))).await?;
         let (mut missing, mut in_a_row) = (Vec::new(), 0);
         for name in candidates {
-            if !self.fetches(archive, &name).await? {
+            let size = self.archived_size(archive, &name).await?;
+            if size != Some(archive.segment) {
                 in_a_row = 0;
-                missing.push(name);
+                if size.is_some() {
+                    self.keep_intact_copy(name).await?;
+                } else if !self.has_intact_copy(&name).await {
+                    missing.push(name);
+                }
                 continue;
             }
             in_a_row += 1;
@@ -131,9 +135,19 @@ impl Server {
 
     /// Whether the archive has this file.
     async fn fetches(&self, archive: &Archive, name: &str) -> Result<bool, PostgresError> {
-        let has = self.runs(&archive.fetch, name, LOOK).await?;
+        Ok(self.archived_size(archive, name).await?.is_some())
+    }
+
+    /// The size of the file that a restore would get. `None` if it would get none.
+    pub(super) async fn archived_size(
+        &self,
+        archive: &Archive,
+        name: &str,
+    ) -> Result<Option<u64>, PostgresError> {
+        let is_fetched = self.runs(&archive.fetch, name, LOOK).await?;
+        let size = tokio::fs::metadata(self.data_dir().join(LOOK)).await.map_or(0, |metadata| metadata.len());
         self.remove_look().await?;
-        Ok(has)
+        Ok(is_fetched.then_some(size))
     }
 
     /// Removes the mark of the file with which the archiver fails, if the archive has that file.
@@ -146,7 +160,7 @@ impl Server {
         let freed = files::off_thread(move || {
             let pg_wal = data_dir.join("pg_wal");
             let is_older = timeline_of_history(&name).is_some_and(|timeline| timeline < own);
-            let is_same = || same(&data_dir.join(LOOK), &pg_wal.join(&name)).unwrap_or(false);
+            let is_same = || files::same(&data_dir.join(LOOK), &pg_wal.join(&name)).unwrap_or(false);
             let frees = has && (is_older || is_same());
             if frees {
                 tracing::info!("the archive has {name} already, so PostgreSQL does not archive it again");
@@ -233,22 +247,10 @@ fn finish(pg_wal: &Path, name: &str) -> Result<(), PostgresError> {
     files::if_found(renamed).map(drop).map_err(PostgresError::file("rename", ready))
 }
 
-fn same(one: &Path, other: &Path) -> std::io::Result<bool> {
-    let (mut one, mut other) = (File::open(one)?, File::open(other)?);
-    let (mut here, mut there) = (Vec::new(), Vec::new());
-    loop {
-        here.clear();
-        there.clear();
-        (&mut one).take(PART).read_to_end(&mut here)?;
-        (&mut other).take(PART).read_to_end(&mut there)?;
-        if here != there || here.is_empty() {
-            return Ok(here == there);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs::File;
+
     use super::*;
 
     #[test]
