@@ -3,18 +3,24 @@
 //! `regent instance config` shows what one instance has of that.
 
 use super::exit::Exit;
-use super::planned_change::{Confirmation, PlannedChange};
+use super::planned_change::{Confirmation, POLL, PlannedChange};
 use super::print::{Failure, Outcome, Session};
-use super::restart::words_of;
+use super::restart::{PATIENCE, words_of};
 use regent_client::{Client, Error};
 use regent_core::ids::{GroupName, InstanceName};
 use regent_core::planned::restart::How;
 use regent_core::postgres::setup::CAPACITY_PARAMETERS;
+use regent_core::status::ProblemKind;
 use regent_proto::api::{Group, GroupStatus, InstanceStatus, NewParameters, Restart};
 use regent_status::view::{ConfigView, InstanceConfigView};
 use regent_status::words::{clean, list};
 use regent_status::{page, problems};
 use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long the status may take to show the effect of a restart.
+const SETTLING: Duration = Duration::from_secs(5);
 
 /// New values by name. A parameter without one is no longer set.
 pub type Changes = BTreeMap<String, Option<String>>;
@@ -43,7 +49,7 @@ impl PlannedChange<'_, '_> {
                 status = tried;
             }
         }
-        let nothing_restarts = !restart || restarts(&status).is_empty();
+        let nothing_restarts = !restart || unconfirmed(&status).is_empty();
         if differences.is_empty() && nothing_restarts {
             self.session.remark("regent: the group has these parameters already; nothing to do")?;
             return self.answer_config(&status);
@@ -72,6 +78,9 @@ impl PlannedChange<'_, '_> {
         let first_primary = status.primary.clone();
         while let Some(instance) = next_restart(status, &done) {
             let has_moved = status.primary != first_primary;
+            if status.primary.as_ref().is_some_and(|primary| done.contains(primary)) {
+                self.await_lowered_limits(status, &instance).await?;
+            }
             let restarted = self.restart_one(&group, &instance, has_moved).await;
             *status = self.known(&group).await?;
             match restarted {
@@ -84,9 +93,56 @@ impl PlannedChange<'_, '_> {
                     return Ok(Exit::Unwell);
                 }
             }
+            if first_primary.as_ref() == Some(&instance) {
+                // A standby that was restarted for a higher limit can only now take a lower one.
+                done.retain(|name| {
+                    !status.instances.iter().any(|one| one.name == *name && waits_for_capacity(&[one]))
+                });
+            }
             done.push(instance);
         }
-        Ok(Exit::Ok)
+        self.poll(status, SETTLING, |status| restarts(status).is_empty()).await?;
+        let unconfirmed = unconfirmed(status);
+        if unconfirmed.is_empty() {
+            return Ok(Exit::Ok);
+        }
+        self.session.remark(&format!(
+            "regent: the parameters are set, but not seen in effect on {}. Check `regent status`, then run this \
+             command again",
+            list(unconfirmed)
+        ))?;
+        Ok(Exit::Unwell)
+    }
+
+    /// A standby can start with a lower limit only when it has replayed the restart of its primary.
+    async fn await_lowered_limits(
+        &self,
+        status: &mut GroupStatus,
+        standby: &InstanceName,
+    ) -> Result<(), Failure> {
+        let primary = status.instances.iter().find(|one| status.primary.as_ref() == Some(&one.name));
+        let target = primary.and_then(|one| one.position).map(|position| position.flushed);
+        self.poll(status, PATIENCE, |status| {
+            let mut waiting =
+                status.instances.iter().filter(|one| one.name == *standby && waits_for_capacity(&[one]));
+            waiting.all(|one| one.position.map(|position| position.replayed) >= target)
+        })
+        .await
+    }
+
+    /// Refreshes the status until the condition holds or the time is up.
+    async fn poll(
+        &self,
+        status: &mut GroupStatus,
+        timeout: Duration,
+        holds: impl Fn(&GroupStatus) -> bool,
+    ) -> Result<(), Failure> {
+        let deadline = Instant::now() + timeout;
+        while !holds(status) && Instant::now() < deadline {
+            sleep(POLL).await;
+            *status = self.known(&status.group.name).await?;
+        }
+        Ok(())
     }
 
     async fn restart_one(
@@ -197,6 +253,13 @@ fn restarts(status: &GroupStatus) -> Vec<&InstanceStatus> {
         waiting.partition(|one| status.primary.as_ref() == Some(&one.name));
     let is_falling = waits_for_capacity(&primary) && !waits_for_capacity(&standbys);
     if is_falling { [primary, standbys].concat() } else { [standbys, primary].concat() }
+}
+
+/// The instances that still need a restart, or may need one because they do not report.
+fn unconfirmed(status: &GroupStatus) -> Vec<&InstanceName> {
+    let silent = status.problems.iter().filter(|problem| problem.kind == ProblemKind::InstanceSilent);
+    let pending = restarts(status).into_iter().map(|one| &one.name);
+    pending.chain(silent.filter_map(|problem| problem.instance.as_ref())).collect()
 }
 
 fn waits_for_capacity(instances: &[&InstanceStatus]) -> bool {

@@ -297,6 +297,8 @@ impl Admin for Service {
         let mut inner = self.inner();
         inner.announced.push(wish.how.is_some().then(|| wish.how()));
         let plan = inner.plan_restart(wish);
+        let instances = inner.status.groups.iter_mut().flat_map(|group| &mut group.instances);
+        instances.filter(|one| one.name == plan.instance).for_each(|one| one.pending_restart.clear());
         if let Some(heir) = &plan.to {
             inner.status.groups[0].primary.clone_from(heir);
         }

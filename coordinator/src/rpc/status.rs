@@ -5,6 +5,7 @@ use crate::node::{Knowledge, Neighbours};
 use regent_core::fitness::{Obstacle, Purpose, fitness, in_words};
 use regent_core::ids::{GroupName, InstanceName, NodeId, RegionName};
 use regent_core::leader::forecast::forecast;
+use regent_core::leader::parameters::pending_restart;
 use regent_core::leader::succession::lag_bytes;
 use regent_core::leader::view::GroupView;
 use regent_core::log::state::{Group, State};
@@ -195,7 +196,8 @@ impl Look<'_> {
             why_not: obstacle.map_or(String::new(), |obstacle| obstacle.to_string()),
             trouble: report.map_or(String::new(), |report| in_words(&report.troubles)),
             progress: fresh.map_or(String::new(), |report| report.progress.clone()),
-            pending_restart: fresh.map_or(Vec::new(), |report| report.pending_restart.clone()),
+            pending_restart: fresh
+                .map_or(Vec::new(), |report| pending_restart(self.group, self.view(), report)),
             knows_password: fresh.and_then(|report| report.knows_password),
             through: fresh.and_then(|report| report.through.clone()),
             own_parameters: self.own_parameters(name),

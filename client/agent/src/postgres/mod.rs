@@ -106,7 +106,7 @@ const FAILOVER_SLOTS_SINCE: u32 = 17;
 #[derive(Debug)]
 pub struct Server {
     settings: Replaceable<Settings>,
-    binaries: Binaries,
+    binaries: Replaceable<Binaries>,
     /// The supervised postmaster, if any.
     postmaster: watch::Sender<Option<Arc<Postmaster>>>,
     /// The one local connection, opened at first need.
@@ -149,7 +149,7 @@ impl Server {
         let former_password = role::former_password(&settings).into();
         Ok(Server {
             settings: Replaceable::new(settings),
-            binaries,
+            binaries: Replaceable::new(binaries),
             postmaster: watch::Sender::new(None),
             session: Mutex::new(None),
             opening: session::Opening::default(),

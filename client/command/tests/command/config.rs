@@ -143,3 +143,18 @@ PostgreSQL parameters of group orders:
     let unknown = regent(&node, &["instance", "config", "orders", "orders-north"]).await;
     unknown.expect_message(Exit::NotFound, "known are orders-us-east");
 }
+
+#[tokio::test]
+async fn restarts_do_not_succeed_while_an_instance_is_not_seen_with_the_new_values() {
+    let mut status = with_parameters();
+    let silent = v1::Problem {
+        kind: "instance_silent".into(),
+        instance: "orders-eu-west".into(),
+        ..Default::default()
+    };
+    status.groups[0].problems = Some(v1::Problems { problems: vec![silent] });
+    let node = node_with(status).await;
+    let ran = regent(&node, &["config", "orders", "set", "max_connections=300", "--restart", "--yes"]).await;
+    assert_eq!(ran.exit, Exit::Unwell, "{}", ran.err);
+    assert!(ran.err.contains("not seen in effect on orders-eu-west."), "{}", ran.err);
+}

@@ -8,11 +8,35 @@ use crate::ids::InstanceName;
 use crate::leader::view::GroupView;
 use crate::log::level::Level;
 use crate::log::state::Group;
-use crate::message::Report;
+use crate::message::{Report, Role};
 use crate::postgres::setup::SharedParameters;
 use crate::status::{Problem, ProblemKind};
 use crate::time::Time;
 use std::fmt;
+
+/// The parameters that a restart of this instance would change.
+///
+/// A standby starts with at least the limits of its primary, so its agent does not report a lowered one. It is due as
+/// soon as the primary runs with less.
+pub fn pending_restart(group: &Group, view: &GroupView, report: &Report) -> Vec<String> {
+    let mut names = report.pending_restart.clone();
+    if report.role == Role::Standby
+        && let Some((primary, _)) = view.current(group).1.and_then(|name| view.last_report(name))
+        && let (Some(on_primary), Some(setup)) = (view.setup(&primary.instance), view.setup(&report.instance))
+    {
+        // The setup of the primary may be from before its restart, but its report is not.
+        let lower_on_primary = on_primary.next_capacity.too_low_for(&setup.capacity);
+        for lowered in setup.next_capacity.too_low_for(&setup.capacity) {
+            let name = lowered.parameter.to_owned();
+            let is_due = lower_on_primary.iter().any(|limit| limit.parameter == lowered.parameter)
+                && !primary.pending_restart.contains(&name);
+            if is_due && !names.contains(&name) {
+                names.push(name);
+            }
+        }
+    }
+    names
+}
 
 /// An instance whose PostgreSQL refuses a parameter of the group.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -4,6 +4,7 @@
 use crate::fitness::{Doubt, is_last_resort, let_go, outgrown};
 use crate::ids::{Epoch, InstanceName, NodeId, RegionName};
 use crate::leader::forecast;
+use crate::leader::parameters::pending_restart;
 use crate::leader::plan::HAND_OVER_PATIENCE;
 use crate::leader::view::GroupView;
 use crate::log::state::Group;
@@ -93,7 +94,7 @@ pub fn check(
     if announced.is_some_and(|how| (*how == How::AsStandby) == (primary == Some(instance))) {
         return Err(outdated(instance, "its role has changed"));
     }
-    let pending = report.pending_restart.clone();
+    let pending = pending_restart(group, view, report);
     let restart = HandOver {
         epoch,
         change: PlannedChange::Restart { instance: instance.clone() },

@@ -70,3 +70,28 @@ fn a_change_waits_until_every_running_postgres_has_tried_it() {
     assert_eq!(refused.len(), 1);
     assert_eq!(refused[0].to_string(), "the PostgreSQL of b refuses work_mem: no");
 }
+
+#[test]
+fn a_lowered_limit_is_due_on_a_standby_once_its_primary_runs_with_it() {
+    let state = begun();
+    for (on_primary, is_pending_there, on_standby, is_due) in
+        [(50, true, 50, false), (50, false, 50, true), (100, false, 50, false), (50, false, 100, false)]
+    {
+        let [mut a, b] = [("a", on_primary), ("b", on_standby)].map(|(name, configured)| {
+            let [capacity, next_capacity] = [100, configured].map(|limit| Capacity([limit, 8, 10, 0, 64]));
+            super::fitness::said(name, Some(Setup { capacity, next_capacity, ..Setup::default() }))
+        });
+        a.pending_restart.extend(is_pending_there.then(|| "max_connections".to_owned()));
+        let view = view_since(&state, Time::ZERO, &[a, b.clone()]);
+        let pending = regent_core::leader::parameters::pending_restart(
+            &state.groups[&group()],
+            view.group(&group()),
+            &b,
+        );
+        assert_eq!(
+            pending,
+            Vec::from_iter(is_due.then_some("max_connections")),
+            "{on_primary}, {on_standby}"
+        );
+    }
+}

@@ -346,8 +346,10 @@ async fn watch_permissions(server: Arc<Server>, monitor: Arc<Monitor>) {
 async fn watch_setup(server: Arc<Server>, monitor: Arc<Monitor>) {
     let mut memory = SetupMemory::default();
     loop {
+        // Taken first, so that a setup which says that parameters were tried has read the files with them.
+        let shared = monitor.facts.locked().shared.clone();
         if let Some((pid, setup)) = server.setup(&mut memory).await {
-            monitor.facts.locked().setup = Some((pid, Box::new(setup)));
+            monitor.facts.locked().setup = Some((pid, Box::new(Setup { shared, ..setup })));
         }
         tokio::time::sleep(SETUP_INTERVAL).await;
     }

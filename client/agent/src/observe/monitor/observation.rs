@@ -92,7 +92,7 @@ fn setup_of(facts: &Facts, pid: Option<i32>) -> Option<Box<Setup>> {
     let inspection = facts.inspection.as_ref().filter(|inspection| pid == Some(inspection.pid));
     let service = inspection.and_then(|inspection| inspection.service.clone());
     let start_obstacles = inspection.map(|inspection| inspection.start_obstacles.clone()).unwrap_or_default();
-    Some(Box::new(Setup { shared: facts.shared.clone(), service, start_obstacles, ..(**setup).clone() }))
+    Some(Box::new(Setup { service, start_obstacles, ..(**setup).clone() }))
 }
 
 /// The parameters that a restart would change.

@@ -40,6 +40,7 @@ impl Server {
     ) -> Result<Cloned, PostgresError> {
         let _alone = self.changing.lock().await;
         let scratch = self.begin_copy().await?;
+        self.choose_programs_for(upstream).await;
         let copied = self.have_copied(by, upstream, system_id, &scratch, progress).await;
         self.end_copy(scratch, copied, upstream).await
     }

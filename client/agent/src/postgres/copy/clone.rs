@@ -2,8 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use super::binaries::Binaries;
 use super::config::Streams;
 use super::configuration::own_files;
+use super::directory::read_version;
 use super::error::PostgresError;
 use super::settings::{Settings, Upstream};
 use super::{
@@ -94,13 +96,35 @@ impl Server {
         tool.args(tablespaces).run_with_progress(progress).await.map(drop)
     }
 
+    /// Changes to the programs of the upstream's major version, if they are installed and neither `bin_dir` nor an
+    /// existing data directory decides. Returns that version, or `None` if the upstream does not answer.
+    pub(super) async fn choose_programs_for(&self, upstream: &Upstream) -> Option<u32> {
+        let number = self.query_upstream(upstream, "show server_version_num").await.ok()?;
+        let major = number.parse::<u32>().ok()? / 10_000;
+        if major != self.version()
+            && self.settings.bin_dir.is_none()
+            && read_version(self.data_dir()).is_none()
+            && let Ok(binaries) = files::off_thread(move || Binaries::find(None, Some(major))).await
+            && binaries.major == major
+        {
+            tracing::info!(
+                "the group runs PostgreSQL {major}: using {}",
+                binaries.path("postgres").display()
+            );
+            self.settings
+                .replace(|present| Settings { library_dir: binaries.library_dir(), ..present.clone() });
+            self.binaries.replace(|_| binaries.clone());
+            self.settle_failover_slots();
+        }
+        Some(major)
+    }
+
     /// `pg_basebackup` also copies a server of an older version, which could not be started here.
     async fn expect_same_version(&self, upstream: &Upstream) -> Result<(), PostgresError> {
+        let version = self.choose_programs_for(upstream).await;
         let here = self.version();
-        // If the upstream does not answer, the copy fails by itself.
-        let said = self.query_upstream(upstream, "show server_version_num").await.unwrap_or_default();
-        match said.parse::<u32>().map(|number| number / 10_000) {
-            Ok(there) if there != here => Err(PostgresError::Upstream {
+        match version {
+            Some(there) if there != here => Err(PostgresError::Upstream {
                 upstream: upstream.clone(),
                 what: format!(
                     "it is PostgreSQL {there}, but the programs here are {here}: set bin_dir to those of \
@@ -144,4 +168,36 @@ pub(crate) fn as_standby_of(
     // gate.
     let none = config::synchronous(&Synchronous::Off);
     files::write_if_different(&data_dir.join(config::SYNCHRONOUS_FILE), &none, owner)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::postgres::support::{at, settings_in};
+    use crate::postgres::{Mode, Role};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_new_instance_takes_the_programs_of_the_version_of_its_upstream() {
+        const TIMEOUT: Duration = Duration::from_secs(60);
+        let dir = tempfile::tempdir().unwrap();
+        let [a, b] = ["a", "b"].map(|name| Server::new(settings_in(dir.path(), name)).unwrap());
+        files::own(dir.path(), a.settings.run_as).unwrap();
+        let mut newer = Binaries::clone(&b.binaries);
+        newer.major += 1;
+        b.binaries.replace(|_| newer.clone());
+        a.initialise().await.unwrap();
+        a.start(&Role::Primary).await.unwrap();
+        let copy = async {
+            while !a.observe().await.accepting {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+            b.clone_from(&at(&a), &mut |_| ()).await
+        };
+        let copied = tokio::time::timeout(TIMEOUT, Box::pin(copy)).await;
+        a.stop(Mode::Immediate, TIMEOUT).await.unwrap();
+        copied.unwrap().unwrap();
+        assert_eq!(b.version(), a.version());
+    }
 }
