@@ -28,6 +28,8 @@ fn each_kind_of_problem_has_one_alert_and_each_alert_its_section() {
     let notes = [
         ProblemKind::AgentRestarts,
         ProblemKind::LeaseMarginThin,
+        ProblemKind::CommitsLost,
+        ProblemKind::DataLossPossible,
         ProblemKind::OtherTuning,
         ProblemKind::UnloggedTables,
     ];

@@ -25,6 +25,16 @@ groups:
           summary: "No node of {{ $labels.cluster }} that can be scraped reaches a majority"
           documentation: docs/alerts.md#regentnomajority
 
+      # Fires for an hour after each loss.
+      - alert: RegentCommitsLost
+        expr: max by (cluster, group, epoch) (regent_node_lost_commits) > 0 unless max by (cluster, group, epoch) (regent_node_lost_commits offset 1h)
+        for: 0s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Data loss: a failover of group {{ $labels.group }} in {{ $labels.cluster }} discarded {{ $value }} commits"
+          documentation: docs/alerts.md#regentcommitslost
+
       - alert: RegentNoHeir
         expr: regent:problems{kind=~"no_heir"} > 0
         for: 1m

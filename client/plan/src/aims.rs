@@ -149,7 +149,8 @@ fn rto(course: &Course, aim: Duration) -> Finding {
 
 fn rpo(course: &Course, aim: Duration) -> Finding {
     worst(course.judged().iter().map(|step| {
-        let most = step.lost.most_ms(course.setting.group.writes);
+        let writes = course.setting.group.writes;
+        let most = step.lost.most_ms(writes);
         let why = match step.lost {
             Lost::Nothing => "nothing is lost".to_owned(),
             Lost::Bounded(bound) => format!("at most the writes of {} are lost", span(ms(bound))),
@@ -157,20 +158,26 @@ fn rpo(course: &Course, aim: Duration) -> Finding {
                 format!("no standby is sure to be near the primary when {}", happens(&step.damage))
             }
             Lost::Everything => format!("no copy is left when {}", happens(&step.damage)),
-            Lost::Lag { round_trip, bytes } => {
+            Lost::Lag { round_trip, ttl, .. } => {
                 let time = match most {
                     Some(f64::INFINITY) => "of any age".to_owned(),
-                    Some(most) => format!("which are {}", span(most)),
-                    None => "and `writes` is missing".to_owned(),
+                    Some(most) => format!("({})", span(most)),
+                    None => format!("+ {} (`writes` is missing)", span(ms(ttl))),
                 };
                 format!(
-                    "usually the writes of {} are lost, at most {}, {time}",
+                    "data loss {} in a crash, {} in a partition; worst case {} {time}",
                     span(ms(round_trip)),
-                    size(bytes as f64)
+                    span(ms(ttl.max(round_trip))),
+                    size(step.lost.most_bytes(writes).unwrap_or_default() as f64)
                 )
             }
         };
-        (most.map_or(Verdict::Unknown, |most| Verdict::of(most <= ms(aim))), most.unwrap_or_default(), why)
+        let verdict = match most {
+            Some(most) => Verdict::of(most <= ms(aim)),
+            None if step.lost.extra_time(writes) > Some(aim) => Verdict::Missed,
+            None => Verdict::Unknown,
+        };
+        (verdict, most.unwrap_or_default(), why)
     }))
 }
 

@@ -119,6 +119,8 @@ pub struct Loss {
     /// `None` if it has no limit in time, or if the rate of writes is missing.
     pub lost_most_ms: Option<f64>,
     pub lost_most_bytes: Option<u64>,
+    /// If the rate of writes is missing: the writes of this time are lost in addition to `lost_most_bytes`.
+    pub lost_extra_ms: Option<f64>,
     pub loses_everything: bool,
     /// In `quorum`: the standbys whose position the heir needs, itself included.
     pub must_answer: Option<usize>,
@@ -324,11 +326,8 @@ fn loss(course: &Course, step: &Step) -> Loss {
         gap: write_gap(outcome.ok().map(|(_, gap)| gap)),
         calculated_ms: step.calculated.map(ms),
         lost_most_ms: step.lost.most_ms(setting.group.writes).filter(|most| most.is_finite()).map(f64::round),
-        lost_most_bytes: match step.lost {
-            Lost::Nothing => Some(0),
-            Lost::Lag { bytes, .. } => Some(bytes),
-            Lost::Bounded(_) | Lost::Unlimited | Lost::Everything => None,
-        },
+        lost_most_bytes: step.lost.most_bytes(setting.group.writes),
+        lost_extra_ms: step.lost.extra_time(setting.group.writes).map(ms),
         loses_everything: step.lost == Lost::Everything,
         must_answer: (setting.terms.mode.heir_gathers() && !keeps_primary)
             .then(|| setting.must_answer(&step.before)),

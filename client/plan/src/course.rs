@@ -34,10 +34,12 @@ pub enum Lost {
     Nothing,
     /// Those of this time.
     Bounded(Duration),
-    /// Usually those of a round trip, and at most so many bytes.
+    /// Usually those of a round trip, and at most so many bytes of lag. A partitioned primary also acknowledges
+    /// commits until its lease ends, which adds the writes of one `ttl`.
     Lag {
         round_trip: Duration,
         bytes: u64,
+        ttl: Duration,
     },
     /// Only standbys are left that may be behind by any amount.
     Unlimited,
@@ -46,14 +48,33 @@ pub enum Lost {
 }
 
 impl Lost {
+    /// The most WAL that is lost. Without a rate, the writes of [`Lost::extra_time`] come on top.
+    pub fn most_bytes(self, writes: Option<f64>) -> Option<u64> {
+        match self {
+            Lost::Nothing => Some(0),
+            Lost::Lag { bytes, ttl, .. } => {
+                Some(bytes.saturating_add((writes.unwrap_or_default() * ttl.as_secs_f64()) as u64))
+            }
+            Lost::Bounded(_) | Lost::Unlimited | Lost::Everything => None,
+        }
+    }
+
+    /// The time whose writes are lost too, but cannot be given in bytes.
+    pub fn extra_time(self, writes: Option<f64>) -> Option<Duration> {
+        match (self, writes) {
+            (Lost::Lag { ttl, .. }, None) => Some(ttl),
+            _ => None,
+        }
+    }
+
     /// The longest time whose writes are lost. `None` if that depends on a rate that is not known.
     pub fn most_ms(self, writes: Option<f64>) -> Option<f64> {
         match self {
             Lost::Nothing => Some(0.0),
             Lost::Bounded(bound) => Some(ms(bound)),
             // A standby always lacks what is on its way to it.
-            Lost::Lag { round_trip, bytes } => {
-                writes.map(|rate| (bytes as f64 / rate * 1e3).max(ms(round_trip)))
+            Lost::Lag { round_trip, bytes, ttl } => {
+                writes.map(|rate| (bytes as f64 / rate * 1e3).max(ms(round_trip)) + ms(ttl))
             }
             Lost::Unlimited | Lost::Everything => Some(f64::INFINITY),
         }
@@ -148,7 +169,7 @@ fn lost(setting: &Setting, before: &State, successor: Option<usize>, damage: &Da
         None if is_promised => Lost::Nothing,
         _ => {
             let round_trip = setting.between(before.primary, next, &before.damage).unwrap_or_default();
-            Lost::Lag { round_trip, bytes: setting.terms.most_lag() }
+            Lost::Lag { round_trip, bytes: setting.terms.most_lag(), ttl: setting.terms.ttl }
         }
     }
 }

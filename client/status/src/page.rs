@@ -10,7 +10,7 @@ use crate::words::{ago, brief, bytes, clean, list, span};
 use regent_core::log::command::Terms;
 use regent_core::majority::quorum::is_majority;
 use regent_core::message::{Role, Step};
-use regent_core::status::{Degree, NodeState};
+use regent_core::status::{Degree, NodeState, partition_loss};
 use regent_proto::api::{
     Group, GroupStatus, InstanceStatus, NodeStatus, Overview, Processes, Status, Switching,
 };
@@ -165,8 +165,9 @@ fn facts(status: &GroupStatus) -> Vec<(&'static str, String, Tone)> {
         ("lease", lease, tone),
         ("succession", list(&group.succession), Tone::Plain),
         ("forecast", forecast(status), Tone::Plain),
-        ("terms", terms(group), Tone::Plain),
     ];
+    facts.extend(data_loss(status).map(|loss| ("data risk", loss, Tone::Plain)));
+    facts.push(("terms", terms(group), Tone::Plain));
     if !group.parameters.is_empty() {
         let parameters =
             group.parameters.iter().map(|(name, value)| format!("{name} = {}", shown(name, value)));
@@ -214,6 +215,13 @@ fn forecast(status: &GroupStatus) -> String {
     let Some(primary) = &status.primary else { return "no primary yet".to_owned() };
     let Some(forecast) = &status.forecast else { return "not known by the node that answers".to_owned() };
     let Some(heir) = &forecast.heir else {
+        if let Some(candidate) = failover_candidate(status) {
+            return format!(
+                "if {primary} died now: {} takes over; if its whole region failed: NO FAILOVER, too few voting \
+                 nodes would be left",
+                candidate.name
+            );
+        }
         let explained =
             !status.troubles.is_empty() || status.instances.iter().any(|one| !one.why_not.is_empty());
         let why = match (explained, status.instances.len()) {
@@ -223,17 +231,40 @@ fn forecast(status: &GroupStatus) -> String {
         };
         return format!("if {primary} died now: NO STANDBY could take over, {why}");
     };
-    let group = &status.group;
-    let loss = match group.terms.mode.rpo().filter(|_| group.in_force()) {
-        Some(rpo) => format!("at most what was acknowledged in the last {}", span(rpo)),
-        None => format!("about {}", bytes(forecast.lost_bytes)),
-    };
     let then = if forecast.waits {
         "; COMMITS THEN WAIT until another instance is back to confirm them"
     } else {
         ""
     };
-    format!("if {primary} died now: {heir} in about {}, losing {loss}{then}", span(forecast.outage))
+    format!("if {primary} died now: {heir} takes over in about {}{then}", span(forecast.outage))
+}
+
+/// The standby that would take over if only the primary failed. The forecast of a node is for its whole region.
+pub(crate) fn failover_candidate(status: &GroupStatus) -> Option<&InstanceStatus> {
+    let standbys = status.instances.iter().filter(|one| Some(&one.name) != status.primary.as_ref());
+    let first =
+        standbys.filter(|one| one.place.is_some() && one.why_not.is_empty()).min_by_key(|one| one.place)?;
+    let voters = status.round_trips.iter().flatten().filter(|trip| trip.instance == first.name);
+    is_majority(&status.group.electorate, voters.map(|trip| &trip.witness)).then_some(first)
+}
+
+/// What a failover would lose now. `None` if there would be no failover.
+fn data_loss(status: &GroupStatus) -> Option<String> {
+    let lag = match status.forecast.as_ref().filter(|forecast| forecast.heir.is_some()) {
+        Some(forecast) => forecast.lost_bytes,
+        None => failover_candidate(status)?.lag_bytes?,
+    };
+    Some(match (partition_loss(&status.group), status.group.terms.mode.rpo()) {
+        (Some(ttl), _) => format!(
+            "a crash loses about {} of WAL; a network partition up to {} of commits more",
+            bytes(lag),
+            span(ttl)
+        ),
+        (None, Some(rpo)) => {
+            format!("a failover loses at most what was acknowledged in the last {}", span(rpo))
+        }
+        (None, None) => "a failover loses no acknowledged commit".to_owned(),
+    })
 }
 
 /// The terms in words. A change of the terms is visible here first.

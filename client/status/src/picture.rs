@@ -1,6 +1,7 @@
 //! The data of the status page. Only the page of the same release reads it, so its fields may change.
 
 use crate::explanation::{ExplanationView, epochs};
+use crate::page::failover_candidate;
 use crate::problems;
 use crate::view::{GroupStatusView, ProblemView, Versioned, nodes};
 use regent_core::explanation::KEPT;
@@ -59,6 +60,7 @@ struct Row {
     leased: bool,
     lag_bytes: Option<u64>,
     heir: Option<String>,
+    /// `None` if the loss of the primary's whole region would stop writes.
     outage_ms: Option<u64>,
 }
 
@@ -152,7 +154,8 @@ fn row(status: &GroupStatus) -> Row {
     let problems =
         status.problems.iter().filter(|problem| problem.degree == Degree::Problem && !is_repeated(problem));
     let standbys = status.instances.iter().filter(|instance| status.primary.as_ref() != Some(&instance.name));
-    let forecast = status.forecast.as_ref();
+    let forecast = status.forecast.as_ref().filter(|forecast| forecast.heir.is_some());
+    let candidate = failover_candidate(status).map(|instance| &instance.name);
     Row {
         name: status.group.name.to_string(),
         problems: problems.count(),
@@ -160,7 +163,7 @@ fn row(status: &GroupStatus) -> Row {
         epoch: status.epoch.0,
         leased: status.leased,
         lag_bytes: standbys.filter_map(|instance| instance.lag_bytes).max(),
-        heir: forecast.and_then(|forecast| forecast.heir.as_ref()).map(ToString::to_string),
+        heir: forecast.and_then(|forecast| forecast.heir.as_ref()).or(candidate).map(ToString::to_string),
         outage_ms: forecast.map(|forecast| millis(forecast.outage)),
     }
 }

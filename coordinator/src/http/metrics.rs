@@ -4,7 +4,8 @@ use crate::clock;
 use crate::metrics::{DECISIONS, ELECTIONS, FLUSHES, NEEDLESS_VOTES, PHASES, PROMISES, VOTES};
 use crate::node::{Handle, Knowledge};
 use crate::raft::Raft;
-use regent_core::status::ProblemKind;
+use regent_core::log::state::State;
+use regent_core::status::{ProblemKind, lost_commits};
 use regent_proto::http::metrics::Scrape;
 use regent_proto::http::{Answer, StatusCode, text};
 use regent_proto::transport::Tls;
@@ -40,6 +41,8 @@ pub async fn scrape(node: &Handle, raft: &Raft, tls: Option<&Tls>) -> Answer {
         .iter()
         .map(|kind| ([kind.word().to_owned()], problems.get(kind).copied().unwrap_or_default() as f64));
     scrape.gauges("regent_node_problems", "Problems without notes, at most 5 s old.", ["kind"], counts);
+    let help = "Commits lost in failovers, for 24 hours after they were counted.";
+    scrape.gauges("regent_node_lost_commits", help, ["group", "epoch"], losses(&state));
     for (name, help, count) in [
         ("regent_node_promises_total", "Lease renewals granted.", &PROMISES),
         ("regent_node_votes_total", "Votes cast.", &VOTES),
@@ -56,4 +59,16 @@ pub async fn scrape(node: &Handle, raft: &Raft, tls: Option<&Tls>) -> Answer {
     scrape.durations(&FLUSHES);
     scrape.durations(&PHASES);
     scrape.answer()
+}
+
+/// Only groups with a loss have a series. One without labels is always 0, so that a sum has a value.
+fn losses(state: &State) -> Vec<([String; 2], f64)> {
+    let now_unix_ms = clock::unix_ms();
+    let mut series = vec![(Default::default(), 0.0)];
+    for group in state.groups.values() {
+        for (epoch, commits) in lost_commits(group, now_unix_ms) {
+            series.push(([group.name.to_string(), epoch.0.to_string()], commits as f64));
+        }
+    }
+    series
 }

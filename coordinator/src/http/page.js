@@ -155,7 +155,9 @@ function showGroups() {
     toned(group.leased, group.leased ? "held" : "not held"),
     bytes(group.lag_bytes),
     group.heir ?? toned(false, "none"),
-    group.heir === null ? "writes would stop" : `about ${span(group.outage_ms)} without writes`,
+    group.heir === null ? "writes would stop"
+      : group.outage_ms === null ? "a failover, unless its whole region fails"
+      : `about ${span(group.outage_ms)} without writes`,
   ]));
   const rest = `The first ${MOST_ROWS} of ${found.length} groups, those with problems first.`;
   const none = picture.groups.length ? "No group has such a name." : "There is no group yet: `regent group create NAME` makes one.";

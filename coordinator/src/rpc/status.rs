@@ -4,13 +4,13 @@ use crate::clock;
 use crate::node::{Knowledge, Neighbours};
 use regent_core::fitness::{Obstacle, Purpose, fitness, in_words};
 use regent_core::ids::{GroupName, InstanceName, NodeId, RegionName};
-use regent_core::leader::forecast::forecast;
+use regent_core::leader::forecast::{self, forecast};
 use regent_core::leader::parameters::pending_restart;
 use regent_core::leader::succession::lag_bytes;
 use regent_core::leader::view::GroupView;
 use regent_core::log::state::{Group, State};
 use regent_core::message::KernelFence;
-use regent_core::status::{millis_until, troubles};
+use regent_core::status::{millis_until, partition_loss, troubles};
 use regent_core::time::Time;
 use regent_proto::api::{
     Forecast, GroupStatus, InstanceStatus, NodeStatus, Overview, Processes, RoundTrip, Status, Switching,
@@ -222,16 +222,7 @@ impl Look<'_> {
         let lost_region = if self.state.union_of(&self.group.name).is_some() { None } else { primary_region };
         match forecast(self.group, self.view(), region, lost_region, self.now) {
             Some(known) => {
-                let (heir, ms) = (&known.heir, known.outage.as_millis());
-                let loss = match (known.lost_bytes, known.rpo) {
-                    (_, Some(rpo)) => {
-                        format!("losing at most what was acknowledged in the last {} ms", rpo.as_millis())
-                    }
-                    (0, None) => "with no known loss of WAL".to_owned(),
-                    (bytes, None) => format!("losing about {bytes} bytes of WAL"),
-                };
-                let then = if known.waits { WAITS } else { "" };
-                let words = format!("{heir} would take over in about {ms} ms, {loss}{then}");
+                let words = self.forecast_text(&known);
                 let (outage, lost_bytes, waits) = (known.outage, known.lost_bytes, known.waits);
                 Forecast { heir: Some(known.heir), outage, lost_bytes, waits, words }
             }
@@ -240,9 +231,34 @@ impl Look<'_> {
                 outage: Duration::ZERO,
                 lost_bytes: 0,
                 waits: false,
-                words: "no standby could take over; the troubles and the instances say why".to_owned(),
+                words: match forecast(self.group, self.view(), region, None, self.now) {
+                    Some(known) => format!(
+                        "{}. If its whole region failed, too few voting nodes would be left for a failover",
+                        self.forecast_text(&known)
+                    ),
+                    None => "no standby could take over; see the problems above".to_owned(),
+                },
             },
         }
+    }
+
+    fn forecast_text(&self, known: &forecast::Forecast) -> String {
+        let loss = match (known.lost_bytes, known.rpo) {
+            (_, Some(rpo)) => {
+                format!("losing at most what was acknowledged in the last {} ms", rpo.as_millis())
+            }
+            (0, None) => "with no known loss of WAL".to_owned(),
+            (bytes, None) => format!("losing about {bytes} bytes of WAL"),
+        };
+        let partition = partition_loss(self.group)
+            .map(|ttl| format!(" (a network partition loses up to {} ms more)", ttl.as_millis()))
+            .unwrap_or_default();
+        let then = if known.waits { WAITS } else { "" };
+        format!(
+            "{} would take over in about {} ms, {loss}{partition}{then}",
+            known.heir,
+            known.outage.as_millis()
+        )
     }
 }
 

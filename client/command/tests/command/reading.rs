@@ -257,3 +257,22 @@ async fn a_watched_status_is_redrawn_in_place_until_its_group_is_gone() {
     assert_eq!(ran.exit, Exit::NotFound);
     assert!(ran.out.starts_with("\u{1b}[H") && ran.out.contains("Group orders"), "{:?}", ran.out);
 }
+
+#[tokio::test]
+async fn the_forecast_tells_the_loss_of_the_primary_from_that_of_its_region() {
+    for (voters, expected) in [
+        (&[1, 2][..], "orders-us-west takes over; if its whole region failed: NO FAILOVER"),
+        (&[1], "NO STANDBY could take over"),
+    ] {
+        let mut status = healthy();
+        let round_trips = voters.iter().map(|witness| v1::RoundTrip {
+            instance: "orders-us-west".into(),
+            witness: *witness,
+            rtt_us: 500,
+        });
+        status.groups[0].round_trips = Some(v1::RoundTrips { round_trips: round_trips.collect() });
+        status.groups[0].forecast = Some(v1::Forecast::default());
+        let shown = regent(&node_with(status).await, &["status"]).await.out;
+        assert!(shown.contains(expected), "{shown}");
+    }
+}

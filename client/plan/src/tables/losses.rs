@@ -106,7 +106,10 @@ pub fn lost(loss: &Loss) -> Cell {
     match (loss.lost_most_bytes, loss.lost_most_ms) {
         _ if loss.loses_everything => bad("everything"),
         (Some(0), Some(0.0)) => cell("nothing"),
-        (Some(bytes), _) => cell(size(bytes as f64)),
+        (Some(bytes), _) => match loss.lost_extra_ms {
+            Some(extra) => cell(format!("{} + {}", size(bytes as f64), span(extra))),
+            None => cell(size(bytes as f64)),
+        },
         (None, Some(ms)) => cell(span(ms)),
         (None, None) => bad("no limit"),
     }

@@ -48,6 +48,7 @@ pub fn group_problems(sight: Sight<'_>, group: &Group) -> Vec<Problem> {
         let ignored = unheeded(group, name);
         found.extend(ignored.map(|why| Problem::of_instance(name, ProblemKind::TagIgnored, why)));
     }
+    found.extend(look.data_loss());
     look.find_expiring(&mut found);
     found.into_iter().map(|problem| problem.in_group(&group.name)).collect()
 }

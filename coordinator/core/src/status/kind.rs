@@ -56,6 +56,10 @@ kinds! {
     /// The primary has not yet named the standbys that confirm commits.
     ModeNotInForce = "mode_not_in_force",
     TooFewConfirm = "too_few_confirm",
+    /// A recent failover has lost commits that may have been acknowledged.
+    CommitsLost = "commits_lost",
+    /// A recent failover may have lost commits, but none that the mode protects are known to be lost.
+    DataLossPossible = "data_loss_possible",
     NoHeir = "no_heir",
     /// The loss of a region would leave too few nodes to vote.
     MajorityAtRisk = "majority_at_risk",

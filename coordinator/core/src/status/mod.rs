@@ -4,6 +4,7 @@
 //! knows the same says the same.
 
 mod certificates;
+mod data_loss;
 mod electorate;
 mod first_seen;
 mod group;
@@ -13,6 +14,7 @@ mod standbys;
 mod stopped;
 
 pub use certificates::{Expiry, caller_renewal, days, renewal};
+pub use data_loss::{lost_commits, partition_loss};
 pub use first_seen::FirstSeen;
 pub use group::{group_problems, millis_until, pause, ttl_too_short};
 pub use kind::ProblemKind;

@@ -3,8 +3,11 @@
 use super::*;
 use regent_core::agent::Pressure;
 use regent_core::fitness::Trouble;
-use regent_core::log::state::Pause;
-use regent_core::status::{Degree, Problem, ProblemKind, Sight, group_problems, texts, troubles};
+use regent_core::log::state::{Change, Pause};
+use regent_core::log::tail::Tail;
+use regent_core::status::{
+    Degree, Problem, ProblemKind, Sight, group_problems, lost_commits, texts, troubles,
+};
 
 const NOW: Time = Time(600_000_000_000);
 
@@ -166,4 +169,68 @@ fn a_pause_is_one_problem_and_a_primary_that_is_down_in_it_another() {
         let found = problems(&state, &view(&[primary, report_of("b"), report_of("c")]));
         assert_eq!(Vec::from_iter(found.iter().map(|problem| problem.kind)), expected);
     }
+}
+
+/// b has replaced a. These instances have come back with so many commits that b lacks.
+fn after_failover(mode: Mode, reason: Reason, tails: &[(&str, u64)]) -> State {
+    let mut state = begun();
+    let orders = state.groups.get_mut(&group()).expect("the group");
+    let epoch = Epoch(2);
+    let tails = tails.iter().map(|(name, commits)| Tail {
+        instance: instance(name),
+        epoch,
+        timeline: 1,
+        from: Lsn(100),
+        to: Lsn(200),
+        commits: *commits,
+        kept: "/lost".to_owned(),
+        found_unix_ms: 0,
+    });
+    let first = orders.history[0].clone();
+    orders.history.push(Change {
+        revision: Revision(50),
+        epoch,
+        since: epoch,
+        primary: instance("b"),
+        reason,
+        tails: tails.collect(),
+        ..first
+    });
+    orders.terms.mode = mode;
+    state
+}
+
+#[test]
+fn a_failover_that_loses_commits_is_a_note_and_is_counted_for_a_day() {
+    use ProblemKind::{CommitsLost, DataLossPossible};
+    const DAY_MS: u64 = 86_400_000;
+    let sync = Mode::Sync { count: 1 };
+    let mut sync_too_late = after_failover(sync, Reason::Silent, &[("a", 29)]);
+    sync_too_late.groups.get_mut(&group()).expect("the group").tightened = Revision(51);
+    for (case, state, expected, commits) in [
+        ("lost", after_failover(Mode::Async, Reason::Silent, &[("a", 29)]), Some(CommitsLost), 29),
+        (
+            "found twice",
+            after_failover(Mode::Async, Reason::Silent, &[("c", 3), ("a", 29)]),
+            Some(CommitsLost),
+            29,
+        ),
+        ("only WAL", after_failover(Mode::Async, Reason::Silent, &[("a", 0)]), None, 0),
+        ("not back", after_failover(Mode::Async, Reason::Silent, &[]), Some(DataLossPossible), 0),
+        ("switchover", after_failover(Mode::Async, Reason::Switchover, &[]), None, 0),
+        ("not back in sync", after_failover(sync, Reason::Silent, &[]), None, 0),
+        ("unacknowledged", after_failover(sync, Reason::Silent, &[("a", 29)]), Some(DataLossPossible), 0),
+        ("created again", after_failover(sync, Reason::First, &[("a", 29)]), Some(CommitsLost), 29),
+        ("sync set afterwards", sync_too_late, Some(CommitsLost), 29),
+    ] {
+        let found = problems(&state, &view(&["a", "b", "c"].map(report_of)));
+        let notes = found.iter().filter(|problem| problem.degree == Degree::Note).map(|note| note.kind);
+        assert_eq!(Vec::from_iter(notes), Vec::from_iter(expected), "{case}");
+        let counts = [DAY_MS - 1, DAY_MS]
+            .map(|now| lost_commits(&state.groups[&group()], now).map(|(_, count)| count).sum::<u64>());
+        assert_eq!(counts, [commits, 0], "{case}");
+    }
+    let rejoined = Report { followed: Epoch(2), ..report_of("a") };
+    let found = problems(&after_failover(Mode::Async, Reason::Silent, &[]), &view(&[rejoined]));
+    assert!(found.iter().all(|problem| problem.kind != DataLossPossible), "{found:?}");
 }

@@ -1,0 +1,123 @@
+//! What recent failovers have lost, and what the next one could lose.
+//!
+//! A loss is a note: the group works, and scripts that wait for a healthy status must go on. Its alert is critical.
+
+use super::group::Look;
+use super::{Degree, Problem, ProblemKind};
+use crate::ids::Epoch;
+use crate::log::state::{Change, Group};
+use crate::log::tail::Tail;
+use crate::majority::vote::Reason;
+use crate::time::on_wall_clock;
+use std::time::Duration;
+
+/// How long the status and the metrics show a loss. The history keeps it.
+const SHOWN_MS: u64 = 24 * 3_600_000;
+
+/// For how long a partitioned primary goes on acknowledging commits that no standby gets: until its lease ends. `None`
+/// if the mode limits the loss.
+pub fn partition_loss(group: &Group) -> Option<Duration> {
+    (!group.in_force()).then_some(group.terms.ttl)
+}
+
+/// The number of recently lost commits that may have been acknowledged, by the epoch that has recorded them.
+pub fn lost_commits(group: &Group, now_unix_ms: u64) -> impl Iterator<Item = (Epoch, u64)> {
+    let losses = recent_losses(group, now_unix_ms).filter(|loss| !is_synchronous(group, loss.failover));
+    losses.map(|loss| (loss.recorded_in, loss.tail.commits))
+}
+
+struct Loss<'a> {
+    tail: &'a Tail,
+    /// The change that has ended the timeline of the lost WAL.
+    failover: &'a Change,
+    /// The epoch in which its instance came back.
+    recorded_in: Epoch,
+}
+
+fn recent_losses(group: &Group, now_unix_ms: u64) -> impl Iterator<Item = Loss<'_>> {
+    let mut losses: Vec<Loss<'_>> = Vec::new();
+    for change in &group.history {
+        for tail in
+            change.tails.iter().filter(|tail| tail.commits > 0 && is_recent(tail.found_unix_ms, now_unix_ms))
+        {
+            let begun_in = Epoch(tail.timeline.saturating_sub(group.timeline_base).into());
+            let failover = group.history.iter().find(|later| later.since > begun_in).unwrap_or(change);
+            let loss = Loss { tail, failover, recorded_in: change.epoch };
+            // A standby that was ahead of the new primary has a part of the same commits.
+            match losses
+                .iter_mut()
+                .find(|other| (other.tail.timeline, other.tail.from) == (tail.timeline, tail.from))
+            {
+                Some(other) if other.tail.commits < tail.commits => *other = loss,
+                Some(_) => {}
+                None => losses.push(loss),
+            }
+        }
+    }
+    losses.into_iter()
+}
+
+fn is_recent(then_unix_ms: u64, now_unix_ms: u64) -> bool {
+    now_unix_ms.saturating_sub(then_unix_ms) < SHOWN_MS
+}
+
+/// Whether the group was in `sync` or `quorum` at this change. An operator chooses the first primary, whatever it lacks.
+fn is_synchronous(group: &Group, change: &Change) -> bool {
+    let mode = group.terms.mode;
+    let is_unchanged = group.mode_since.max(group.tightened) < change.revision;
+    mode.waits_for_standbys() && mode.rpo().is_none() && is_unchanged && change.reason != Reason::First
+}
+
+fn note(kind: ProblemKind, text: String) -> Problem {
+    Problem { degree: Degree::Note, ..Problem::new(kind, text) }
+}
+
+impl Look<'_> {
+    pub fn data_loss(&self) -> Vec<Problem> {
+        let counted = recent_losses(self.group, self.sight.now_unix_ms).map(|loss| self.counted_loss(&loss));
+        counted
+            .chain(self.group.history.windows(2).filter_map(|pair| self.unknown_loss(&pair[0], &pair[1])))
+            .collect()
+    }
+
+    fn counted_loss(&self, loss: &Loss<'_>) -> Problem {
+        let Tail { instance, commits, kept, .. } = loss.tail;
+        let facts = format!(
+            "the failover at {} discarded {commits} {} of {instance}, whose host keeps the WAL in {kept}",
+            on_wall_clock(loss.failover.at_unix_ms),
+            if *commits == 1 { "commit" } else { "commits" }
+        );
+        if is_synchronous(self.group, loss.failover) {
+            let text =
+                format!("{facts}. No client that waited for a synchronous standby got an acknowledgement");
+            return note(ProblemKind::DataLossPossible, text);
+        }
+        note(
+            ProblemKind::CommitsLost,
+            format!("DATA LOSS: {facts}. See `regent history {}`", self.group.name),
+        )
+    }
+
+    /// Only the old primary can count what was lost, and it may never come back.
+    fn unknown_loss(&self, before: &Change, change: &Change) -> Option<Problem> {
+        let old = &before.primary;
+        let is_failover = *old != change.primary && change.reason != Reason::Switchover;
+        if !is_failover
+            || !is_recent(change.at_unix_ms, self.sight.now_unix_ms)
+            || is_synchronous(self.group, change)
+        {
+            return None;
+        }
+        let mut since = self.group.history.iter().filter(|later| later.epoch >= change.epoch);
+        let is_back = since
+            .any(|later| later.primary == *old || later.tails.iter().any(|tail| tail.instance == *old))
+            || self.view.last_report(old).is_some_and(|(report, _)| report.followed >= change.epoch);
+        (self.sight.is_linked && !is_back).then(|| {
+            let text = format!(
+                "the failover at {} may have lost the last commits of {old}. They are counted when it rejoins",
+                on_wall_clock(change.at_unix_ms)
+            );
+            note(ProblemKind::DataLossPossible, text)
+        })
+    }
+}
