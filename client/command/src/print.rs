@@ -148,7 +148,7 @@ impl<'a> Session<'a> {
         let hint = match failure {
             Failure::Call(Error::NoEndpoint) => "; use --endpoints or set REGENT_ENDPOINTS",
             Failure::Call(Error::Unavailable { .. }) => {
-                "; check --endpoints, that regentd runs there, and --tls-cert if it requires TLS"
+                "; if a node is not reached, check --endpoints and that regentd runs there"
             }
             Failure::Call(Error::NotAccepted { .. }) => {
                 "; --tls-cert or REGENT_TLS_CERT names your certificate"

@@ -10,7 +10,7 @@ use crate::words::{ago, brief, bytes, clean, list, span};
 use regent_core::log::command::Terms;
 use regent_core::majority::quorum::is_majority;
 use regent_core::message::{Role, Step};
-use regent_core::status::{Degree, NodeState, partition_loss};
+use regent_core::status::{Degree, NodeState};
 use regent_proto::api::{
     Group, GroupStatus, InstanceStatus, NodeStatus, Overview, Processes, Status, Switching,
 };
@@ -254,16 +254,16 @@ fn data_loss(status: &GroupStatus) -> Option<String> {
         Some(forecast) => forecast.lost_bytes,
         None => failover_candidate(status)?.lag_bytes?,
     };
-    Some(match (partition_loss(&status.group), status.group.terms.mode.rpo()) {
-        (Some(ttl), _) => format!(
+    Some(match (status.group.in_force(), status.group.terms.mode.rpo()) {
+        (false, _) => format!(
             "a crash loses about {} of WAL; a network partition up to {} of commits more",
             bytes(lag),
-            span(ttl)
+            span(status.group.terms.ttl)
         ),
-        (None, Some(rpo)) => {
+        (true, Some(rpo)) => {
             format!("a failover loses at most what was acknowledged in the last {}", span(rpo))
         }
-        (None, None) => "a failover loses no acknowledged commit".to_owned(),
+        (true, None) => "a failover loses no acknowledged commit".to_owned(),
     })
 }
 
@@ -338,6 +338,7 @@ fn role(instance: &InstanceStatus, primary: bool) -> (String, Tone) {
     match instance.role {
         None => ("unknown".to_owned(), Tone::Bad),
         Some(Role::Standby) if !instance.streaming => ("standby, no stream".to_owned(), Tone::Bad),
+        Some(Role::Stopped) if !instance.progress.is_empty() => ("recovering".to_owned(), Tone::Bad),
         Some(role @ (Role::Stopped | Role::Refused)) => (role.to_string(), Tone::Bad),
         Some(Role::Primary) if !primary => ("old primary".to_owned(), Tone::Bad),
         Some(Role::Primary) => (Role::Primary.to_string(), Tone::Good),

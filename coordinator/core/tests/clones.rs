@@ -84,6 +84,6 @@ fn how_far_a_copy_is_stands_in_the_reports_while_it_is_made() {
     // The shell looks at the result of a task before it reports its end.
     let there = Observation { role: Role::Stopped, system_id: Some(7), ..Observation::default() };
     said(&mut agent, Event::Observed(there));
-    assert_eq!(said(&mut agent, Event::Done(task, Ok(()))), "");
-    assert_eq!(said(&mut agent, Event::Copied(99)), "");
+    assert_eq!(said(&mut agent, Event::Done(task, Ok(()))), "starting PostgreSQL and replaying WAL");
+    assert_eq!(said(&mut agent, Event::Copied(99)), "starting PostgreSQL and replaying WAL");
 }

@@ -457,7 +457,7 @@ fn without_answer(status: &Status) -> Status {
 
 fn no_leader() -> Status {
     Status::unavailable(
-        "no node leads Raft now, so nothing can be changed; a majority of the nodes can still replace a lost \
-         primary. Try again in a moment. If it lasts, check that a majority runs and that they reach each other",
+        "there is no Raft leader, so nothing can be changed. An election takes seconds, but needs a majority of \
+         the nodes, as writes and failovers do. `regent status` shows which nodes are unreachable",
     )
 }

@@ -10,7 +10,7 @@ use regent_core::leader::succession::lag_bytes;
 use regent_core::leader::view::GroupView;
 use regent_core::log::state::{Group, State};
 use regent_core::message::KernelFence;
-use regent_core::status::{millis_until, partition_loss, troubles};
+use regent_core::status::{millis_until, troubles};
 use regent_core::time::Time;
 use regent_proto::api::{
     Forecast, GroupStatus, InstanceStatus, NodeStatus, Overview, Processes, RoundTrip, Status, Switching,
@@ -250,9 +250,12 @@ impl Look<'_> {
             (0, None) => "with no known loss of WAL".to_owned(),
             (bytes, None) => format!("losing about {bytes} bytes of WAL"),
         };
-        let partition = partition_loss(self.group)
-            .map(|ttl| format!(" (a network partition loses up to {} ms more)", ttl.as_millis()))
-            .unwrap_or_default();
+        // A partitioned primary acknowledges commits until its lease ends.
+        let partition = if self.group.in_force() {
+            String::new()
+        } else {
+            format!(" (a network partition loses up to {} ms more)", self.group.terms.ttl.as_millis())
+        };
         let then = if known.waits { WAITS } else { "" };
         format!(
             "{} would take over in about {} ms, {loss}{partition}{then}",

@@ -38,7 +38,8 @@ impl Runner {
             Err(PostgresError::Tool {
                 program: "postgres".into(),
                 status: format!("CHECKPOINT has not ended within {} ms", within.as_millis()),
-                output: "it goes on in the background: try again later, or allow more time".into(),
+                output: "it goes on in the background: try again later, or allow up to 50s with --wait"
+                    .into(),
             })
         })
     }

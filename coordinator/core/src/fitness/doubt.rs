@@ -21,6 +21,8 @@ use std::time::Duration;
 
 /// Shorter delays of the replay are not reported.
 const HELD_UP: Duration = Duration::from_secs(3);
+/// Until then a delay is a note: by default, PostgreSQL cancels the query after 30 s, and so does a promotion at once.
+const HELD_UP_TOO_LONG: Duration = Duration::from_secs(60);
 /// How many missing rules a message names.
 const RULES_NAMED: usize = 3;
 
@@ -103,6 +105,7 @@ impl Doubt {
     pub fn degree(&self) -> Degree {
         match self {
             Doubt::OtherTuning { .. } | Doubt::Unlogged { .. } => Degree::Note,
+            Doubt::HeldUp { lasts, .. } if *lasts < HELD_UP_TOO_LONG => Degree::Note,
             _ => Degree::Problem,
         }
     }
@@ -167,7 +170,7 @@ impl fmt::Display for Doubt {
             ),
             Doubt::OtherSettings { primary, differences } => write!(
                 f,
-                "clients would get other settings than on {primary}: {}. Give both the same, or tag it no_promote",
+                "clients would get other settings than on {primary}: {}. Set the same values on both",
                 listed(differences)
             ),
             Doubt::OtherTuning { primary, differences } => {

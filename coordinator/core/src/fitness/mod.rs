@@ -104,6 +104,7 @@ fn weight(reason: &Obstacle, purpose: Purpose<'_>, is_member: bool) -> Weight {
         | Obstacle::NeverPromoted
         | Obstacle::Troubled(_)
         | Obstacle::NoStandby(_)
+        | Obstacle::Recovering(_)
         | Obstacle::OtherDatabase
         | Obstacle::GateNotArmed
         | Obstacle::ConfirmsNothing { .. }

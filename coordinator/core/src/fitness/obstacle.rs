@@ -35,6 +35,8 @@ pub enum Obstacle {
     },
     /// Its PostgreSQL does not run as a standby.
     NoStandby(Role),
+    /// Its PostgreSQL accepts no connection yet, and its agent reports this progress.
+    Recovering(String),
     OtherDatabase,
     GateNotArmed,
     /// Its replay has stopped for good, because these parameters are too low.
@@ -99,6 +101,7 @@ impl fmt::Display for Obstacle {
             Obstacle::NotReady => f.write_str("it is not ready to take over"),
             Obstacle::Declined { up_to } => write!(f, "it has declined all epochs up to {up_to}"),
             Obstacle::NoStandby(role) => write!(f, "its PostgreSQL is {role}"),
+            Obstacle::Recovering(progress) => write!(f, "it is {progress}"),
             Obstacle::OtherDatabase => f.write_str("it holds another database"),
             Obstacle::GateNotArmed => f.write_str("its gate is not armed"),
             Obstacle::Stuck(too_low) => {

@@ -188,8 +188,12 @@ fn has_trouble(report: Option<&Report>) -> Option<Obstacle> {
 }
 
 fn is_no_standby(report: Option<&Report>) -> Option<Obstacle> {
-    let role = report?.role;
-    (role != Role::Standby).then_some(Obstacle::NoStandby(role))
+    let report = report?;
+    match report.role {
+        Role::Standby => None,
+        Role::Stopped if !report.progress.is_empty() => Some(Obstacle::Recovering(report.progress.clone())),
+        role => Some(Obstacle::NoStandby(role)),
+    }
 }
 
 fn has_other_database(case: &Case<'_>) -> Option<Obstacle> {

@@ -80,6 +80,7 @@ pub fn check(
     let Some(report) = running else {
         let let_go = let_go(group, instance).map(|why| why.to_string());
         let why = let_go.unwrap_or_else(|| match report {
+            Some(report) if !report.progress.is_empty() => format!("it is {}", report.progress),
             Some(report) => {
                 format!("its PostgreSQL is {}, and its agent starts it when that is possible", report.role)
             }

@@ -1,4 +1,4 @@
-//! What recent failovers have lost, and what the next one could lose.
+//! What recent failovers have lost.
 //!
 //! A loss is a note: the group works, and scripts that wait for a healthy status must go on. Its alert is critical.
 
@@ -9,16 +9,9 @@ use crate::log::state::{Change, Group};
 use crate::log::tail::Tail;
 use crate::majority::vote::Reason;
 use crate::time::on_wall_clock;
-use std::time::Duration;
 
 /// How long the status and the metrics show a loss. The history keeps it.
 const SHOWN_MS: u64 = 24 * 3_600_000;
-
-/// For how long a partitioned primary goes on acknowledging commits that no standby gets: until its lease ends. `None`
-/// if the mode limits the loss.
-pub fn partition_loss(group: &Group) -> Option<Duration> {
-    (!group.in_force()).then_some(group.terms.ttl)
-}
 
 /// The number of recently lost commits that may have been acknowledged, by the epoch that has recorded them.
 pub fn lost_commits(group: &Group, now_unix_ms: u64) -> impl Iterator<Item = (Epoch, u64)> {

@@ -156,6 +156,7 @@ impl<'a> Look<'a> {
         let is_unanswered =
             report.troubles.iter().any(|trouble| trouble.kind == ProblemKind::PostgresUnanswered);
         let state = match report.role {
+            Role::Stopped if !report.progress.is_empty() => "is still starting",
             Role::Stopped => "does not run",
             Role::Primary if is_unanswered => "does not answer",
             _ => return None,

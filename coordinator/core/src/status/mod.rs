@@ -14,7 +14,7 @@ mod standbys;
 mod stopped;
 
 pub use certificates::{Expiry, caller_renewal, days, renewal};
-pub use data_loss::{lost_commits, partition_loss};
+pub use data_loss::lost_commits;
 pub use first_seen::FirstSeen;
 pub use group::{group_problems, millis_until, pause, ttl_too_short};
 pub use kind::ProblemKind;

@@ -2,7 +2,7 @@
 
 use super::group::Look;
 use super::{Degree, Problem, ProblemKind};
-use crate::fitness::{Purpose, fitness};
+use crate::fitness::{Obstacle, Purpose, fitness};
 use crate::ids::InstanceName;
 use crate::leader::succession::lag_bytes;
 use crate::log::replication::Policy;
@@ -75,7 +75,18 @@ impl Look<'_> {
         } else {
             return None;
         };
-        Some(Problem::new(ProblemKind::NoHeir, text))
+        let lagging = self.group.instances.keys().find(|name| {
+            let fitness = fitness(self.group, self.view, name, self.sight.now, Purpose::Failover);
+            matches!(fitness.obstacle(), Some(Obstacle::Behind { .. }))
+        });
+        let cause = lagging.map(|name| {
+            format!(
+                ". This ends when {name} has caught up. To accept more data loss during bulk loads, run `regent \
+                 group set {} --max-promotion-lag SIZE`",
+                self.group.name
+            )
+        });
+        Some(Problem::new(ProblemKind::NoHeir, format!("{text}{}", cause.unwrap_or_default())))
     }
 
     /// A standby without a stream or with too much lag: a note at first, and a problem when it lasts.

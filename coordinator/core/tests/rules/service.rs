@@ -102,6 +102,16 @@ fn every_difference_is_named_unless_there_is_a_reason() {
             Follows::Later,
             "`CET` instead of `UTC`",
         ),
+        (with("timezone", "UTC", SESSIONS), with("timezone", "Etc/UTC", SESSIONS), Follows::Nothing, ""),
+        (with("timezone", "UTC", SESSIONS), plain(), Follows::Nothing, ""),
+        (with("timezone", "Etc/GMT+1", SESSIONS), plain(), Follows::Later, "timezone"),
+        (
+            with("lc_time", "en_US.UTF-8", SESSIONS),
+            with("lc_time", "en_US.utf8", SESSIONS),
+            Follows::Nothing,
+            "",
+        ),
+        (plain(), with("temp_file_limit", "1GB", "Resource Usage / Disk"), Follows::Note, "temp_file_limit"),
         (with("wal_level", "logical", "Write-Ahead Log / Settings"), plain(), Follows::Later, "wal_level"),
         (postgis(), plain(), Follows::Later, "lacks extensions that the machine of a has: postgis"),
         (

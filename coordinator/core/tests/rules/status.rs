@@ -234,3 +234,34 @@ fn a_failover_that_loses_commits_is_a_note_and_is_counted_for_a_day() {
     let found = problems(&after_failover(Mode::Async, Reason::Silent, &[]), &view(&[rejoined]));
     assert!(found.iter().all(|problem| problem.kind != DataLossPossible), "{found:?}");
 }
+
+#[test]
+fn a_query_that_delays_the_replay_is_a_problem_only_when_that_lasts() {
+    for (seconds, expected) in [(3, Degree::Note), (59, Degree::Note), (60, Degree::Problem)] {
+        let replay = Replay::HeldUp { by: None, lasts: Duration::from_secs(seconds) };
+        let delayed =
+            Report { setup: Some(Box::new(Setup { replay, ..Setup::default() })), ..report_of("c") };
+        assert_eq!(after(Duration::ZERO, &begun(), &delayed, 0), [(ProblemKind::ReplayHeldUp, expected)]);
+    }
+}
+
+#[test]
+fn a_server_that_replays_wal_is_not_called_stopped() {
+    let view = view(&[
+        report_of("a"),
+        Report { role: Role::Stopped, progress: "starting".into(), ..report_of("b") },
+    ]);
+    let found =
+        fitness(&begun().groups[&group()], view.group(&group()), &instance("b"), NOW, Purpose::Failover);
+    assert_eq!(found.obstacle().expect("it cannot take over").to_string(), "it is starting");
+}
+
+#[test]
+fn a_lag_that_prevents_a_failover_is_named_as_the_cause() {
+    let mut primary = report_of("a");
+    primary.position.received = Lsn(90 << 20);
+    let found = problems(&begun(), &view(&[primary, report_of("b")]));
+    let problem =
+        found.iter().find(|problem| problem.kind == ProblemKind::NoHeir).expect("b is too far behind");
+    assert!(problem.text.contains("when b has caught up"), "{problem:?}");
+}

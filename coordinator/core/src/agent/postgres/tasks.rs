@@ -149,6 +149,9 @@ impl Postgres {
             (Some(Task::Clone(from)), Some(percent)) => format!("cloning {}: {percent} %", from.instance),
             (Some(Task::Clone(from)), None) => format!("cloning {}", from.instance),
             (Some(Task::Rewind(to)), _) => format!("rewinding to {}", to.instance),
+            (Some(Task::StartPrimary | Task::StartStandby(_)), _) => {
+                "starting PostgreSQL and replaying WAL".to_owned()
+            }
             _ => String::new(),
         }
     }

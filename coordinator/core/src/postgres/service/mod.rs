@@ -11,7 +11,7 @@ mod words;
 
 pub(crate) use words::listed;
 
-use parameter::{Concern, Parameter, Value};
+use parameter::{Concern, Parameter, Value, normalized};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -143,7 +143,8 @@ impl Comparison<'_> {
         for (name, parameter) in primary.iter().chain(only_here) {
             let here = standby.get(name).map(|parameter| &parameter.value);
             let on_primary = primary.get(name).map(|parameter| &parameter.value);
-            if here != on_primary && parameter.concern_as(name) == concern && !self.is_pending(name) {
+            let is_different = here != on_primary && normalized(name, here) != normalized(name, on_primary);
+            if is_different && parameter.concern_as(name) == concern && !self.is_pending(name) {
                 let (here, on_primary) = (here.cloned(), on_primary.cloned());
                 differences.push(Difference { name: name.clone(), here, on_primary });
             }

@@ -45,8 +45,8 @@ const CATEGORIES: [(&str, Concern); 10] = [
 
 /// Parameters with another concern than their category. A name with `*` at its end stands for all that begin like it.
 const EXCEPTIONS: [(Concern, &[&str]); 7] = [
-    // They decide whether a commit is durable, a statement fails, or a subscriber is served.
-    (Concern::Clients, &["synchronous_commit", "temp_file_limit", "track_commit_timestamp", "wal_level"]),
+    // They decide whether a commit is durable, or a subscriber is served.
+    (Concern::Clients, &["synchronous_commit", "track_commit_timestamp", "wal_level"]),
     // PostgreSQL runs no standby with less than its primary has, and more harms no client.
     (Concern::Speed, &["max_connections", "max_locks_per_transaction"]),
     // They only observe statements, or find dead connections and deadlocks sooner.
@@ -106,6 +106,22 @@ impl Parameter {
         let found =
             EXCEPTIONS.iter().find(|(_, patterns)| patterns.iter().any(|pattern| matches(pattern, name)));
         found.map_or(self.concern, |(concern, _)| *concern)
+    }
+}
+
+/// The names of the time zone without an offset, also below `Etc/`. PostgreSQL's own default is `GMT`.
+const UTC_NAMES: [&str; 9] =
+    ["utc", "uct", "universal", "zulu", "gmt", "gmt0", "gmt+0", "gmt-0", "greenwich"];
+
+/// One spelling for values that mean the same, and that `initdb` takes from each machine. `None` is the default.
+pub(super) fn normalized(name: &str, value: Option<&Value>) -> Option<Value> {
+    let Some(Value::Shown(text)) = value else { return value.cloned() };
+    let text = text.to_ascii_lowercase();
+    match name {
+        "timezone" if UTC_NAMES.contains(&text.trim_start_matches("etc/")) => None,
+        "timezone" => Some(Value::Shown(text)),
+        _ if name.starts_with("lc_") => Some(Value::Shown(text.replace('-', ""))),
+        _ => value.cloned(),
     }
 }
 
