@@ -28,6 +28,7 @@ impl HaProxy {
         let mut addresses = vec![
             ("127.0.0.1:5432".to_owned(), writes.to_string()),
             ("127.0.0.1:5433".to_owned(), reads.to_string()),
+            ("127.0.0.1:5431".to_owned(), cluster.free_address(region)?.to_string()),
         ];
         for (to, postgres) in cluster.postgres_seen_from(region).into_iter().enumerate() {
             let agent = cluster.link(region, to, cluster.http(to, Process::Agent))?;
@@ -35,6 +36,7 @@ impl HaProxy {
                 format!("10.{}.0.20:5432 check port 8008", to + 1),
                 format!("{postgres} check addr {} port {}", agent.ip(), agent.port()),
             ));
+            addresses.push((format!("10.{}.0.20:5432", to + 1), postgres.to_string()));
         }
         let mut config = EXAMPLE.to_owned();
         for (example, real) in addresses {

@@ -45,7 +45,7 @@ async fn restarts_of_the_agent_end_no_session_and_a_failover_is_followed() -> an
         committed.with_context(|| format!("restart {restart}: {}", haproxy.log().unwrap_or_default()))?;
     }
     let log = haproxy.log()?;
-    ensure!(!log.contains("orders/us-east is DOWN"), "{log}");
+    ensure!(!log.contains("orders-agents/us-east is DOWN"), "{log}");
 
     cluster.kill_region(HOME)?;
     let ended = tokio::time::timeout(LONG, writer.simple_query("SELECT 1")).await?;

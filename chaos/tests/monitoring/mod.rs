@@ -1,7 +1,8 @@
-//! Each test has a cluster of its own.
+//! Each test has its own servers.
 
 mod browser;
 mod haproxy;
+mod haproxy_routing;
 mod page;
 mod plan;
 mod prometheus;
