@@ -23,7 +23,11 @@ fn a_lost_region_is_explained_while_it_is_gone() {
         let mut votes = explained["votes"].as_array().into_iter().flatten();
         ensure!(votes.any(|vote| vote["primary_silent_ms"].as_u64() >= Some(400)), "{explained}");
         let text = stage.regent_ends(0, &["explain", GROUP])?;
-        ensure!(text.contains("had not heard the agent") && text.contains("was the heir"), "{text}");
+        ensure!(
+            text.contains("had not heard from the agent")
+                && text.contains("was the first failover candidate"),
+            "{text}"
+        );
         stage.cluster.restore_region(HOME)?;
         stage.judge(writing).await.map(drop)
     });

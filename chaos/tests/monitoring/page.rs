@@ -39,13 +39,13 @@ async fn the_page_follows_a_failover_a_thousand_groups_and_the_end_of_its_node()
     let (mut cluster, _) = cluster().await?;
     let browser = Browser::start(&cluster.run_dir().region(1)).await?;
     browser.call("Page.navigate", json!({ "url": cluster.status_page(1) })).await?;
-    browser.until("text('verdict') == 'no problem' && text('instances').includes('heir')").await?;
+    browser.until("text('verdict') == 'no problem' && text('instances').includes('first candidate')").await?;
     browser.until("text('links').match(/[0-9] ms/g)?.length == 3").await?;
     look(&browser, "well", DESK).await?;
 
     cluster.kill_region(HOME)?;
     let took_over = format!("text('changes').includes('took over from {}')", instance(HOME));
-    browser.until(&format!("{took_over} && text('changes').includes('The gate was open')")).await?;
+    browser.until(&format!("{took_over} && text('changes').includes('Writes resumed')")).await?;
     browser.until("text('problems').includes('node_unreachable')").await?;
     browser
         .until(&format!(

@@ -233,7 +233,7 @@ fn budget(bill: &Bill, aim: f64) -> Aim {
         true => (Verdict::of(total <= aim), format!("${total:.0} a month")),
         false => {
             let verdict = if total > aim { Verdict::Missed } else { Verdict::Unknown };
-            (verdict, format!("at least ${total:.0} a month: not all that it rests on is known"))
+            (verdict, format!("at least ${total:.0} a month: some prices are missing"))
         }
     };
     Aim { aim: "budget", target: format!("${aim}"), verdict, why }

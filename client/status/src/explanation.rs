@@ -14,8 +14,7 @@ use std::time::Duration;
 
 /// A vote that comes this long after the limit needs a word.
 const LATE: Duration = Duration::from_secs(2);
-const WAITS_LONGER: &str =
-    " Nodes wait longer for an agent that has announced its restart, in a pause, and while there is no heir.";
+const WAITS_LONGER: &str = " Nodes wait longer for an agent that has announced its restart, in a pause, and while there is no failover candidate.";
 
 /// The format of `regent explain -o json`. Fields are added, never renamed. The texts may change.
 #[derive(Debug, Serialize)]
@@ -185,11 +184,11 @@ impl<'a> Facts<'a> {
 
     fn parts(&self) -> Vec<Part> {
         let parts = [
-            ("What was seen first", vec![self.cause()]),
+            ("Cause", vec![self.cause()]),
             ("Votes", self.votes()),
-            ("Why this instance", self.choice()),
-            ("How long it took", self.times()),
-            ("What was lost", self.loss()),
+            ("Choice of the new primary", self.choice()),
+            ("Timing", self.times()),
+            ("Data loss", self.loss()),
         ];
         let parts = parts.into_iter().map(|(heading, lines)| Part { heading, lines });
         parts.filter(|part| !part.lines.is_empty()).collect()
@@ -204,12 +203,14 @@ impl<'a> Facts<'a> {
         let first = ballots.find_map(|ballot| Some((ballot.witness, ballot.silence?)));
         match (self.reason, first) {
             (Reason::Silent | Reason::Joined, Some((node, silence))) => format!(
-                "Node {node} had not heard the agent of {from} for {}, and the limit is {}.{}",
+                "Node {node} had not heard from the agent of {from} for {}, and the limit is {}.{}",
                 span(silence.lasted),
                 span(silence.limit),
                 if silence.lasted > silence.limit + LATE { WAITS_LONGER } else { "" }
             ),
-            (Reason::Silent | Reason::Joined, None) => format!("The nodes did not hear the agent of {from}."),
+            (Reason::Silent | Reason::Joined, None) => {
+                format!("The nodes did not hear from the agent of {from}.")
+            }
             (Reason::PostgresDied, _) => {
                 format!("The PostgreSQL of {from} died, and its agent stepped down.")
             }
@@ -222,7 +223,9 @@ impl<'a> Facts<'a> {
             (Reason::Reaffirmed, _) => {
                 "Earlier votes had decided nothing, and the Raft leader asked for new ones.".into()
             }
-            (Reason::Terms, _) => "The electorate or the terms changed, which needs a new epoch.".into(),
+            (Reason::Terms, _) => {
+                "The voting nodes or the group settings changed, which needs a new epoch.".into()
+            }
             (Reason::First, _) => "The group had no primary.".into(),
             _ => format!("The reason was: {}.", self.reason),
         }
@@ -241,11 +244,11 @@ impl<'a> Facts<'a> {
         let epoch = if *epoch == self.epoch { String::new() } else { format!(" in epoch {epoch}") };
         let why = match (reason, silence) {
             (Reason::Silent, Some(silence)) => {
-                format!("it had not heard the primary for {}", span(silence.lasted))
+                format!("it had not heard from the primary for {}", span(silence.lasted))
             }
             _ => reason.to_string(),
         };
-        format!("After {}, node {witness} for {named}{epoch}: {why}.", span(*heard_after))
+        format!("After {}, node {witness} voted for {named}{epoch}: {why}.", span(*heard_after))
     }
 
     fn choice(&self) -> Vec<String> {
@@ -257,7 +260,7 @@ impl<'a> Facts<'a> {
                 lines.push(format!("{to} was chosen for the switchover."))
             }
             _ => lines.push(
-                "The witnesses name the first standby of the succession that can take over.".to_owned(),
+                "The nodes vote for the first failover candidate that is able to take over.".to_owned(),
             ),
         }
         lines.extend(heard.candidates.iter().map(candidate));
@@ -279,14 +282,17 @@ impl<'a> Facts<'a> {
         let phases = heard.moments.phases().into_iter();
         let mut lines: Vec<String> = phases.map(|(phase, time)| self.phase(phase, time)).collect();
         lines.push(match heard.moments.writable {
-            Some(time) => format!("The gate was open after {}, by the clock of node {node}.", span(time)),
+            Some(time) => format!("Writes resumed after {}, by the clock of node {node}.", span(time)),
             None => format!("Node {node} has not heard that the primary of this epoch accepted writes."),
         });
         match heard.moments.recorded {
-            Some(time) => {
-                lines.push(format!("The log had the change after {}. No write waited for that.", span(time)))
+            Some(time) => lines.push(format!(
+                "The Raft log recorded the change after {}. No write waited for that.",
+                span(time)
+            )),
+            None if self.logged.is_none() => {
+                lines.push("The Raft log does not have this change yet.".to_owned())
             }
-            None if self.logged.is_none() => lines.push("The log does not have this change yet.".to_owned()),
             None => {}
         }
         if !heard.was_witnessed_by(node) && heard.to.is_some() {
@@ -306,7 +312,7 @@ impl<'a> Facts<'a> {
             Phase::Detection => "from the last message of the old primary to the first vote",
             Phase::Decision => "until a majority had voted",
             Phase::Promotion => "until PostgreSQL was primary in this epoch",
-            Phase::Opening => "until its gate was open",
+            Phase::Opening => "until it accepted writes",
         };
         format!("{}: {} {until}.", phase.word(), span(time))
     }
@@ -327,7 +333,7 @@ impl<'a> Facts<'a> {
             return lines;
         }
         if self.has_stayed() || self.reason == Reason::Switchover {
-            return vec!["Nothing.".to_owned()];
+            return vec!["None.".to_owned()];
         }
         let heir = self.heard.iter().flat_map(|heard| &heard.candidates).find(|one| one.instance == *to);
         let estimate = heir.and_then(|heir| heir.lag_bytes).map(|lag| match lag {
@@ -365,7 +371,7 @@ fn symptom_of(primary: &str, symptom: Symptom) -> String {
         SymptomKind::Unanswered => format!("The PostgreSQL of {primary} did not answer"),
         SymptomKind::CommitsHang => format!("Commits of clients did not reach the disk of {primary}"),
         SymptomKind::TestsFail => format!("No test commit succeeded on {primary}"),
-        SymptomKind::DiskFull => format!("The disk of {primary} took no file"),
+        SymptomKind::DiskFull => format!("The disk of {primary} was full"),
         SymptomKind::NotPrimary => format!("The PostgreSQL of {primary} did not run as a primary"),
         _ => format!("The PostgreSQL of {primary} failed"),
     };
@@ -379,9 +385,9 @@ fn symptom_of(primary: &str, symptom: Symptom) -> String {
 
 fn candidate(candidate: &Candidate) -> String {
     let place = match candidate.place {
-        Some(1) => "was the heir".to_owned(),
-        Some(place) => format!("had place {place} in the succession"),
-        None => "was not in the succession".to_owned(),
+        Some(1) => "was the first failover candidate".to_owned(),
+        Some(place) => format!("was failover candidate {place}"),
+        None => "was not a failover candidate".to_owned(),
     };
     let condition = match (candidate.condition, candidate.lag_bytes) {
         (Condition::Fit, Some(lag)) => format!(", and was {} behind", bytes(lag)),

@@ -50,7 +50,7 @@ pub fn page(overview: &Overview, terminal: Terminal) -> String {
         page += &(painted(&clean(&line), Tone::Bad, terminal.colour) + "\n");
     }
     if !status.drained.is_empty() {
-        page += &format!("\nDrained regions, which shall have no primary: {}\n", list(&status.drained));
+        page += &format!("\nDrained regions, which get no primary: {}\n", list(&status.drained));
     }
     for group in &status.groups {
         page.push('\n');
@@ -96,7 +96,7 @@ fn nodes(overview: &Overview) -> Table {
             NodeState::Leader => Tone::Good,
             _ => Tone::Plain,
         };
-        let heard = if node.id == status.node { "answers".to_owned() } else { ago(node.heard) };
+        let heard = if node.id == status.node { "this node".to_owned() } else { ago(node.heard) };
         let cells = [
             (node.id.to_string(), Tone::Plain),
             (node.region.to_string(), Tone::Plain),
@@ -133,7 +133,7 @@ fn section(status: &GroupStatus, processes: &Processes, terminal: Terminal) -> S
     for instance in status.instances.iter().filter(|one| !one.own_parameters.is_empty()) {
         let names = list(&instance.own_parameters);
         let names = clean(&names);
-        text += &format!("  {}: its own value wins over that of the group for: {names}\n", instance.name);
+        text += &format!("  {}: overrides the group setting of: {names}\n", instance.name);
     }
     for (name, at) in group.instances.iter().filter(|(_, at)| !at.tags.is_plain()) {
         text += &format!("  {name} is tagged {}\n", at.tags);
@@ -145,7 +145,8 @@ fn section(status: &GroupStatus, processes: &Processes, terminal: Terminal) -> S
             true => "it has a problem, see above".into(),
             false => clean(&instance.why_not),
         };
-        let what = if instance.place.is_none() { "is not in the succession" } else { "cannot take over now" };
+        let what =
+            if instance.place.is_none() { "is not a failover candidate" } else { "cannot take over now" };
         text += &format!("  {} {what}: {why}\n", instance.name);
     }
     if !processes.proxies.is_empty() {
@@ -163,11 +164,11 @@ fn facts(status: &GroupStatus) -> Vec<(&'static str, String, Tone)> {
     let mut facts = vec![
         ("primary", primary(status), Tone::Plain),
         ("lease", lease, tone),
-        ("succession", list(&group.succession), Tone::Plain),
+        ("candidates", list(&group.succession), Tone::Plain),
         ("forecast", forecast(status), Tone::Plain),
     ];
     facts.extend(data_loss(status).map(|loss| ("data risk", loss, Tone::Plain)));
-    facts.push(("terms", terms(group), Tone::Plain));
+    facts.push(("settings", terms(group), Tone::Plain));
     if !group.parameters.is_empty() {
         let parameters =
             group.parameters.iter().map(|(name, value)| format!("{name} = {}", shown(name, value)));
@@ -175,7 +176,7 @@ fn facts(status: &GroupStatus) -> Vec<(&'static str, String, Tone)> {
     }
     if let Some(desired) = &group.desired_electorate {
         let change = format!("changing from nodes {} to {}", list(&group.electorate), list(desired));
-        facts.push(("electorate", change, Tone::Plain));
+        facts.push(("voters", change, Tone::Plain));
     }
     // The history has the last switchover that succeeded, but not one that was called off.
     if let Some(switching) = status.switching.as_ref().filter(|one| !one.over || !one.why.is_empty()) {
@@ -192,15 +193,15 @@ fn primary(status: &GroupStatus) -> String {
     let Some(name) = &status.primary else { return "none yet".to_owned() };
     let at = status.instances.iter().find(|instance| instance.name == *name);
     let place = at.map(|at| format!(" in {} at {}", at.region, at.address)).unwrap_or_default();
-    let ahead = if status.epoch > status.group.epoch { ", decided, not in the log yet" } else { "" };
+    let ahead = if status.epoch > status.group.epoch { ", decided, not in the Raft log yet" } else { "" };
     format!("{name}{place}, epoch {}{ahead}", status.epoch)
 }
 
 fn lease(status: &GroupStatus) -> (String, Tone) {
     let electorate = &status.group.electorate;
     let promised = match status.promised_by.as_slice() {
-        [] => format!("promised by none of the nodes {}", list(electorate)),
-        promised => format!("promised by nodes {} of {}", list(promised), list(electorate)),
+        [] => format!("granted by none of the nodes {}", list(electorate)),
+        promised => format!("granted by nodes {} of {}", list(promised), list(electorate)),
     };
     match (status.leased, is_majority(electorate, &status.promised_by)) {
         (true, true) => (format!("held, {promised}"), Tone::Good),
@@ -217,7 +218,7 @@ fn forecast(status: &GroupStatus) -> String {
     let Some(heir) = &forecast.heir else {
         if let Some(candidate) = failover_candidate(status) {
             return format!(
-                "if {primary} died now: {} takes over; if its whole region failed: NO FAILOVER, too few voting \
+                "if {primary} failed now: {} takes over; if its whole region failed: NO FAILOVER, too few voting \
                  nodes would be left",
                 candidate.name
             );
@@ -229,14 +230,14 @@ fn forecast(status: &GroupStatus) -> String {
             (false, 1) => "because the group has none",
             (false, _) => "because too few nodes would be left",
         };
-        return format!("if {primary} died now: NO STANDBY could take over, {why}");
+        return format!("if {primary} failed now: NO STANDBY could take over, {why}");
     };
     let then = if forecast.waits {
         "; COMMITS THEN WAIT until another instance is back to confirm them"
     } else {
         ""
     };
-    format!("if {primary} died now: {heir} takes over in about {}{then}", span(forecast.outage))
+    format!("if {primary} failed now: {heir} takes over in about {}{then}", span(forecast.outage))
 }
 
 /// The standby that would take over if only the primary failed. The forecast of a node is for its whole region.
@@ -271,7 +272,7 @@ fn data_loss(status: &GroupStatus) -> Option<String> {
 pub fn terms(group: &Group) -> String {
     let terms = &group.terms;
     format!(
-        "ttl {}, suspicion {}, {}, promotes within {}, governed by nodes {}",
+        "ttl {}, suspicion {}, {}, max promotion lag {}, voting nodes {}",
         span(terms.ttl),
         span(terms.suspicion),
         mode(terms),
@@ -316,7 +317,11 @@ fn instance_row(instance: &InstanceStatus, primary: bool) -> [(String, Tone); 10
     let dash = || "-".to_owned();
     let position = instance.position;
     let flushed = position.map_or_else(dash, |at| at.flushed.to_string());
-    let next = if primary { dash() } else { instance.place.map_or_else(|| "no".to_owned(), place) };
+    let next = if primary {
+        dash()
+    } else {
+        instance.place.map_or_else(|| "no".to_owned(), |place| format!("#{place}"))
+    };
     let lag = if primary { None } else { instance.lag_bytes };
     let (role, tone) = role(instance, primary);
     [
@@ -350,13 +355,6 @@ fn role(instance: &InstanceStatus, primary: bool) -> (String, Tone) {
     }
 }
 
-fn place(place: u32) -> String {
-    match place {
-        1 => "heir".to_owned(),
-        place => format!("#{place}"),
-    }
-}
-
 /// The progress of a switchover or a restart, in words.
 #[deny(clippy::wildcard_enum_match_arm)]
 pub fn step(switching: &Switching) -> String {
@@ -365,8 +363,8 @@ pub fn step(switching: &Switching) -> String {
     let wait = if switching.held.is_some() { "commits wait; " } else { "" };
     match switching.step {
         Step::Checkpoint => format!("{from} makes a checkpoint; commits pass"),
-        Step::CatchUp if restart => "its heir catches up; commits pass".to_owned(),
-        Step::Held if restart => "commits wait; its heir receives the last WAL".to_owned(),
+        Step::CatchUp if restart => "its failover candidate catches up; commits pass".to_owned(),
+        Step::Held if restart => "commits wait; its failover candidate receives the last WAL".to_owned(),
         Step::Stopping if restart => format!("{wait}{from} stops"),
         Step::Starting => format!("{wait}{from} starts"),
         Step::Restarted => format!("{from} is restarted"),

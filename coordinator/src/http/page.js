@@ -147,7 +147,7 @@ function showGroups() {
   const found = picture.groups.filter((group) => group.name.includes(part));
   found.sort((one, other) => Math.sign(other.problems) - Math.sign(one.problems));
   byId("search").hidden = picture.groups.length < 10;
-  const heads = ["Group", "State", "Primary", "Lease", "Largest lag", "Heir", "If the primary died"];
+  const heads = ["Group", "State", "Primary", "Lease", "Largest lag", "Failover candidate", "If the primary failed"];
   showTable("groups", heads, found.slice(0, MOST_ROWS).map((group) => [
     make("a", { href: `#${group.name}` }, group.name),
     toned(!group.problems, group.problems ? count(group.problems, "problem", "problems") : "well"),
@@ -191,8 +191,8 @@ function showProxies(proxies) {
 
 function showGroup({ group, changes }) {
   show("group-title", `Group ${group.name}`);
-  const lease = group.leased ? `The lease is promised by nodes ${group.promised_by.join(", ")}.` : "The lease is not held.";
-  show("forecast", `Mode ${group.mode}. ${lease}`, group.forecast ? ` If the primary died now, ${group.forecast.words}.` : "");
+  const lease = group.leased ? `The lease is granted by nodes ${group.promised_by.join(", ")}.` : "The lease is not held.";
+  show("forecast", `Mode ${group.mode}. ${lease}`, group.forecast ? ` If the primary failed now, ${group.forecast.words}.` : "");
   showTable("instances", ["Instance", "Region", "Role", "Lag", "Heard", "Succession", "Version"], group.instances.map((instance) => {
     const isPrimary = instance.name === group.decided_primary;
     const place = instance.place_in_succession;
@@ -203,7 +203,7 @@ function showGroup({ group, changes }) {
       roleOf(instance, isHeard),
       isPrimary ? "-" : bytes(instance.lag_bytes),
       toned(isHeard, isHeard ? "now" : instance.heard_ms_ago === null ? "never" : `${span(instance.heard_ms_ago)} ago`),
-      isPrimary ? "-" : withCode(instance.why_not ?? (place === 1 ? "heir" : `place ${place ?? "-"}`)),
+      isPrimary ? "-" : withCode(instance.why_not ?? (place === 1 ? "first candidate" : `place ${place ?? "-"}`)),
       instance.version ?? "unknown",
     ];
   }));

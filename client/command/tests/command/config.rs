@@ -27,7 +27,7 @@ async fn parameters_of_a_group_are_shown_and_changed_after_a_question() {
     assert!(ran.err.starts_with(plan) && ran.err.contains("add --yes"), "{}", ran.err);
     let ran = regent(&node, &[&set[..], &["--yes"]].concat()).await;
     let expected = "\
-orders: ttl 250 ms, suspicion 400 ms, async, promotes within 16 MiB, governed by nodes 1, 2, 3
+orders: ttl 250 ms, suspicion 400 ms, async, max promotion lag 16 MiB, voting nodes 1, 2, 3
 
 PostgreSQL parameters of all instances:
   max_connections = 300

@@ -79,7 +79,7 @@ async fn a_restart_shows_its_steps_and_the_pause() {
         lines,
         [
             "orders-us-east makes a checkpoint; commits pass",
-            "commits wait; its heir receives the last WAL",
+            "commits wait; its failover candidate receives the last WAL",
             "commits wait; orders-us-east starts",
             "orders-us-east is restarted",
         ]

@@ -125,7 +125,7 @@ async fn a_drain_waits_until_the_region_is_free_and_says_what_is_left() {
     ran.expect(Exit::Open, "");
     ran.expect_message(Exit::Open, "orders-us-east of orders is still there: orders-eu-west: lags 20 MiB");
     let shown = regent(&node, &["status"]).await.out;
-    assert!(shown.contains("Drained regions, which shall have no primary: us-west, us-east"), "{shown}");
+    assert!(shown.contains("Drained regions, which get no primary: us-west, us-east"), "{shown}");
     let value = regent(&node, &["undrain", "us-east", "-o", "json"]).await.json();
     assert_eq!(value, serde_json::json!({"drained": ["us-west"], "left": []}));
 }

@@ -102,7 +102,7 @@ impl fmt::Display for Hindrance {
                 write!(f, "it fetches the WAL that it lacks from {fetches_from}")
             }
             Hindrance::DiskFull { left, needed } => {
-                write!(f, "its disk has {} MiB left, an heir needs {}", left >> 20, needed >> 20)
+                write!(f, "its disk has {} MiB left, a promotion needs {}", left >> 20, needed >> 20)
             }
             Hindrance::Hung { patience } => write!(
                 f,
@@ -184,7 +184,7 @@ mod tests {
             (Hindrance::Behind { fetches_from: name("c") }, "it fetches the WAL that it lacks from c"),
             (
                 Hindrance::DiskFull { left: 40 << 20, needed: 64 << 20 },
-                "its disk has 40 MiB left, an heir needs 64",
+                "its disk has 40 MiB left, a promotion needs 64",
             ),
             (
                 Hindrance::Hung { patience: Duration::from_millis(1750) },

@@ -136,7 +136,7 @@ impl fmt::Display for Obstacle {
             }
             Obstacle::NotChosen => f.write_str("it does not confirm commits"),
             Obstacle::NotInSuccession => {
-                f.write_str("it is not in the succession yet; try again in a moment")
+                f.write_str("it is not a failover candidate yet; try again in a moment")
             }
             Obstacle::Unseen { through } => {
                 write!(f, "it receives from {through}, so the primary could not see whether it has all WAL")

@@ -20,7 +20,7 @@ pub struct Expiry {
 pub fn renewal(expiry: Expiry, name: &str) -> Option<Problem> {
     // The certificate of a process that is away may have expired since its last report.
     let left = expiry.in_ms.filter(|left| expiry.needs_renewal || *left <= 0)?;
-    let remedy = format!("`regent pki renew {name}` makes a new one. Copy it over the former");
+    let remedy = format!("`regent pki renew {name}` makes a new one. Replace the old file with it");
     let text = match left {
         ..=0 => format!("its certificate has expired. Nodes and agents still accept it: {remedy}"),
         left => format!("its certificate expires in {}: {remedy}", days(left)),
@@ -35,7 +35,7 @@ pub fn caller_renewal(name: &str, left_ms: i64) -> Problem {
         left => format!("expires in {}, and the nodes refuse it then", days(left)),
     };
     let text = format!(
-        "the certificate of {name} {end}: `regent pki renew {name}` makes a new one. Copy it over the former"
+        "the certificate of {name} {end}: `regent pki renew {name}` makes a new one. Replace the old file with it"
     );
     Problem::new(ProblemKind::CertificateExpires, text)
 }
@@ -50,7 +50,7 @@ pub(super) fn proxy_renewal(proxy: &Proxy, now_unix_ms: u64) -> Option<Problem> 
     };
     let Proxy { name, address, .. } = proxy;
     let text = format!(
-        "the certificate of proxy {name} at {address} {end}: `regent pki renew` makes a new one. Copy it over the former"
+        "the certificate of proxy {name} at {address} {end}: `regent pki renew` makes a new one. Replace the old file with it"
     );
     Some(Problem { degree, ..Problem::new(ProblemKind::CertificateExpires, text) })
 }

@@ -27,8 +27,7 @@ pub fn at_risk(group: &GroupName, voters: &[Voter], all: &[Voter]) -> Option<Str
     if !vital.is_empty() {
         return vital_regions(all, |_| true).is_empty().then(|| {
             format!(
-                "the loss of {} stops writes: too few nodes would be left to vote. Let nodes of more regions \
-                 govern the group: `regent electorate {group} NODE,...`",
+                "the loss of {} stops writes: too few nodes would be left to vote. Add voting nodes in more regions: `regent electorate {group} NODE,...`",
                 vital.join(" or ")
             )
         });
@@ -109,7 +108,7 @@ mod tests {
         for (regions, expected) in table {
             let voters = voters(regions);
             let warning = at_risk(&orders, &voters, &all).unwrap_or_default();
-            let advice = "Let nodes of more regions govern the group: `regent electorate orders NODE,...`";
+            let advice = "Add voting nodes in more regions: `regent electorate orders NODE,...`";
             assert_eq!(warning.trim_end_matches(advice), expected, "{regions:?}");
             // No other electorate would be better.
             let built_so = expected.contains("too few nodes");

@@ -173,7 +173,7 @@ impl<'a> Look<'a> {
     fn find_silent(&self, found: &mut Vec<Problem>) {
         let me = self.sight.me;
         for id in self.group.electorate.iter().filter(|id| !self.sight.reached.contains(id)) {
-            let text = format!("node {id} of the electorate is unreachable from node {me}");
+            let text = format!("voting node {id} is unreachable from node {me}");
             found.push(Problem::new(ProblemKind::NodeUnreachable, text).about_node(*id));
         }
         for name in self.group.instances.keys().filter(|name| self.is_missing(name)) {

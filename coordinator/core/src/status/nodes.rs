@@ -55,7 +55,7 @@ pub fn no_leader() -> Problem {
 fn no_majority(left: usize, all: usize) -> Problem {
     let text = format!(
         "no Raft leader: only {left} of {all} nodes can be reached, and without a majority of its nodes no primary \
-         accepts writes or is replaced; start the others, or mend the network between them"
+         accepts writes or is replaced; start the others, or fix the network between them"
     );
     Problem::new(ProblemKind::NoRaftLeader, text)
 }

@@ -67,7 +67,7 @@ impl Look<'_> {
             return Some(Problem { degree: Degree::Note, ..Problem::new(ProblemKind::NoHeir, text) });
         }
         let text = if self.group.succession.is_empty() {
-            "no standby is in the succession: a loss of the primary would stop writes"
+            "no standby is a failover candidate: a loss of the primary would stop writes"
         } else if self.group.paused.is_some() {
             return None;
         } else if !self.group.succession.iter().any(|name| self.is_fit(name, Purpose::Failover)) {
@@ -109,11 +109,11 @@ impl Look<'_> {
             (
                 ProblemKind::NoStream,
                 WITHOUT_STREAM,
-                format!("it has had no stream for {}: {state}", in_words(lasts)),
+                format!("streaming replication has been down for {}: {state}", in_words(lasts)),
             )
         } else {
             let text = format!(
-                "it has been more than {} bytes behind for {}, now {}: look at its disk and the network",
+                "replication lag has been above {} bytes for {}, now {}: look at its disk and the network",
                 self.group.terms.max_promotion_lag,
                 in_words(lasts),
                 lag_bytes(self.group, self.view, report)?

@@ -82,7 +82,7 @@ fn an_heir_needs_room_for_wal_files_of_its_own_size() {
     for (segment_mib, needed) in [(None, 64), (Some(16), 64), (Some(128), 288), (Some(1_024), 2_080)] {
         assert_eq!(trouble(segment_mib, needed), "");
         let left = needed - 1;
-        let expected = format!("its disk has {left} MiB left, an heir needs {needed}");
+        let expected = format!("its disk has {left} MiB left, a promotion needs {needed}");
         assert_eq!(trouble(segment_mib, left), expected);
     }
 }

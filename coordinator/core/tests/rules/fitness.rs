@@ -110,7 +110,7 @@ fn a_reason_counts_for_its_purposes_alone() {
     let paused = "group g is paused";
     let resume = "its replay is paused; `SELECT pg_wal_replay_resume()` ends that";
     let replays = "it has 20000000 bytes to replay, and at most 16777216 are allowed";
-    let outside = "it is not in the succession yet; try again in a moment";
+    let outside = "it is not a failover candidate yet; try again in a moment";
     let member = |_: &mut Group| {};
     let leave = |known: &mut Group| known.succession = vec![instance("c")];
     type Change = fn(&mut Group);

@@ -63,7 +63,7 @@ impl Display for Lack {
             ),
             Lack::Order(databases) => write!(
                 f,
-                "its machine sorts texts by another version of the locale than the indexes of database {}, so they \
+                "its machine has a different collation version than the indexes of database {}, so they \
                  may miss rows. Use the version of the C library or ICU that has built them. Or run REINDEX and \
                  ALTER DATABASE ... REFRESH COLLATION VERSION while this instance is the primary. Before \
                  PostgreSQL 15, that is ALTER COLLATION ... REFRESH VERSION",
