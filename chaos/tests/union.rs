@@ -63,6 +63,13 @@ mod on_stage {
             ensure!(counts == "{30000,30000}", "the stock in {} is {counts}", REGIONS[region]);
         }
 
+        says(stage, "union status", 0, "Without conflicts or pending rows:\n").await?;
+        for region in ALL {
+            let found = stage.as_superuser(region, "select count(found_at) from regent.suspect").await?;
+            ensure!(found == "0", "the audit in {} has confirmed {found} differences", REGIONS[region]);
+        }
+        settings_of_the_database(stage).await?;
+
         stage.until_calm().await?;
         says(stage, &format!("drain {}", REGIONS[0]), 0, "shop-us-east: stays in us-east").await?;
         says(stage, "group delete shop-us-west --yes", 6, "regent union delete shop").await?;
@@ -71,6 +78,10 @@ mod on_stage {
             .await?;
         until("the check finds it", async || {
             says(stage, "union check shop payment", 1, "DIFFERENT in 1 of").await
+        })
+        .await?;
+        until("the status shows it", async || {
+            says(stage, "status", 1, "table public.payment has diverged from us-east in at least 1 row").await
         })
         .await?;
         end(stage).await
@@ -86,7 +97,7 @@ mod on_stage {
     }
 
     async fn refusals(stage: &Stage) -> anyhow::Result<()> {
-        stage.everywhere("create table odd (id int primary key); create table filled (id serial primary key); insert into filled values (1)").await?;
+        stage.everywhere("create sequence free; create table odd (id int primary key); create table filled (id serial primary key); insert into filled values (1)").await?;
         stage
             .connect(2)
             .await?
@@ -102,6 +113,7 @@ mod on_stage {
                 "its rows differ between the regions (2 in eu-west, 1 in us-east, 1 in us-west)",
             ),
             ("share shop payment --dry-run", 0, "Nothing was changed"),
+            ("share shop payment --dry-run", 0, "warning: sequence public.free belongs to no column"),
             ("unshare shop payment", 3, "shares no table payment"),
             ("status other", 3, "known are shop"),
         ] {
@@ -162,6 +174,28 @@ mod on_stage {
         Ok(writer.batch_execute("update stock set count = 0 where id = 1").await?)
     }
 
+    /// New workers and senders begin with the settings of the database.
+    async fn settings_of_the_database(stage: &Stage) -> anyhow::Result<()> {
+        let settings = "alter database shop set default_transaction_read_only = on;
+            do 'begin alter database shop set transaction_timeout = 200; exception when undefined_object then null; end'";
+        let primary = stage.primary(2).await?;
+        stage.psql(primary, "postgres", settings).await?;
+        stage
+            .psql(primary, "postgres", "select pg_terminate_backend(pid, 10000) from pg_stat_subscription")
+            .await?;
+        stage.connect(1).await?.batch_execute("insert into stock select generate_series(3, 3000), 0").await?;
+        until("the rows arrive", async || {
+            ensure!(stage.as_superuser(2, "select count(*) from stock").await? == "3000");
+            Ok(())
+        })
+        .await?;
+        let role = stage
+            .psql(primary, "postgres", "select rolconfig from pg_roles where rolname = 'regent_link'")
+            .await?;
+        ensure!(role.contains("wal_sender_timeout=0"), "the role of links has {role}");
+        stage.psql(primary, "postgres", "alter database shop reset all").await.map(drop)
+    }
+
     async fn end(stage: &Stage) -> anyhow::Result<()> {
         says(stage, "union delete shop", 6, "still shares tables").await?;
         says(stage, "union unshare shop users", 6, "unshare public.post first").await?;
@@ -171,7 +205,7 @@ mod on_stage {
         }
         stage.succeed("union delete shop").await?;
         let left = "select (select count(*) from pg_subscription) + (select count(*) from pg_replication_slots where slot_type = 'logical')
-            + (select count(*) from pg_publication) + count(*) from pg_namespace where nspname = 'regent'";
+            + (select count(*) from pg_roles where rolname = 'regent_apply') + (select count(*) from pg_publication) + count(*) from pg_namespace where nspname = 'regent'";
         for region in ALL {
             until("nothing of the union is left", async || {
                 ensure!(stage.as_superuser(region, left).await? == "0");

@@ -5,7 +5,7 @@ use crate::leadership::Client;
 use crate::wire;
 use regent_core::ids::UnionName;
 use regent_core::union::comparison::Comparison;
-use regent_proto::api::{NewUnion, SharedTable, Sharing, TableOfUnion, Union, UnionStatus};
+use regent_proto::api::{NewUnion, SharedTable, Sharing, TableOfUnion, Union, UnionStatus, WithRemarks};
 
 impl Client {
     /// Makes a union. Returns when it is in the log. Its links follow within seconds.
@@ -30,9 +30,20 @@ impl Client {
     /// # Errors
     /// [`Error::Refused`] says what merging could break, and names the choices.
     pub async fn share_table(&self, sharing: Sharing) -> Result<(String, SharedTable), Error> {
-        let (name, table) =
+        Ok(self.share_table_with_remarks(sharing).await?.plan)
+    }
+
+    /// The same with warnings, such as a sequence that gives the same numbers in all regions.
+    ///
+    /// # Errors
+    /// As for [`Client::share_table`].
+    pub async fn share_table_with_remarks(
+        &self,
+        sharing: Sharing,
+    ) -> Result<WithRemarks<(String, SharedTable)>, Error> {
+        let WithRemarks { plan: (name, table), remarks } =
             self.connection.write(|attempt| wire::share_table(attempt, sharing.clone())).await?;
-        Ok((name, table.into()))
+        Ok(WithRemarks { plan: (name, table.into()), remarks })
     }
 
     /// Makes a shared table an ordinary one. Each region keeps its rows, and drops the states that are on their way.

@@ -99,7 +99,7 @@ calls! {
     admin.set_electorate(NewElectorate) -> Group;
     admin.set_mode(NewMode) -> Group;
     unions.create_union(NewUnion) -> Union;
-    unions.share_table(Sharing) -> (String, regent_core::union::SharedTable);
+    unions.share_table(Sharing) -> WithRemarks<(String, regent_core::union::SharedTable)>;
 }
 
 /// Only the opening has a time limit, which the caller sets. The stream itself lasts.

@@ -135,7 +135,7 @@ groups:
           documentation: docs/alerts.md#regentprocesstrouble
 
       - alert: RegentUnionTrouble
-        expr: regent:problems{kind=~"union_silent|union_task_failed|union_table_missing|union_link_down|union_link_behind|union_gap|union_clock|union_slot_near_limit|union_state_stuck|union_state_waits"} > 0
+        expr: regent:problems{kind=~"union_silent|union_task_failed|union_table_missing|union_link_down|union_link_behind|union_gap|union_clock|union_slot_near_limit|union_state_stuck|union_state_waits|union_diverged|union_hazard"} > 0
         for: 2m
         labels:
           severity: warning

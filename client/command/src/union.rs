@@ -8,7 +8,7 @@ use clap::Subcommand;
 use regent_client::{Client, Error, NewUnion, Rule, Rules, Sharing, TableOfUnion, UnionName, UnionStatus};
 use regent_core::ids::GroupName;
 use regent_core::log::state::Rejected;
-use regent_core::status::Degree;
+use regent_core::status::{Degree, ProblemKind};
 use regent_core::union::comparison::Verdict;
 use regent_core::union::report::{LinkReport, Report};
 use regent_status::union::{ComparisonView, TableView, UnionView, comparison_line, page, title};
@@ -213,7 +213,11 @@ impl Run<'_, '_> {
             rules,
             is_dry_run: share.dry_run,
         };
-        let (name, table) = self.patient.share_table(sharing).await?;
+        let answer = self.patient.share_table_with_remarks(sharing).await?;
+        for warning in &answer.remarks {
+            self.session.remark(&format!("regent: warning: {}", clean(warning)))?;
+        }
+        let (name, table) = answer.plan;
         let (view, name) = (TableView::new(&name, &table), clean(&name));
         if share.dry_run {
             return self.session.answer(&view, || {
@@ -367,5 +371,7 @@ fn in_all_regions(status: &UnionStatus, holds: impl Fn(&Report) -> bool) -> bool
 }
 
 fn is_settled(status: &UnionStatus) -> bool {
-    status.problems.is_empty() && in_all_regions(status, Report::is_settled)
+    // No waiting ends a hazard.
+    status.problems.iter().all(|problem| problem.kind == ProblemKind::UnionHazard)
+        && in_all_regions(status, Report::is_settled)
 }

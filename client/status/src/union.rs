@@ -14,6 +14,9 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// In a union with more tables, one without conflicts or pending rows gets a single line.
+const FEW_TABLES: usize = 5;
+
 #[derive(Debug, Serialize)]
 pub struct UnionView {
     name: String,
@@ -46,7 +49,7 @@ pub struct TableView {
     regions: BTreeMap<String, CountsView>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, PartialEq, Serialize)]
 struct CountsView {
     joined: u64,
     conflicts: u64,
@@ -130,6 +133,14 @@ impl TableView {
         }
     }
 
+    fn is_quiet(&self, regions: usize) -> bool {
+        self.regions.len() == regions
+            && self
+                .regions
+                .values()
+                .all(|counts| *counts == CountsView { joined: counts.joined, ..CountsView::default() })
+    }
+
     /// As the options of `regent union share` name them.
     pub fn rules(&self) -> String {
         let columns = self.rules.iter().map(|(column, rule)| format!("{column}={rule}"));
@@ -165,9 +176,20 @@ pub fn page(status: &UnionStatus, terminal: Terminal) -> String {
     let mut page = problems_and_notes(problems, notes, terminal);
     page += &format!("{}\n\n", title(&status.union));
     page += &link_table(&view.links).render(terminal.width, terminal.colour);
-    for table in &view.tables {
+    let (quiet, detailed): (Vec<&TableView>, Vec<&TableView>) = view
+        .tables
+        .iter()
+        .partition(|table| view.tables.len() > FEW_TABLES && table.is_quiet(view.regions.len()));
+    for table in detailed {
         page += &format!("\nTable {}: {}\n", clean(&table.name), table.rules());
         page += &count_table(table).render(terminal.width, terminal.colour);
+    }
+    if !quiet.is_empty() {
+        page += "\nWithout conflicts or pending rows:\n";
+    }
+    for table in quiet {
+        let joined: u128 = table.regions.values().map(|counts| u128::from(counts.joined)).sum();
+        page += &format!("Table {}: {}; {joined} joined\n", clean(&table.name), table.rules());
     }
     if view.tables.is_empty() {
         page += &format!("\nIt shares no table yet: `regent union share {} TABLE`\n", view.name);

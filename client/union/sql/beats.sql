@@ -1,46 +1,7 @@
 -- Each primary writes a beat every second. A region that has accepted a beat has every row of the sender's journal
--- that the snapshot of that beat shows. docs/protocol/union.md has the argument.
+-- that the snapshot of that beat shows. docs/internals/protocol/union.md has the argument.
 
--- The beats of this region.
-create table regent.beat (
-    id bigserial primary key,
-    writer text not null,
-    number bigint not null,
-    snapshot pg_snapshot not null,
-    written_at timestamptz not null default clock_timestamp(),
-    unique (writer, number)
-);
-
--- One row for each other region. Only the agent writes it.
-create table regent.sent (
-    region smallint primary key,
-    -- Rises before each new slot for that region. Within one run, PostgreSQL leaves nothing out.
-    run bigint not null default 0,
-    -- A transaction that began after that slot was ready. Earlier ones may have committed before it, and not show yet.
-    horizon xid8,
-    -- The run, the writer and the reader for which the journal was last sent again, and the beat that followed it.
-    answered jsonb,
-    answer bigint not null default 0
-);
-
--- One row for each other region, from its first beat on. Only its apply worker writes it.
-create table regent.heard (
-    region smallint primary key,
-    -- The last beat that has arrived.
-    writer text not null,
-    number bigint not null,
-    arrived_at timestamptz not null,
-    lag interval not null,
-    -- What that beat says of this region's beats.
-    view jsonb not null,
-    -- The last beat before which nothing is missing, as [writer, number]. Its run, and the writer here that accepted it.
-    accepted jsonb,
-    accepted_run bigint,
-    accepted_by text,
-    gap_since timestamptz
-);
-
-create function regent.hear(sender text, written_at timestamptz, beat jsonb) returns void language plpgsql as $$
+create or replace function regent.hear(sender text, written_at timestamptz, beat jsonb) returns void language plpgsql as $$
 declare
     peer regent.heard;
     ours jsonb := coalesce(beat -> 'regions' -> regent.region()::text, '{}');
@@ -66,29 +27,30 @@ begin
     end if;
     peer.arrived_at := clock_timestamp();
     peer.lag := peer.arrived_at - written_at;
-    peer.view := ours - 'again';
+    peer.view := ours - 'again' || jsonb_build_object('floors', beat -> 'floors', 'is_busy', beat -> 'is_busy');
     update regent.heard set (writer, number, arrived_at, lag, view, accepted, accepted_run, accepted_by, gap_since) = (peer.writer, peer.number,
         peer.arrived_at, peer.lag, peer.view, peer.accepted, peer.accepted_run, peer.accepted_by, peer.gap_since)
     where region = peer.region;
     if not found then insert into regent.heard values (peer.*); end if;
+    if beat -> 'audit' <> 'null' then insert into regent.audit_inbox (writer, message) values (sender, beat -> 'audit'); end if;
 end $$;
 
 -- The newest beat of this region that another one has accepted, as far as both know it.
-create function regent.common_beat(peer regent.heard) returns regent.beat language sql stable as $$
+create or replace function regent.common_beat(peer regent.heard) returns regent.beat language sql stable as $$
     select * from regent.beat
     where writer = peer.view -> 'accepted' ->> 0 and number <= (peer.view -> 'accepted' ->> 1)::bigint
     order by number desc limit 1
 $$;
 
 -- What a region may lack: the writes of this region, and its own, which it may have lost in a failover.
-create function regent.missed(region smallint, seen pg_snapshot) returns setof regent.journal language sql stable as $$
+create or replace function regent.missed(region smallint, seen pg_snapshot) returns setof regent.journal language sql stable as $$
     select * from regent.journal
     where transaction >= pg_snapshot_xmin(seen) and not pg_visible_in_snapshot(transaction, seen) and recipient = 0 and kind <> 'beat'
         and regent.region_of(writer) in (regent.region(), region)
 $$;
 
 -- Sends that again. Returns the beat from which it did so.
-create function regent.send_again(peer regent.heard) returns jsonb language plpgsql as $$
+create or replace function regent.send_again(peer regent.heard) returns jsonb language plpgsql as $$
 declare
     common regent.beat := regent.common_beat(peer);
     seen pg_snapshot := coalesce(common.snapshot, '1:1:');
@@ -114,7 +76,7 @@ end $$;
 
 -- `linked` has the regions whose slots were ready before this call, and `listening` those that are connected to them.
 -- Returns whether an answer waits for open transactions.
-create function regent.write_beat(linked smallint[], listening smallint[]) returns boolean language plpgsql as $$
+create or replace function regent.write_beat(linked smallint[], listening smallint[]) returns boolean language plpgsql as $$
 declare
     own regent.beat;
     link regent.sent;
@@ -148,17 +110,19 @@ begin
         regions := regions || jsonb_build_object(link.region, entry);
     end loop;
     insert into regent.journal (sender, kind, writer, content)
-    values (regent.region(), 'beat', own.writer, jsonb_build_object('number', own.number, 'reads', {{format}}, 'regions', regions));
+    values (regent.region(), 'beat', own.writer, jsonb_build_object('number', own.number, 'reads', {{format}}, 'regions', regions,
+        'floors', regent.floors(), 'is_busy', regent.is_busy(), 'audit', (select outgoing from regent.audit)));
+    update regent.audit set outgoing = null where outgoing is not null;
     return is_delayed;
 end $$;
 
 -- The newest beat that all other regions have accepted. Null while one has accepted none.
-create function regent.settled_beat() returns bigint language sql stable as $$
+create or replace function regent.settled_beat() returns bigint language sql stable as $$
     select nullif(min(coalesce((regent.common_beat(heard)).id, 0)), 0) from regent.sent left join regent.heard using (region)
 $$;
 
 -- Removes what all regions have. A standby that is behind may need it when it is promoted, so that takes a while.
-create function regent.prune(kept interval) returns void language plpgsql as $$
+create or replace function regent.prune(kept interval) returns void language plpgsql as $$
 declare
     settled bigint := regent.settled_beat();
     oldest regent.beat;
@@ -168,9 +132,22 @@ begin
     )
     insert into regent.conflict_count select table_number, kind, count(*) from counted group by 1, 2
     on conflict (table_number, kind) do update set count = conflict_count.count + excluded.count;
+    -- An agent of revision 1 does not read them.
+    delete from regent.audit_inbox where id <= (select max(id) from regent.audit_inbox) - 100;
 
     select * into oldest from regent.beat where id <= settled and written_at <= now() - kept order by id desc limit 1;
     if not found then return; end if;
+    -- Only on demand, because each pruned row is then written to the WAL again.
+    if (select relreplident <> 'f' from pg_class where oid = 'regent.journal'::regclass) and exists (
+        select from pg_publication p where pubdelete and (puballtables
+            or exists (select from pg_publication_namespace where pnpubid = p.oid and pnnspid = 'regent'::regnamespace)
+            or exists (select from pg_publication_rel where prpubid = p.oid and prrelid = 'regent.journal'::regclass)))
+    then
+        perform regent.lock_briefly('regent.journal');
+        alter table regent.journal replica identity full;
+        return; -- writers wait for the end of this transaction
+    end if;
+    delete from regent.replaced where since < oldest.written_at;
     update regent.membership set is_pruned = true where not is_pruned;
     delete from regent.beat where id < oldest.id;
     delete from regent.journal

@@ -1,7 +1,7 @@
 -- What happens to the rows that arrive in the journal.
 
 -- Makes regent.join_state, which calls the join of a shared table. A dynamic statement would be planned for each state.
-create function regent.list_tables() returns void language plpgsql as $$
+create or replace function regent.list_tables() returns void language plpgsql as $$
 begin
     execute format('create or replace function regent.join_state(table_number int, state jsonb) returns text language plpgsql as %L',
         concat('begin ', (select string_agg(format('if table_number = %1$s then return regent.join_%1$s(state); end if; ', number), '')
@@ -11,7 +11,7 @@ select regent.list_tables();
 
 -- The same in a subtransaction. An error becomes a reason to wait.
 -- The short timeout must end with this function: anywhere else it would abort the whole transaction.
-create function regent.try_to_join(table_number int, state jsonb, is_patient boolean, out outcome text, out error text)
+create or replace function regent.try_to_join(table_number int, state jsonb, is_patient boolean, out outcome text, out error text)
 language plpgsql set lock_timeout = '2ms' as $$
 begin
     if is_patient then perform set_config('lock_timeout', '400ms', true); end if;
@@ -24,7 +24,7 @@ end $$;
 -- After a change of primary, all regions send states again at once, in long transactions with largely the same rows.
 -- Side by side, each would put aside the states of all rows that another one has locked. Therefore they take turns.
 -- A sender's tcp_user_timeout closes a connection that is not read for 10 s. Before that the worker ends, with no work to lose.
-create function regent.wait_for_turn() returns void language plpgsql set lock_timeout = '5s' as $$
+create or replace function regent.wait_for_turn() returns void language plpgsql set lock_timeout = '5s' as $$
 begin
     perform pg_advisory_xact_lock('regent.waiting'::regclass::oid::int, 0);
 end $$;
@@ -32,7 +32,7 @@ end $$;
 -- A subtransaction for each state would be expensive, so a state that fails ends its apply worker. PostgreSQL starts
 -- another one, which begins with the same transaction. Therefore each worker is careful at first, and for as long as
 -- states fail: it puts such a state aside, and continues.
-create function regent.receive() returns trigger language plpgsql as $$
+create or replace function regent.receive() returns trigger language plpgsql as $$
 declare
     careful_until float8 := nullif(current_setting('regent_union.careful_until', true), '');
     outcome text := 'unknown';
@@ -71,16 +71,16 @@ begin
     return new;
 end $$;
 
-create function regent.be_careful() returns float8 language sql as $$
+create or replace function regent.be_careful() returns float8 language sql as $$
     select set_config('regent_union.careful_until', (date_part('epoch', clock_timestamp()) + 5)::text, false)::float8
 $$;
 
-create trigger receive before insert on regent.journal for each row when (new.sender <> {{region}}) execute function regent.receive();
+create or replace trigger receive before insert on regent.journal for each row when (new.sender <> {{region}}) execute function regent.receive();
 alter table regent.journal enable replica trigger receive;
 
 -- Joins the states that wait, for a moment. The one that was not tried for the longest time comes first.
 -- Returns whether another call is useful: this one has joined states, and has reached one of its limits.
-create function regent.retry() returns boolean language plpgsql as $$
+create or replace function regent.retry() returns boolean language plpgsql as $$
 declare
     attempt record;
     outcome text;
@@ -109,17 +109,33 @@ begin
     return false;
 end $$;
 
-create function regent.loss(kind text, lost jsonb, winning_stamp bigint) returns jsonb language sql stable as $$
+create or replace function regent.loss(kind text, lost jsonb, winning_stamp bigint) returns jsonb language sql stable as $$
     select jsonb_build_object('kind', kind, 'lost', lost, 'winner', nullif(regent.region_of_stamp(winning_stamp), 0))
 $$;
 
 -- Whether this writer has written a stamp, with an event that a vector lacks.
-create function regent.is_unseen(stamp bigint, event bigint, vector jsonb) returns boolean language sql stable as $$
+create or replace function regent.is_unseen(stamp bigint, event bigint, vector jsonb) returns boolean language sql stable as $$
     select stamp & 4095 = regent.mark(regent.timeline()) and event > coalesce((vector ->> regent.writer())::bigint, 0)
 $$;
 
-create function regent.note_losses(table_number int, whole_row jsonb, losses jsonb[]) returns void language sql as $$
+create or replace function regent.note_losses(table_number int, whole_row jsonb, losses jsonb[]) returns void language sql as $$
     insert into regent.conflict (table_number, kind, key, lost, winner)
     select table_number, loss ->> 'kind', regent.key_of(table_number, whole_row), loss -> 'lost', (loss ->> 'winner')::smallint
     from unnest(losses) as loss
+$$;
+
+-- A new generation can overtake the delete of the old one. Only that delete tells whether it has seen this region's write.
+create or replace function regent.keep_replaced(table_number int, whole_row jsonb, generation int, vector jsonb) returns void language sql as $$
+    insert into regent.replaced (table_number, key, generation, writer, event, lost)
+    values (table_number, regent.key_of(table_number, whole_row), generation, regent.writer(), (vector ->> regent.writer())::bigint, whole_row)
+    on conflict do nothing
+$$;
+
+create or replace function regent.judge_replaced(number int, state jsonb) returns void language sql as $$
+    with judged as (
+        delete from regent.replaced
+        where (table_number, key, generation) = (number, regent.key_of(number, state -> 'row'), (state ->> 'g')::int) returning *
+    )
+    insert into regent.conflict (table_number, kind, key, lost)
+    select number, 'row_replaced', key, lost from judged where event > coalesce((state -> 'x' ->> writer)::bigint, 0)
 $$;

@@ -1,13 +1,19 @@
 -- What coordinator/core/src/union/report.rs describes, and the same for people.
 
-create view regent.conflicts as
+create or replace view regent.conflicts as
 select noted_at, name as table_name, kind, key, lost, winner from regent.conflict left join regent.shared on number = table_number;
 
-create function regent.millis(span interval) returns bigint language sql immutable as $$
+create or replace view regent.differences as
+select found_at, name as table_name, key, region from regent.suspect join regent.shared on number = table_number where is_confirmed;
+
+create or replace view regent.audits as
+select name as table_name, passed_at, last_key from regent.shared left join regent.audit_progress on number = table_number;
+
+create or replace function regent.millis(span interval) returns bigint language sql immutable as $$
     select (date_part('epoch', span) * 1000)::bigint
 $$;
 
-create function regent.describe(state regent.waiting) returns text language plpgsql as $$
+create or replace function regent.describe(state regent.waiting) returns text language plpgsql as $$
 declare
     key jsonb := regent.key_of(state.table_number, state.state -> 'row');
     locker xid;
@@ -18,7 +24,7 @@ begin
     )), 200);
 end $$;
 
-create function regent.report() returns jsonb language sql as $$
+create or replace function regent.report() returns jsonb language sql as $$
     with conflicts as (
         select table_number, kind, count from regent.conflict_count
         union all select table_number, kind, count(*) from regent.conflict group by 1, 2
@@ -37,6 +43,10 @@ create function regent.report() returns jsonb language sql as $$
             from regent.sent left join regent.heard using (region) left join lateral (
                 select restart_lsn, safe_wal_size from pg_replication_slots where slot_name ~ ('^{{slot_prefix}}.*_to_' || region || '_') limit 1
             ) as slot on true order by region),
+        'differences', array(
+            select jsonb_build_object('table', table_number, 'region', region, 'rows', count(*), 'key', left(min(key::text), 80))
+            from regent.suspect where is_confirmed group by table_number, region order by table_number, region),
+        'hazards', array(select format('table %s: %s', name, unnest(hazards)) from regent.shared order by number),
         'tables', array(
             select jsonb_build_object(
                 'number', number,

@@ -1,137 +1,51 @@
--- What a database has in a union, whatever it shares. docs/protocol/union.md explains it.
-create schema regent;
-comment on schema regent is 'Belongs to regent-agent. In a copy of the database, DROP SCHEMA regent CASCADE makes all tables ordinary ones.';
+-- The region and the writer, and the settings of sessions. migrations/ has the tables.
 
--- One row.
-create table regent.membership (
-    union_name text not null,
-    union_id bigint not null,
-    -- Of this schema, and of the rows of the journal.
-    format smallint not null,
-    -- That of the newest orders that an agent has followed here.
-    version bigint not null default 0,
-    -- Whether the journal has lost its first rows.
-    is_pruned boolean not null default false
-);
-
-create table regent.shared (
-    number int primary key,
-    name text not null,
-    key_columns text[] not null,
-    -- {sequence: the highest number that fits its column}
-    sequences jsonb not null,
-    -- No statement may change it (guard.sql).
-    outline jsonb not null,
-    -- Whether all its rows have to be sent, and how many keys of it regent.unsent has.
-    must_send boolean not null,
-    unsent_rows bigint not null default 0,
-    -- The names of the table and its partitions.
-    relations text[] not null default '{}',
-    -- The values of its enums. None may be renamed.
-    labels text[] not null default '{}',
-    -- The last beat before the last of its rows was sent.
-    sent_after bigint
-);
-
--- Only this table is replicated, and only its inserts.
-create table regent.journal (
-    -- The region in whose publications the row is.
-    sender smallint not null,
-    -- 0 for all regions. A row that is sent again is for one.
-    recipient smallint not null default 0,
-    format smallint not null default {{format}},
-    -- 'state', 'beat', or 'keys': the highest serial keys of a table when it became shared.
-    kind text not null,
-    writer text not null,
-    written_at timestamptz not null default clock_timestamp(),
-    table_number int,
-    content jsonb not null,
-    -- These are not sent: the order in this region, and the transaction that brought the row here.
-    place bigserial,
-    transaction xid8 not null default pg_current_xact_id()
-) with (
-    -- A queue needs its vacuum soon, however long it is. To truncate it would hold up every writer.
-    autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_insert_scale_factor = 0, vacuum_truncate = false
-);
-create index on regent.journal (transaction);
--- For the usual statistics ANALYZE reads 30,000 pages. A new primary lacks their hint bits, and would write them all
--- into its WAL.
-alter table regent.journal alter transaction set statistics 1, alter place set statistics 1, alter sender set statistics 1,
-    alter recipient set statistics 1, alter format set statistics 1, alter kind set statistics 1, alter writer set statistics 1,
-    alter written_at set statistics 1, alter table_number set statistics 1, alter content set statistics 0;
-
--- States that have arrived and are not applied yet.
-create table regent.waiting (
-    id bigserial primary key,
-    table_number int not null,
-    format smallint not null,
-    state jsonb not null,
-    -- 'lock', 'row', 'claim', 'error' or 'unknown'
-    reason text not null,
-    error text,
-    since timestamptz not null default clock_timestamp(),
-    tried_at timestamptz not null default clock_timestamp()
-);
--- A state may arrive several times.
-create unique index on regent.waiting (table_number, md5(state::text));
-create index on regent.waiting (tried_at);
-create index on regent.waiting (id) where reason = 'lock';
-
--- What merging has cost this region. The newest rows are kept, and the others only counted.
-create table regent.conflict (
-    id bigserial primary key,
-    noted_at timestamptz not null default clock_timestamp(),
-    table_number int not null,
-    -- 'value_replaced', 'unique_given_up', 'row_replaced' or 'row_returned'
-    kind text not null,
-    key jsonb not null,
-    lost jsonb,
-    -- The number of the region whose write has won.
-    winner smallint
-);
-create table regent.conflict_count (table_number int, kind text, count bigint not null, primary key (table_number, kind));
-
--- Rows that may have been deleted although a child refers to them, with this region's last beat at that time.
-create table regent.missing_parent (id bigserial primary key, table_number int not null, key jsonb not null, beat bigint not null);
-
--- The keys of the rows that still have to be sent.
-create table regent.unsent (id bigserial primary key, table_number int not null, key jsonb not null);
-
-create table regent.highest_keys (table_number int primary key, keys jsonb not null);
-
--- The timeline for which the serial keys were moved on. No rollback takes a change of a sequence back.
-create sequence regent.timeline_of_keys;
-
-create function regent.region() returns smallint language sql immutable as 'select {{region}}::smallint';
+create or replace function regent.region() returns smallint language sql immutable as 'select {{region}}::smallint';
 
 -- The name of the current WAL file has the timeline from the first write after a promotion, also in older sessions.
-create function regent.timeline() returns int language plpgsql stable as $$
+create or replace function regent.timeline() returns int language plpgsql stable as $$
 begin
     return ('x' || left(pg_walfile_name(pg_current_wal_insert_lsn()), 8))::bit(32)::int;
 end $$;
 
 -- A new primary may lack events of the old one, so it must not use their numbers.
-create function regent.writer() returns text language sql stable as $$
+create or replace function regent.writer() returns text language sql stable as $$
     select regent.region()::text || '.' || regent.timeline()::text
 $$;
 
-create function regent.region_of(writer text) returns smallint language sql immutable as $$
+create or replace function regent.region_of(writer text) returns smallint language sql immutable as $$
     select split_part(writer, '.', 1)::smallint
 $$;
 
-create function regent.key_of(table_number int, whole_row jsonb) returns jsonb language sql stable as $$
+-- Whether this transaction has written a row version that it sees. A visible version whose writer is in progress is its own.
+create or replace function regent.is_own(written_by xid) returns boolean language plpgsql strict as $$
+declare
+    own bigint := pg_current_xact_id()::text;
+    distance bigint := (written_by::text::bigint - own) & 4294967295;
+begin
+    if distance = 0 or distance > 2147483647 then return distance = 0; end if;
+    begin
+        return pg_xact_status((own + distance)::text::xid8) = 'in progress';
+    exception when invalid_parameter_value then
+        return false; -- a frozen row keeps its number, which can look like a future one
+    end;
+end $$;
+
+create or replace function regent.key_of(table_number int, whole_row jsonb) returns jsonb language sql stable as $$
     select jsonb_object_agg(name, whole_row -> name)
     from (select unnest(key_columns) from regent.shared where number = table_number) as key_column (name)
 $$;
 
 -- For every session that joins states. Values travel as text, which must not depend on settings.
-create function regent.prepare_session() returns void language sql as $$
+create or replace function regent.prepare_session() returns void language sql as $$
     select count(set_config(name, setting, false)) from (values
         ('search_path', 'pg_catalog'), ('datestyle', 'iso'), ('intervalstyle', 'postgres'), ('extra_float_digits', '3'),
-        ('lc_monetary', 'C'), ('xmloption', 'content'), ('array_nulls', 'on'),
+        ('lc_monetary', 'C'), ('xmloption', 'content'), ('array_nulls', 'on'), ('standard_conforming_strings', 'on'),
+        -- An apply worker begins with the settings of the database. This also stops the timer of its first transaction.
+        ('transaction_timeout', '0'), ('default_transaction_isolation', 'read committed'), ('temp_file_limit', '-1'), ('exit_on_error', 'off'),
         -- A shadow begins empty. A plan from that time would read all of it for each row.
         ('enable_seqscan', 'off'), ('jit', 'off'),
         -- Both end before the deadlock_timeout of a client, so a single wait never causes an error for the client.
         ('lock_timeout', '400ms'), ('deadlock_timeout', '20ms')
-    ) as settings (name, setting)
+    ) as settings (name, setting) where current_setting(name, true) is not null
 $$;

@@ -1,19 +1,19 @@
 -- Reads from the catalog what coordinator/core/src/union/shape.rs describes.
 
-create function regent.operator(operator oid) returns text language sql stable as $$
+create or replace function regent.operator(operator oid) returns text language sql stable as $$
     select format('operator(%s.%s)', oprnamespace::regnamespace, oprname) from pg_operator where oid = operator
 $$;
 
-create function regent.full_name(relation regclass) returns text language sql stable set quote_all_identifiers = off as $$
+create or replace function regent.full_name(relation regclass) returns text language sql stable set quote_all_identifiers = off as $$
     select format('%I.%I', nspname, relname) from pg_class c join pg_namespace n on n.oid = relnamespace where c.oid = relation
 $$;
 
-create function regent.column_name(relation oid, number int) returns text language sql stable as $$
+create or replace function regent.column_name(relation oid, number int) returns text language sql stable as $$
     select attname::text from pg_attribute where attrelid = relation and attnum = number
 $$;
 
 -- A table and its partitions.
-create function regent.relations(relation regclass) returns regclass[] language sql stable as $$
+create or replace function regent.relations(relation regclass) returns regclass[] language sql stable as $$
     with recursive family (member) as (
         select relation::oid union select inhrelid from pg_inherits join family on inhparent = member
     )
@@ -22,7 +22,7 @@ $$;
 
 -- Without `has_texts` it leaves out expressions, which another version of PostgreSQL may write differently, and the
 -- invalid indexes that a refused or failed statement has left.
-create function regent.shape(relation regclass, has_texts boolean) returns jsonb language plpgsql stable
+create or replace function regent.shape(relation regclass, has_texts boolean) returns jsonb language plpgsql stable
 set search_path = pg_catalog, pg_temp set quote_all_identifiers = off as $$
 declare
     family regclass[] := regent.relations(relation);
@@ -85,33 +85,44 @@ begin
 end $$;
 
 -- The values of the enums among its columns.
-create function regent.labels(relation regclass) returns text[] language sql stable as $$
+create or replace function regent.labels(relation regclass) returns text[] language sql stable as $$
     select array(
         select distinct attname || ': ' || enumlabel from pg_attribute join pg_type t on t.oid = atttypid
         join pg_enum on enumtypid in (atttypid, typelem, typbasetype) where attrelid = relation and not attisdropped order by 1)
 $$;
 
--- The sequences that give out columns of the primary key.
-create function regent.sequences(relation regclass) returns jsonb language plpgsql as $$
+-- The shape with its expressions as they are after a dump and a restore. Parsing the text of an expression can give
+-- another tree: nested ANDs become flat, and the cast of an array moves into its elements.
+create or replace function regent.respelled_shape(relation regclass) returns jsonb language plpgsql
+set search_path = pg_catalog, pg_temp set quote_all_identifiers = off as $$
 declare
-    serial record;
-    highest bigint;
-    result jsonb := '[]';
+    shape jsonb := regent.shape(relation, true);
+    path text[];
+    addition text;
+    spelling text;
 begin
-    for serial in
-        select attname, seqrelid, seqincrement,
-            least(seqmax, case atttypid when 'int2'::regtype then 32767 when 'int4'::regtype then 2147483647 end) as most,
-            atttypid in ('int2'::regtype, 'int4'::regtype, 'int8'::regtype) as is_integer
-        from pg_index join pg_attribute on attrelid = indrelid and attnum = any (indkey)
-        join pg_sequence on seqrelid = to_regclass(pg_get_serial_sequence(relation::text, attname)) or seqrelid in (
-            select refobjid from pg_depend join pg_attrdef d on (classid, objid) = ('pg_attrdef'::regclass, d.oid)
-            where (adrelid, adnum, refclassid) = (attrelid, attnum, 'pg_class'::regclass))
-        where indrelid = relation and indisprimary
+    for path, addition in
+        select array['checks', (place - 1)::text, 'definition'], '%s'
+        from generate_series(1, jsonb_array_length(shape -> 'checks')) as place
+        union all
+        select array['columns', (place - 1)::text, 'generated'],
+            '"regent respelled" ' || replace(entry ->> 'full_type', '%', '%%') || ' generated always as (%s) stored'
+        from jsonb_array_elements(shape -> 'columns') with ordinality as c (entry, place) where entry ->> 'generated' is not null
     loop
-        execute format('select greatest(last_value, %s) from %s',
-            case when serial.is_integer then format('(select max(%I) from %s)', serial.attname, relation) else '0' end, serial.seqrelid::regclass) into highest;
-        result := result || jsonb_build_object('name', regent.full_name(serial.seqrelid), 'column', serial.attname,
-            'increment', serial.seqincrement, 'highest', highest, 'limit', serial.most);
+        for attempt in 1..4 loop
+            spelling := null;
+            begin
+                execute format('create temp table respelled (like %s); alter table pg_temp.respelled add %s', relation, format(addition, shape #>> path));
+                spelling := coalesce(
+                    (select pg_get_constraintdef(oid) from pg_constraint where conrelid = to_regclass('pg_temp.respelled') and contype = 'c'),
+                    (select pg_get_expr(adbin, adrelid) from pg_attrdef where adrelid = to_regclass('pg_temp.respelled')));
+                raise sqlstate 'RG000'; -- takes the table back
+            exception when sqlstate 'RG000' or syntax_error_or_access_rule_violation then
+                null; -- a check of the whole row fits no other table, and keeps its text
+            end;
+            exit when spelling is null or spelling = shape #>> path;
+            shape := jsonb_set(shape, path, to_jsonb(spelling));
+        end loop;
     end loop;
-    return result;
+    return shape;
 end $$;

@@ -1,25 +1,6 @@
--- What one shared table gets. src/template.rs fills it in.
+-- The functions and triggers of one shared table. src/template.rs fills it in.
 
--- The shadow of a deleted row stays as its tombstone: `deleted` has the vector that deletes have seen, and `last` the values.
-create table regent.shadow_{{n}} (
-    {{key_definitions}},
-    generation int not null,
-    vector jsonb not null,
-    deleted jsonb,
-    last jsonb,
-    -- One for each column with the rule lww, or for several together.
-    stamps bigint[] not null,
-    -- The event of each stamp that this region has written. It is not sent: it only shows which values were lost.
-    events bigint[] not null,
-    -- One for each counter, set, flag and map.
-    records jsonb[] not null,
-    primary key ({{shadow_key}})
-) with (fillfactor = 85);
-
-create sequence regent.joined_{{n}};
-create sequence regent.conflicts_{{n}};
-
-create function regent.to_row_{{n}}(texts jsonb) returns {{table}} language plpgsql stable as {{quote}}
+create or replace function regent.to_row_{{n}}(texts jsonb) returns {{table}} language plpgsql stable as {{quote}}
 declare
     result {{table}};
 begin
@@ -27,42 +8,50 @@ begin
     return result;
 end {{quote}};
 
-create function regent.to_texts_{{n}}(present {{table}}) returns jsonb language plpgsql stable as {{quote}}
+create or replace function regent.to_texts_{{n}}(present {{table}}) returns jsonb language plpgsql stable as {{quote}}
 begin
     return jsonb_object({{names}}, {{texts}});
 end {{quote}};
 
-create function regent.empty_shadow_{{n}}(present {{table}}, generation int) returns regent.shadow_{{n}}
+create or replace function regent.empty_shadow_{{n}}(present {{table}}, generation int) returns regent.shadow_{{n}}
 language plpgsql immutable as {{quote}}
 begin
     return row({{present_key}}, generation, '{}', null, null, {{zeros}}, {{zeros}}, {{empty_records}})::regent.shadow_{{n}};
 end {{quote}};
 
 -- A row without a shadow is as it was when the table became shared: it has one event of the writer 0.0.
-create function regent.first_shadow_{{n}}(present {{table}}) returns regent.shadow_{{n}} language plpgsql stable as {{quote}}
+create or replace function regent.first_shadow_{{n}}(present {{table}}) returns regent.shadow_{{n}} language plpgsql stable as {{quote}}
 begin
     return row({{present_key}}, 1, '{"0.0": 1}', null, null, {{ones}}, {{zeros}}, {{first_records}})::regent.shadow_{{n}};
 end {{quote}};
 
 -- Records a write of this region, and appends its state to the journal. `kind` is 'insert', 'update', 'delete', or
 -- 'repair' for a value that is given up: its stamp loses against each write that was made without knowing of it.
-create function regent.write_{{n}}(changed {{table}}, former {{table}}, kind text) returns void language plpgsql as {{quote}}
+-- `successor` has the new values of a row that is deleted because its key has changed.
+create or replace function regent.write_{{n}}(changed {{table}}, former {{table}}, kind text, successor jsonb default null)
+returns void language plpgsql as {{quote}}
 #variable_conflict use_variable
 declare
     timeline int := regent.timeline();
     writer text := '{{region}}.' || timeline::text;
     mark int := regent.mark(timeline);
     clock bigint := case when kind = 'repair' then 0 else regent.clock() end;
-    is_new boolean := kind = 'insert';
+    is_new boolean;
+    -- A new key is tried without a look at the index, on which serializable transactions would conflict.
+    may_have_shadow boolean := kind <> 'insert';
     shadow regent.shadow_{{n}};
     has_shadow boolean;
     event bigint;
     stamps bigint[];
 begin
     loop
-        select s.* into shadow from regent.shadow_{{n}} s where {{shadow_of_changed}} for update;
-        has_shadow := found;
+        if may_have_shadow then select s.* into shadow from regent.shadow_{{n}} s where {{shadow_of_changed}} for update; end if;
+        has_shadow := may_have_shadow and found;
+        may_have_shadow := true;
+        is_new := kind = 'insert' or kind = 'update' and shadow.last is not null;
         if is_new then
+            -- Each generation ends with a delete, which tells other regions whether their writes were seen.
+            if has_shadow and shadow.last is null then perform regent.write_{{n}}(changed, changed, 'delete'); end if;
             shadow := regent.empty_shadow_{{n}}(changed, coalesce(shadow.generation, 0) + 1);
         elsif not has_shadow then
             shadow := regent.first_shadow_{{n}}(former);
@@ -86,34 +75,79 @@ begin
     stamps := shadow.stamps;
     {{omissions}}
     insert into regent.journal (sender, kind, writer, table_number, content) values ({{region}}, 'state', writer, {{n}}, jsonb_build_object(
-        'row', regent.to_texts_{{n}}(changed), 'g', shadow.generation, 'v', shadow.vector, 'x', shadow.deleted, 't', stamps, 'r', shadow.records));
+        'row', regent.to_texts_{{n}}(changed), 'g', shadow.generation, 'v', shadow.vector, 'x', shadow.deleted, 't', stamps, 'r', shadow.records)
+        || case when successor is null then '{}' else jsonb_build_object('to', successor) end);
 end {{quote}};
 
-create function regent.capture_{{n}}() returns trigger language plpgsql security definer
+-- Handles one trigger event. `written` is its NEW for an insert, and otherwise its OLD, which `written_by` had written.
+-- `place` is where NEW was stored.
+--
+-- The events of a nested statement fire before those of the statement around it, so they are not in the order of the
+-- writes. Therefore the values come from the row as it is now, and the last event of a key sends what is committed.
+-- If the event does not fit the row's existence, the row gets a new generation, which replaces all earlier states.
+create or replace function regent.record_{{n}}(kind text, written {{table}}, written_by xid, place tid, successor jsonb)
+returns void language plpgsql as {{quote}}
+#variable_conflict use_variable
+declare
+    present {{table}};
+    has_row boolean;
+    -- Both are null without a shadow.
+    is_tombstone boolean;
+    is_recorded boolean;
+begin
+    if place is not null then select t.* into present from {{table}} t where t.ctid = place and {{row_of_written}}; end if;
+    if not found then select t.* into present from {{table}} t where {{row_of_written}}; end if;
+    has_row := found;
+    if has_row and (kind = 'insert' or kind = 'update' and record_image_ne(present, written) and not regent.is_own(written_by)) then
+        perform regent.write_{{n}}(present, written, kind);
+        return;
+    end if;
+
+    select s.last is not null, regent.is_own(s.xmin) into is_tombstone, is_recorded from regent.shadow_{{n}} s where {{shadow_of_written}};
+    if has_row and kind = 'update' then
+        if is_tombstone is not false and regent.is_own(written_by) then
+            null; -- an earlier write has not fired yet, and only its event knows how the row began
+        elsif is_tombstone or record_image_ne(present, written) then
+            perform regent.write_{{n}}(present, written, kind);
+        elsif is_tombstone is null then
+            -- Nothing has changed, but later events must see that this one has fired.
+            insert into regent.shadow_{{n}} select * from regent.first_shadow_{{n}}(written) on conflict do nothing;
+        end if;
+        return;
+    end if;
+
+    perform regent.write_{{n}}(written, written, 'delete', successor);
+    if kind = 'delete' and is_tombstone is not true and (has_row and is_recorded) is not true then return; end if;
+    if not has_row then present := written; end if;
+    perform regent.write_{{n}}(present, present, 'insert');
+    if not has_row then perform regent.write_{{n}}(present, present, 'delete', successor); end if;
+end {{quote}};
+
+create or replace function regent.capture_{{n}}() returns trigger language plpgsql security definer
 set search_path = pg_catalog, pg_temp set enable_seqscan = off{{settings}} as {{quote}}
 begin
     if tg_op = 'INSERT' then
-        perform regent.write_{{n}}(new, null, 'insert');
+        perform regent.record_{{n}}('insert', new, null, new.ctid, null);
     elsif tg_op = 'DELETE' then
-        perform regent.write_{{n}}(old, old, 'delete');
+        perform regent.record_{{n}}('delete', old, null, null, null);
     elsif {{key_has_changed}} then
-        perform regent.write_{{n}}(old, old, 'delete');
-        perform regent.write_{{n}}(new, null, 'insert');
-    elsif record_image_ne(new, old) then
-        perform regent.write_{{n}}(new, old, 'update');
+        perform regent.record_{{n}}('delete', old, null, null, regent.to_texts_{{n}}(new));
+        perform regent.record_{{n}}('insert', new, null, new.ctid, null);
+    else
+        perform regent.record_{{n}}('update', old, old.xmin, new.ctid, null);
     end if;
     return null;
 end {{quote}};
 
 -- Makes a local write look as it will in the other regions.
-create function regent.adjust_{{n}}() returns trigger language plpgsql as {{quote}}
+create or replace function regent.adjust_{{n}}() returns trigger language plpgsql as {{quote}}
 begin
     {{adjustments}}
     return new;
 end {{quote}};
 
 -- Joins a state into its row. Returns 'joined', 'known' if the state teaches nothing, or why it has to wait.
-create function regent.join_{{n}}(state jsonb) returns text language plpgsql as {{quote}}
+create or replace function regent.join_{{n}}(state jsonb) returns text language plpgsql as {{quote}}
 #variable_conflict use_variable
 declare
     incoming {{table}} := regent.to_row_{{n}}(state -> 'row');
@@ -147,7 +181,10 @@ begin
         has_shadow := found;
         continue when has_shadow and not has_row and shadow.last is null; -- the row has appeared between the two reads
         if has_row and not has_shadow then shadow := regent.first_shadow_{{n}}(present); end if;
-        if generation < shadow.generation then return 'known'; end if;
+        if generation < shadow.generation then
+            if state -> 'x' <> 'null' then perform regent.judge_replaced({{n}}, state); end if;
+            return 'known';
+        end if;
         earlier := shadow;
         losses := null;
 
@@ -185,7 +222,7 @@ begin
         end if;
         if not is_alive then
             if has_row then delete from {{table}} t where {{row_of_incoming}}; end if;
-            perform regent.note_missing_parent({{n}}, regent.key_of({{n}}, state -> 'row'));
+            perform regent.note_missing_parent({{n}}, regent.key_of({{n}}, state -> 'row'), state -> 'to');
         elsif not has_row then
             insert into {{table}} ({{columns}}) overriding system value values ({{merged_values}});
         elsif is_changed then
@@ -194,6 +231,9 @@ begin
         {{parents}}
         if has_yielded then perform regent.write_{{n}}(merged, claimed, 'repair'); end if;
         if losses is not null then perform regent.note_losses({{n}}, state -> 'row', losses); end if;
+        if has_row and generation > earlier.generation and earlier.deleted is null and earlier.vector ? regent.writer() then
+            perform regent.keep_replaced({{n}}, regent.to_texts_{{n}}(present), earlier.generation, earlier.vector);
+        end if;
         if is_concurrent then perform nextval('regent.conflicts_{{n}}'); end if;
         perform nextval('regent.joined_{{n}}');
         return 'joined';
@@ -202,7 +242,7 @@ begin
 end {{quote}};
 
 -- The whole state of a row or a tombstone. Both reads have one snapshot, because the function is stable.
-create function regent.state_{{n}}(key jsonb) returns jsonb language plpgsql stable as {{quote}}
+create or replace function regent.state_{{n}}(key jsonb) returns jsonb language plpgsql stable as {{quote}}
 #variable_conflict use_variable
 declare
     present {{table}};
@@ -218,27 +258,64 @@ begin
         't', shadow.stamps, 'r', shadow.records);
 end {{quote}};
 
-create function regent.keys_{{n}}() returns setof jsonb language plpgsql stable as {{quote}}
+create or replace function regent.keys_{{n}}() returns setof jsonb language plpgsql stable as {{quote}}
 begin
     return query select {{key_of_row}} from {{table}} t
         union all select {{key_of_shadow}} from regent.shadow_{{n}} s where s.last is not null;
 end {{quote}};
 
 -- For rows that have gone with their partition.
-create function regent.forget_{{n}}() returns void language plpgsql as {{quote}}
+create or replace function regent.forget_{{n}}() returns void language plpgsql as {{quote}}
 begin
     delete from regent.shadow_{{n}} s where s.last is null and not exists (select from {{table}} t where {{shadow_of_row}});
 end {{quote}};
 
 -- The transaction that has locked a row, if it is the only one.
-create function regent.locker_{{n}}(key jsonb) returns xid language plpgsql stable as {{quote}}
+create or replace function regent.locker_{{n}}(key jsonb) returns xid language plpgsql stable as {{quote}}
 #variable_conflict use_variable
 begin
     return (select t.xmax from {{table}} t where {{row_of_key}});
 end {{quote}};
 
--- It fires at the commit, in the order of the writes. At the end of each statement, it would fire for the writes of
--- another trigger before the rest of the statement that has caused them.
-create constraint trigger "!regent" after insert or update or delete on {{table}} deferrable initially deferred
+-- For the audit: [the hash of a row's version, the hash of its values]. The second is null if there is no row.
+create or replace function regent.fingerprint_{{n}}(key jsonb) returns jsonb language plpgsql stable as {{quote}}
+#variable_conflict use_variable
+begin
+    return jsonb_build_array(
+        coalesce((select regent.version(s.generation, s.vector, s.deleted, s.stamps) from regent.shadow_{{n}} s where {{shadow_of_key}}), 0),
+        (select hashtextextended({{content}}, 0) from {{table}} t where {{row_of_key}}));
+end {{quote}};
+
+-- The same for the rows behind the key `after`, up to the key `upto`. Null is no bound. It ends early, with `is_cut`,
+-- after `most` rows or 4 kB for each of them.
+create or replace function regent.scan_{{n}}(after jsonb, upto jsonb, most int)
+returns table (key jsonb, version bigint, content bigint, is_cut boolean) language plpgsql stable as {{quote}}
+#variable_conflict use_variable
+declare
+    reader refcursor;
+    entry record;
+    bytes_left bigint := most * 4096;
+begin
+    if after is null then
+        open reader no scroll for {{scan}} order by {{row_key}} limit most;
+    else
+        open reader no scroll for {{scan}} where {{row_is_after}} order by {{row_key}} limit most;
+    end if;
+    for place in 1 .. most loop
+        fetch reader into entry;
+        exit when not found or entry.is_beyond;
+        bytes_left := bytes_left - octet_length(entry.content);
+        key := entry.key;
+        version := coalesce(entry.version, 0);
+        content := hashtextextended(entry.content, 0);
+        is_cut := place = most or bytes_left < 0;
+        return next;
+        exit when is_cut;
+    end loop;
+    close reader;
+end {{quote}};
+
+-- Its name lets it fire before the application's triggers. A deferred one would forbid CREATE INDEX after a write.
+create or replace trigger "!regent" after insert or update or delete on {{table}}
 for each row execute function regent.capture_{{n}}();
 {{adjust_trigger}}

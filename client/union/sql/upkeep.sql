@@ -1,58 +1,64 @@
 -- Parents that have to return, rows that have to be sent, and serial keys.
 
-create function regent.note_missing_parent(table_number int, key jsonb) returns void language plpgsql as $$
+create or replace function regent.note_missing_parent(table_number int, key jsonb, successor jsonb default null) returns void language plpgsql as $$
 begin
-    insert into regent.missing_parent (table_number, key, beat) values (table_number, key, coalesce((select max(id) from regent.beat), 0));
+    insert into regent.missing_parent (table_number, key, successor, beat)
+    values (table_number, key, successor, coalesce((select max(id) from regent.beat), 0));
 end $$;
 
 -- The query for a child of a row of this table, whose key is $1. Null if no foreign key refers to the table.
-create function regent.child_query(parent regclass) returns text language sql stable as $$
+create or replace function regent.child_query(parent regclass) returns text language sql stable as $$
     select 'select ' || string_agg(format('exists (select from %s c where %s)', conrelid::regclass, (
         select string_agg(format('($1 ->> %L)::%s %s c.%I', p.attname, format_type(p.atttypid, p.atttypmod), regent.operator(equals), c.attname), ' and ')
         from unnest(conkey, confkey, conpfeqop) as part (child_column, parent_column, equals)
         join pg_attribute c on (c.attrelid, c.attnum) = (conrelid, child_column)
         join pg_attribute p on (p.attrelid, p.attnum) = (confrelid, parent_column)
     )), ' or ')
-    from pg_constraint where contype = 'f' and confrelid = parent and conparentid = 0
+    from regent.referrers(parent)
 $$;
 
--- A deleted row returns with its last values if a child refers to it. That is a write of this region.
+-- A deleted row returns with its last values if a child still refers to it after the actions of local tables. That is a write of this region.
 -- It waits until every region has answered a later beat: the delete of the child may be on its way.
-create function regent.return_parents() returns void language plpgsql as $$
+create or replace function regent.return_parents() returns void language plpgsql as $$
 declare
     settled bigint := regent.settled_beat();
     parent record;
     key jsonb;
     state jsonb;
+    successor jsonb;
     has_child boolean;
+    obstacle text;
 begin
     for parent in
-        select number, regent.child_query(to_regclass(name)) as query from regent.shared
+        select number, name, regent.child_query(to_regclass(name)) as query from regent.shared
         where number in (select table_number from regent.missing_parent)
     loop
         delete from regent.missing_parent where table_number = parent.number and parent.query is null;
         continue when exists (select from regent.heard where gap_since is not null) or exists (select from regent.waiting where reason = 'lock');
-        for key in
+        for key, successor in
             delete from regent.missing_parent
             where id in (select id from regent.missing_parent where table_number = parent.number and beat < settled order by id limit 1000)
-            returning missing_parent.key
+            returning missing_parent.key, missing_parent.successor
         loop
             execute format('select regent.state_%s($1)', parent.number) into state using key;
             continue when state is null or regent.is_alive(state -> 'v', nullif(state -> 'x', 'null'));
             execute parent.query into has_child using state -> 'row';
             continue when not has_child;
+            obstacle := regent.release_children(parent.number, parent.name::regclass, state -> 'row', successor);
+            continue when obstacle is null;
             state := jsonb_set(state, array['v', regent.writer()], to_jsonb(coalesce((state -> 'v' ->> regent.writer())::bigint, 0) + 1));
             if regent.join_state(parent.number, state) = 'claim' then
                 insert into regent.waiting (table_number, format, state, reason) values (parent.number, {{format}}, state, 'claim') on conflict do nothing;
             end if;
             insert into regent.journal (sender, kind, writer, table_number, content) values (regent.region(), 'state', regent.writer(), parent.number, state);
-            insert into regent.conflict (table_number, kind, key) values (parent.number, 'row_returned', key);
+            insert into regent.conflict (table_number, kind, key, lost)
+            values (parent.number, 'row_returned', key, jsonb_build_object('reason', obstacle));
         end loop;
     end loop;
 end $$;
 
 -- Sends some rows and tombstones of the tables that have to be sent as a whole. Returns whether it has sent any.
-create function regent.send_rows(most int) returns boolean language plpgsql as $$
+create or replace function regent.send_rows(most int) returns boolean language plpgsql as $$
 declare
     source int;
     rows bigint;
@@ -79,7 +85,7 @@ end $$;
 
 -- Lets the sequences give out only keys that no region has. A new primary may lack the last keys that the old one gave
 -- out, and their rows may come back from other regions. A client may have set a sequence to the key of another region.
-create function regent.move_keys_on() returns void language plpgsql as $$
+create or replace function regent.move_keys_on() returns void language plpgsql as $$
 declare
     promotions int;
     name text;
@@ -102,10 +108,10 @@ begin
 exception when sqlstate 'RG000' then
     null;
 end $$;
-select setval('regent.timeline_of_keys', regent.timeline());
+select setval('regent.timeline_of_keys', regent.timeline()) where pg_sequence_last_value('regent.timeline_of_keys') is null;
 
 -- A statement trigger fires before any default is evaluated. Therefore no insert has to wait for the agent.
-create function regent.before_insert() returns trigger language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+create or replace function regent.before_insert() returns trigger language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
     is_right boolean := pg_sequence_last_value('regent.timeline_of_keys') = regent.timeline();
 begin

@@ -1,33 +1,22 @@
 //! A connection to the database of a union: its schema, its beats, and what has to be done all the time.
 
 use crate::Error;
-use crate::text::fill;
-use regent_core::union::orders::{Membership, SLOT_PREFIX};
+use regent_core::union::orders::Membership;
 use regent_core::union::report::Report;
-use regent_core::union::{FORMAT, KEY_STEP, RegionNumber, TableNumber, Union};
+use regent_core::union::{RegionNumber, TableNumber, Union};
 use serde::de::DeserializeOwned;
 use std::time::{Duration, Instant};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, GenericClient};
-
-/// In the order in which they need each other.
-const SCHEMA: [&str; 8] = [
-    include_str!("../sql/schema.sql"),
-    include_str!("../sql/rules.sql"),
-    include_str!("../sql/shape.sql"),
-    include_str!("../sql/beats.sql"),
-    include_str!("../sql/receive.sql"),
-    include_str!("../sql/upkeep.sql"),
-    include_str!("../sql/report.sql"),
-    include_str!("../sql/guard.sql"),
-];
 
 /// As a replica, the session fires no trigger of a shared table. The other settings undo those of applications.
 const SESSION: &str = "
 set session_replication_role = replica; set search_path = pg_catalog; set standard_conforming_strings = on;
 set default_transaction_read_only = off; set idle_session_timeout = 0; set synchronous_commit = on; set client_min_messages = error;
 set datestyle = iso; set intervalstyle = postgres; set extra_float_digits = 3; set lc_monetary = 'C';
-set timezone = 'UTC'; set bytea_output = hex; set quote_all_identifiers = off; set lock_timeout = '400ms'";
+set timezone = 'UTC'; set bytea_output = hex; set quote_all_identifiers = off; set lock_timeout = '400ms';
+set idle_in_transaction_session_timeout = 0; set exit_on_error = off;
+select set_config(name, '0', false) from pg_settings where name = 'transaction_timeout'";
 
 /// The connection must be that of a superuser.
 pub struct Database {
@@ -51,7 +40,7 @@ impl Database {
             .client
             .query_one("select to_regclass('regent.membership') is not null", &[])
             .await?
-            .get::<_, bool>(0)
+            .try_get::<_, bool>(0)?
         {
             return Ok(None);
         }
@@ -60,37 +49,11 @@ impl Database {
             .query_one("select union_id, regent.region(), format, version from regent.membership", &[])
             .await?;
         Ok(Some(Membership {
-            union_id: row.get::<_, i64>(0).unsigned_abs(),
-            region: row.get::<_, i16>(1) as RegionNumber,
-            format: row.get(2),
-            version: row.get::<_, i64>(3).unsigned_abs(),
+            union_id: row.try_get::<_, i64>(0)?.unsigned_abs(),
+            region: row.try_get::<_, i16>(1)? as RegionNumber,
+            format: row.try_get(2)?,
+            version: row.try_get::<_, i64>(3)?.unsigned_abs(),
         }))
-    }
-
-    /// Makes the schema, with a publication for each other region.
-    pub async fn install(&mut self, union: &Union, region: RegionNumber) -> Result<(), Error> {
-        let values = [
-            ("region", region.to_string()),
-            ("format", FORMAT.to_string()),
-            ("key_step", KEY_STEP.to_string()),
-            ("slot_prefix", SLOT_PREFIX.to_owned()),
-        ];
-        let transaction = self.client.transaction().await?;
-        for file in SCHEMA {
-            transaction.batch_execute(&fill(file, &values)).await?;
-        }
-        let insert = "insert into regent.membership (union_name, union_id, format) values ($1, $2, $3)";
-        transaction.execute(insert, &[&union.name.as_str(), &(union.id as i64), &FORMAT]).await?;
-        for other in union.members.values().map(|member| member.number).filter(|other| *other != region) {
-            let statements = format!(
-                "insert into regent.sent (region) values ({other});
-                 create publication {} for table regent.journal (sender, recipient, format, kind, writer, written_at, table_number, content)
-                 where (sender = {region} and (recipient = 0 or recipient = {other})) with (publish = 'insert')",
-                Database::publication(other)
-            );
-            transaction.batch_execute(&statements).await?;
-        }
-        Ok(transaction.commit().await?)
     }
 
     /// The publication from which that region receives.
@@ -101,13 +64,12 @@ impl Database {
     /// Drops the schema. All tables are ordinary ones afterwards.
     pub async fn remove(&self) -> Result<(), Error> {
         let rows = self.client.query("select region from regent.sent", &[]).await?;
-        let drops = rows.iter().map(|row| {
-            format!(
-                "drop publication if exists {};",
-                Database::publication(row.get::<_, i16>(0) as RegionNumber)
-            )
-        });
-        Ok(self.client.batch_execute(&(drops.collect::<String>() + "drop schema regent cascade")).await?)
+        let mut drops = String::new();
+        for row in rows {
+            let publication = Database::publication(row.try_get::<_, i16>(0)? as RegionNumber);
+            drops += &format!("drop publication if exists {publication};");
+        }
+        Ok(self.client.batch_execute(&(drops + "drop schema regent cascade")).await?)
     }
 
     /// Lets this session join states. It must not be used for large queries afterwards.
@@ -141,15 +103,19 @@ impl Database {
             [linked, listening].map(|regions| regions.iter().copied().map(i16::from).collect::<Vec<_>>());
         let horizon = "update regent.sent set horizon = pg_current_xact_id() where region = any ($1) and horizon is null";
         self.client.execute(horizon, &[&linked]).await?;
-        Ok(self.client.query_one("select regent.write_beat($1, $2)", &[&linked, &listening]).await?.get(0))
+        Ok(self
+            .client
+            .query_one("select regent.write_beat($1, $2)", &[&linked, &listening])
+            .await?
+            .try_get(0)?)
     }
 
     /// Joins the states that wait, in short transactions. Returns whether the time has ended before the work.
     pub async fn retry(&self, time_limit: Duration) -> Result<bool, Error> {
-        // The function of an earlier schema returns nothing.
+        // In revision 1, the function may return nothing.
         const RETRY: &str = "select regent.retry()::text = 'true'";
         let began = Instant::now();
-        while self.client.query_one(RETRY, &[]).await?.get(0) {
+        while self.client.query_one(RETRY, &[]).await?.try_get(0)? {
             if began.elapsed() >= time_limit {
                 return Ok(true);
             }
@@ -157,14 +123,24 @@ impl Database {
         Ok(false)
     }
 
-    /// Brings back the deleted rows that children refer to.
+    /// Compares some rows with those of the other regions. The next beat carries what they need for that.
+    pub async fn audit(&self) -> Result<(), Error> {
+        Ok(self.client.batch_execute("select regent.run_audit()").await?)
+    }
+
+    /// Moves sequences past the numbers that other regions gave out before they interleaved them.
+    pub async fn pass_floors(&self) -> Result<(), Error> {
+        Ok(self.client.batch_execute("select regent.pass_floors()").await?)
+    }
+
+    /// Runs the actions of local foreign keys for deleted rows, and brings back those that children still refer to.
     pub async fn return_parents(&self) -> Result<(), Error> {
         Ok(self.client.batch_execute("select regent.return_parents()").await?)
     }
 
     /// Sends at most so many rows of the tables that have to be sent as a whole. Returns whether there were any.
     pub async fn send_rows(&self, most: i32) -> Result<bool, Error> {
-        Ok(self.client.query_one("select regent.send_rows($1)", &[&most]).await?.get(0))
+        Ok(self.client.query_one("select regent.send_rows($1)", &[&most]).await?.try_get(0)?)
     }
 
     /// Removes what all regions have had for this long, and the states of tables that are no longer shared.
@@ -180,7 +156,7 @@ impl Database {
     /// The numbers of the tables that are shared here.
     pub async fn tables(&self) -> Result<Vec<TableNumber>, Error> {
         let rows = self.client.query("select number from regent.shared order by number", &[]).await?;
-        Ok(rows.iter().map(|row| row.get::<_, i32>(0).unsigned_abs()).collect())
+        rows.iter().map(|row| Ok(row.try_get::<_, i32>(0)?.unsigned_abs())).collect()
     }
 
     pub async fn report(&self) -> Result<Report, Error> {
@@ -195,6 +171,6 @@ pub(crate) async fn json<T: DeserializeOwned>(
     parameters: &[&(dyn ToSql + Sync)],
 ) -> Result<T, Error> {
     Ok(serde_json::from_str(
-        client.query_one(query, parameters).await?.get::<_, Option<&str>>(0).unwrap_or("null"),
+        client.query_one(query, parameters).await?.try_get::<_, Option<&str>>(0)?.unwrap_or("null"),
     )?)
 }

@@ -19,7 +19,7 @@ impl Database {
             "select coalesce((select pg_snapshot_xmin(snapshot) from regent.beat where written_at < now() - interval '{LATELY}'
              order by id desc limit 1), '0')::text"
         );
-        let start: String = self.client.query_one(&start, &[]).await?.get(0);
+        let start: String = self.client.query_one(&start, &[]).await?.try_get(0)?;
         let query = format!(
             "select {}, count(*), bit_xor({}) from {} t group by 1",
             part(&list(&key, ", ", |column| field("t", column))),
@@ -28,8 +28,8 @@ impl Database {
         );
         let mut digest = Digest { hashes: vec![0; PARTS], ..Digest::default() };
         for row in self.client.query(&query, &[]).await? {
-            digest.rows += row.get::<_, i64>(1).unsigned_abs();
-            digest.hashes[row.get::<_, i32>(0) as usize] = row.get::<_, i64>(2) as u64;
+            digest.rows += row.try_get::<_, i64>(1)?.unsigned_abs();
+            digest.hashes[row.try_get::<_, i32>(0)? as usize] = row.try_get::<_, i64>(2)? as u64;
         }
         let query = format!(
             "with states as materialized (
@@ -43,8 +43,8 @@ impl Database {
             .query(&query, &[&shape.name, &start])
             .await?
             .iter()
-            .map(|row| row.get::<_, i32>(0).unsigned_abs())
-            .collect();
+            .map(|row| row.try_get(0).map(i32::unsigned_abs))
+            .collect::<Result<_, _>>()?;
         Ok(digest)
     }
 }
@@ -58,7 +58,7 @@ fn part(key: &str) -> String {
 }
 
 /// The order in a set and the zeros at the end of a counter may differ between regions.
-fn value(column: &Column, rules: &Rules) -> String {
+pub(crate) fn value(column: &Column, rules: &Rules) -> String {
     let value = field("t", column);
     match rules.of(&column.name) {
         Rule::Set => format!(

@@ -1,10 +1,11 @@
 //! The schema `regent` in the database of a union, and the calls to it. `docs/internals/protocol/union.md` explains both.
 //!
-//! `sql/` has the SQL. `table.sql` and `claim.sql` are templates for each shared table, and the other files are installed
-//! once. [`Database`] is the only way to them. It decides nothing: the core says what is refused and what is wanted.
+//! `sql/` has the SQL. `shadow.sql`, `table.sql` and `claim.sql` are templates for each shared table, `migrations/` makes
+//! the tables, and the other files have functions that each upgrade replaces. [`Database`] is the only way to them.
 
 mod database;
 mod digest;
+mod schema;
 mod sharing;
 mod template;
 mod text;
@@ -12,6 +13,7 @@ mod text;
 use tokio_postgres::error::SqlState;
 
 pub use database::Database;
+pub use schema::{REVISION, Upgrade};
 pub use sharing::Shared;
 pub use text::{identifier, literal};
 

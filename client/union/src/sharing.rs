@@ -2,12 +2,13 @@
 
 use crate::Error;
 use crate::database::{Database, json};
+use crate::schema::{REVISION, key_order};
 use crate::template::{Template, field};
-use regent_core::union::question::TableFacts;
+use regent_core::union::question::{Spelling, TableFacts};
 use regent_core::union::refusal::refusals;
 use regent_core::union::rule::{Rule, Rules};
 use regent_core::union::shape::{Sequence, Shape};
-use regent_core::union::{KEY_STEP, RegionNumber, TableNumber, Union};
+use regent_core::union::{RegionNumber, TableNumber, Union};
 use std::collections::BTreeMap;
 use tokio_postgres::{GenericClient, Transaction};
 
@@ -24,8 +25,19 @@ pub enum Shared {
 impl Database {
     /// Checks whether a table can be shared with these rules. It changes nothing.
     pub async fn examine(&self, table: &str, rules: &Rules) -> Result<TableFacts, Error> {
+        if self.revision().await? < REVISION {
+            return Err(Error::refused(
+                "its agent has not upgraded the schema regent yet: see `regent union status`",
+            ));
+        }
         let shape = self.shape_of(table).await?;
         let sequences = accept(&self.client, &shape, rules).await?;
+        let hazards: Vec<String> =
+            json(&self.client, "select to_json(regent.hazards(to_regclass($1)))::text", &[&shape.name])
+                .await?;
+        if !hazards.is_empty() {
+            return Err(Error::Refused(hazards));
+        }
         for column in &shape.columns {
             let value = field("t", column);
             let (condition, reason) = match rules.of(&column.name) {
@@ -55,7 +67,7 @@ impl Database {
             }
         }
         let inserts = "select coalesce(sum(pg_stat_get_tuples_inserted(relation)), 0)::int8 from unnest(regent.relations(to_regclass($1))) as relation";
-        let inserts: i64 = self.client.query_one(inserts, &[&shape.name]).await?.get(0);
+        let inserts: i64 = self.client.query_one(inserts, &[&shape.name]).await?.try_get(0)?;
         Ok(TableFacts {
             former_rows: sequences
                 .iter()
@@ -66,6 +78,13 @@ impl Database {
             fingerprint: shape.fingerprint(),
             parents: shape.parents(),
             has_rows: has_rows(&self.client, &shape, "true").await?,
+            respelled: Some(respelled(&self.client, &shape).await?),
+            warnings: json(
+                &self.client,
+                "select to_json(regent.warnings(to_regclass($1)))::text",
+                &[&shape.name],
+            )
+            .await?,
             name: shape.name,
         })
     }
@@ -101,7 +120,9 @@ impl Database {
         transaction.batch_execute(&format!("lock table {name} in share row exclusive mode")).await?;
         let shape: Shape =
             json(&transaction, "select regent.shape(to_regclass($1), true)::text", &[&name]).await?;
-        if shape.fingerprint() != terms.fingerprint {
+        if shape.fingerprint() != terms.fingerprint
+            && respelled(&transaction, &shape).await?.fingerprint != terms.fingerprint
+        {
             return Err(Error::refused("it was changed after the check: undo that, or unshare it"));
         }
         if terms.source.is_some() && !is_source && has_rows(&transaction, &shape, "true").await? {
@@ -110,18 +131,20 @@ impl Database {
             ));
         }
         let sequences = accept(&transaction, &shape, &terms.rules).await?;
-        take_turns(&transaction, &sequences, &mut highest, region).await?;
-        transaction
-            .batch_execute(&Template::new(&shape, &terms.rules, union, shared.number, region).statements())
-            .await?;
+        take_turns(&transaction, &sequences, &mut highest).await?;
+        let template = Template::new(&shape, &terms.rules, union, shared.number, region);
+        let functions = template.functions(&key_order(&transaction, &name).await?);
+        transaction.batch_execute(&(template.shadow() + &functions)).await?;
 
         let key: Vec<&str> =
             shape.key().into_iter().flat_map(|key| &key.parts).map(|part| part.column.as_str()).collect();
         let limits: BTreeMap<&str, i64> =
             sequences.iter().map(|sequence| (sequence.name.as_str(), sequence.limit)).collect();
-        let insert = "insert into regent.shared values ($1, $2, $3, $4::text::jsonb, regent.shape(to_regclass($2), false), $5)";
+        let insert =
+            "insert into regent.shared (number, name, key_columns, sequences, outline, must_send, revision)
+            values ($1, $2, $3, $4::text::jsonb, regent.shape(to_regclass($2), false), $5, $6)";
         transaction
-            .execute(insert, &[&number, &name, &key, &serde_json::to_string(&limits)?, &is_source])
+            .execute(insert, &[&number, &name, &key, &serde_json::to_string(&limits)?, &is_source, &REVISION])
             .await?;
         transaction
             .execute(
@@ -153,11 +176,17 @@ async fn accept(client: &impl GenericClient, shape: &Shape, rules: &Rules) -> Re
     if reasons.is_empty() { Ok(sequences) } else { Err(Error::Refused(reasons)) }
 }
 
+async fn respelled(client: &impl GenericClient, shape: &Shape) -> Result<Spelling, Error> {
+    let shape: Shape =
+        json(client, "select regent.respelled_shape(to_regclass($1))::text", &[&shape.name]).await?;
+    Ok(Spelling { lines: shape.lines(), fingerprint: shape.fingerprint() })
+}
+
 async fn has_rows(client: &impl GenericClient, shape: &Shape, condition: &str) -> Result<bool, Error> {
     Ok(client
         .query_one(&format!("select exists (select from {} t where {condition})", shape.name), &[])
         .await?
-        .get(0))
+        .try_get(0)?)
 }
 
 /// Lets each sequence give out only the numbers of this region, above all that are in use in any region.
@@ -165,19 +194,12 @@ async fn take_turns(
     transaction: &Transaction<'_>,
     sequences: &[Sequence],
     highest: &mut HighestKeys,
-    region: RegionNumber,
 ) -> Result<(), Error> {
     for sequence in sequences {
-        // From this statement on, no client gets a number until the commit.
-        transaction
-            .batch_execute(&format!("alter sequence {} increment by {KEY_STEP}", sequence.name))
-            .await?;
-        let last: i64 =
-            transaction.query_one(&format!("select last_value from {}", sequence.name), &[]).await?.get(0);
         let in_use = highest.entry(sequence.column.clone()).or_default();
-        *in_use = (*in_use).max(sequence.highest).max(last);
-        let next = (*in_use / KEY_STEP + 1) * KEY_STEP + i64::from(region);
-        transaction.batch_execute(&format!("alter sequence {} restart with {next}", sequence.name)).await?;
+        let floor = sequence.highest.max(*in_use);
+        *in_use =
+            json(transaction, "select regent.interleave($1, $2)::text", &[&sequence.name, &floor]).await?;
     }
     Ok(())
 }

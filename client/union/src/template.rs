@@ -3,11 +3,13 @@
 //! In a statement, `t` is the table and `s` its shadow. The shadow calls its key columns `k1`, `k2` and so on, so no
 //! name of a user collides with its own. Stamps and records are numbered by the names of their columns.
 
+use crate::digest;
 use crate::text::{fill, identifier, literal};
 use regent_core::union::rule::{Rule, Rules};
 use regent_core::union::shape::{Column, ForeignKey, KeyPart, Shape, Unique};
 use regent_core::union::{RegionNumber, TableNumber, Union};
 
+const SHADOW: &str = include_str!("../sql/shadow.sql");
 const TABLE: &str = include_str!("../sql/table.sql");
 const CLAIM: &str = include_str!("../sql/claim.sql");
 
@@ -70,21 +72,29 @@ impl<'a> Template<'a> {
         Template { shape, rules, union, number, region, key, merged, stamps, records }
     }
 
-    pub fn statements(&self) -> String {
+    pub fn shadow(&self) -> String {
+        let key_columns = self.key_columns();
+        let values = [
+            ("key_definitions", numbered(&key_columns, ", ", key_definition)),
+            ("shadow_key", numbered(&key_columns, ", ", |place, _| format!("k{place}"))),
+        ];
+        self.fill(SHADOW, &values)
+    }
+
+    /// Makes or replaces the functions and triggers. `key_order` is the operator `>=` of the first column of the key.
+    pub fn functions(&self, key_order: &str) -> String {
         let (table, key_columns) = (&self.shape.name, self.key_columns());
         let stored: Vec<&Column> = key_columns.iter().chain(&self.merged).copied().collect();
         let adjustments = list(&self.merged, "\n    ", |column| self.adjustment(column));
         let adjust_trigger = match adjustments.trim().is_empty() {
             true => String::new(),
             false => format!(
-                "create trigger \"~regent\" before insert or update on {table} for each row execute function regent.adjust_{}();",
+                "create or replace trigger \"~regent\" before insert or update on {table} for each row execute function regent.adjust_{}();",
                 self.number
             ),
         };
         let claims = self.shape.further_uniques().filter(|unique| !self.shape.has_whole_key(unique));
         let values = [
-            ("key_definitions", numbered(&key_columns, ", ", key_definition)),
-            ("shadow_key", numbered(&key_columns, ", ", |place, _| format!("k{place}"))),
             ("present_key", fields("present", &key_columns)),
             ("set_shadow", SET_SHADOW.to_owned()),
             (
@@ -124,7 +134,13 @@ impl<'a> Template<'a> {
             ("shadow_of_row", self.shadow_of(|column| field("t", column))),
             ("shadow_of_key", self.shadow_of(|column| from_text("key", column))),
             ("row_of_key", self.row_of(|column| from_text("key", column))),
-            ("key_of_row", format!("jsonb_object({}, {})", names(&key_columns), texts("t", &key_columns))),
+            ("row_of_written", self.row_of(|column| field("written", column))),
+            ("shadow_of_written", self.shadow_of(|column| field("written", column))),
+            ("content", self.content()),
+            ("scan", self.scan()),
+            ("row_key", fields("t", &key_columns)),
+            ("row_is_after", self.row_is_after(key_order)),
+            ("key_of_row", self.key_of_row()),
             (
                 "key_of_shadow",
                 format!(
@@ -137,7 +153,7 @@ impl<'a> Template<'a> {
         self.fill(TABLE, &values)
     }
 
-    fn fill(&self, template: &str, values: &[(&str, String)]) -> String {
+    pub fn fill(&self, template: &str, values: &[(&str, String)]) -> String {
         let common = [
             ("n", self.number.to_string()),
             ("region", self.region.to_string()),
@@ -164,25 +180,68 @@ impl<'a> Template<'a> {
         })
     }
 
-    fn first_record(&self, column: &Column) -> String {
+    fn key_of_row(&self) -> String {
+        let columns = self.key_columns();
+        format!("jsonb_object({}, {})", names(&columns), texts("t", &columns))
+    }
+
+    /// The text by which the audit compares a row. It lacks the key, which regions may spell differently.
+    fn content(&self) -> String {
         format!(
-            "({})",
-            self.written_record(column, "'{}'", &field("present", column), "0", "'0.0', 1", "0, 0")
+            "row({})::text collate \"C\"",
+            list(&self.merged, ", ", |column| digest::value(column, self.rules))
         )
     }
 
+    fn scan(&self) -> String {
+        format!(
+            "select {} as key, {} as content,\n            \
+             (select regent.version(s.generation, s.vector, s.deleted, s.stamps) from regent.shadow_{} s where {}) as version,\n            \
+             case when upto is not null then record_gt({}, {}) end as is_beyond\n            from {} t",
+            self.key_of_row(),
+            self.content(),
+            self.number,
+            self.shadow_of(|column| field("t", column)),
+            self.key_record(),
+            self.bound("upto"),
+            self.shape.name
+        )
+    }
+
+    /// A comparison of rows finds only operators in the search path. With others, the index serves only the first column.
+    fn row_is_after(&self, key_order: &str) -> String {
+        let is_built_in = self.key.iter().all(|(part, _)| part.equals == "operator(pg_catalog.=)");
+        match self.key.first() {
+            Some((_, first)) if !is_built_in => format!(
+                "{} {key_order} {} and record_gt({}, {})",
+                field("t", first),
+                from_text("after", first),
+                self.key_record(),
+                self.bound("after")
+            ),
+            _ => format!("{} > {}", self.key_record(), self.bound("after")),
+        }
+    }
+
+    fn key_record(&self) -> String {
+        format!("row({})", fields("t", &self.key_columns()))
+    }
+
+    /// The key in a JSON object of texts, as a record.
+    fn bound(&self, object: &str) -> String {
+        format!("row({})", list(&self.key, ", ", |(_, column)| from_text(object, column) + &collate(column)))
+    }
+
+    fn first_record(&self, column: &Column) -> String {
+        format!("({})", self.written_record(column, "'{}'", &field("present", column), "'0.0', 1", "0, 0"))
+    }
+
     /// A record after a write. `event` has the arguments for writer and event, and `time` those for clock and mark.
-    fn written_record(
-        &self,
-        column: &Column,
-        record: &str,
-        value: &str,
-        former: &str,
-        event: &str,
-        time: &str,
-    ) -> String {
+    fn written_record(&self, column: &Column, record: &str, value: &str, event: &str, time: &str) -> String {
         match self.rules.of(&column.name) {
-            Rule::Counter => format!("regent.write_counter({record}, {value}::numeric - {former}, {event})"),
+            Rule::Counter => {
+                format!("regent.write_counter({record}, {value}::numeric - regent.total({record}), {event})")
+            }
             Rule::Flag => {
                 format!("regent.write_set({record}, case when {value} then array['on'] end, {event})")
             }
@@ -200,13 +259,11 @@ impl<'a> Template<'a> {
             )
         });
         let records = numbered(&self.records, "\n            ", |place, column| {
-            let (record, former) =
-                (format!("shadow.records[{place}]"), format!("coalesce({}, 0)", field("former", column)));
+            let record = format!("shadow.records[{place}]");
             let written = self.written_record(
                 column,
                 &record,
                 &field("changed", column),
-                &former,
                 "writer, event",
                 "clock, mark",
             );
@@ -226,7 +283,7 @@ impl<'a> Template<'a> {
         }
         let value = field("changed", column);
         format!(
-            "if pg_column_size({value}) > {LARGE} and kind = 'update' and not ({}) then {value} := null; stamps[{place}] := null; end if;",
+            "if pg_column_size({value}) > {LARGE} and kind = 'update' and not is_new and not ({}) then {value} := null; stamps[{place}] := null; end if;",
             differ("changed", "former", columns)
         )
     }
@@ -259,6 +316,7 @@ impl<'a> Template<'a> {
         }
     }
 
+    /// A replaced value is lost even if the winner is equal: both regions may have computed `n + 1`.
     fn joins(&self) -> String {
         let mut joins: Vec<String> = Vec::new();
         for (index, columns) in self.stamps.iter().enumerate() {
@@ -266,11 +324,11 @@ impl<'a> Template<'a> {
                 (format!("(stamps ->> {index})::bigint"), format!("shadow.stamps[{}]", index + 1));
             joins.push(format!(
                 "if {theirs} > {ours} then\n                \
-                 if is_concurrent and regent.is_unseen({ours}, shadow.events[{}], vector) and ({}) then \
+                 if is_concurrent and regent.is_unseen({ours}, shadow.events[{}], vector) and not (row({}, {}) is null) then \
                  losses := losses || regent.loss('value_replaced', jsonb_object({}, {}), {theirs}); end if;\n                \
                  {ours} := {theirs}; {}\n            end if;",
                 index + 1,
-                differ("merged", "incoming", columns),
+                fields("merged", columns), fields("incoming", columns),
                 names(columns),
                 texts("merged", columns),
                 list(columns, " ", |column| format!("{} := {};", field("merged", column), field("incoming", column))),
@@ -425,8 +483,11 @@ fn differ(one: &str, other: &str, columns: &[&Column]) -> String {
 }
 
 fn key_definition(place: usize, column: &&Column) -> String {
-    let collation = column.collation.as_ref().map(|name| format!(" collate {name}")).unwrap_or_default();
-    format!("k{place} {}{collation}", column.full_type)
+    format!("k{place} {}{}", column.full_type, collate(column))
+}
+
+fn collate(column: &Column) -> String {
+    column.collation.as_ref().map(|name| format!(" collate {name}")).unwrap_or_default()
 }
 
 /// The settings on which the text of these columns depends. Each costs time in every write.

@@ -10,16 +10,16 @@ use regent_core::log::command::Command;
 use regent_core::log::level::{Level, check_agents};
 use regent_core::log::state::Rejected;
 use regent_core::time::Time;
-use regent_core::union::admission::{difference, source};
+use regent_core::union::admission::{difference, respell, source};
 use regent_core::union::comparison::{Comparison, Verdict};
 use regent_core::union::question::{Answer, Question, TableFacts, Topic};
 use regent_core::union::rule::Rules;
 use regent_core::union::{Member, SharedTable, TableTerms, Union, UnionChange};
-use regent_proto::api::{NewUnion, Sharing, TableOfUnion, UnionStatus};
+use regent_proto::api::{NewUnion, Sharing, TableOfUnion, UnionStatus, WithRemarks};
 use regent_proto::convert::{name, outdated, rejection};
 use regent_proto::v1;
 use regent_proto::v1::unions_server::Unions;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Request, Status};
@@ -127,7 +127,11 @@ impl Service {
         self.union(&name)
     }
 
-    async fn share(&self, sharing: Sharing, deadline: Instant) -> Result<(String, SharedTable), Status> {
+    async fn share(
+        &self,
+        sharing: Sharing,
+        deadline: Instant,
+    ) -> Result<WithRemarks<(String, SharedTable)>, Status> {
         let Sharing { table: TableOfUnion { union: name, table }, rules, is_dry_run } = sharing;
         let (union, refusal) = (self.union(&name)?, format!("table {table} cannot be shared"));
         let topic = Topic::Table { table, rules: rules.clone() };
@@ -136,9 +140,12 @@ impl Service {
             let Answer::Table(facts) = answer else { return Err(unexpected(member)) };
             regions.push((member, facts));
         }
+        respell(&mut regions);
         if let Some(difference) = difference(&regions) {
             return Err(Status::failed_precondition(format!("{refusal}: {difference}")));
         }
+        let warnings: BTreeSet<String> =
+            regions.iter().flat_map(|(_, facts)| facts.warnings.clone()).collect();
         let source = source(&regions);
         let TableFacts { name: table, fingerprint, parents, .. } =
             regions.pop().map(|(_, facts)| facts).unwrap_or_default();
@@ -164,6 +171,7 @@ impl Service {
         changed
             .tables
             .remove_entry(&table)
+            .map(|plan| WithRemarks { plan, remarks: warnings.into_iter().collect() })
             .ok_or_else(|| Status::aborted(format!("table {table} has just been unshared")))
     }
 

@@ -4,11 +4,11 @@ use super::field::{
     ConvertError, all, at_most, filled, fitting, name, names, number, quoted, required, text, texts,
 };
 use super::problem::wire_problems;
-use crate::api::{NewUnion, Sharing, TableOfUnion, UnionStatus};
+use crate::api::{NewUnion, Sharing, TableOfUnion, UnionStatus, WithRemarks};
 use crate::v1;
 use regent_core::ids::Revision;
 use regent_core::union::comparison::Comparison;
-use regent_core::union::report::{LinkReport, Report, TableReport, WaitReason, Waiting};
+use regent_core::union::report::{Difference, LinkReport, Report, TableReport, WaitReason, Waiting};
 use regent_core::union::rule::Rules;
 use regent_core::union::{
     KEY_STEP, MAX_TABLES, MEMBERS, Member, RegionNumber, SharedTable, TableTerms, Union,
@@ -98,6 +98,20 @@ impl TryFrom<v1::SharedTable> for (String, SharedTable) {
         };
         number("number", table.number.into(), 1..=i32::MAX.unsigned_abs().into())?;
         Ok((table_name(table.name)?, SharedTable { number: table.number, terms }))
+    }
+}
+
+impl From<WithRemarks<(String, SharedTable)>> for v1::SharedTable {
+    fn from(WithRemarks { plan, remarks }: WithRemarks<(String, SharedTable)>) -> v1::SharedTable {
+        v1::SharedTable { warnings: remarks, ..plan.into() }
+    }
+}
+
+impl TryFrom<v1::SharedTable> for WithRemarks<(String, SharedTable)> {
+    type Error = ConvertError;
+    fn try_from(mut table: v1::SharedTable) -> Result<Self, ConvertError> {
+        let remarks = std::mem::take(&mut table.warnings);
+        Ok(WithRemarks { plan: table.try_into()?, remarks })
     }
 }
 
@@ -235,7 +249,13 @@ impl From<Report> for v1::UnionReport {
             let LinkReport { region, silent_ms, lag_ms, gap_ms, kept_bytes, room_bytes } = link;
             v1::LinkReport { region: region.into(), silent_ms, lag_ms, gap_ms, kept_bytes, room_bytes }
         });
+        let differences = report.differences.into_iter().take(MAX_REASONS).map(|difference| {
+            let Difference { table, region, rows, key, .. } = difference;
+            v1::TableDifference { table, region: region.into(), rows, key: fitting(key) }
+        });
         v1::UnionReport {
+            differences: differences.collect(),
+            hazards: report.hazards.into_iter().take(MAX_REASONS).map(fitting).collect(),
             links: links.collect(),
             tables: report.tables.into_iter().map(Into::into).collect(),
             failures: report.failures.into_iter().take(MAX_REASONS).map(fitting).collect(),
@@ -254,7 +274,14 @@ impl TryFrom<v1::UnionReport> for Report {
             let region = region_number("region", region)?;
             Ok(LinkReport { region, silent_ms, lag_ms, gap_ms, kept_bytes, room_bytes })
         });
+        at_most("differences", report.differences.len(), MAX_REASONS)?;
+        let differences =
+            report.differences.into_iter().map(|v1::TableDifference { table, region, rows, key }| {
+                Ok(Difference::new(table, region_number("region", region)?, rows, text("key", key)?))
+            });
         Ok(Report {
+            differences: differences.collect::<Result<_, ConvertError>>()?,
+            hazards: texts("hazards", report.hazards, MAX_REASONS)?,
             links: links.collect::<Result<_, ConvertError>>()?,
             tables: report.tables.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             failures: texts("failures", report.failures, MAX_REASONS)?,

@@ -8,7 +8,7 @@ use crate::v1::from_union_agent::Message as OfAgent;
 use crate::v1::to_union_agent::Message as OfNode;
 use regent_core::union::orders::{Orders, Primary};
 use regent_core::union::question::{
-    Answer, Digest, FromUnionAgent, PARTS, Question, TableFacts, ToUnionAgent, Topic,
+    Answer, Digest, FromUnionAgent, PARTS, Question, Spelling, TableFacts, ToUnionAgent, Topic,
 };
 use regent_core::union::{MAX_TABLES, MEMBERS};
 
@@ -114,16 +114,29 @@ impl From<Answer> for OfAgent {
             Answer::Refused(reasons) => OfAgent::Refusals(v1::Refusals {
                 reasons: reasons.into_iter().take(MAX_REASONS).map(fitting).collect(),
             }),
-            Answer::Table(TableFacts { name, lines, fingerprint, parents, has_rows, former_rows }) => {
-                let lines = lines.into_iter().take(MAX_LINES).map(fitting).collect();
-                let parents = parents.into_iter().take(MAX_TABLES).collect();
-                OfAgent::Table(v1::TableFacts { name, lines, fingerprint, parents, has_rows, former_rows })
-            }
+            Answer::Table(facts) => OfAgent::Table(v1::TableFacts {
+                name: facts.name,
+                lines: wire_lines(facts.lines),
+                fingerprint: facts.fingerprint,
+                parents: facts.parents.into_iter().take(MAX_TABLES).collect(),
+                has_rows: facts.has_rows,
+                former_rows: facts.former_rows,
+                respelled_fingerprint: facts.respelled.as_ref().map(|spelling| spelling.fingerprint),
+                respelled_lines: facts
+                    .respelled
+                    .map(|spelling| wire_lines(spelling.lines))
+                    .unwrap_or_default(),
+                warnings: facts.warnings.into_iter().take(MAX_REASONS).map(fitting).collect(),
+            }),
             Answer::Rows(Digest { rows, hashes, busy }) => {
                 OfAgent::Rows(v1::Digest { rows, hashes, busy: busy.into_iter().collect() })
             }
         }
     }
+}
+
+fn wire_lines(lines: Vec<String>) -> Vec<String> {
+    lines.into_iter().take(MAX_LINES).map(fitting).collect()
 }
 
 fn read_agent(message: v1::FromUnionAgent) -> Result<FromUnionAgent, ConvertError> {
@@ -138,6 +151,11 @@ fn read_agent(message: v1::FromUnionAgent) -> Result<FromUnionAgent, ConvertErro
             parents: texts("parents", table.parents, MAX_TABLES)?,
             has_rows: table.has_rows,
             former_rows: table.former_rows,
+            respelled: {
+                let lines = texts("respelled_lines", table.respelled_lines, MAX_LINES)?;
+                table.respelled_fingerprint.map(|fingerprint| Spelling { lines, fingerprint })
+            },
+            warnings: texts("warnings", table.warnings, MAX_REASONS)?,
         }),
         OfAgent::Rows(v1::Digest { rows, hashes, busy }) => {
             at_most("hashes", hashes.len(), PARTS)?;

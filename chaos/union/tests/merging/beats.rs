@@ -51,7 +51,11 @@ async fn the_regions_become_equal_and_count_each_increment_that_has_left_its_reg
                     total += 1;
                 }
                 50..75 => drop(regions.carry(from, to).await),
-                75..93 => regions.tick(from).await,
+                75..93 => {
+                    regions.audit(from).await;
+                    assert_eq!(regions.sql(from, "table regent.differences").await, "", "seed {seed}");
+                    regions.tick(from).await;
+                }
                 93..97 => regions.new_slot(from, to).await,
                 _ => match standby.take() {
                     None => standby = Some((from, regions.standby(from).await)),

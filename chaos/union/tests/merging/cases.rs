@@ -51,6 +51,8 @@ async fn step(
                 regions.region(region).agent.prune(Duration::ZERO, &regions.union).await.unwrap();
             }
         }
+        ["audit"] => regions.audit_all(None).await,
+        ["audit", "without", from, ">", to] => regions.audit_all(Some((number(from), number(to)))).await,
         ["heal", "with", "gaps"] => regions.heal().await,
         ["heal"] => {
             regions.heal().await;
@@ -91,7 +93,22 @@ async fn each_case_ends_as_it_says() {
 }
 
 /// What each does wrong, and the case that has to notice it.
-const MUTANTS: [(&str, Mutant, &str); 12] = [
+const MUTANTS: [(&str, Mutant, &str); 15] = [
+    (
+        "a round of the audit ends before all regions have answered",
+        ["end_round", "regent.settled_beat() > round_beat", "true"],
+        "a write on its way is no difference",
+    ),
+    (
+        "a round of the audit ends while a state waits",
+        ["end_round", "not exists (select from regent.waiting)", "true"],
+        "a state that waits is no difference",
+    ),
+    (
+        "an event that has overtaken the first write of a row is recorded",
+        ["record_1", "is_tombstone is not false and", "false and"],
+        "nested writes to a counter meet a concurrent one",
+    ),
     (
         "a new primary keeps the name of the old writer",
         ["write_1", "|| timeline::text", "|| '1'"],
@@ -182,4 +199,23 @@ async fn a_table_is_an_ordinary_one_in_a_restored_dump_and_after_it_was_unshared
         regions.sql(1, "select (select count(*) from pg_publication), count(*) from pg_event_trigger").await,
         "0|0"
     );
+}
+
+#[tokio::test]
+async fn a_table_equals_its_restored_dump() {
+    const TABLE: &str = "create table item (id int primary key, status varchar(20) check (status in ('new', 'paid')),
+        n int check (n between 1 and 9 and n <> 5), is_open bool generated always as (status in ('new', '100%')) stored)";
+    let Some(server) = Server::start().await else { return };
+    let mut regions = Regions::new(&server, None).await;
+    let original = regions.create_database("template0").await;
+    server.connect(&original).await.batch_execute(TABLE).await.unwrap();
+    regions.sql(1, TABLE).await;
+    for region in [2, 3] {
+        server.dump_into(&original, &regions.region(region).name);
+    }
+    regions.sql(2, "alter table item add constraint other check (id > 0)").await;
+    let refusal = regions.share("item", "").await.unwrap_err().to_string();
+    assert!(refusal.contains("`CHECK ((id > 0))` in r2"), "{refusal}");
+    regions.sql(2, "alter table item drop constraint other").await;
+    regions.share("item", "").await.unwrap();
 }

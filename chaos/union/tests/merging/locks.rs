@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 const WAITING: &str = "select count(*) from regent.waiting";
 
-async fn until(what: &str, condition: impl AsyncFn() -> bool) {
+pub async fn until(what: &str, condition: impl AsyncFn() -> bool) {
     let began = Instant::now();
     while !condition().await {
         assert!(began.elapsed() < Duration::from_secs(60), "waited in vain until {what}");
@@ -14,7 +14,7 @@ async fn until(what: &str, condition: impl AsyncFn() -> bool) {
     }
 }
 
-async fn with_items(server: &Server, count: u32, mutant: Option<Mutant>) -> Regions<'_> {
+pub async fn with_items(server: &Server, count: u32, mutant: Option<Mutant>) -> Regions<'_> {
     let mut regions = Regions::new(server, mutant).await;
     for region in ALL {
         regions.sql(region, "create table item (id int primary key, name text)").await;

@@ -6,9 +6,11 @@
 #![allow(clippy::unwrap_used, reason = "a test ends where it cannot go on")]
 
 mod beats;
+mod capture;
 mod cases;
 mod locks;
 mod model;
 mod refusals;
 mod regions;
 mod server;
+mod upgrade;

@@ -2,9 +2,10 @@
 
 use crate::server::Server;
 use regent_core::ids::Revision;
+use regent_core::union::admission::{difference, respell};
 use regent_core::union::rule::Rules;
 use regent_core::union::{Member, SharedTable, TableTerms, Union};
-use regent_union::{Database, Error, Shared};
+use regent_union::{Database, Error, REVISION, Shared};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use tokio_postgres::{Client, SimpleQueryMessage};
@@ -120,9 +121,16 @@ impl<'a> Regions<'a> {
                 _ => drop(parsed.columns.insert(name.to_owned(), rule.parse().unwrap())),
             }
         }
-        let facts = self.region(1).agent.examine(table, &parsed).await?;
-        let source =
-            (facts.has_rows && !self.region(2).agent.examine(table, &parsed).await?.has_rows).then_some(1);
+        let mut answers = Vec::new();
+        for member in self.union.members.values().take(2) {
+            answers.push((member, self.region(member.number).agent.examine(table, &parsed).await?));
+        }
+        respell(&mut answers);
+        if let Some(difference) = difference(&answers) {
+            return Err(Error::Refused(vec![difference]));
+        }
+        let source = (answers[0].1.has_rows && !answers[1].1.has_rows).then_some(1);
+        let (_, facts) = answers.swap_remove(0);
         self.union.last_table += 1;
         let terms =
             TableTerms { rules: parsed, fingerprint: facts.fingerprint, parents: facts.parents, source };
@@ -138,7 +146,7 @@ impl<'a> Regions<'a> {
         Ok(())
     }
 
-    async fn share_in(&mut self, number: u8, table: &str) -> Result<Shared, Error> {
+    pub async fn share_in(&mut self, number: u8, table: &str) -> Result<Shared, Error> {
         self.regions.get_mut(&number).unwrap().agent.share(&self.union, table, number).await
     }
 
@@ -173,12 +181,59 @@ impl<'a> Regions<'a> {
         let agent = &self.region(number).agent;
         agent.beat(&ALL, &ALL).await.unwrap();
         agent.return_parents().await.unwrap();
+        if agent.revision().await.unwrap() == REVISION {
+            agent.pass_floors().await.unwrap();
+        }
         let due = "update regent.waiting set tried_at = tried_at - interval '2 s'";
         // On a busy machine, the time of one call may suffice for only one state.
         for _ in 0..agent.client().execute(due, &[]).await.unwrap() {
             agent.retry(std::time::Duration::ZERO).await.unwrap();
         }
         agent.send_rows(1_000).await.unwrap();
+    }
+
+    /// A region takes a step of its audit, without the pauses.
+    pub async fn audit(&self, number: u8) {
+        let agent = &self.region(number).agent;
+        let hurry = "update regent.audit_progress set due_at = due_at - interval '10 s';
+            update regent.suspect set due_at = due_at - interval '10 s'; update regent.heard set arrived_at = now()";
+        agent.client().batch_execute(hurry).await.unwrap();
+        agent.audit().await.unwrap();
+    }
+
+    /// The audit runs for long enough to confirm a difference. The link `cut` carries nothing.
+    pub async fn audit_all(&mut self, cut: Option<(u8, u8)>) {
+        for _ in 0..16 {
+            for from in ALL {
+                self.audit(from).await;
+                self.region(from).agent.beat(&ALL, &ALL).await.unwrap();
+                for to in ALL.into_iter().filter(|to| *to != from && cut != Some((from, *to))) {
+                    self.carry(from, to).await;
+                }
+            }
+        }
+    }
+
+    /// Replaces region 1 by a database that a release has stored.
+    pub async fn restore(&mut self, dump: &str) {
+        let name = self.create_database("template1").await;
+        let client = self.server.connect(&name).await;
+        client.batch_execute(dump).await.unwrap();
+        // These belong to the server of the dump.
+        client
+            .batch_execute("update regent.sent set horizon = null, answered = null, answer = 0")
+            .await
+            .unwrap();
+        let region = Region::connect(self.server, name).await;
+        region.agent.prepare_to_join().await.unwrap();
+        self.regions.insert(1, region);
+    }
+
+    /// Takes one step of the upgrade of region 1. Returns whether there was one.
+    pub async fn upgrade(&mut self) -> Result<bool, Error> {
+        let agent = &mut self.regions.get_mut(&1).unwrap().agent;
+        let Some(step) = agent.upgrades().await?.pop() else { return Ok(false) };
+        agent.upgrade(step, &self.union, 1).await.map(|()| true)
     }
 
     /// All links work for some beats.

@@ -7,7 +7,7 @@ use crate::postgres::{Links, Secret, Server};
 use regent_core::union::orders::{Duty, Orders, Peer};
 use regent_core::union::report::{Report, WaitReason};
 use regent_core::union::{RegionNumber, Union};
-use regent_union::{Database, Error, Shared};
+use regent_union::{Database, Error, REVISION, Shared, Upgrade};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const KEPT: Duration = Duration::from_secs(600);
 /// Rows of a whole table are sent in batches of this size, while no region lacks more bytes of WAL than that. Therefore
 /// they delay other writes by a second or two at most.
 const BATCH: (i32, u64) = (1_000, 4 << 20);
-/// Each attempt to share or unshare a table may hold its writers up for a moment.
+/// Each attempt to share, unshare or upgrade a table may hold its writers up for a moment.
 const TABLE_AGAIN: Duration = Duration::from_secs(2);
 /// A failure is forgotten if its task was not tried for this long.
 const STALE: Duration = Duration::from_secs(15);
@@ -136,10 +136,12 @@ impl Keeper {
             }
             Duty::Continue => look.is_pressing = false,
             Duty::Follow(region, peers) => {
+                // First, because the earlier revision may be what keeps the rest from working.
+                look.is_pressing = self.upgrade(&mut session.database, union, region).await?;
                 if membership.is_some_and(|membership| membership.version < orders.version) {
                     session.database.follow(orders.version).await?;
                 }
-                look.is_pressing = self.follow(&mut session, &config, union, region, &peers).await?;
+                look.is_pressing |= self.follow(&mut session, &config, union, region, &peers).await?;
             }
         }
         let database = &session.database;
@@ -158,6 +160,33 @@ impl Keeper {
         Ok(Look { report: Some(report), ..look })
     }
 
+    /// Takes at most one step, so that beats continue between two of them. Returns whether it has tried one.
+    async fn upgrade(
+        &mut self,
+        database: &mut Database,
+        union: &Union,
+        region: RegionNumber,
+    ) -> Result<bool, Error> {
+        for step in database.upgrades().await? {
+            let subject = match step {
+                Upgrade::Common => "the schema regent".to_owned(),
+                Upgrade::Table(number) => match union.table(number) {
+                    Some((name, _)) => format!("table {name}"),
+                    None => continue,
+                },
+            };
+            let task = format!("{subject} cannot be upgraded");
+            if self.failures.has_failed_within(&task, TABLE_AGAIN) {
+                continue;
+            }
+            if self.failures.note(&task, database.upgrade(step, union, region).await).is_some() {
+                tracing::info!("{subject} is upgraded to revision {REVISION}");
+            }
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
     /// Returns whether a step is under way.
     async fn follow(
         &mut self,
@@ -174,6 +203,7 @@ impl Keeper {
         }
         let site = Site { server: &self.server, database: &session.database, config, union, region };
         let progress = session.links.keep(&site, peers, &mut self.failures).await?;
+        let is_upgraded = session.database.revision().await? >= REVISION;
         // A new slot gets its beat at once: that sends what was written before the slot was there.
         if session
             .beat
@@ -185,9 +215,14 @@ impl Keeper {
             session.beat = Some((began + if is_delayed { SOON.1 } else { BEAT }, progress.linked));
             self.failures.note("deleted parents cannot return", session.database.return_parents().await);
             self.failures.note("the journal cannot be pruned", session.database.prune(KEPT, union).await);
+            self.failures.note("the links cannot write", Links(&session.database).keep_writable().await);
+            if is_upgraded && !is_delayed {
+                self.failures.note("a sequence cannot be moved on", session.database.pass_floors().await);
+                self.failures.note("the regions cannot be compared", session.database.audit().await);
+            }
         }
         let is_beat_near = session.beat.as_ref().is_some_and(|(due, _)| *due <= Instant::now() + SOON.1);
-        Ok(self.keep_tables(&mut session.database, union, region).await?
+        Ok((is_upgraded && self.keep_tables(&mut session.database, union, region).await?)
             || progress.is_changing
             || is_beat_near)
     }

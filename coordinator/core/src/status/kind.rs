@@ -149,6 +149,8 @@ kinds! {
     UnionSlotNearLimit = "union_slot_near_limit",
     UnionStateStuck = "union_state_stuck",
     UnionStateWaits = "union_state_waits",
+    UnionDiverged = "union_diverged",
+    UnionHazard = "union_hazard",
 }
 
 impl From<&str> for ProblemKind {

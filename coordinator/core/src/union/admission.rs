@@ -84,6 +84,20 @@ pub fn source(regions: &[(&Member, TableFacts)]) -> Option<RegionNumber> {
     source.map(|(member, _)| member.number)
 }
 
+/// Lets the regions be compared in the spelling of a restored dump, unless they agree as they are. Agents of earlier
+/// releases know only their own spelling.
+pub fn respell(regions: &mut [(&Member, TableFacts)]) {
+    if difference(regions).is_none() {
+        return;
+    }
+    for (_, facts) in regions {
+        if let Some(spelling) = facts.respelled.take() {
+            facts.lines = spelling.lines;
+            facts.fingerprint = spelling.fingerprint;
+        }
+    }
+}
+
 /// The first difference between the tables of two regions.
 pub fn difference(regions: &[(&Member, TableFacts)]) -> Option<String> {
     for (member, facts) in regions {

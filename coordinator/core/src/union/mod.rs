@@ -32,7 +32,7 @@ pub const MAX_TABLES: usize = 500;
 /// Regions take serial keys this far apart. A stamp has room for as many region numbers.
 pub const KEY_STEP: i64 = 64;
 
-/// The version of the schema `regent`, and of the rows of its journal.
+/// The version of the rows of the journal. The schema `regent` has its own revision, which differs during an upgrade.
 pub const FORMAT: i16 = 1;
 
 /// The number of a region in its union, from 1.

@@ -1,7 +1,7 @@
 //! What is wrong with one group of a union.
 
 use super::Union;
-use super::report::{LinkReport, Report, WaitReason, Waiting};
+use super::report::{Difference, LinkReport, Report, WaitReason, Waiting};
 use crate::ids::GroupName;
 use crate::status::{Degree, Problem, ProblemKind};
 use crate::time::in_words;
@@ -21,6 +21,8 @@ pub fn problems(union: &Union, group: &GroupName, report: Option<&Report>) -> Ve
     let mut found = Vec::new();
     if let Some(report) = report {
         found.extend(report.failures.iter().map(|text| Problem::new(ProblemKind::UnionTaskFailed, text)));
+        found.extend(report.differences.iter().filter_map(|difference| of_difference(union, difference)));
+        found.extend(report.hazards.iter().map(|text| note(ProblemKind::UnionHazard, text.clone())));
         for link in &report.links {
             of_link(&union.region(link.region), link, &mut found);
         }
@@ -44,6 +46,18 @@ pub fn problems(union: &Union, group: &GroupName, report: Option<&Report>) -> Ve
         problem.group = Some(group.clone());
     }
     found
+}
+
+fn of_difference(union: &Union, difference: &Difference) -> Option<Problem> {
+    let Difference { table, region, rows, key } = difference;
+    let (table, _) = union.table(*table)?;
+    let noun = if *rows == 1 { "row" } else { "rows" };
+    let text = format!(
+        "table {table} has diverged from {} in at least {rows} {noun}, such as key {key}. The view regent.differences \
+         lists them, and docs/union.md says how to make the regions equal",
+        union.region(*region)
+    );
+    Some(Problem::new(ProblemKind::UnionDiverged, text))
 }
 
 fn of_link(region: &str, link: &LinkReport, found: &mut Vec<Problem>) {

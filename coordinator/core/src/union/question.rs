@@ -39,6 +39,17 @@ pub struct TableFacts {
     pub has_rows: bool,
     /// About how many rows were ever inserted.
     pub former_rows: u64,
+    /// `None` from an agent of an earlier release.
+    pub respelled: Option<Spelling>,
+    /// What may go wrong although the table can be shared, for people.
+    pub warnings: Vec<String>,
+}
+
+/// The shape of a table as it would be after a dump and a restore, which changes the text of some expressions.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Spelling {
+    pub lines: Vec<String>,
+    pub fingerprint: u64,
 }
 
 /// The rows of a table are compared in this many parts, by a hash of their keys.

@@ -5,7 +5,7 @@ use super::rule::{Rule, Rules};
 use super::shape::{Check, Kind, Sequence, Shape, Unique};
 
 /// A serial key must have room for this many rows in each region.
-const ROOM: i64 = 1_000_000;
+pub const ROOM: i64 = 1_000_000;
 
 /// Everything that keeps a table from being shared with these rules.
 pub fn refusals(shape: &Shape, sequences: &[Sequence], rules: &Rules) -> Vec<String> {

@@ -12,6 +12,29 @@ pub struct Report {
     /// What the agent has tried without success, for people.
     #[serde(default)]
     pub failures: Vec<String>,
+    #[serde(default)]
+    pub differences: Vec<Difference>,
+    /// What would be refused today in tables that are shared already, for people.
+    #[serde(default)]
+    pub hazards: Vec<String>,
+}
+
+/// Rows of one table that another region has differently or not at all, although no write is on its way.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
+#[non_exhaustive]
+pub struct Difference {
+    pub table: TableNumber,
+    pub region: RegionNumber,
+    /// As many as were found so far.
+    pub rows: u64,
+    /// That of one of them, for people.
+    pub key: String,
+}
+
+impl Difference {
+    pub fn new(table: TableNumber, region: RegionNumber, rows: u64, key: String) -> Difference {
+        Difference { table, region, rows, key }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]

@@ -94,7 +94,7 @@ pub struct Reference {
     pub equals: String,
 }
 
-/// The sequence that gives out a column of the primary key.
+/// A sequence that numbers a column.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
 pub struct Sequence {
     /// Named as [`Shape::name`].

@@ -9,7 +9,18 @@ use regent_union::{Database, Error, identifier, literal};
 use crate::postgres::columns::Columns;
 
 const SUBSCRIPTION_PREFIX: &str = "regent_from_";
+/// Owns the subscriptions in a database that is read-only by default. It has no password.
+const APPLY_USER: &str = "regent_apply";
 
+/// The subscriptions of another owner than `$2` whose workers may begin with read-only transactions.
+const READ_ONLY: &str = "
+select subname::text from pg_subscription
+where subdbid = (select oid from pg_database where datname = current_database()) and starts_with(subname, $1)
+  and pg_get_userbyid(subowner) <> $2::text and true in (
+    select reset_val::bool from pg_settings where name = 'default_transaction_read_only'
+    union all
+    select case when option_name = 'default_transaction_read_only' then option_value::bool end
+    from pg_db_role_setting, pg_options_to_table(setconfig) where setdatabase in (0, subdbid) and setrole in (0, subowner))";
 const SLOTS: &str = "
 select slot_name::text, confirmed_flush_lsn is not null, coalesce(wal_status = 'lost', false), active from pg_replication_slots
 where slot_type = 'logical' and database = current_database() and starts_with(slot_name, $1)";
@@ -161,6 +172,25 @@ impl Links<'_> {
         Ok(true)
     }
 
+    /// A worker undoes the other settings of its database itself, but it cannot leave a read-only transaction. Only a
+    /// setting of its role prevents that. PostgreSQL starts no worker for a role without `LOGIN`.
+    pub async fn keep_writable(&self) -> Result<(), Error> {
+        let client = self.0.client();
+        for row in client.query(READ_ONLY, &[&SUBSCRIPTION_PREFIX, &APPLY_USER]).await? {
+            // Whoever has made another role of this name must not become superuser, so then CREATE fails.
+            let role = "select from pg_roles where rolname = $1::text and rolsuper";
+            if client.execute(role, &[&APPLY_USER]).await? == 0 {
+                client.batch_execute(&format!("create role {APPLY_USER} superuser login")).await?;
+            }
+            let name = identifier(&row.column::<String>(0));
+            let statements = format!(
+                "alter role {APPLY_USER} set default_transaction_read_only = off; alter subscription {name} owner to {APPLY_USER}"
+            );
+            client.batch_execute(&statements).await?;
+        }
+        Ok(())
+    }
+
     /// Removes all slots and subscriptions. It needs no other region.
     pub async fn remove_all(&self) -> Result<(), Error> {
         for from in self.subscriptions().await?.into_keys() {
@@ -173,7 +203,7 @@ impl Links<'_> {
         for name in self.slots().await?.keys() {
             self.drop_slot(name).await?;
         }
-        Ok(())
+        Ok(self.0.client().batch_execute(&format!("drop role if exists {APPLY_USER}")).await?)
     }
 }
 

@@ -11,7 +11,18 @@ pub(crate) const LINK_USER: &str = "regent_link";
 const PASSWORD_FILE: &str = "regent.link.password";
 /// For the sender. An apply worker answers only when it has applied what it has received, which takes minutes for a
 /// large transaction. Therefore the kernel has to notice a lost region.
-const SENDER: &str = "-c wal_sender_timeout=30min -c tcp_user_timeout=10s -c statement_timeout=0";
+/// With a `wal_sender_timeout`, a sender that skips a large transaction of other tables reads no request of the worker
+/// for half of that time, and the worker gives up.
+const SENDER: &str = "-c wal_sender_timeout=0 -c tcp_user_timeout=10s -c statement_timeout=0";
+/// The settings that the role `$1` lacks. They undo those of the database, and repeat [`SENDER`]: minor versions
+/// before 18.2 and 15.16 ignore the options of a subscription.
+const MISSING_SETTINGS: &str = "
+select format('alter role %I set %s = %L', $1::text, name, value) from (values
+  ('wal_sender_timeout', '0'), ('tcp_user_timeout', '10s'), ('statement_timeout', '0'), ('lock_timeout', '0'),
+  ('transaction_timeout', '0'), ('idle_session_timeout', '0'), ('idle_in_transaction_session_timeout', '0')
+) as wanted (name, value)
+where current_setting(name, true) is not null
+  and name not in (select option_name from pg_roles, pg_options_to_table(rolconfig) where rolname = $1::text)";
 
 impl Server {
     /// Makes the role, gives it the configured password, and writes that for the apply workers.
@@ -44,6 +55,8 @@ impl Server {
         if role.is_none_or(|role| !role.column::<bool>(2)) {
             statements.push(format!("grant connect on database {} to {LINK_USER}", identifier(name)));
         }
+        let settings = client.query(MISSING_SETTINGS, &[&LINK_USER]).await?;
+        statements.extend(settings.iter().map(|row| row.column::<String>(0)));
         Ok(client.batch_execute(&statements.join(";")).await?)
     }
 

@@ -1,0 +1,164 @@
+-- The audit compares the rows of all regions in the background. Its messages travel in beats, and any of them may be lost.
+--
+-- 1. Each beat has a *sample*: hashes of the next range of keys of one table, in 64 buckets.
+-- 2. A region whose own hashes differ makes *suspects* of its rows in those buckets. A row that it lacks is found by the
+--    other region. A sample is only a hint: writes may be on their way, and regions may sort keys differently.
+-- 3. It asks for the fingerprint of each suspect, and confirms a difference in two cases:
+--    - Both regions have joined the same writes, and have different values.
+--    - Neither row has changed during a whole *round* here, and then during one there. At the end of a round, a region
+--      has applied all that any region had written before its beginning. So no write can be on its way.
+
+-- Equal for two shadows that have joined the same writes. 0 for a row that is as it was when its table became shared.
+create or replace function regent.version(generation int, vector jsonb, deleted jsonb, stamps bigint[]) returns bigint language sql immutable as $$
+    select case when vector = '{"0.0": 1}' and deleted is null then 0
+        else jsonb_hash_extended(vector, generation) # jsonb_hash_extended(coalesce(deleted, '{}'), -1) # hash_array_extended(stamps, 1) end
+$$;
+
+-- Whether this region may have to send states that its beats do not cover: whole tables, or its own lost writes.
+create or replace function regent.is_busy() returns boolean language sql stable as $$
+    select exists (select from regent.shared where must_send or unsent_rows > 0) or exists (
+        select from regent.sent left join regent.heard using (region) where gap_since is not null or accepted_by is distinct from regent.writer())
+$$;
+
+-- Each other region has answered a beat of this round, and nothing before that answer is missing or waits.
+create or replace function regent.end_round() returns void language sql as $$
+    update regent.audit set round = round + 1, round_beat = (select max(id) from regent.beat)
+    where regent.settled_beat() > round_beat and not regent.is_busy()
+        and not exists (select from regent.heard where view -> 'is_busy' is distinct from 'false')
+        and not exists (select from regent.waiting)
+$$;
+
+-- The buckets of a range. `hashes` is [versions, values]. The salt keeps a busy row from always hiding the same others.
+create or replace function regent.buckets(sample jsonb, most int) returns table (bucket text, hashes jsonb, keys jsonb[], last_key jsonb)
+language plpgsql as $$
+begin
+    return query execute format($sql$
+        select (jsonb_hash_extended(key, $4) & 63)::text,
+            jsonb_build_array(bit_xor(version) & 65535, bit_xor(jsonb_hash_extended(key, content)) & 16777215),
+            array_agg(key), (array_agg(key) filter (where is_cut))[1]
+        from regent.scan_%s($1, $2, $3) group by 1$sql$, (sample ->> 'table')::int)
+    using nullif(sample -> 'after', 'null'), nullif(sample -> 'upto', 'null'), most, (sample ->> 'salt')::bigint;
+end $$;
+
+-- Tables take turns. One that was read to its end rests for 10 s.
+create or replace function regent.next_sample() returns jsonb language plpgsql as $$
+declare
+    sample jsonb;
+    upto jsonb;
+begin
+    select jsonb_build_object('table', number, 'after', last_key, 'salt', (select coalesce(max(id), 0) from regent.beat)) into sample
+    from regent.shared left join regent.audit_progress on table_number = number
+    where revision > 1 and (due_at > now()) is not true order by due_at nulls first, number limit 1;
+    if not found then return null; end if;
+    select sample || jsonb_build_object('buckets', jsonb_object_agg(bucket, hashes)), (array_agg(last_key) filter (where last_key is not null))[1]
+    into sample, upto from regent.buckets(sample, 1000);
+    insert into regent.audit_progress
+    values ((sample ->> 'table')::int, upto, now() + case when upto is null then interval '10 s' else '0' end, case when upto is null then now() end)
+    on conflict (table_number) do update
+    set last_key = excluded.last_key, due_at = excluded.due_at, passed_at = coalesce(excluded.passed_at, audit_progress.passed_at);
+    return sample || jsonb_build_object('upto', upto);
+end $$;
+
+create or replace function regent.is_audited(table_number int) returns boolean language sql stable as $$
+    select exists (select from regent.shared where number = table_number and revision > 1)
+$$;
+
+-- Under load, buckets with other versions are usual, so only one of them is followed up. The limits bound the work.
+create or replace function regent.compare_sample(peer smallint, sample jsonb) returns void language plpgsql as $$
+declare
+    number int := sample ->> 'table';
+begin
+    if not regent.is_audited(number) or (
+        select count(*) filter (where found_at is null) >= 200 or count(*) filter (where table_number = number) >= 1000
+        from regent.suspect where region = peer)
+    then
+        return;
+    end if;
+    with different as (
+        select keys, hashes -> 0 = coalesce(sample -> 'buckets' -> bucket -> 0, '0') as has_same_versions
+        from regent.buckets(sample, 2000) where hashes -> 1 is distinct from sample -> 'buckets' -> bucket -> 1
+    )
+    insert into regent.suspect (table_number, key, region)
+    select number, unnest(keys), peer from (
+        select keys from different where has_same_versions
+        union all (select keys from different where not has_same_versions order by random() limit 1)
+    ) as chosen limit 200 on conflict do nothing;
+end $$;
+
+create or replace function regent.fingerprint(table_number int, key jsonb) returns jsonb language plpgsql as $$
+declare
+    fingerprint jsonb;
+begin
+    execute format('select regent.fingerprint_%s($1)', table_number) into fingerprint using key;
+    return fingerprint;
+end $$;
+
+-- `theirs` is the fingerprint of a suspect that the writer `peer` had in its round `peer_round`.
+create or replace function regent.judge(known regent.suspect, peer text, peer_round bigint, theirs jsonb) returns void language plpgsql as $$
+declare
+    ours jsonb := regent.fingerprint(known.table_number, known.key);
+    seen jsonb := jsonb_build_array(regent.writer(), ours, peer, theirs);
+    own_round bigint := (select round from regent.audit);
+    is_proven boolean := ours -> 0 = theirs -> 0 and ours -> 0 <> '0';
+begin
+    -- A row that is being written makes room for others, unless it was confirmed before.
+    if ours -> 1 = theirs -> 1 or seen <> known.evidence and not is_proven and known.found_at is null then
+        delete from regent.suspect where (table_number, key, region) = (known.table_number, known.key, known.region);
+        return;
+    end if;
+    if seen is distinct from known.evidence then
+        known.our_round := own_round;
+        known.their_round := null;
+    elsif own_round >= known.our_round + 2 then
+        known.their_round := coalesce(known.their_round, peer_round);
+    end if;
+    is_proven := is_proven or (peer_round >= known.their_round + 2) is true;
+    update regent.suspect set evidence = seen, our_round = known.our_round, their_round = known.their_round, is_confirmed = is_proven,
+        found_at = coalesce(found_at, case when is_proven then now() end), due_at = now() + case when is_proven then interval '10 s' else '0' end
+    where (table_number, key, region) = (known.table_number, known.key, known.region);
+end $$;
+
+-- Reads the messages that have arrived, and prepares the one for the next beat. `asks` and `answers` are lists of
+-- [region, table, key], and an answer has the fingerprint as well.
+create or replace function regent.run_audit() returns void language plpgsql set lock_timeout = '20ms' as $$
+declare
+    inbox record;
+    peer smallint;
+    deadline timestamptz;
+    asks jsonb;
+    answers jsonb := '[]';
+begin
+    -- Before the inbox is read, which then has the beats that have ended the round.
+    perform regent.end_round();
+    for inbox in
+        with taken as (delete from regent.audit_inbox returning *)
+        select * from (select *, rank() over (partition by regent.region_of(writer) order by id desc) from taken) as ranked where rank <= 2 order by id
+    loop
+        peer := regent.region_of(inbox.writer);
+        perform regent.judge(s, inbox.writer, (inbox.message ->> 'round')::bigint, answer -> 3)
+        from jsonb_array_elements(inbox.message -> 'answers') as answer
+        join regent.suspect s on (table_number, key, region) = ((answer ->> 1)::int, answer -> 2, peer)
+        where inbox.rank = 1 and (answer ->> 0)::int = regent.region();
+        -- Rows can be large, and the next beat waits. What is left out is asked again.
+        deadline := clock_timestamp() + interval '100 ms';
+        answers := answers || to_jsonb(array(
+            select jsonb_build_array(peer, ask -> 1, ask -> 2, regent.fingerprint((ask ->> 1)::int, ask -> 2))
+            from jsonb_array_elements(inbox.message -> 'asks') as ask
+            where inbox.rank = 1 and (ask ->> 0)::int = regent.region() and regent.is_audited((ask ->> 1)::int)
+                and clock_timestamp() < deadline));
+        perform regent.compare_sample(peer, inbox.message -> 'sample');
+    end loop;
+    with asked as (
+        update regent.suspect set due_at = clock_timestamp() where ctid = any (array(
+            select s.ctid from regent.suspect s join regent.heard using (region)
+            where due_at <= now() and arrived_at > now() - interval '10 s' order by due_at limit 100))
+        returning jsonb_build_array(region, table_number, key) as ask
+    )
+    select coalesce(jsonb_agg(ask order by random()), '[]') into asks from asked;
+    update regent.audit set outgoing = jsonb_build_object('round', round, 'asks', asks, 'answers', answers,
+        -- A region that cannot listen would miss its part of the pass.
+        'sample', case when (select count(*) filter (where view -> 'is_busy' = 'false' and arrived_at > now() - interval '10 s') = count(*)
+            from regent.sent left join regent.heard using (region)) then regent.next_sample() end);
+exception when lock_not_available or deadlock_detected then
+    null; -- VACUUM FULL or the like has a table
+end $$;

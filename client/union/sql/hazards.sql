@@ -1,0 +1,52 @@
+-- What lies outside the shape of a table, and can still break its rows. Each text names the object and the remedy.
+
+-- `share` and the guard refuse these. The status notes those that a table had before they were refused.
+create or replace function regent.hazards(relation regclass) returns text[] language plpgsql stable
+set search_path = pg_catalog, pg_temp set quote_all_identifiers = off set jit = off as $$
+begin
+    return array(
+        with recursive parts (column_name, type) as (
+            select attname, atttypid from pg_attribute where attrelid = relation and attnum > 0
+            union
+            select column_name, unnest((
+                select array[typbasetype, typelem] || array(select atttypid from pg_attribute where attrelid = typrelid and attnum > 0)
+                from pg_type where oid = type))
+            from parts
+        )
+        select format('column %I has the type oid, and large objects are not replicated: use bytea, or bigint for plain numbers', column_name)
+        from parts where type = 'oid'::regtype
+        union all
+        select format('foreign key %I of partition %s refers to %s: %s', conname, conrelid::regclass, confrelid::regclass,
+            case when cardinality(conkey) > 1 then 'declare it on the partitioned table' else 'share that table first' end)
+        from pg_constraint
+        where contype = 'f' and conparentid = 0 and conrelid = any (regent.relations(relation)) and conrelid <> relation
+            and (cardinality(conkey) > 1 or confrelid <> relation and not regent.is_shared(confrelid))
+        union all
+        select format('foreign key %I of %s refers to a unique value, which another region can change: let it refer to the primary key',
+            conname, conrelid::regclass)
+        from regent.referrers(relation) where not confkey @> (select conkey from pg_constraint k where k.conrelid = referrers.confrelid and k.contype = 'p')
+        union all
+        select format('sequence %s of column %I gives the same numbers in all regions: use bigint with INCREMENT BY 1', serials.name, column_name)
+        from regent.shared, regent.serials(relation) where shared.name = regent.full_name(relation) and not sequences ? serials.name
+        order by 1);
+end $$;
+
+-- `share` only warns of these: the catalog does not tell whether they matter.
+create or replace function regent.warnings(relation regclass) returns text[] language sql stable
+set search_path = pg_catalog, pg_temp set quote_all_identifiers = off as $$
+    select array(
+        select format('table %s refers to it and is not shared, so its rows undo the deletes of other regions. Share it too, or %s',
+            conrelid::regclass, case when regent.may_act_on(conrelid, relation)
+                then format('give %I ON DELETE CASCADE or SET NULL', conname) else 'give both tables the same owner' end)
+        from regent.referrers(relation)
+        where conrelid <> all (regent.relations(relation)) and (confdeltype in ('a', 'r') or not regent.may_act_on(conrelid, relation))
+        union all
+        select format('sequence %1$s belongs to no column, so it gives the same numbers in all regions. If it numbers rows of this '
+            'table, run ALTER SEQUENCE %1$s OWNED BY %2$s.COLUMN in every region', seqrelid::regclass, relation)
+        from pg_sequence join pg_class c on c.oid = seqrelid
+        where relnamespace <> 'regent'::regnamespace and relpersistence <> 't'
+            and not exists (select from pg_depend where (classid, objid) = ('pg_class'::regclass, seqrelid) and deptype in ('a', 'i', 'e'))
+            and not exists (select from pg_depend where (refclassid, refobjid) = ('pg_class'::regclass, seqrelid)
+                and classid in ('pg_attrdef'::regclass, 'pg_type'::regclass))
+        order by 1)
+$$;

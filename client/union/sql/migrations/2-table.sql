@@ -1,0 +1,2 @@
+drop trigger "!regent" on {{table}};
+drop function regent.write_{{n}}({{table}}, {{table}}, text);

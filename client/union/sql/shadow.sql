@@ -1,0 +1,20 @@
+-- What a table gets once, when it becomes shared. src/template.rs fills it in.
+
+-- The shadow of a deleted row stays as its tombstone: `deleted` has the vector that deletes have seen, and `last` the values.
+create table regent.shadow_{{n}} (
+    {{key_definitions}},
+    generation int not null,
+    vector jsonb not null,
+    deleted jsonb,
+    last jsonb,
+    -- One for each column with the rule lww, or for several together.
+    stamps bigint[] not null,
+    -- The event of each stamp that this region has written. It is not sent: it only shows which values were lost.
+    events bigint[] not null,
+    -- One for each counter, set, flag and map.
+    records jsonb[] not null,
+    primary key ({{shadow_key}})
+) with (fillfactor = 85);
+
+create sequence regent.joined_{{n}};
+create sequence regent.conflicts_{{n}};
