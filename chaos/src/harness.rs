@@ -177,7 +177,7 @@ pub enum Bench {
         output: Output,
     },
     /// Compares regent-proxy with HAProxy, PgBouncer and libpq's host list. Needs the programs haproxy and
-    /// pgbouncer. Exit code 1: a client of regent-proxy saw an error that it should not
+    /// pgbouncer. Exit code 1: a client of regent-proxy saw an error or a stale row that it should not
     Proxy {
         #[command(flatten)]
         args: proxy::Args,

@@ -5,6 +5,7 @@
 //! forms the verdict.
 
 mod command;
+mod consistency;
 mod day;
 mod excuse;
 mod rows;
@@ -40,6 +41,7 @@ pub fn judge(record: &Record) -> Verdict {
         rows::lost(record),
         watches_and_reads(record),
     ];
+    findings.extend(record.end.proxied.iter().flat_map(consistency::judge));
     match &record.end.day {
         Some(day) => findings.extend(day::judge(record, day)),
         None => findings.extend([healed(record), promotions_of(record), write_gap(record)]),

@@ -9,6 +9,7 @@ use regent_proto::transport::{TlsFiles, TlsMode};
 use super::Cluster;
 use super::certificates::Caller;
 use super::groups::{Group, Member};
+use super::proxy::MoreKeys;
 use super::topology::REGIONS;
 use crate::shim;
 
@@ -109,12 +110,14 @@ impl Cluster {
         here: usize,
         group: &Group,
         strong: SocketAddr,
-        tls: &str,
+        keys: &MoreKeys,
     ) -> String {
         // The network of a run belongs to the harness alone, and most of its clients have no TLS.
         format!(
             "cluster = \"{CLUSTER}\"\nname = \"{name}\"\nregion = \"{region}\"\nnetworks = [\"{networks}\"]\n\
-             insecure = true\n{tls}{nodes}\n[[groups]]\nname = \"{group}\"\nstrong = \"{strong}\"\n{routes}",
+             insecure = true\n{top}{nodes}\n[[groups]]\nname = \"{group}\"\nstrong = \"{strong}\"\n{more}{routes}",
+            top = keys.top,
+            more = keys.group,
             region = REGIONS[here],
             networks = self.network.networks(),
             nodes = self.node_tables(here),

@@ -24,6 +24,7 @@ pub mod network;
 pub mod pgbouncer;
 pub mod processes;
 pub mod proxy;
+pub mod read_proxies;
 pub mod run_dir;
 mod running;
 pub mod services;

@@ -24,6 +24,13 @@ pub struct Proxy {
     pub http: SocketAddr,
 }
 
+/// Further lines of a proxy's configuration file.
+#[derive(Default)]
+pub(super) struct MoreKeys {
+    pub top: String,
+    pub group: String,
+}
+
 impl Cluster {
     /// Starts a proxy for the first group, and waits until it has found the primary.
     pub async fn add_proxy(&mut self, region: usize) -> anyhow::Result<Proxy> {
@@ -31,21 +38,28 @@ impl Cluster {
     }
 
     pub async fn add_proxy_for(&mut self, group: &Group, region: usize) -> anyhow::Result<Proxy> {
+        self.start_proxy(group, region, self.free_address(region)?, MoreKeys::default()).await
+    }
+
+    pub(super) async fn start_proxy(
+        &mut self,
+        group: &Group,
+        region: usize,
+        strong: SocketAddr,
+        mut keys: MoreKeys,
+    ) -> anyhow::Result<Proxy> {
         let program = self.run.add_program(&self.programs, "regent-proxy")?;
         self.create_proxy_role(group, &program).await?;
         let name = format!("proxy-{}", self.services.len() + 1);
-        let strong = self.free_address(region)?;
         let http = self.free_address(region)?;
         let mut variables =
             vec![("REGENT_PASSWORD", PASSWORD.to_owned()), ("REGENT_HTTP_LISTEN", http.to_string())];
-        let tls = if self.uses_tls() {
+        if self.uses_tls() {
             variables.push(("REGENT_HTTP_TOKEN_FILE", self.certificates.token_file().display().to_string()));
-            config::keys_of(self.certificates.issue_reader(&name, strong.ip())?)
-        } else {
-            String::new()
-        };
+            keys.top += &config::keys_of(self.certificates.issue_reader(&name, strong.ip())?);
+        }
         let file = self.run.region(region).join(format!("{name}.toml"));
-        fs::write(&file, self.proxy_config(&name, region, group, strong, &tls))?;
+        fs::write(&file, self.proxy_config(&name, region, group, strong, &keys))?;
         let args = vec!["--config".to_owned(), file.display().to_string()];
         let service = self.add_service(Service { region, name, program, args, variables })?;
         READY

@@ -39,6 +39,11 @@ impl Cluster {
     /// Kills a service for good.
     pub fn remove_service(&mut self, id: ServiceId) {
         self.services[id.0].is_removed = true;
+        self.kill_service(id);
+    }
+
+    /// [`Cluster::start_services`] starts it again.
+    pub fn kill_service(&mut self, id: ServiceId) {
         processes::end(&mut self.services[id.0].process);
     }
 
@@ -51,7 +56,7 @@ impl Cluster {
         Ok(fs::read_to_string(self.log_path(&self.services[id.0].service))?)
     }
 
-    pub(super) fn start_services(&mut self, region: usize) -> anyhow::Result<()> {
+    pub fn start_services(&mut self, region: usize) -> anyhow::Result<()> {
         for index in 0..self.services.len() {
             let Supervised { service, process, is_removed } = &self.services[index];
             if service.region == region && process.is_none() && !is_removed {

@@ -5,6 +5,7 @@
 
 pub mod accounted_rows;
 pub mod epochs;
+pub mod fresh_reads;
 pub mod heals;
 pub mod idle_clients;
 pub mod lost_within;

@@ -56,6 +56,8 @@ impl Clients {
                         others.spawn_on(session.run(history.clone(), stop.clone()), &cluster.clients(region));
                     }
                 }
+                // It needs processes of its own: see `super::proxied`.
+                Client::Proxied => {}
                 Client::NeverReads => {
                     let unread = never_reads(cluster.postgres(home), account.clone(), stop.clone());
                     others.spawn_on(unread, &cluster.clients(home));

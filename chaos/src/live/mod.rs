@@ -11,6 +11,7 @@ mod day;
 mod faults;
 pub mod list;
 pub(crate) mod open_files;
+mod proxied;
 mod report;
 mod requirements;
 mod results;

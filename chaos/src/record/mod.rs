@@ -6,7 +6,7 @@
 //! | `history.jsonl` | every write of every client: one line when it was sent, one when it was answered |
 //! | `told.jsonl` | what readers and watchers heard of the primary |
 //! | `REGION/node.audit`, `REGION/agent.audit` | the audit events of the processes |
-//! | `end.json` | the rows at the end, the log, the lost WAL of old primaries |
+//! | `end.json` | the rows at the end, the log, the lost WAL of old primaries, the operations through proxies |
 //! | `REGION/*.log` | the logs of the processes |
 //! | `verdict.json`, `timeline.html` | the results |
 //!
@@ -27,6 +27,7 @@ use serde::{Deserialize, Serialize};
 use crate::flushes::Slow;
 use crate::history::Write;
 use crate::invariants::accounted_rows::Tail;
+use crate::invariants::fresh_reads;
 use crate::timeline::Event;
 use crate::wan::LatenessReport;
 pub use day::{
@@ -125,6 +126,18 @@ pub struct End {
     /// For an ordinary day.
     #[serde(default)]
     pub day: Option<DayRecord>,
+    /// For a run with the client `proxied`.
+    #[serde(default)]
+    pub proxied: Option<Proxied>,
+}
+
+/// What the clients of the causal and the eventual port saw.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Proxied {
+    pub max_staleness_ms: u64,
+    pub operations: Vec<fresh_reads::Operation>,
+    /// The versions that the primary had at the end.
+    pub present: Ids,
 }
 
 #[derive(Clone, Debug)]

@@ -84,6 +84,8 @@ pub enum Client {
     OpenSessions,
     /// A client at home that asks for a large result and never reads it.
     NeverReads,
+    /// Clients of the causal and the eventual port, with their proxies. It is not among the default clients.
+    Proxied,
 }
 
 impl Client {

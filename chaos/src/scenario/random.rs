@@ -46,7 +46,7 @@ pub fn draw(seed: u64) -> Scenario {
         what: format!("Random faults: {what}"),
         ci: false,
         setting: Setting { mode, shim: true, ..Setting::default() },
-        clients: Client::ALL.into(),
+        clients: Client::ALL.into_iter().chain([Client::Proxied]).collect(),
         lasts: UNTIL,
         exact: false,
         by_chance: true,

@@ -12,6 +12,8 @@ mod plain;
 mod psql;
 mod session;
 pub mod stubborn;
+#[cfg(feature = "harness")]
+pub mod versions;
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -4,6 +4,7 @@
 mod failover;
 mod local;
 mod memory;
+mod reads;
 mod switchover;
 mod throughput;
 
@@ -34,6 +35,8 @@ enum Section {
     Throughput,
     /// Memory for idle sessions
     Memory,
+    /// Latency and freshness of causal and eventual reads, always 80 ms from the primary
+    Reads,
 }
 
 #[derive(clap::Args)]
@@ -62,6 +65,9 @@ pub struct Args {
     /// The number of idle sessions
     #[arg(long, default_value_t = 10_000, value_parser = value_parser!(u32).range(1..=20_000))]
     sessions: u32,
+    /// The number of causal reads that are checked under faults
+    #[arg(long, default_value_t = 100_000, value_parser = value_parser!(u32).range(1_000..=10_000_000))]
+    reads: u32,
 }
 
 impl Args {
@@ -110,9 +116,10 @@ struct Figures {
     switchover: Vec<switchover::Figures>,
     throughput: Vec<throughput::Figures>,
     memory: Vec<memory::Figures>,
+    reads: Vec<reads::Figure>,
 }
 
-/// Returns whether the proxy's clients saw no error that they should not. Speed is reported, not judged.
+/// Returns whether the proxy's clients saw no error or stale row that they should not. Speed is reported, not judged.
 pub async fn run(
     args: &Args,
     network: Option<&Arc<EmulatedNetwork>>,
@@ -136,7 +143,12 @@ pub async fn run(
         figures.memory = Box::pin(memory::measure(args.sessions)).await?;
         report::print(&figures.memory);
     }
+    if args.includes(Section::Reads) {
+        figures.reads = Box::pin(reads::measure(args)).await?;
+        report::print(&figures.reads);
+    }
     report::write("proxy", &figures, json)?;
     Ok(figures.failover.iter().all(failover::Figures::is_good)
+        && figures.reads.iter().all(|figure| figure.is_good)
         && figures.switchover.iter().all(switchover::Figures::is_good))
 }

@@ -12,6 +12,7 @@ use anyhow::Context;
 use super::choice::Run;
 use super::clients::Clients;
 use super::day;
+use super::proxied::ProxiedClients;
 use super::testbed::{HOME, LONG, Testbed};
 use crate::clock::now_ns;
 use crate::cluster::admin::{View, group};
@@ -22,6 +23,7 @@ use crate::invariants::idle_clients::WARM;
 use crate::pressure::Pressure;
 use crate::readers::{self, Readers};
 use crate::record::{self, FaultRecord, Ids, Start};
+use crate::scenario::Client;
 use crate::terminal::Progress;
 use crate::timeline;
 use crate::wait::Wait;
@@ -38,6 +40,10 @@ pub async fn run_scenario(testbed: &mut Testbed, run: &Run, dir: &Path) -> anyho
         Box::pin(day::prepare(testbed, day, &scenario.setting)).await?;
     }
     let calm = testbed.calm(&scenario.setting).await?;
+    let mut proxied = None;
+    if scenario.clients.contains(&Client::Proxied) {
+        proxied = Some(Box::pin(ProxiedClients::start(testbed, run.seed)).await?);
+    }
     testbed.cluster.forget_lateness();
     let flushes = Flushes::start(dir).with_context(|| format!("cannot write in {}", dir.display()))?;
     let pressure = Pressure::start().context("cannot watch the processors")?;
@@ -73,6 +79,9 @@ pub async fn run_scenario(testbed: &mut Testbed, run: &Run, dir: &Path) -> anyho
             end = Box::pin(live.heal(&readers, off_ns, &mut progress)).await;
         }
         end.day = Some(Box::pin(today.end(live.testbed)).await?);
+    }
+    if let Some(proxied) = proxied {
+        Box::pin(proxied.finish(&mut live.testbed.cluster, &mut end, dir)).await?;
     }
     clients.stop().await;
     live.finish(&mut end).await;
