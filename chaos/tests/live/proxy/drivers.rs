@@ -4,6 +4,9 @@
 //! It prints each committed number, and `retry` after SQLSTATE 40001. Any other error ends it. Most take their name
 //! from a setting of the session, so a lost setting or a hidden reconnect is an error as well.
 
+mod graphql;
+mod reads;
+
 use std::fs::{self, File};
 use std::io::Write;
 use std::net::SocketAddr;
@@ -21,6 +24,8 @@ use tokio_postgres::{Client, Statement};
 
 use super::{HOME, LONG, NEAR, SYNC, Stage, connect, expect_value, with_proxy};
 
+/// The region whose standby is not promoted.
+const FAR: usize = HOME + 2;
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/drivers");
 
 struct Driver {
@@ -119,10 +124,7 @@ async fn start_all(
 ) -> anyhow::Result<Vec<Driver>> {
     let account = &stage.account;
     let url = account.url(&[proxy.strong]);
-    let jdbc = format!(
-        "jdbc:postgresql://{}/{}?user={}&password={}",
-        proxy.strong, account.database, account.user, account.password
-    );
+    let jdbc = reads::jdbc_url(account, proxy.strong);
     let mut drivers = vec![
         Driver::spawn("pgjdbc", dir, "java", "Writer.java", &jdbc)?,
         Driver::spawn("node-postgres", dir, "node", "writer.cjs", &url)?,
