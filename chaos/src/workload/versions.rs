@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(7);
 const AFTER_ERROR: Duration = Duration::from_millis(100);
 const SERVED: Wait = Wait::up_to(Duration::from_secs(60));
 const FURTHER_READS: usize = 8;
-const SERVER: &str = "current_setting('cluster_name')";
+const SERVER: &str = "split_part(split_part(current_setting('regent.position'), 'instance=', 2), ' ', 1)";
 
 #[derive(Default)]
 struct Log {

@@ -20,7 +20,7 @@ use super::{FAR, HOME, LONG, NEAR, SYNC, with_proxy};
 const SCHEMA: &str = "CREATE SCHEMA shop AUTHORIZATION demo; SET ROLE demo;
     CREATE TABLE shop.notes(id int PRIMARY KEY);
     CREATE FUNCTION shop.notes_server(shop.notes) RETURNS text STABLE LANGUAGE sql
-        AS $$SELECT current_setting('cluster_name')$$";
+        AS $$SELECT split_part(split_part(current_setting('regent.position'), 'instance=', 2), ' ', 1)$$";
 
 #[derive(Debug, Default)]
 struct Tally {
