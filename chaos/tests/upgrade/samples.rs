@@ -78,13 +78,13 @@ async fn go_on(cluster: &mut Cluster, version: &str) -> anyhow::Result<()> {
     }
     let programs = Programs::find()?;
     let answers: Vec<Answer> = serde_json::from_slice(&fs::read(run.join(ANSWERS))?)?;
-    for region in 0..cluster.regions() {
+    for (region, name) in REGIONS.iter().enumerate().take(cluster.regions()) {
         for (line, released) in &answers {
             // Each node has its own measurements.
             if region > 0 && line.starts_with("explain") {
                 continue;
             }
-            let what = format!("the node in {} answers `{line}` as before", REGIONS[region]);
+            let what = format!("the node in {name} answers `{line}` as before");
             wait::until(&what, LONG, async || expect_kept(released, &ask(cluster, &programs, region, line)?))
                 .await?;
         }
