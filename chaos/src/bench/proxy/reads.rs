@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::Args;
 use super::local::make_logins_cheap;
-use crate::bench::report::{Row, quantile};
+use crate::bench::report::{self, Row, quantile};
 use crate::clock::{ms_between, now_ns};
 use crate::cluster::read_proxies::{MAX_STALENESS, ReadProxy};
 use crate::cluster::superuser::as_superuser;
@@ -79,6 +79,9 @@ pub async fn measure(args: &Args) -> anyhow::Result<Vec<Figure>> {
     let (cluster, account) = setup::start_with(options).await?;
     let mut bench = Bench { figures: Vec::new(), account, cluster };
     let result = Box::pin(bench.run(args)).await;
+    if result.is_err() {
+        report::print(&bench.figures);
+    }
     bench.cluster.keeping_logs(result)?;
     if !bench.figures.iter().all(|figure| figure.is_good) {
         bench.cluster.keep_files();
