@@ -1,5 +1,6 @@
 //! Causal and eventual reads in a region that is 80 ms from the primary, before and after each failover.
 
+use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -14,7 +15,7 @@ use crate::clock::{ms_between, now_ns};
 use crate::cluster::read_proxies::{MAX_STALENESS, ReadProxy};
 use crate::cluster::superuser::as_superuser;
 use crate::cluster::topology::RoundTrips;
-use crate::cluster::{Cluster, Options, processes};
+use crate::cluster::{Cluster, Options, Victim, processes};
 use crate::demo::fault::HOME;
 use crate::demo::setup;
 use crate::invariants::fresh_reads::{self, Kind, Operation, Promise};
@@ -24,7 +25,7 @@ use crate::wait::Wait;
 use crate::workload::Account;
 use crate::workload::versions::Versions;
 
-/// The clients' region. The other two are nearer to each other, so the primary moves between those.
+/// The clients' region. The other two have a higher priority, so the primary moves between those.
 const FAR: usize = 2;
 const ROUND_TRIPS_MS: [u64; 3] = [60, 80, 80];
 /// It counts from the commit, so a row is visible 15 ms after its acknowledgement has reached the client.
@@ -93,11 +94,21 @@ pub async fn measure(args: &Args) -> anyhow::Result<Vec<Figure>> {
 impl Bench {
     async fn run(&mut self, args: &Args) -> anyhow::Result<()> {
         make_logins_cheap(&self.cluster, &self.account)?;
+        self.prefer_other_regions()?;
         Box::pin(self.strong_port(args)).await?;
         let peers = self.cluster.add_read_proxies(FAR, 2).await?;
         Box::pin(self.latencies(&peers, args.reads as usize / 20)).await?;
         Box::pin(self.killed_standby(&peers)).await?;
         Box::pin(self.stale_reads(&peers, args.reads as usize)).await
+    }
+
+    fn prefer_other_regions(&self) -> anyhow::Result<()> {
+        for region in HOME..FAR {
+            let file = self.cluster.run_dir().region(region).join("agent.toml");
+            fs::write(&file, fs::read_to_string(&file)? + "\n[tags]\npriority = 1\n")?;
+            processes::signal(self.cluster.pids(region, Victim::Agent)?, Signal::SIGHUP);
+        }
+        Ok(())
     }
 
     /// Beside the primary, compares a proxy that has read ports and a peer with one that has neither.
