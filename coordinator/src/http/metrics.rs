@@ -42,7 +42,14 @@ pub async fn scrape(node: &Handle, raft: &Raft, tls: Option<&Tls>) -> Answer {
         .map(|kind| ([kind.word().to_owned()], problems.get(kind).copied().unwrap_or_default() as f64));
     scrape.gauges("regent_node_problems", "Problems without notes, at most 5 s old.", ["kind"], counts);
     let help = "Commits lost in failovers, for 24 hours after they were counted.";
-    scrape.gauges("regent_node_lost_commits", help, ["group", "epoch"], losses(&state));
+    let series = losses(&state);
+    if series.is_empty() {
+        // A query then has a result, and no group has a series.
+        let without_labels = "regent_node_lost_commits";
+        scrape.gauge(without_labels, help, 0.0);
+    } else {
+        scrape.gauges("regent_node_lost_commits", help, ["group", "epoch"], series);
+    }
     for (name, help, count) in [
         ("regent_node_promises_total", "Lease renewals granted.", &PROMISES),
         ("regent_node_votes_total", "Votes cast.", &VOTES),
@@ -61,10 +68,10 @@ pub async fn scrape(node: &Handle, raft: &Raft, tls: Option<&Tls>) -> Answer {
     scrape.answer()
 }
 
-/// Only groups with a loss have a series. One without labels is always 0, so that a sum has a value.
+/// Only groups with a loss have a series.
 fn losses(state: &State) -> Vec<([String; 2], f64)> {
     let now_unix_ms = clock::unix_ms();
-    let mut series = vec![(Default::default(), 0.0)];
+    let mut series = Vec::new();
     for group in state.groups.values() {
         for (epoch, commits) in lost_commits(group, now_unix_ms) {
             series.push(([group.name.to_string(), epoch.0.to_string()], commits as f64));
