@@ -262,7 +262,8 @@ fn the_core_knows_no_clock_no_chance_and_no_hash_order() {
         "ToSocketAddrs",
     ];
     for dir in ["coordinator/core/src", "chaos/world/src", "client/plan/src", "client/proxy/core/src"] {
-        let hits = lines_with(dir, &words, &[]);
+        // Its simulation draws from a seed.
+        let hits = lines_with(dir, &words, &["client/proxy/core/src/tests/"]);
         assert!(hits.is_empty(), "{}", hits.join("\n"));
     }
 }

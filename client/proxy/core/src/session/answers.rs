@@ -6,6 +6,7 @@ use crate::frame::{Frame, field, split_string, two_strings};
 use crate::mutant::{self, Mutant};
 use crate::notice::Notice;
 use crate::position::Position;
+use crate::sql::Kind;
 use crate::statements::Step;
 use crate::{Side, Tier};
 
@@ -247,7 +248,10 @@ impl Session {
 
     /// For an exchange that has committed nothing.
     fn pass_refusal(&mut self, refusal: Refusal, error: &[u8]) {
-        if refusal != Refusal::NoLease {
+        // After a refused `COMMIT PREPARED` the transaction is still prepared, and must not be run again.
+        let is_two_phase =
+            self.flights.front().is_some_and(|exchange| exchange.kinds.contains(&Kind::TwoPhase));
+        if refusal != Refusal::NoLease || is_two_phase {
             return self.pass_error(error);
         }
         self.to_client.retract(self.held.tag_bytes);

@@ -132,7 +132,8 @@ impl Session {
             other => other,
         };
         let last = self.flights.iter().rposition(|exchange| {
-            let has_run = exchange.kinds.iter().any(|kind| !matches!(kind, Kind::Begin { .. }));
+            let has_run =
+                exchange.kinds.iter().any(|kind| !matches!(kind, Kind::Begin { .. } | Kind::TwoPhase));
             exchange.copy.is_none() || is_vetoed && has_run
         });
         self.fail_flights(last.map_or(0, |last| last + 1), &veto.unwrap_or_else(Notice::rolled_back));

@@ -158,3 +158,17 @@ fn a_rejected_exchange_leaves_a_failed_block_only_if_it_began_one() {
         assert_eq!(output(&mut session), expected, "{sql}");
     }
 }
+
+#[test]
+fn a_prepared_transaction_is_never_called_rolled_back() {
+    let commit = query("COMMIT PREPARED 'x'");
+    let mut session = session(false);
+    send(&mut session, &commit);
+    session.lose().unwrap();
+    session.recover(Outcome::Absent, Some(crate::notice::Notice::rolled_back())).unwrap();
+    assert_eq!(*session.from_client, commit[..]);
+    session.pin("a test");
+    send(&mut session, &[]);
+    answer(&mut session, &[(b'E', "VERROR\0C25006\0Rrequire_lease\0\0"), (b'Z', "I")]);
+    assert_eq!(output(&mut session), "25006 ZI");
+}
