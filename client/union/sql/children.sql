@@ -29,7 +29,9 @@ $$;
 
 -- Runs the actions for a row of `parent` that was `former` and is `changed` now, or deleted if that is null. Both are
 -- the texts of whole rows. Raises foreign_key_violation if a child would be left without its parent.
-create or replace function regent.run_actions(shared regclass, parent regclass, former text, changed text) returns void language plpgsql as $$
+-- Without `is_certain` the row may only have got another key, so no child is touched.
+create or replace function regent.run_actions(shared regclass, parent regclass, former text, changed text, is_certain boolean)
+returns void language plpgsql as $$
 declare
     reference pg_constraint;
     action "char";
@@ -46,7 +48,7 @@ begin
         select * from regent.referrers(parent) order by case when changed is null then confdeltype else confupdtype end in ('a', 'r'), oid
     loop
         action := case when changed is null then reference.confdeltype else reference.confupdtype end;
-        if regent.is_shared(reference.conrelid) or not regent.may_act_on(reference.conrelid, shared) then action := 'r'; end if;
+        if not is_certain or regent.is_shared(reference.conrelid) or not regent.may_act_on(reference.conrelid, shared) then action := 'r'; end if;
         children := regent.rows_of(reference.conrelid);
         is_child := regent.refers(reference, 'c', format('($1::%s)', parent));
         lacks_parent := format('not exists (select from %s p where %s)', regent.rows_of(reference.confrelid), regent.refers(reference, 'c', 'p'));
@@ -69,7 +71,7 @@ begin
             if child.is_orphan then
                 raise foreign_key_violation using message = format('table %s refers to it by %I', regent.full_name(reference.conrelid), reference.conname);
             end if;
-            if has_referrers then perform regent.run_actions(shared, reference.conrelid, child.former, child.changed); end if;
+            if has_referrers then perform regent.run_actions(shared, reference.conrelid, child.former, child.changed, is_certain); end if;
         end loop;
     end loop;
 end $$;
@@ -81,8 +83,8 @@ declare
     changed text;
 begin
     execute format('select regent.to_row_%s($1)::text', table_number) into former using last;
-    if successor is not null then execute format('select regent.to_row_%s($1)::text', table_number) into changed using successor; end if;
-    perform regent.run_actions(shared, shared, former, changed);
+    if jsonb_typeof(successor) = 'object' then execute format('select regent.to_row_%s($1)::text', table_number) into changed using successor; end if;
+    perform regent.run_actions(shared, shared, former, changed, is_certain => coalesce(successor, 'null') <> 'null');
     return null;
 exception
     when lock_not_available or transaction_rollback or insufficient_resources then raise;

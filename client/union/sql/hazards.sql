@@ -35,11 +35,12 @@ end $$;
 create or replace function regent.warnings(relation regclass) returns text[] language sql stable
 set search_path = pg_catalog, pg_temp set quote_all_identifiers = off as $$
     select array(
-        select format('table %s refers to it and is not shared, so its rows undo the deletes of other regions. Share it too, or %s',
-            conrelid::regclass, case when regent.may_act_on(conrelid, relation)
-                then format('give %I ON DELETE CASCADE or SET NULL', conname) else 'give both tables the same owner' end)
-        from regent.referrers(relation)
-        where conrelid <> all (regent.relations(relation)) and (confdeltype in ('a', 'r') or not regent.may_act_on(conrelid, relation))
+        select format('table %s refers to it and is not shared, so its rows undo the deletes of other regions. Share it too%s',
+            conrelid::regclass, case when is_partitioned then '' when regent.may_act_on(conrelid, relation)
+                then format(', or give %I ON DELETE CASCADE or SET NULL', conname) else ', or give both tables the same owner' end)
+        from regent.referrers(relation), (select pg_partition_root(relation) is not null) as parent (is_partitioned)
+        where conrelid <> all (regent.relations(relation))
+            and (is_partitioned or confdeltype in ('a', 'r') or not regent.may_act_on(conrelid, relation))
         union all
         select format('sequence %1$s belongs to no column, so it gives the same numbers in all regions. If it numbers rows of this '
             'table, run ALTER SEQUENCE %1$s OWNED BY %2$s.COLUMN in every region', seqrelid::regclass, relation)

@@ -27,7 +27,7 @@ end {{quote}};
 
 -- Records a write of this region, and appends its state to the journal. `kind` is 'insert', 'update', 'delete', or
 -- 'repair' for a value that is given up: its stamp loses against each write that was made without knowing of it.
--- `successor` has the new values of a row that is deleted because its key has changed.
+-- `successor` has the new values of a row that is deleted because its key has changed, or false if it surely has not.
 create or replace function regent.write_{{n}}(changed {{table}}, former {{table}}, kind text, successor jsonb default null)
 returns void language plpgsql as {{quote}}
 #variable_conflict use_variable
@@ -129,7 +129,8 @@ begin
     if tg_op = 'INSERT' then
         perform regent.record_{{n}}('insert', new, null, new.ctid, null);
     elsif tg_op = 'DELETE' then
-        perform regent.record_{{n}}('delete', old, null, null, null);
+        -- A row that moves to another partition fires this too.
+        perform regent.record_{{n}}('delete', old, null, null, case when pg_partition_root(tg_relid) is null then jsonb 'false' end);
     elsif {{key_has_changed}} then
         perform regent.record_{{n}}('delete', old, null, null, regent.to_texts_{{n}}(new));
         perform regent.record_{{n}}('insert', new, null, new.ctid, null);
@@ -222,7 +223,8 @@ begin
         end if;
         if not is_alive then
             if has_row then delete from {{table}} t where {{row_of_incoming}}; end if;
-            perform regent.note_missing_parent({{n}}, regent.key_of({{n}}, state -> 'row'), state -> 'to');
+            perform regent.note_missing_parent({{n}}, regent.key_of({{n}}, state -> 'row'),
+                jsonb_build_object('g', shadow.generation, 'x', shadow.deleted, 'to', state -> 'to'));
         elsif not has_row then
             insert into {{table}} ({{columns}}) overriding system value values ({{merged_values}});
         elsif is_changed then

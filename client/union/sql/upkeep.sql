@@ -1,9 +1,9 @@
 -- Parents that have to return, rows that have to be sent, and serial keys.
 
-create or replace function regent.note_missing_parent(table_number int, key jsonb, successor jsonb default null) returns void language plpgsql as $$
+create or replace function regent.note_missing_parent(table_number int, key jsonb, deletion jsonb default null) returns void language plpgsql as $$
 begin
-    insert into regent.missing_parent (table_number, key, successor, beat)
-    values (table_number, key, successor, coalesce((select max(id) from regent.beat), 0));
+    insert into regent.missing_parent (table_number, key, deletion, beat)
+    values (table_number, key, deletion, coalesce((select max(id) from regent.beat), 0));
 end $$;
 
 -- The query for a child of a row of this table, whose key is $1. Null if no foreign key refers to the table.
@@ -25,7 +25,7 @@ declare
     parent record;
     key jsonb;
     state jsonb;
-    successor jsonb;
+    deletion jsonb;
     has_child boolean;
     obstacle text;
 begin
@@ -35,16 +35,17 @@ begin
     loop
         delete from regent.missing_parent where table_number = parent.number and parent.query is null;
         continue when exists (select from regent.heard where gap_since is not null) or exists (select from regent.waiting where reason = 'lock');
-        for key, successor in
+        for key, deletion in
             delete from regent.missing_parent
             where id in (select id from regent.missing_parent where table_number = parent.number and beat < settled order by id limit 1000)
-            returning missing_parent.key, missing_parent.successor
+            returning missing_parent.key, missing_parent.deletion
         loop
             execute format('select regent.state_%s($1)', parent.number) into state using key;
             continue when state is null or regent.is_alive(state -> 'v', nullif(state -> 'x', 'null'));
+            continue when (deletion -> 'g', deletion -> 'x') <> (state -> 'g', state -> 'x'); -- a later delete has its own entry
             execute parent.query into has_child using state -> 'row';
             continue when not has_child;
-            obstacle := regent.release_children(parent.number, parent.name::regclass, state -> 'row', successor);
+            obstacle := regent.release_children(parent.number, parent.name::regclass, state -> 'row', deletion -> 'to');
             continue when obstacle is null;
             state := jsonb_set(state, array['v', regent.writer()], to_jsonb(coalesce((state -> 'v' ->> regent.writer())::bigint, 0) + 1));
             if regent.join_state(parent.number, state) = 'claim' then

@@ -11,8 +11,8 @@ drop sequence regent.journal_place_seq;
 -- For publications FOR ALL TABLES. Every other table needs a primary key, but see regent.prune for the journal.
 alter table regent.membership replica identity full;
 
--- The new values, if the row was not deleted but got another key.
-alter table regent.missing_parent add successor jsonb;
+-- `g` and `x` of the tombstone, and `to` of the state that has made it.
+alter table regent.missing_parent add deletion jsonb;
 drop function if exists regent.note_missing_parent(int, jsonb);
 
 -- Rows with a write of this region that a later generation has replaced before their delete arrived.

@@ -1,4 +1,4 @@
--- The common functions: 8283a9b702868112fbd6409e5e9ac28c
+-- The common functions: 9c23cc79bf845a83e11c758af4d9d82a
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
@@ -28,7 +28,8 @@ begin
     if tg_op = 'INSERT' then
         perform regent.record_1('insert', new, null, new.ctid, null);
     elsif tg_op = 'DELETE' then
-        perform regent.record_1('delete', old, null, null, null);
+        -- A row that moves to another partition fires this too.
+        perform regent.record_1('delete', old, null, null, case when pg_partition_root(tg_relid) is null then jsonb 'false' end);
     elsif new."id" is distinct from old."id" then
         perform regent.record_1('delete', old, null, null, regent.to_texts_1(new));
         perform regent.record_1('insert', new, null, new.ctid, null);
@@ -195,7 +196,8 @@ begin
         end if;
         if not is_alive then
             if has_row then delete from public.item t where t."id" operator(pg_catalog.=) incoming."id"; end if;
-            perform regent.note_missing_parent(1, regent.key_of(1, state -> 'row'), state -> 'to');
+            perform regent.note_missing_parent(1, regent.key_of(1, state -> 'row'),
+                jsonb_build_object('g', shadow.generation, 'x', shadow.deleted, 'to', state -> 'to'));
         elsif not has_row then
             insert into public.item ("id", "a", "b", "high", "is_open", "low", "name", "options", "parent", "stock", "tags") overriding system value values (merged."id", merged."a", merged."b", merged."high", merged."is_open", merged."low", merged."name", merged."options", merged."parent", merged."stock", merged."tags");
         elsif is_changed then
