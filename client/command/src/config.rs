@@ -49,7 +49,7 @@ impl PlannedChange<'_, '_> {
                 status = tried;
             }
         }
-        let nothing_restarts = !restart || unconfirmed(&status).is_empty();
+        let nothing_restarts = !restart || restarts(&status).is_empty();
         if differences.is_empty() && nothing_restarts {
             self.session.remark("regent: the group has these parameters already; nothing to do")?;
             return self.answer_config(&status);
@@ -103,12 +103,13 @@ impl PlannedChange<'_, '_> {
         }
         self.poll(status, SETTLING, |status| restarts(status).is_empty()).await?;
         let unconfirmed = unconfirmed(status);
-        if unconfirmed.is_empty() {
+        // If no restart was due, a silent instance needs none either.
+        if done.is_empty() || unconfirmed.is_empty() {
             return Ok(Exit::Ok);
         }
         self.session.remark(&format!(
-            "regent: the parameters are set, but not seen in effect on {}. Check `regent status`, then run this \
-             command again",
+            "regent: the parameters are set, but not seen in effect on {}. `regent status` shows what is \
+             left to do",
             list(unconfirmed)
         ))?;
         Ok(Exit::Unwell)

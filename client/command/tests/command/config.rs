@@ -157,4 +157,6 @@ async fn restarts_do_not_succeed_while_an_instance_is_not_seen_with_the_new_valu
     let ran = regent(&node, &["config", "orders", "set", "max_connections=300", "--restart", "--yes"]).await;
     assert_eq!(ran.exit, Exit::Unwell, "{}", ran.err);
     assert!(ran.err.contains("not seen in effect on orders-eu-west."), "{}", ran.err);
+    let ran = regent(&node, &["config", "orders", "set", "work_mem=8MB", "--restart", "--yes"]).await;
+    assert_eq!(ran.exit, Exit::Ok, "no restart is due: {}", ran.err);
 }

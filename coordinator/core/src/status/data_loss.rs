@@ -4,7 +4,7 @@
 
 use super::group::Look;
 use super::{Degree, Problem, ProblemKind};
-use crate::ids::Epoch;
+use crate::ids::{Epoch, Revision};
 use crate::log::state::{Change, Group};
 use crate::log::tail::Tail;
 use crate::majority::vote::Reason;
@@ -54,10 +54,14 @@ fn is_recent(then_unix_ms: u64, now_unix_ms: u64) -> bool {
     now_unix_ms.saturating_sub(then_unix_ms) < SHOWN_MS
 }
 
-/// Whether the group was in `sync` or `quorum` at this change. An operator chooses the first primary, whatever it lacks.
+/// Whether `sync` or `quorum` was surely in force at this change. The history does not say when a new mode took effect,
+/// so only one counts with which the old primary began. An operator chooses the first primary, whatever it lacks.
 fn is_synchronous(group: &Group, change: &Change) -> bool {
     let mode = group.terms.mode;
-    let is_unchanged = group.mode_since.max(group.tightened) < change.revision;
+    let promotion =
+        group.history.iter().rfind(|earlier| earlier.epoch < change.epoch && earlier.since == earlier.epoch);
+    let is_unchanged =
+        group.mode_since.max(group.tightened) <= promotion.map_or(Revision(0), |earlier| earlier.revision);
     mode.waits_for_standbys() && mode.rpo().is_none() && is_unchanged && change.reason != Reason::First
 }
 

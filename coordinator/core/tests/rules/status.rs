@@ -207,6 +207,8 @@ fn a_failover_that_loses_commits_is_a_note_and_is_counted_for_a_day() {
     let sync = Mode::Sync { count: 1 };
     let mut sync_too_late = after_failover(sync, Reason::Silent, &[("a", 29)]);
     sync_too_late.groups.get_mut(&group()).expect("the group").tightened = Revision(51);
+    let mut sync_just_set = after_failover(sync, Reason::Silent, &[("a", 29)]);
+    sync_just_set.groups.get_mut(&group()).expect("the group").mode_since = Revision(49);
     for (case, state, expected, commits) in [
         ("lost", after_failover(Mode::Async, Reason::Silent, &[("a", 29)]), Some(CommitsLost), 29),
         (
@@ -221,6 +223,7 @@ fn a_failover_that_loses_commits_is_a_note_and_is_counted_for_a_day() {
         ("not back in sync", after_failover(sync, Reason::Silent, &[]), None, 0),
         ("unacknowledged", after_failover(sync, Reason::Silent, &[("a", 29)]), Some(DataLossPossible), 0),
         ("created again", after_failover(sync, Reason::First, &[("a", 29)]), Some(CommitsLost), 29),
+        ("sync perhaps not in force", sync_just_set, Some(CommitsLost), 29),
         ("sync set afterwards", sync_too_late, Some(CommitsLost), 29),
     ] {
         let found = problems(&state, &view(&["a", "b", "c"].map(report_of)));

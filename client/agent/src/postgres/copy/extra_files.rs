@@ -62,7 +62,7 @@ impl ExtraFiles {
             // An agent that restarts during the rewind reads the configuration, so it stays if pg_rewind can write it.
             let can_stay =
                 configuration.contains(&name) && metadata.is_file() && is_owned_by(&metadata, settings);
-            if can_stay || is_managed(name.as_os_str()) {
+            if can_stay || is_managed(name.as_os_str()) || (metadata.is_dir() && self.holds_data(&source)) {
                 continue;
             }
             match transfer(&source, &self.aside.join(&name), &metadata) {
@@ -76,6 +76,13 @@ impl ExtraFiles {
         }
         let saved = self.aside.join(dir);
         flush(&saved).map_err(PostgresError::file("flush", saved))
+    }
+
+    /// Whether `pg_wal` or a tablespace is a link to this directory.
+    fn holds_data(&self, dir: &Path) -> bool {
+        let Ok(dir) = dir.canonicalize() else { return false };
+        let mut links = files::entries(self.data_dir.join("pg_tblspc")).chain([self.data_dir.join("pg_wal")]);
+        links.any(|link| link.canonicalize().is_ok_and(|target| target == dir))
     }
 
     /// What cannot be moved back stays where it is, and does not keep the server from starting.
@@ -154,4 +161,25 @@ fn transfer(source: &Path, target: &Path, metadata: &Metadata) -> io::Result<()>
 
 fn flush(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wal_and_tablespaces_inside_the_data_directory_are_left_to_the_rewind() {
+        let dir = tempfile::tempdir().unwrap();
+        let settings = Settings::new("a", dir.path().join("data"));
+        let data_dir = &settings.data_dir;
+        let names = ["pg_tblspc", "wal", "disks/fast", "disks"];
+        for name in names {
+            fs::create_dir_all(data_dir.join(name)).unwrap();
+            fs::write(data_dir.join(name).join("file"), "").unwrap();
+        }
+        symlink("wal", data_dir.join("pg_wal")).unwrap();
+        symlink(data_dir.join("disks/fast"), data_dir.join("pg_tblspc/1")).unwrap();
+        ExtraFiles::move_aside(&settings, &OwnFiles::default()).unwrap();
+        assert_eq!(names.map(|name| data_dir.join(name).join("file").exists()), [true, true, true, false]);
+    }
 }
