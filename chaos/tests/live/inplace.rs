@@ -6,12 +6,15 @@ use anyhow::{Context, ensure};
 use regent_chaos::check::excuse_for_excess;
 use regent_chaos::clock::{ms_between, now_ns};
 use regent_chaos::cluster::Process;
+use regent_chaos::cluster::admin::Admin;
 use regent_chaos::cluster::superuser::as_superuser;
 use regent_chaos::cluster::topology::{GROUP, REGIONS, instance};
 use regent_chaos::flushes::Flushes;
 use regent_chaos::history::{Outcome, Write};
 use regent_chaos::pressure::Pressure;
 use regent_chaos::record::End;
+use regent_chaos::wait;
+use regent_client::RegionName;
 use regent_core::planned::restart::IN_PLACE;
 use tokio::time::timeout;
 
@@ -41,15 +44,9 @@ fn a_standby_and_then_the_primary_are_restarted_and_no_write_is_refused() {
             "{before:?}, then {between:?}"
         );
 
-        // With the other regions drained, the primary stays even if its last start was slow.
-        let others: Vec<usize> = (0..stage.cluster.regions()).filter(|region| *region != HOME).collect();
-        for region in &others {
-            stage.regent_ends(0, &["drain", REGIONS[*region]])?;
-        }
+        drain_others(stage, HOME, true).await?;
         let said = restart(stage, HOME, "2222B").await?;
-        for region in &others {
-            stage.regent_ends(0, &["undrain", REGIONS[*region]])?;
-        }
+        drain_others(stage, HOME, false).await?;
         ensure!(said.contains("restarted in place"), "regent said: {said}");
         let after = stage.whole().await?;
         ensure!(
@@ -67,6 +64,20 @@ fn a_standby_and_then_the_primary_are_restarted_and_no_write_is_refused() {
         let machine = End { slow_flushes: flushes.slow(), busy: pressure.busy(), ..End::default() };
         expect_no_refusal(&stage.history.writes(), since_ns, &machine)
     });
+}
+
+/// With the other regions drained, a primary restarts in place even if its last start was slow. `regent drain` would
+/// wait for the groups that other tests have left there.
+pub async fn drain_others(stage: &Stage, region: usize, is_drained: bool) -> anyhow::Result<()> {
+    let admin = Admin::with_limit(&stage.cluster, &stage.cluster.living(), LONG)?;
+    for other in (0..stage.cluster.regions()).filter(|other| *other != region) {
+        let name: RegionName = REGIONS[other].parse()?;
+        wait::until("a change of the drained regions", LONG, async || {
+            Ok(admin.client().set_drained(&name, is_drained).await?)
+        })
+        .await?;
+    }
+    Ok(())
 }
 
 /// A refusal passes only if the client has waited as long as the gate allows, and the machine explains that wait.

@@ -9,9 +9,10 @@ use regent_chaos::cluster::topology::instance;
 use regent_chaos::pgbench::Running;
 use regent_chaos::wait::{self, Wait};
 use regent_chaos::workload::PlainSession;
-use regent_client::{How, InstanceName, RegionName, Restart, RestartOrder};
+use regent_client::{How, InstanceName, Restart, RestartOrder};
 use regent_core::log::replication::Mode;
 
+use super::super::inplace::drain_others;
 use super::{HOME, LONG, NEAR, Stage, connect, expect_error, expect_value, with_proxy};
 
 /// pgbench's tables with so many branches that clients rarely wait for each other, and with only a few accounts.
@@ -95,19 +96,10 @@ async fn switch_and_restart(stage: &mut Stage, load: &Load, region: usize) -> an
     let admin = Admin::with_limit(&stage.cluster, &stage.cluster.living(), LONG)?;
     let wish = Restart { group: group()?, instance: InstanceName::new(instance(region))?, wait: None };
     let order = RestartOrder { wish, announced: Some(How::InPlace) };
-    // After a slow start, the nodes refuse a restart in place as long as a switchover is possible.
-    set_others_drained(stage, region, true).await?;
+    drain_others(stage, region, true).await?;
     wait::until("a restart in place", LONG, async || Ok(admin.client().order_restart(&order).await?)).await?;
-    set_others_drained(stage, region, false).await?;
+    drain_others(stage, region, false).await?;
     load.makes_progress().await
-}
-
-async fn set_others_drained(stage: &Stage, region: usize, is_drained: bool) -> anyhow::Result<()> {
-    let admin = Admin::of(&stage.cluster)?;
-    for other in (0..stage.cluster.regions()).filter(|other| *other != region) {
-        admin.client().set_drained(&RegionName::new(stage.cluster.names()[other])?, is_drained).await?;
-    }
-    Ok(())
 }
 
 /// Each change of the voting nodes gives the same primary a new epoch.
