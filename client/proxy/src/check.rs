@@ -2,7 +2,7 @@
 
 use crate::config::Config;
 use crate::control::{Instance, PATIENCE, explain};
-use crate::wire::Failure;
+use crate::wire::{Failure, Wire};
 use crate::{Settings, discovery, load_tls, now};
 use regent_config::Problems;
 use regent_proxy_core::topology::{Role, Roster};
@@ -21,6 +21,13 @@ pub async fn check(config: Config) -> Result<Vec<Result<String, String>>, Proble
                 continue;
             }
         };
+        if !roster.members.values().any(|member| member.is_local) {
+            let region = &settings.config.region;
+            lines.push(Ok(format!(
+                "note: group {} has no instance in the region {region}, so no read is local",
+                group.name
+            )));
+        }
         for (name, member) in &roster.members {
             let instance = Instance::new(name.clone(), member.address.clone());
             let subject = format!("group {}, instance {name} at {}", group.name, member.address);
@@ -29,6 +36,14 @@ pub async fn check(config: Config) -> Result<Vec<Result<String, String>>, Proble
                 Ok(Err(failure)) => Err(format!("{subject}: {}", explain(&failure))),
                 Err(_) => Err(format!("{subject}: it does not answer")),
             });
+        }
+    }
+    for peer in &settings.config.peers {
+        // Only a note, because one proxy of a region has to start first.
+        if let Err(failure) = Wire::connect(peer).await {
+            lines.push(Ok(format!(
+                "note: peer {peer}: {failure}. If the address is wrong, causal reads can miss its writes"
+            )));
         }
     }
     Ok(lines)

@@ -91,6 +91,10 @@ impl Instance {
         Ok(wire)
     }
 
+    pub fn is_connected(&self) -> bool {
+        self.requests.locked().as_ref().is_some_and(|requests| !requests.is_closed())
+    }
+
     /// Runs a query on the control connection. `None` if there is none.
     pub async fn query(&self, sql: String) -> Option<Reply> {
         let requests = self.requests.locked().clone()?;

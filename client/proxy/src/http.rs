@@ -57,7 +57,11 @@ impl ProxySite {
         !self.shared.is_draining()
             && self.groups.iter().any(|group| {
                 let hold = group.config().hold();
-                group.topology().last_ready().is_some_and(|ready| now() <= ready + hold)
+                let can_check_passwords = group.instances().iter().any(|instance| instance.is_connected());
+                let topology = group.topology();
+                // The only instance of a group has no control connection while it restarts.
+                (can_check_passwords || topology.ready().is_none())
+                    && topology.last_ready().is_some_and(|ready| now() <= ready + hold)
             })
     }
 
@@ -164,7 +168,7 @@ fn group_status(group: &Group) -> Value {
     let silent_peers = group.peers.silent();
     let topology = group.topology();
     let instances = instances.iter().map(|instance| {
-        let observation = topology.observation(&instance.name);
+        let observation = if instance.is_connected() { topology.observation(&instance.name) } else { None };
         let server = observation.and(topology.server(&instance.name));
         json!({
             "name": *instance.name,

@@ -116,6 +116,13 @@ impl Caller {
                 if refused.is_none_or(|refused| now() > refused + WARM_UP / 2) {
                     self.group.topology().miss_positions(now());
                 }
+                if refused.is_none() {
+                    warn_rarely(format!(
+                        "peer {} refuses connections, and counts as stopped. If it runs, correct peers or the firewall: \
+                         causal reads can miss its writes",
+                        self.address
+                    ));
+                }
                 self.refused = Some(began);
                 Some(Position::default())
             }

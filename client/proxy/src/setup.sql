@@ -1,5 +1,6 @@
 -- Run this as a superuser in the database postgres on the primary. It can be run again.
 BEGIN;
+SET LOCAL client_min_messages = warning;
 DO $$ BEGIN
     IF pg_catalog.current_database() <> 'postgres' THEN
         RAISE 'connect to the database postgres to set up regent-proxy';

@@ -1,7 +1,7 @@
 //! Passwords, TLS, and the life of the process.
 
 use crate::lab::*;
-use crate::server::{pg_bin, server_user};
+use crate::server::{eventually, pg_bin, server_user};
 use std::os::unix::fs::PermissionsExt;
 use tokio::process::Command;
 
@@ -70,6 +70,18 @@ async fn libpq_verifies_the_proxy_and_the_proxy_verifies_postgres() {
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(text.contains(expected) && output.status.success() == (root == "server"), "{text}");
     }
+}
+
+#[tokio::test]
+async fn a_proxy_that_cannot_log_in_is_unhealthy_and_keeps_its_sessions() {
+    let lab = Lab::start(&[]).await;
+    let mut session = lab.raw(STRONG).await;
+    assert_eq!(lab.proxy.status()["healthy"], true);
+    lab.admin(0, "ALTER ROLE regent_proxy PASSWORD 'other'").await;
+    lab.admin(0, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'regent_proxy'")
+        .await;
+    eventually("the proxy is unhealthy", async || lab.proxy.status()["healthy"] == false).await;
+    assert_eq!(session.sql("INSERT INTO t VALUES (1)").await, "INSERT ZI");
 }
 
 #[tokio::test]
