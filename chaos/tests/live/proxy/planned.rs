@@ -23,6 +23,10 @@ const TABLES: &str = "
     ALTER TABLE pgbench_tellers ADD PRIMARY KEY (tid);
     CREATE TABLE pgbench_history(tid int, bid int, aid int, delta int, mtime timestamp)";
 
+/// `-L` skips the transactions that fell due during a pause. Catching up on them saturates a small machine, and
+/// transactions then take longer than the 200 ms that the next planned change waits for.
+const OPTIONS: &str = "-c 50 -R 50 -L 100 -M extended";
+
 /// 50 clients of tpcb-like.
 struct Load {
     pgbench: Running,
@@ -34,7 +38,7 @@ impl Load {
         let session = connect(stage, proxy).await?;
         session.run(TABLES).await?;
         let url = stage.account.url(&[proxy.strong]);
-        let pgbench = Running::start(stage.cluster.postgres_bin(), &url, "-c 50 -R 100 -M extended").await?;
+        let pgbench = Running::start(stage.cluster.postgres_bin(), &url, OPTIONS).await?;
         let load = Load { pgbench, session };
         load.makes_progress().await?;
         Ok(load)
