@@ -13,6 +13,7 @@ use regent_proxy_core::topology::{Name, Phase, Topology};
 use regent_proxy_core::{Side, Tier};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -260,6 +261,7 @@ impl Router {
         if is_right && !link.wire.has_ended() {
             return Some(link);
         }
+        self.group.statistics.moved.fetch_add(1, Ordering::Relaxed);
         link.close();
         None
     }
