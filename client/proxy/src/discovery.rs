@@ -37,7 +37,7 @@ pub(crate) async fn ask(
     let status = client.status(std::slice::from_ref(group)).await.map_err(|error| error.to_string())?;
     if let Some(cluster) = config.cluster.as_ref().filter(|cluster| **cluster != status.cluster) {
         return Err(format!(
-            "expected nodes of the cluster {cluster}, got those of {}: correct nodes",
+            "expected nodes of the cluster {cluster}, got those of {}. Check the keys cluster and nodes",
             status.cluster
         ));
     }

@@ -48,7 +48,7 @@ impl Group {
             changes: watch::Sender::new(()),
             doubts: Doubts::default(),
             peers: Peers::default(),
-            statistics: Statistics::default(),
+            statistics: Statistics::new(),
             index,
             topology: Mutex::default(),
             instances: Mutex::default(),

@@ -68,6 +68,11 @@ impl ProxySite {
     pub fn status(&self) -> Value {
         let config = &self.shared.settings().config;
         let advice = self.shared.tls.as_ref().and_then(|tls| tls.advice());
+        let instances = self.groups.iter().flat_map(|group| group.instances());
+        let problems = instances.filter_map(|instance| {
+            let problem = instance.problem.locked().clone()?;
+            Some(format!("instance {}: {problem}", instance.name))
+        });
         json!({
             "name": config.name,
             "region": config.region,
@@ -75,7 +80,7 @@ impl ProxySite {
             "healthy": self.is_healthy(),
             "draining": self.shared.is_draining(),
             "nodes_heard_ms_ago": self.shared.nodes_heard.locked().map(|heard| (now() - heard).as_millis() as u64),
-            "problems": advice.into_iter().chain(log::problem()).collect::<Vec<_>>(),
+            "problems": problems.chain(advice).chain(log::problem()).collect::<Vec<_>>(),
             "groups": self.groups.iter().map(|group| group_status(group)).collect::<Vec<_>>(),
         })
     }

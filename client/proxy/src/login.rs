@@ -173,7 +173,7 @@ impl Login {
         let hold = self.group.config().hold();
         let verifier = timeout(hold, self.verifier(startup.get("user"))).await.map_err(|_| {
             let message =
-                format!("regent-proxy cannot check passwords at any instance of group {}", self.group.name);
+                format!("regent-proxy has no usable connection to any instance of group {}", self.group.name);
             Notice::error("57P03", message, "The proxy's log and `regent-proxy --check` say why.")
         })?;
         let secret = match verifier {
@@ -349,7 +349,7 @@ async fn encrypt(client: Wire, acceptor: &Acceptor, is_direct: bool) -> io::Resu
 
 fn wrong_password(startup: &Startup) -> Notice {
     let user = String::from_utf8_lossy(cut(startup.get("user"), LONGEST_NAME));
-    let hint = "Superusers and replication roles cannot use SCRAM through regent-proxy; connect to PostgreSQL directly.";
+    let hint = "Check the password. Superusers and replication roles must connect to PostgreSQL directly.";
     Notice::error("28P01", format!("password authentication failed for user \"{user}\""), hint)
 }
 

@@ -116,8 +116,7 @@ impl Notice {
 
     pub fn lost_commit(position: Position) -> Notice {
         let message = format!("a commit of this session at {position} was lost in a failover");
-        let hint =
-            "`regent history` shows the lost WAL. The modes sync and quorum lose no acknowledged commit.";
+        let hint = "`regent history GROUP` shows the lost WAL. The modes sync and quorum lose no acknowledged commit.";
         Notice { severity: Severity::Warning, ..Notice::error("RG001", message, hint) }
     }
 }

@@ -233,7 +233,8 @@ impl Relay {
             return Ok(());
         };
         tracing::error!(
-            "an acknowledged commit at {position} was lost in a failover; `regent history` shows the lost WAL"
+            "an acknowledged commit at {position} was lost in a failover; `regent history {}` shows the lost WAL",
+            self.group.name
         );
         match self.group.config().lost_commits {
             LostCommits::Warn => Ok(()),
