@@ -10,6 +10,7 @@
 #include "commands/prepare.h"
 #include "storage/proc.h"
 #include "tcop/utility.h"
+#include "utils/hsearch.h"
 #include "utils/portal.h"
 
 #include "proxy.h"
@@ -215,6 +216,19 @@ holds_locks(void)
 	return false;
 }
 
+/*
+ * PostgreSQL leaves its hash scan open when it finds a cursor, and would warn
+ * of that at the next commit.  Between transactions no other scan is open.
+ */
+static bool
+holds_cursors(void)
+{
+	bool		has_cursor = !ThereAreNoReadyPortals();
+
+	AtEOXact_HashTables(false);
+	return has_cursor;
+}
+
 /* The value of regent.bound, or NULL if it is as last reported. */
 const char *
 changed_pins(bool is_idle)
@@ -224,7 +238,7 @@ changed_pins(bool is_idle)
 
 	if (is_idle && (pins & PIN_LOCK) && !holds_locks())
 		pins &= ~PIN_LOCK;
-	if (is_idle && (pins & PIN_CURSOR) && ThereAreNoReadyPortals())
+	if (is_idle && (pins & PIN_CURSOR) && !holds_cursors())
 		pins &= ~PIN_CURSOR;
 	if (prepared_count == 0)
 		pins &= ~PIN_PREPARE;

@@ -81,6 +81,8 @@ async fn copy_large_messages_and_skipped_queries_leave_the_session_in_step() {
     let sync = synced(&[]);
     let long = "x".repeat(3 << 20);
     for (bytes, expected) in [
+        (query("DECLARE c CURSOR WITH HOLD FOR SELECT 1"), "DECLARE ZI"),
+        (query("CLOSE c"), "CLOSE ZI"),
         (query("COPY t FROM STDIN"), "G"),
         (data.clone(), "COPY ZI"),
         ([&copy[..], &sync].concat(), "1 2 G"),
