@@ -79,8 +79,11 @@ pub async fn measure(count: u32) -> anyhow::Result<Vec<Figures>> {
     Ok(rows)
 }
 
+/// The proxy passes a termination on to its client, unless its control connection ends too, as in a shutdown.
 fn terminate_backends(local: &Local) -> anyhow::Result<()> {
     let user = &local.account.user;
-    let sql = format!("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '{user}'");
+    let sql = format!(
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename IN ('{user}', 'regent_proxy')"
+    );
     as_superuser(&local.cluster, HOME, &sql).map(drop)
 }
