@@ -5,9 +5,10 @@
 use crate::clock;
 use crate::raft::Replicated;
 use regent_core::ids::{GroupName, InstanceName};
+use regent_core::log::level::Level;
 use regent_core::log::state::State;
 use regent_core::time::Time;
-use regent_core::union::orders::{Orders, version};
+use regent_core::union::orders::{Orders, readable_format, version};
 use regent_core::union::problems::FRESH;
 use regent_core::union::question::{Answer, FromUnionAgent, Question, ToUnionAgent};
 use regent_core::union::report::Report;
@@ -29,9 +30,10 @@ pub struct UnionAgents {
 
 struct Agent {
     instance: InstanceName,
+    level: Level,
     queue: mpsc::Sender<ToUnionAgent>,
-    /// The id of the union and the version of the last orders that it was sent.
-    ordered: Option<(u64, u64)>,
+    /// The id of the union, the version and the format of the last orders that it was sent.
+    ordered: Option<(u64, u64, i16)>,
     report: Option<(Time, Arc<Report>)>,
     /// The number of the last question.
     asked: u64,
@@ -45,10 +47,18 @@ impl UnionAgents {
         group: &GroupName,
         stream: u64,
         instance: InstanceName,
+        level: Level,
         queue: mpsc::Sender<ToUnionAgent>,
     ) {
-        let agent =
-            Agent { instance, queue, ordered: None, report: None, asked: 0, open_questions: BTreeMap::new() };
+        let agent = Agent {
+            instance,
+            level,
+            queue,
+            ordered: None,
+            report: None,
+            asked: 0,
+            open_questions: BTreeMap::new(),
+        };
         self.agents.locked().entry(group.clone()).or_default().insert(stream, agent);
         self.attached.notify_one();
     }
@@ -119,12 +129,16 @@ impl UnionAgents {
 
     fn order(&self, state: &State) {
         for union in state.unions.values() {
-            let present = Some((union.id, version(state, union)));
             let mut agents = self.agents.locked();
             for group in union.members.keys() {
+                let readable_format = readable_format(state, group, |instance| {
+                    Some(agents.get(group)?.values().rfind(|agent| agent.instance == *instance)?.level)
+                });
+                let present = Some((union.id, version(state, union), readable_format));
                 let streams = agents.get_mut(group).into_iter().flat_map(BTreeMap::values_mut);
                 for agent in streams.filter(|agent| agent.ordered != present) {
-                    if agent.queue.try_send(ToUnionAgent::Orders(Orders::of(state, union))).is_ok() {
+                    let orders = Orders { readable_format, ..Orders::of(state, union) };
+                    if agent.queue.try_send(ToUnionAgent::Orders(orders)).is_ok() {
                         agent.ordered = present;
                     }
                 }

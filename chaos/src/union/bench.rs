@@ -156,29 +156,32 @@ async fn throughput(stage: &Stage, clients: &[Client; 3], table: &str) -> anyhow
     settle(clients, table).await.map(|()| rate)
 }
 
-/// The WAL of a row in us-west, and the processor time of its apply worker in eu-west.
+/// The WAL of a row in us-west, and the processor time of its apply worker and applier in eu-west.
 async fn cost(stage: &Stage, clients: &[Client; 3], table: &str) -> anyhow::Result<(f64, f64)> {
     let subscription = if table == "plain" { "plain" } else { "regent_from_2" };
-    let worker = stage
-        .as_superuser(2, &format!("select pid from pg_stat_subscription where subname = '{subscription}'"))
-        .await?;
-    let nanos = || {
-        anyhow::Ok(
-            std::fs::read_to_string(format!("/proc/{worker}/schedstat"))?
-                .split(' ')
-                .next()
-                .context("no time")?
-                .parse::<f64>()?,
-        )
-    };
+    let query = format!(
+        "select pid from pg_stat_subscription where subname = '{subscription}'
+         union all select pid from pg_stat_activity where query = 'select regent.apply_batches()' and '{table}' = 'shared'"
+    );
+    let workers = stage.as_superuser(2, &query).await?;
     let position = "select (pg_current_wal_insert_lsn() - '0/0')::float8";
-    let (time, wal): (f64, f64) = (nanos()?, clients[1].query_one(position, &[]).await?.get(0));
+    let (time, wal): (f64, f64) = (cpu_nanos(&workers)?, clients[1].query_one(position, &[]).await?.get(0));
     clients[1]
         .batch_execute(&format!("update {table} set balance = balance + 1, name = md5(random()::text)"))
         .await?;
     let bytes = clients[1].query_one(position, &[]).await?.get::<_, f64>(0) - wal;
     settle(clients, table).await?;
-    Ok((bytes / f64::from(ROWS), (nanos()? - time) / 1e3 / f64::from(ROWS)))
+    Ok((bytes / f64::from(ROWS), (cpu_nanos(&workers)? - time) / 1e3 / f64::from(ROWS)))
+}
+
+/// `pids` has one process id in each line.
+fn cpu_nanos(pids: &str) -> anyhow::Result<f64> {
+    let mut total = 0.0;
+    for pid in pids.lines() {
+        let times = std::fs::read_to_string(format!("/proc/{pid}/schedstat"))?;
+        total += times.split(' ').next().context("no time")?.parse::<f64>()?;
+    }
+    Ok(total)
 }
 
 /// The median of eleven writes, from the begin of one in us-west until eu-west shows it.

@@ -318,7 +318,27 @@ impl Stage {
             ALL.map(group).join(",")
         ))
         .await?;
+        until("all regions have switched to batches", async || self.settle().await).await?;
         self.until_calm().await
+    }
+
+    /// Waits until every region has all that any region has committed so far.
+    pub async fn settle(&self) -> anyhow::Result<()> {
+        for from in ALL {
+            let token: String =
+                self.connect(from).await?.query_one("select regent.token()", &[]).await?.get(0);
+            for to in ALL {
+                let row =
+                    self.connect(to).await?.query_one("select regent.await($1, '20 s')", &[&token]).await?;
+                ensure!(
+                    row.get::<_, bool>(0),
+                    "{} has not reached the token {token} of {}",
+                    REGIONS[to],
+                    REGIONS[from]
+                );
+            }
+        }
+        Ok(())
     }
 }
 

@@ -22,6 +22,7 @@ const SUMS: &str = "select (select sum(balance)::int8 from account), (select cou
 /// Waits until the regions are equal, and checks them. Returns a sentence with what it has counted.
 pub async fn judge(stage: &Stage, account: &Account) -> anyhow::Result<String> {
     ensure!(account.surprises.is_empty(), "clients got errors: {:?}", account.surprises);
+    until("all writes have arrived", async || stage.settle().await).await?;
     until("the regions are equal, and no state waits", async || are_equal(stage).await).await?;
     let client = stage.connect(0).await?;
     let sums = client.query_one(SUMS, &[]).await?;

@@ -27,7 +27,7 @@ begin
     end if;
     peer.arrived_at := clock_timestamp();
     peer.lag := peer.arrived_at - written_at;
-    peer.view := ours - 'again' || jsonb_build_object('floors', beat -> 'floors', 'is_busy', beat -> 'is_busy');
+    peer.view := ours - 'again' || jsonb_build_object('floors', beat -> 'floors', 'is_busy', beat -> 'is_busy', 'reads', beat -> 'reads');
     update regent.heard set (writer, number, arrived_at, lag, view, accepted, accepted_run, accepted_by, gap_since) = (peer.writer, peer.number,
         peer.arrived_at, peer.lag, peer.view, peer.accepted, peer.accepted_run, peer.accepted_by, peer.gap_since)
     where region = peer.region;
@@ -45,7 +45,7 @@ $$;
 -- What a region may lack: the writes of this region, and its own, which it may have lost in a failover.
 create or replace function regent.missed(region smallint, seen pg_snapshot) returns setof regent.journal language sql stable as $$
     select * from regent.journal
-    where transaction >= pg_snapshot_xmin(seen) and not pg_visible_in_snapshot(transaction, seen) and recipient = 0 and kind <> 'beat'
+    where transaction >= pg_snapshot_xmin(seen) and not pg_visible_in_snapshot(transaction, seen) and recipient = 0 and kind <> 'beat' and format = 1
         and regent.region_of(writer) in (regent.region(), region)
 $$;
 
@@ -57,8 +57,8 @@ declare
     -- So many states would make too large a transaction. The present states of their rows are sent instead, in batches.
     are_many boolean := exists (select from regent.missed(peer.region, seen) offset 100000);
 begin
-    insert into regent.journal (sender, recipient, format, kind, writer, written_at, table_number, content)
-    select regent.region(), peer.region, format, kind, writer, written_at, table_number, content
+    insert into regent.outgoing (sender, recipient, kind, writer, table_number, content, is_copy)
+    select regent.region(), peer.region, kind, writer, table_number, content, true
     from regent.missed(peer.region, seen) where kind <> 'state' or not are_many order by place;
     if are_many then
         with keys as (
@@ -90,6 +90,13 @@ begin
     values (regent.writer(), coalesce((select max(number) from regent.beat where writer = regent.writer()), 0) + 1, pg_current_snapshot())
     returning * into own;
     for link in select * from regent.sent loop
+        -- Batches are one run that never ends, and need no slot to be ready. Answers then have only what format 1 has left.
+        if regent.has_batches() then
+            link.run := -1;
+            link.horizon := '0';
+            linked := array[link.region];
+            listening := linked;
+        end if;
         select * into peer from regent.heard where region = link.region;
         entry := jsonb_build_object('accepted', peer.accepted, 'seen', jsonb_build_array(peer.writer, peer.number),
             'is_whole', coalesce(peer.gap_since is null and peer.accepted_by = own.writer, false));
@@ -109,8 +116,9 @@ begin
         end if;
         regions := regions || jsonb_build_object(link.region, entry);
     end loop;
-    insert into regent.journal (sender, kind, writer, content)
-    values (regent.region(), 'beat', own.writer, jsonb_build_object('number', own.number, 'reads', {{format}}, 'regions', regions,
+    insert into regent.outgoing (sender, kind, writer, content)
+    values (regent.region(), 'beat', own.writer, jsonb_build_object('number', own.number, 'writer', own.writer, 'written_at', own.written_at,
+        'reads', (select readable_format from regent.membership), 'regions', regions,
         'floors', regent.floors(), 'is_busy', regent.is_busy(), 'audit', (select outgoing from regent.audit)));
     update regent.audit set outgoing = null where outgoing is not null;
     return is_delayed;
@@ -135,6 +143,7 @@ begin
     -- An agent of revision 1 does not read them.
     delete from regent.audit_inbox where id <= (select max(id) from regent.audit_inbox) - 100;
 
+    perform regent.prune_batches(kept);
     select * into oldest from regent.beat where id <= settled and written_at <= now() - kept order by id desc limit 1;
     if not found then return; end if;
     -- Only on demand, because each pruned row is then written to the WAL again.

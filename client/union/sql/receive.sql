@@ -6,6 +6,9 @@ begin
     execute format('create or replace function regent.join_state(table_number int, state jsonb) returns text language plpgsql as %L',
         concat('begin ', (select string_agg(format('if table_number = %1$s then return regent.join_%1$s(state); end if; ', number), '')
             from regent.shared), 'return ''unknown''; end'));
+    execute format('create or replace function regent.replace_states(table_number int, states jsonb, writer text, are_copies boolean) returns jsonb language plpgsql as %L',
+        concat('begin ', (select string_agg(format('if table_number = %1$s then return regent.replace_%1$s(states, writer, are_copies); end if; ', number), '' order by number)
+            from regent.shared), 'return states; end'));
 end $$;
 select regent.list_tables();
 
@@ -42,6 +45,10 @@ begin
         perform regent.prepare_session();
         careful_until := regent.be_careful();
     end if;
+    if new.format > 1 then
+        perform regent.store(new);
+        return null;
+    end if;
     if new.recipient <> 0 then perform regent.wait_for_turn(); end if;
     if new.kind = 'beat' then
         perform regent.hear(new.writer, new.written_at, new.content);
@@ -49,7 +56,7 @@ begin
     elsif new.kind = 'keys' then
         insert into regent.highest_keys values (new.table_number, new.content) on conflict do nothing;
         return null;
-    elsif new.kind <> 'state' or new.format > {{format}} then
+    elsif new.kind <> 'state' then
         null;
     elsif date_part('epoch', now()) < careful_until then
         -- While one state waits for a lock, no other one holds the link up.
@@ -67,6 +74,9 @@ begin
     end if;
     -- A write that an earlier primary of this region has lost. Not all other regions may have it.
     if regent.region_of(new.writer) = regent.region() then new.sender := regent.region(); end if;
+    if new.sender = regent.region() and regent.has_batches() then
+        insert into regent.outbox (sender, kind, writer, table_number, content, is_copy) values (new.sender, new.kind, new.writer, new.table_number, new.content, true);
+    end if;
     new.recipient := 0;
     return new;
 end $$;

@@ -35,14 +35,17 @@ create or replace function regent.report() returns jsonb language sql as $$
         'links', array(
             select jsonb_build_object(
                 'region', region,
-                'silent_ms', regent.millis(greatest(clock_timestamp(), arrived_at) - arrived_at),
+                'silent_ms', regent.millis(greatest(clock_timestamp(), heard_at) - heard_at),
                 'lag_ms', coalesce(regent.millis(lag), 0),
                 'gap_ms', regent.millis(greatest(clock_timestamp(), gap_since) - gap_since),
                 'kept_bytes', (greatest(pg_current_wal_lsn(), restart_lsn) - restart_lsn)::bigint,
                 'room_bytes', case when safe_wal_size < 0 then 0 else safe_wal_size end)
             from regent.sent left join regent.heard using (region) left join lateral (
                 select restart_lsn, safe_wal_size from pg_replication_slots where slot_name ~ ('^{{slot_prefix}}.*_to_' || region || '_') limit 1
-            ) as slot on true order by region),
+            ) as slot on true, lateral (
+                -- Beats may come through a third region, so only acknowledgements show that the link itself works.
+                select case when arrived_at is not null then least(arrived_at, (select n.arrived_at from regent.neighbor n where n.region = sent.region)) end
+            ) as direct (heard_at) order by region),
         'differences', array(
             select jsonb_build_object('table', table_number, 'region', region, 'rows', count(*), 'key', left(min(key::text), 80))
             from regent.suspect where is_confirmed group by table_number, region order by table_number, region),

@@ -76,7 +76,7 @@ begin
     end loop;
     stamps := shadow.stamps;
     {{omissions}}
-    insert into regent.journal (sender, kind, writer, table_number, content) values ({{region}}, 'state', writer, {{n}}, jsonb_build_object(
+    insert into regent.outgoing (sender, kind, writer, table_number, content) values ({{region}}, 'state', writer, {{n}}, jsonb_build_object(
         'row', regent.to_texts_{{n}}(changed), 'g', shadow.generation, 'v', shadow.vector, 'x', shadow.deleted, 't', stamps, 'r', shadow.records,
         'o', shadow.overwrites) || case when successor is null then '{}' else jsonb_build_object('to', successor) end);
 end {{quote}};
@@ -128,7 +128,10 @@ end {{quote}};
 create or replace function regent.capture_{{n}}() returns trigger language plpgsql security definer
 set search_path = pg_catalog, pg_temp set enable_seqscan = off{{settings}} as {{quote}}
 begin
-    if tg_op = 'INSERT' then
+    -- Every role can name this function in a trigger of its own table.
+    if coalesce(pg_partition_root(tg_relid), tg_relid) <> {{table_name}}::regclass then
+        raise exception 'this function captures only table %', {{table_name}} using errcode = 'insufficient_privilege';
+    elsif tg_op = 'INSERT' then
         perform regent.record_{{n}}('insert', new, null, new.ctid, null);
     elsif tg_op = 'DELETE' then
         -- A row that moves to another partition fires this too.

@@ -51,7 +51,8 @@ begin
             if regent.join_state(parent.number, state) = 'claim' then
                 insert into regent.waiting (table_number, format, state, reason) values (parent.number, {{format}}, state, 'claim') on conflict do nothing;
             end if;
-            insert into regent.journal (sender, kind, writer, table_number, content) values (regent.region(), 'state', regent.writer(), parent.number, state);
+            insert into regent.outgoing (sender, kind, writer, table_number, content, is_copy)
+            values (regent.region(), 'state', regent.writer(), parent.number, state, true);
             insert into regent.conflict (table_number, kind, key, lost)
             values (parent.number, 'row_returned', key, jsonb_build_object('reason', obstacle));
         end loop;
@@ -71,12 +72,13 @@ begin
         get diagnostics rows = row_count;
         update regent.shared set must_send = false, unsent_rows = rows where number = source;
     end loop;
+    if regent.has_backlog() then return false; end if;
     with taken as (delete from regent.unsent where id = any (array(select id from regent.unsent order by id limit most)) returning unsent)
     select array_agg(unsent) into batch from taken;
     for source, rows in select table_number, count(*) from unnest(batch) group by 1 order by 1 loop
         execute format($sql$
-            insert into regent.journal (sender, kind, writer, table_number, content)
-            select regent.region(), 'state', regent.writer(), %1$s, state
+            insert into regent.outgoing (sender, kind, writer, table_number, content, is_copy)
+            select regent.region(), 'state', regent.writer(), %1$s, state, true
             from (select key from unnest($1) where table_number = %1$s offset 0) as unsent, regent.state_%1$s(key) as state
             where state is not null$sql$, source) using batch;
         update regent.shared set unsent_rows = unsent_rows - rows, sent_after = coalesce((select max(id) from regent.beat), 0) where number = source;

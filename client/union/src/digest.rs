@@ -31,10 +31,16 @@ impl Database {
             digest.rows += row.try_get::<_, i64>(1)?.unsigned_abs();
             digest.hashes[row.try_get::<_, i32>(0)? as usize] = row.try_get::<_, i64>(2)? as u64;
         }
+        let batched = match self.revision().await? {
+            ..3 => String::new(),
+            _ => format!(
+                "union all select regent.recent_states(number, '{LATELY}') -> 'row' from regent.shared where name = $1"
+            ),
+        };
         let query = format!(
             "with states as materialized (
                 select content -> 'row' as texts from regent.journal join regent.shared on number = table_number
-                where name = $1 and kind = 'state' and transaction >= $2::text::xid8
+                where name = $1 and kind = 'state' and transaction >= $2::text::xid8 {batched}
             ) select distinct {} from states",
             part(&list(&key, ", ", |column| from_text("texts", column)))
         );

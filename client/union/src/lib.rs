@@ -3,6 +3,7 @@
 //! `sql/` has the SQL. `shadow.sql`, `table.sql` and `claim.sql` are templates for each shared table, `migrations/` makes
 //! the tables, and the other files have functions that each upgrade replaces. [`Database`] is the only way to them.
 
+mod batches;
 mod database;
 mod digest;
 mod schema;

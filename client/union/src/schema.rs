@@ -11,7 +11,7 @@ use crate::text::fill;
 use regent_core::union::orders::SLOT_PREFIX;
 use regent_core::union::refusal::ROOM;
 use regent_core::union::shape::Shape;
-use regent_core::union::{FORMAT, KEY_STEP, RegionNumber, TableNumber, Union};
+use regent_core::union::{KEY_STEP, RegionNumber, TableNumber, Union};
 use tokio_postgres::Transaction;
 
 /// What leads to a revision from the one before. A released migration never changes.
@@ -22,21 +22,25 @@ struct Migration {
 }
 
 /// Any change of released SQL needs a new entry, which may be empty.
-const MIGRATIONS: [Migration; 2] = [
+const MIGRATIONS: [Migration; 3] = [
     Migration { common: include_str!("../sql/migrations/1.sql"), table: "" },
     Migration {
         common: include_str!("../sql/migrations/2.sql"),
         table: include_str!("../sql/migrations/2-table.sql"),
     },
+    Migration { common: include_str!("../sql/migrations/3.sql"), table: "" },
 ];
 
 /// The revision of the schema that this release installs.
 pub const REVISION: i32 = MIGRATIONS.len() as i32;
 
+/// The format of a single state, with which every database begins.
+const STATE_FORMAT: i16 = 1;
+
 const LOCK: &str = include_str!("../sql/lock.sql");
 
 /// In the order in which they need each other.
-const FUNCTIONS: [&str; 14] = [
+const FUNCTIONS: [&str; 18] = [
     LOCK,
     include_str!("../sql/schema.sql"),
     include_str!("../sql/rules.sql"),
@@ -45,6 +49,10 @@ const FUNCTIONS: [&str; 14] = [
     include_str!("../sql/children.sql"),
     include_str!("../sql/sequences.sql"),
     include_str!("../sql/hazards.sql"),
+    include_str!("../sql/batches/progress.sql"),
+    include_str!("../sql/batches/seal.sql"),
+    include_str!("../sql/batches/fetch.sql"),
+    include_str!("../sql/batches/apply.sql"),
     include_str!("../sql/beats.sql"),
     include_str!("../sql/receive.sql"),
     include_str!("../sql/upkeep.sql"),
@@ -67,7 +75,9 @@ impl Database {
         migrate(&transaction, 0, region).await?;
         let insert =
             "insert into regent.membership (union_name, union_id, format, revision) values ($1, $2, $3, $4)";
-        transaction.execute(insert, &[&union.name.as_str(), &(union.id as i64), &FORMAT, &REVISION]).await?;
+        transaction
+            .execute(insert, &[&union.name.as_str(), &(union.id as i64), &STATE_FORMAT, &REVISION])
+            .await?;
         for other in union.members.values().map(|member| member.number).filter(|other| *other != region) {
             let statements = format!(
                 "insert into regent.sent (region) values ({other});
@@ -160,7 +170,7 @@ fn after(revision: i32) -> impl Iterator<Item = Migration> {
 async fn migrate(transaction: &Transaction<'_>, revision: i32, region: RegionNumber) -> Result<(), Error> {
     let values = [
         ("region", region.to_string()),
-        ("format", FORMAT.to_string()),
+        ("format", STATE_FORMAT.to_string()),
         ("key_step", KEY_STEP.to_string()),
         ("key_room", ROOM.to_string()),
         ("slot_prefix", SLOT_PREFIX.to_owned()),

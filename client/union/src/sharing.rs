@@ -148,12 +148,12 @@ impl Database {
             .await?;
         transaction
             .execute(
-                "select regent.protect(shared), regent.list_tables() from regent.shared where number = $1",
+                "select regent.protect(shared), regent.hide(number), regent.list_tables() from regent.shared where number = $1",
                 &[&number],
             )
             .await?;
         if is_source {
-            let insert = "insert into regent.journal (sender, kind, writer, table_number, content)
+            let insert = "insert into regent.outgoing (sender, kind, writer, table_number, content)
                 values (regent.region(), 'keys', regent.writer(), $1, $2::text::jsonb)";
             transaction.execute(insert, &[&number, &serde_json::to_string(&highest)?]).await?;
         }

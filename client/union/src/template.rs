@@ -3,6 +3,8 @@
 //! In a statement, `t` is the table and `s` its shadow. The shadow calls its key columns `k1`, `k2` and so on, so no
 //! name of a user collides with its own. Stamps and records are numbered by the names of their columns.
 
+mod replace;
+
 use crate::digest;
 use crate::text::{fill, identifier, literal};
 use regent_core::union::rule::{Rule, Rules};
@@ -97,6 +99,7 @@ impl<'a> Template<'a> {
         let claims = self.shape.further_uniques().filter(|unique| !self.shape.has_whole_key(unique));
         let values = [
             ("present_key", fields("present", &key_columns)),
+            ("table_name", literal(table)),
             ("set_shadow", SET_SHADOW.to_owned()),
             (
                 "assignments",
@@ -151,7 +154,7 @@ impl<'a> Template<'a> {
                 ),
             ),
         ];
-        self.fill(TABLE, &values)
+        self.fill(TABLE, &values) + &self.replace_function()
     }
 
     pub fn fill(&self, template: &str, values: &[(&str, String)]) -> String {

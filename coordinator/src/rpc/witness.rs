@@ -194,7 +194,7 @@ impl Attendance {
         let ToWitness::Report(report) = message else { return };
         if self.union_group.is_none() && report.level >= Level::FIFTH {
             let (instance, queue) = (report.instance.clone(), self.union_queue.clone());
-            self.union_agents.attach(&report.group, self.stream.id(), instance, queue);
+            self.union_agents.attach(&report.group, self.stream.id(), instance, report.level, queue);
             self.union_group = Some(report.group.clone());
         }
     }

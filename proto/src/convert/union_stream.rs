@@ -10,7 +10,7 @@ use regent_core::union::orders::{Orders, Primary};
 use regent_core::union::question::{
     Answer, Digest, FromUnionAgent, PARTS, Question, Spelling, TableFacts, ToUnionAgent, Topic,
 };
-use regent_core::union::{MAX_TABLES, MEMBERS};
+use regent_core::union::{FORMAT, MAX_TABLES, MEMBERS};
 
 /// The most lines about one table that fit into a message. Its fingerprint covers the others too.
 const MAX_LINES: usize = 300;
@@ -72,6 +72,7 @@ impl From<Orders> for v1::UnionOrders {
             union: Some(orders.union.into()),
             version: orders.version,
             primaries: primaries.collect(),
+            readable_format: orders.readable_format.unsigned_abs().into(),
         }
     }
 }
@@ -92,6 +93,7 @@ impl TryFrom<v1::UnionOrders> for Orders {
             union: required("union", orders.union)?.try_into()?,
             version: orders.version,
             primaries: primaries.collect::<Result<_, ConvertError>>()?,
+            readable_format: i16::try_from(orders.readable_format).unwrap_or(FORMAT).clamp(1, FORMAT),
         })
     }
 }

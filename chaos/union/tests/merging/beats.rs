@@ -41,6 +41,11 @@ async fn the_regions_become_equal_and_count_each_increment_that_has_left_its_reg
             regions.share(table, rules).await.unwrap();
         }
         let (mut total, mut standby, mut timeline) = (0, None, 1);
+        // A third of the runs keeps format 1, and in another third the regions switch whenever they can.
+        if seed % 3 == 0 {
+            regions.switch().await;
+        }
+        let readable = if seed % 3 == 2 { 1 } else { 2 };
         for _ in 0..300 {
             let [from, to] = ALL.choose_multiple_array(&mut random).unwrap();
             match random.random_range(0..100) {
@@ -52,6 +57,7 @@ async fn the_regions_become_equal_and_count_each_increment_that_has_left_its_reg
                 }
                 50..75 => drop(regions.carry(from, to).await),
                 75..93 => {
+                    regions.region(from).agent.switch_format(readable).await.unwrap();
                     regions.audit(from).await;
                     assert_eq!(regions.sql(from, "table regent.differences").await, "", "seed {seed}");
                     regions.tick(from).await;
@@ -62,8 +68,10 @@ async fn the_regions_become_equal_and_count_each_increment_that_has_left_its_reg
                     Some((region, name)) => {
                         // One other region gets all that the standby lacks.
                         let other = region % 3 + 1;
-                        for _ in 0..3 {
+                        for _ in 0..8 {
                             for (from, to) in [(other, region), (region, other)] {
+                                regions.region(from).agent.switch_format(readable).await.unwrap();
+                                regions.silence(other % 3 + 1, from).await;
                                 regions.tick(from).await;
                                 regions.carry(from, to).await;
                             }
@@ -74,8 +82,12 @@ async fn the_regions_become_equal_and_count_each_increment_that_has_left_its_reg
                 },
             }
         }
-        regions.heal().await;
-        regions.heal().await;
+        for _ in 0..3 {
+            for region in ALL {
+                regions.region(region).agent.switch_format(readable).await.unwrap();
+            }
+            regions.heal().await;
+        }
         assert_eq!(regions.differences().await, [""; 0], "seed {seed}");
         assert_eq!(
             regions.sql(1, "select sum(balance) from account").await,

@@ -44,6 +44,7 @@ async fn other_regions_get_the_rows_as_they_were_committed() {
         for region in ALL {
             assert_eq!(regions.sql(region, &format!("{TABLE}; select setseed(0.{seed}{region})")).await, "");
         }
+        regions.switch().await;
         regions.share("item", "stock=counter tags=set").await.unwrap();
         for region in [1, 3] {
             let writes = "select count(stir(n % 150 + 1)) from generate_series(1, 200) n";

@@ -4,11 +4,20 @@ use crate::regions::{ALL, Mutant, Regions, answer};
 use crate::server::Server;
 use std::time::{Duration, Instant};
 
-const CASES: &str = include_str!("cases.txt");
+const CASES: [&str; 2] = [include_str!("cases.txt"), include_str!("batches.txt")];
 
 /// The name and the lines of each case.
 fn cases() -> impl Iterator<Item = (&'static str, &'static str)> {
-    CASES.split("\n== ").skip(1).map(|case| case.split_once('\n').unwrap())
+    CASES
+        .into_iter()
+        .flat_map(|file| file.split("\n== ").skip(1))
+        .map(|case| case.split_once('\n').unwrap())
+        .flat_map(|(name, lines)| {
+            [Some(lines), lines.strip_prefix("both formats\n")]
+                .into_iter()
+                .flatten()
+                .map(move |lines| (name, lines))
+        })
 }
 
 fn is_selected(name: &str) -> bool {
@@ -19,7 +28,10 @@ fn is_selected(name: &str) -> bool {
 async fn play(server: &Server, case: &str, mutant: Option<Mutant>) -> Result<(), String> {
     let mut regions = Regions::new(server, mutant).await;
     let mut lines = case.lines().filter(|line| !line.is_empty()).peekable();
-    let mut standby = None;
+    if lines.next_if(|line| ["format 1", "both formats"].contains(line)).is_none() {
+        regions.switch().await;
+    }
+    let mut standby = Vec::new();
     while let Some(line) = lines.next() {
         let expected = lines.next_if(|next| next.starts_with("= ")).map(|next| &next[2..]);
         step(&mut regions, line, expected, &mut standby).await.map_err(|why| format!("{line}\n  {why}"))?;
@@ -32,7 +44,7 @@ async fn step(
     regions: &mut Regions<'_>,
     line: &str,
     expected: Option<&str>,
-    standby: &mut Option<String>,
+    standby: &mut Vec<String>,
 ) -> Result<(), String> {
     let number = |word: &str| word.parse::<u8>().unwrap();
     match line.split_whitespace().collect::<Vec<_>>()[..] {
@@ -47,9 +59,11 @@ async fn step(
         }
         ["slot", from, ">", to] => regions.new_slot(number(from), number(to)).await,
         ["lose", from, ">", to] => drop(regions.take(number(from), number(to)).await),
+        ["silence", from, ">", to] => regions.silence(number(from), number(to)).await,
+        ["switch"] => regions.switch().await,
         ["beat", region] => regions.tick(number(region)).await,
-        ["standby", region] => *standby = Some(regions.standby(number(region)).await),
-        ["promote", region] => regions.promote(number(region), standby.take().unwrap(), 2).await,
+        ["standby", region] => standby.push(regions.standby(number(region)).await),
+        ["promote", region] => regions.promote(number(region), standby.pop().unwrap(), 2).await,
         ["prune"] => {
             for region in ALL {
                 regions.region(region).agent.prune(Duration::ZERO, &regions.union).await.unwrap();
@@ -106,7 +120,37 @@ async fn play_all(cases: impl Iterator<Item = (&'static str, &'static str)>) -> 
 }
 
 /// What each does wrong, and the case that has to notice it.
-const MUTANTS: [(&str, Mutant, &str); 19] = [
+const MUTANTS: [(&str, Mutant, &str); 25] = [
+    (
+        "a batch is applied before its causes",
+        ["apply_batches", "regent.covers(progress, seen)", "true"],
+        "an answer waits for its question",
+    ),
+    (
+        "a missing number is skipped",
+        ["apply_batches", "number = regent.number_in(progress, writer) + 1", "true"],
+        "requests and their answers get lost",
+    ),
+    (
+        "only the writer is asked",
+        ["wanted", "and regent.is_recent(arrived_at)", "and true"],
+        "the last write of a lost region reaches all",
+    ),
+    (
+        "a seal forgets open transactions",
+        ["seal", "or transaction = any (open_then)", "or false"],
+        "a transaction that is open during a seal comes with a later batch",
+    ),
+    (
+        "a covering state hides a loss",
+        ["replace_1", "not regent.is_lost(", "true or regent.is_lost("],
+        "a state that covers a row still shows its loss",
+    ),
+    (
+        "a batch is rejected although its cause exists",
+        ["reject_orphans", "continue when", "continue when false and"],
+        "an answer waits for its question",
+    ),
     (
         "only the vector of a state shows a loss",
         ["is_lost", "regent.region_of_stamp(stamp) = regent.region()", "false"],

@@ -38,6 +38,10 @@ fn new_name() -> String {
 }
 
 impl Region {
+    async fn has_batches(&self) -> bool {
+        answer(&self.worker, "select format from regent.membership").await == "2"
+    }
+
     async fn connect(server: &Server, name: String) -> Region {
         let agent = Database::new(server.connect(&name).await).await.unwrap();
         let worker = server.connect(&name).await;
@@ -169,6 +173,11 @@ impl<'a> Regions<'a> {
 
     /// The rows of the sender's journal that a link has not carried yet, as JSON. They count as carried afterwards.
     pub async fn take(&mut self, from: u8, to: u8) -> Vec<String> {
+        let sender = self.region(from);
+        if sender.has_batches().await {
+            sender.agent.seal().await.unwrap();
+            sender.agent.exchange().await.unwrap();
+        }
         let query = "select place, to_jsonb(journal)::text from regent.journal
             where place > $1 and sender = regent.region() and recipient in (0, $2::int) order by place";
         let carried = self.carried.entry((from, to)).or_default();
@@ -178,7 +187,30 @@ impl<'a> Regions<'a> {
     }
 
     pub async fn deliver(&self, to: u8, rows: &[String]) {
-        apply(&self.region(to).worker, rows).await;
+        let region = self.region(to);
+        apply(&region.worker, rows).await;
+        while region.has_batches().await && region.agent.apply_batches().await.unwrap() {}
+    }
+
+    /// All regions switch to batches, as if their beats had arrived. From now on, only `silence` makes a link old.
+    pub async fn switch(&self) {
+        let statements = "insert into regent.neighbor values (0, '', now(), '{}'); select regent.switch_format(2);
+            delete from regent.neighbor where region = 0;
+            create or replace function regent.is_recent(moment timestamptz) returns boolean language sql stable
+            as $$ select moment > now() - interval '1 h' $$";
+        for region in self.regions.values() {
+            region.agent.prepare_for_batches().await.unwrap();
+            assert_eq!(answer(region.agent.client(), statements).await, "t");
+        }
+    }
+
+    /// Nothing has arrived over this link for a long time.
+    pub async fn silence(&self, from: u8, to: u8) {
+        let statements = format!(
+            "update regent.neighbor set arrived_at = now() - interval '2 h' where region = {from};
+             update regent.told set requested_at = now() - interval '2 h' where region = {from}"
+        );
+        self.region(to).worker.batch_execute(&statements).await.unwrap();
     }
 
     /// Returns how many rows it has carried.
@@ -195,6 +227,7 @@ impl<'a> Regions<'a> {
         agent.return_parents().await.unwrap();
         if agent.revision().await.unwrap() == REVISION {
             agent.pass_floors().await.unwrap();
+            agent.client().batch_execute("update regent.told set told_at = null").await.unwrap();
         }
         let due = "update regent.waiting set tried_at = tried_at - interval '2 s'";
         // On a busy machine, the time of one call may suffice for only one state.
@@ -268,6 +301,9 @@ impl<'a> Regions<'a> {
                 "select md5(string_agg(state, '' order by state)) from regent.keys_{0}() as key, concat(regent.state_{0}(key) - 'row' #- '{{o,below}}') as state",
                 table.number
             );
+            // The applier would hide a mistake in this statement by falling back to single joins.
+            let replace = format!("select regent.replace_{}('[]', '', false)", table.number);
+            assert_eq!(answer(self.region(2).agent.client(), &replace).await, "[]");
             let mut seen = Vec::new();
             for region in self.regions.values() {
                 let digest = region.agent.digest(name, &table.terms.rules).await.unwrap();

@@ -74,6 +74,7 @@ async fn a_database_of_a3fe834_becomes_like_a_new_one_and_its_diverged_row_is_fo
         "",
         "an old hazard forbids no statement"
     );
+    regions.switch().await;
     regions.heal().await;
     assert_eq!(regions.sql(3, "table account").await, "65|29|kept");
     assert_eq!(regions.differences().await, ["public.address differs"]);

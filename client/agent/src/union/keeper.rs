@@ -1,5 +1,6 @@
 //! Follows the orders of a union while PostgreSQL is a primary: schema, links, tables and beats.
 
+use super::batches::{Job, Worker};
 use super::failures::Failures;
 use super::links::{LinkKeeper, Site};
 use crate::Config;
@@ -34,6 +35,8 @@ pub(super) struct Keeper {
     failures: Failures,
     /// The id of the last union that was removed from this server.
     removed: Option<u64>,
+    /// They run while the database is a primary's and has batches, whatever else fails.
+    workers: Option<(u64, [Worker; 2])>,
 }
 
 /// What lasts as long as one connection to a primary.
@@ -55,7 +58,7 @@ struct Look {
 
 impl Keeper {
     pub fn new(server: Arc<Server>, configs: watch::Receiver<Arc<Config>>) -> Keeper {
-        Keeper { server, configs, failures: Failures::default(), removed: None }
+        Keeper { server, configs, failures: Failures::default(), removed: None, workers: None }
     }
 
     pub async fn run(
@@ -69,7 +72,7 @@ impl Keeper {
             let Some(present) = present else { continue };
             let mut look = Look::default();
             if !*is_primary.borrow_and_update() {
-                (session, self.removed) = (None, None);
+                (session, self.removed, self.workers) = (None, None, None);
                 self.server.drop_link_slots_of_standby().await;
             } else if self.removed != Some(present.union.id) {
                 let result = Box::pin(self.look(&present, &mut session)).await;
@@ -77,6 +80,9 @@ impl Keeper {
                     .failures
                     .note("the agent cannot work in the database of the union", result)
                     .unwrap_or_default();
+            }
+            for worker in self.workers.iter().flat_map(|(_, workers)| workers) {
+                worker.report(&mut self.failures);
             }
             let failures = self.failures.texts(STALE);
             let has_news = look.report.is_some() || !failures.is_empty();
@@ -117,7 +123,10 @@ impl Keeper {
             session.database.prepare_to_join().await?;
         }
         let mut look = Look { report: None, is_pressing: true };
-        match orders.duty(&config.group, &config.instance, membership) {
+        let duty = orders.duty(&config.group, &config.instance, membership);
+        let has_batches = membership.is_some_and(|membership| membership.format > 1);
+        self.keep_workers(union, has_batches && matches!(duty, Duty::Continue | Duty::Follow(..)));
+        match duty {
             Duty::Nothing => {
                 self.removed = union.is_deleted.then_some(union.id);
                 return Ok(Look::default());
@@ -142,6 +151,9 @@ impl Keeper {
                     session.database.follow(orders.version).await?;
                 }
                 look.is_pressing |= self.follow(&mut session, &config, union, region, &peers).await?;
+                if !has_batches {
+                    look.is_pressing |= self.switch_format(&session.database, orders.readable_format).await?;
+                }
             }
         }
         let database = &session.database;
@@ -158,6 +170,29 @@ impl Keeper {
         }
         *kept_session = Some(session);
         Ok(Look { report: Some(report), ..look })
+    }
+
+    fn keep_workers(&mut self, union: &Union, are_needed: bool) {
+        if !are_needed {
+            self.workers = None;
+        } else if self.workers.as_ref().is_none_or(|(union_id, _)| *union_id != union.id) {
+            let workers = [Job::Send, Job::Apply]
+                .map(|job| Worker::start(job, self.server.clone(), union.database.clone()));
+            self.workers = Some((union.id, workers));
+        }
+    }
+
+    /// Returns whether the database has switched to batches.
+    async fn switch_format(&mut self, database: &Database, readable: i16) -> Result<bool, Error> {
+        let task = "the database cannot switch to batches";
+        if database.revision().await? < REVISION || self.failures.has_failed_within(task, TABLE_AGAIN) {
+            return Ok(false);
+        }
+        let has_switched = self.failures.note(task, database.switch_format(readable).await).unwrap_or(false);
+        if has_switched {
+            tracing::info!("writes are sent in batches now, which earlier releases cannot read");
+        }
+        Ok(has_switched)
     }
 
     /// Takes at most one step, so that beats continue between two of them. Returns whether it has tried one.

@@ -2,11 +2,13 @@
 //!
 //! - `keeper` follows the orders on a primary, writes its beats, and reports.
 //! - `links` keeps the slots and subscriptions for it, and `failures` what has not worked.
+//! - `batches` seals and applies batches.
 //! - `answers` answers the questions of nodes.
 //!
 //! No lease and no promotion waits for any of this. A group without a union gets no orders, and nothing here runs.
 
 mod answers;
+mod batches;
 mod failures;
 mod keeper;
 mod links;

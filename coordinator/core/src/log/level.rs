@@ -31,8 +31,10 @@ impl Level {
     pub const FIFTH: Level = Level(4);
     /// An operator can force a failover, and groups can have the two-region layout.
     pub const SIXTH: Level = Level(5);
+    /// Agents move the writes of a union in numbered batches.
+    pub const SEVENTH: Level = Level(6);
     /// This release.
-    pub const PRESENT: Level = Level::SIXTH;
+    pub const PRESENT: Level = Level::SEVENTH;
 
     pub(crate) fn is_first(&self) -> bool {
         *self == Level::FIRST

@@ -32,8 +32,9 @@ pub const MAX_TABLES: usize = 500;
 /// Regions take serial keys this far apart. A stamp has room for as many region numbers.
 pub const KEY_STEP: i64 = 64;
 
-/// The version of the rows of the journal. The schema `regent` has its own revision, which differs during an upgrade.
-pub const FORMAT: i16 = 1;
+/// The highest version of the rows of the journal: 1 for single states, and 2 for numbered batches.
+/// The schema `regent` has its own revision, which differs during an upgrade.
+pub const FORMAT: i16 = 2;
 
 /// The number of a region in its union, from 1.
 pub type RegionNumber = u8;

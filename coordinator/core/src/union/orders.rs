@@ -6,6 +6,7 @@
 
 use super::{FORMAT, RegionNumber, Union};
 use crate::ids::{Epoch, GroupName, InstanceName};
+use crate::log::level::Level;
 use crate::log::state::State;
 use std::collections::BTreeMap;
 
@@ -19,6 +20,8 @@ pub struct Orders {
     pub version: u64,
     /// As the log has them.
     pub primaries: BTreeMap<GroupName, Primary>,
+    /// The highest format that every instance of the receiving group reads, as far as the sending node knows.
+    pub readable_format: i16,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -79,7 +82,7 @@ impl Orders {
                 primaries.insert(group.name.clone(), primary);
             }
         }
-        Orders { union: union.clone(), version: version(state, union), primaries }
+        Orders { union: union.clone(), version: version(state, union), primaries, readable_format: 1 }
     }
 
     /// Whether these replace other orders. Nodes apply the log at different times.
@@ -87,8 +90,8 @@ impl Orders {
         self.rank() > other.rank()
     }
 
-    fn rank(&self) -> (u64, bool, u64) {
-        (self.union.id, self.union.is_deleted, self.version)
+    fn rank(&self) -> (u64, bool, u64, i16) {
+        (self.union.id, self.union.is_deleted, self.version, self.readable_format)
     }
 
     /// What the agent of a PostgreSQL that is primary has to do. `membership` is what its database says.
@@ -137,6 +140,17 @@ impl Orders {
 pub fn version(state: &State, union: &Union) -> u64 {
     let groups = union.members.keys().filter_map(|name| state.groups.get(name));
     union.revision.0 + groups.map(|group| group.revision.0).sum::<u64>()
+}
+
+/// A standby whose agent lacks a format would stop the union when it takes over. `level_of` is `None` for an agent that
+/// is not connected.
+pub fn readable_format(
+    state: &State,
+    group: &GroupName,
+    level_of: impl Fn(&InstanceName) -> Option<Level>,
+) -> i16 {
+    let instances = state.groups.get(group).into_iter().flat_map(|group| group.instances.keys());
+    if instances.map(level_of).min().flatten() >= Some(Level::SEVENTH) { 2 } else { 1 }
 }
 
 type End<'a> = (RegionNumber, &'a Primary);

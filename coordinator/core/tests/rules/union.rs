@@ -160,6 +160,14 @@ fn a_link_has_the_epochs_of_both_primaries_and_no_agent_follows_old_orders() {
 }
 
 #[test]
+fn a_group_reads_batches_only_if_its_agents_are_known_to() {
+    let state = regions();
+    for (level, format) in [(None, 1), (Some(Level::FIFTH), 1), (Some(Level::SEVENTH), 2)] {
+        assert_eq!(regent_core::union::orders::readable_format(&state, &named("g1"), |_| level), format);
+    }
+}
+
+#[test]
 fn a_link_is_a_problem_at_its_limits() {
     let mut state = regions();
     change(&mut state, "shop", create(&["g1", "g2"]));

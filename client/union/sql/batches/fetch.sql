@@ -1,0 +1,155 @@
+-- How a region gets the batches that it lacks. Any message may be lost: each acknowledgement repeats the open request,
+-- and names the last request that was served.
+
+-- For an apply worker, which only stores. It takes no lock that a client or another link could hold.
+create or replace function regent.store(message regent.journal) returns void language plpgsql as $$
+declare
+    batch_number bigint := message.content ->> 'number';
+begin
+    if message.kind = 'acknowledgement' then
+        insert into regent.neighbor values (message.sender, message.writer, clock_timestamp(), message.content, nullif(message.content -> 'pruned', 'null'))
+        on conflict (region) do update set writer = excluded.writer, arrived_at = excluded.arrived_at, acknowledgement = excluded.acknowledgement,
+            pruned = regent.join_vectors(neighbor.pruned, excluded.pruned);
+    elsif message.kind = 'batch' and not exists (select from regent.applied where writer = message.writer and number >= batch_number) then
+        insert into regent.batch (writer, number, via, part, format, seen, table_number, is_copy, content)
+        values (message.writer, batch_number, message.sender, (message.content -> 'part')::int, message.format, message.content -> 'seen',
+            message.table_number, (message.content -> 'is_copy')::boolean, message.content)
+        on conflict do nothing;
+    end if;
+end $$;
+
+-- Sends what a region has asked for: {writer: [first, last or null]}. Of each writer it sends at most 1,000 batches or
+-- about 4 MB as they are stored. Returns {writer: number} for batches that are pruned, and sends all rows in their place.
+create or replace function regent.serve(region smallint, ranges jsonb, progress jsonb) returns jsonb language plpgsql as $$
+declare
+    origin text;
+    first bigint;
+    last bigint;
+    pruned jsonb;
+begin
+    for origin, first, last in select key, value ->> 0, least((value ->> 1)::bigint, regent.number_in(progress, key)) from jsonb_each(ranges) loop
+        continue when first > last;
+        if exists (select from regent.batch where writer = origin and number = first) then
+            perform regent.publish(region, origin, first, max(number)) from (
+                select number, sum(pg_column_size(content)) over (order by number) as bytes
+                from regent.batch where writer = origin and number between first and least(last, first + 999)
+            ) as sized where number = first or bytes <= 4 << 20;
+        else
+            pruned := coalesce(pruned, '{}')
+                || jsonb_build_object(origin, least(last, (select min(number) - 1 from regent.batch where writer = origin and number > first)));
+            update regent.shared set must_send = true where not must_send;
+        end if;
+    end loop;
+    return pruned;
+end $$;
+
+-- What to ask a region for, or null. A batch that has arrived from it since its acknowledgement shows more that it has.
+create or replace function regent.wanted(peer regent.neighbor, progress jsonb) returns jsonb language plpgsql stable as $$
+begin
+    return (
+        with heads as materialized (select * from regent.heads(progress)), offers (vector) as (
+            select peer.acknowledgement -> 'applied'
+            union all
+            select seen || jsonb_build_object(writer, number) from heads where via = peer.region and stored_at > coalesce(peer.arrived_at, '-infinity')
+        )
+        select jsonb_object_agg(origin, jsonb_build_array(next, heads.number - 1))
+        from offers, jsonb_each(vector) as offer (origin, highest) left join heads on heads.writer = origin,
+            lateral (select regent.number_in(progress, origin) + 1) as needed (next)
+        where highest::bigint >= next and heads.number is distinct from next
+            and not exists (select from regent.neighbor where regent.number_in(pruned, origin) >= next)
+            and not exists (select from regent.told where request -> 'ranges' ? origin and regent.is_recent(requested_at))
+            -- While the writer's own link works, the batch is on its way.
+            and not exists (
+                select from regent.neighbor join regent.told using (region)
+                where writer = origin and region <> peer.region and regent.is_recent(arrived_at) and (request is null or regent.is_recent(requested_at))));
+end $$;
+
+-- One and a half times the pause between two acknowledgements. A clock that was set back makes nothing recent for long.
+create or replace function regent.is_recent(moment timestamptz) returns boolean language sql stable as $$
+    select moment between now() - interval '1.5 s' and now() + interval '1.5 s'
+$$;
+
+-- Serves requests, makes new ones, and acknowledges. The agent calls it many times a second.
+create or replace function regent.exchange() returns void language plpgsql as $$
+declare
+    progress jsonb := regent.progress();
+    link regent.told;
+    peer regent.neighbor;
+    pruned jsonb;
+    ranges jsonb;
+    has_news boolean;
+begin
+    for link in select region, told_at, request, requested_at, served from regent.sent left join regent.told using (region) order by region loop
+        select * into peer from regent.neighbor where region = link.region;
+        peer.region := link.region;
+        pruned := null;
+        has_news := peer.acknowledgement -> 'request' ->> 'id' <> coalesce(link.served, '');
+        if has_news then
+            pruned := regent.serve(link.region, peer.acknowledgement -> 'request' -> 'ranges', progress);
+            link.served := peer.acknowledgement -> 'request' ->> 'id';
+        end if;
+        if link.request ->> 'id' = peer.acknowledgement ->> 'served' then
+            update regent.told set request = null where region = link.region returning request into link.request;
+        end if;
+        ranges := case when link.request is null then regent.wanted(peer, progress) end;
+        if ranges is not null then
+            link.request := jsonb_build_object('id', gen_random_uuid(), 'ranges', ranges);
+            link.requested_at := now();
+            has_news := true;
+        end if;
+        -- After a failover, the first request is often written before its slot exists.
+        continue when has_news is not true and link.told_at
+            between now() - case when link.request is not null and regent.is_recent(link.requested_at) then interval '0.2 s' else '1 s' end and now();
+        insert into regent.journal (sender, recipient, format, kind, writer, content) values (regent.region(), link.region, 2, 'acknowledgement',
+            regent.writer(), jsonb_build_object('applied', progress, 'request', link.request, 'served', link.served, 'pruned', pruned));
+        insert into regent.told values (link.region, now(), link.request, link.requested_at, link.served)
+        on conflict (region) do update set (told_at, request, requested_at, served) = (now(), link.request, link.requested_at, link.served);
+    end loop;
+end $$;
+
+-- Whether more copies would delay other writes in a region that listens.
+create or replace function regent.has_backlog() returns boolean language sql stable as $$
+    select exists (select from regent.outbox where is_copy offset 2000) or exists (
+        select from regent.batch where writer = regent.writer() and is_copy and number > (
+            select min(regent.number_in(acknowledgement -> 'applied', regent.writer())) from regent.neighbor where regent.is_recent(arrived_at))
+        offset 12)
+$$;
+
+-- Records and removes the batches that no region can apply, because failovers have lost what they depend on. A writer that
+-- still exists has applied its own batches, so this concerns only former primaries.
+create or replace function regent.reject_orphans(kept interval) returns void language plpgsql as $$
+declare
+    reachable jsonb := regent.progress();
+    head record;
+    peer regent.neighbor;
+begin
+    if not pg_try_advisory_xact_lock('regent.applied'::regclass::oid::int, 0) then return; end if;
+    for head in select * from regent.heads(reachable) where stored_at <= now() - kept loop
+        for peer in select neighbor.* from regent.sent left join regent.neighbor using (region) loop
+            if (peer.arrived_at > head.stored_at and regent.is_recent(peer.arrived_at)) is not true then return; end if;
+            reachable := regent.join_vectors(reachable, peer.acknowledgement -> 'applied');
+        end loop;
+        continue when regent.number_in(reachable, head.writer) >= head.number - 1 and regent.covers(reachable, head.seen);
+        with removed as (delete from regent.batch where writer = head.writer and number between head.number and head.number + 999 returning *)
+        insert into regent.conflict (table_number, kind, key, lost)
+        select table_number, 'cause_lost', coalesce(regent.key_of(table_number, state -> 'row'), '{}'), state -> 'row'
+        from (select distinct on (number, part) * from removed where content ->> 'kind' = 'state' and not is_copy) as parts,
+            jsonb_array_elements(content -> 'entries') as state;
+    end loop;
+end $$;
+
+-- Removes the batches that all regions have applied. A standby that is behind may need them, so that takes a while.
+create or replace function regent.prune_batches(kept interval) returns void language plpgsql as $$
+declare
+    origin text;
+    last bigint;
+begin
+    for origin in select jsonb_object_keys(regent.progress()) loop
+        select max(number) into last from (select * from regent.applied where writer = origin order by number limit 1000) as oldest
+        where applied_at <= now() - kept and number <= (
+            select min(regent.number_in(acknowledgement -> 'applied', origin)) from regent.sent left join regent.neighbor using (region));
+        delete from regent.batch where writer = origin and number <= last;
+        delete from regent.applied where writer = origin and number < last;
+    end loop;
+    perform regent.reject_orphans(kept);
+end $$;

@@ -1,0 +1,96 @@
+-- How the outbox becomes batches.
+
+-- Sends stored batches of one writer. The journal only carries them, and no function reads them from there.
+create or replace function regent.publish(recipient int, origin text, first bigint, last bigint) returns void language plpgsql as $$
+begin
+    insert into regent.journal (sender, recipient, format, kind, writer, table_number, content)
+    select distinct on (number, part) regent.region(), publish.recipient, format, 'batch', writer, table_number, content
+    from regent.batch where writer = origin and number between first and last order by number, part;
+end $$;
+
+-- Moves all committed entries into the next batch. Returns whether there were any.
+--
+-- The session remembers its last seal, which only saves work: the snapshot lets it skip the dead rows of the outbox, and
+-- the progress keeps `seen` short. A rollback takes both back.
+create or replace function regent.seal() returns boolean language plpgsql set enable_hashagg = off as $$
+declare
+    sealed pg_snapshot := coalesce(nullif(current_setting('regent_union.sealed_snapshot', true), ''), '1:1:');
+    former_progress jsonb := coalesce(nullif(current_setting('regent_union.sealed_progress', true), ''), '{}');
+    open_then xid8[] := array(select pg_snapshot_xip(sealed));
+    own text;
+    next bigint;
+begin
+    if not exists (select from regent.outbox where transaction >= pg_snapshot_xmax(sealed) or transaction = any (open_then)) then return false; end if;
+    perform pg_advisory_xact_lock('regent.outbox'::regclass::oid::int, 0);
+    perform set_config('regent_union.sealed_snapshot', pg_current_snapshot()::text, false);
+    own := regent.writer();
+    -- One statement has one snapshot. So a batch has whole transactions, and all that they have read is in it or before it.
+    with taken as (
+        delete from regent.outbox where transaction >= pg_snapshot_xmax(sealed) or transaction = any (open_then) returning *
+    ), header as materialized (
+        select progress, regent.number_in(progress, own) + 1 as number,
+            (select coalesce(jsonb_object_agg(key, value), '{}') from jsonb_each(progress - own) where value is distinct from former_progress -> key) as seen
+        from regent.progress() as progress
+    ), sized as (
+        -- The concatenation decompresses.
+        select *, sum(pg_column_size(content || '{}')) over (partition by table_number, kind, is_copy order by place rows unbounded preceding) >> 20 as chunk
+        from taken
+    ), parts as (
+        -- Beats have no table, so they come last.
+        select row_number() over (order by table_number, kind, is_copy, chunk rows unbounded preceding) as part, table_number, kind, is_copy,
+            jsonb_agg(content order by place) as entries
+        from sized group by table_number, kind, is_copy, chunk
+    ), stored as (
+        insert into regent.batch (writer, number, via, part, format, seen, table_number, is_copy, content)
+        select own, number, regent.region(), part, 2, seen, table_number, is_copy,
+            jsonb_build_object('number', number, 'part', part, 'seen', seen, 'kind', kind, 'is_copy', is_copy, 'entries', entries)
+        from parts, header returning part
+    )
+    select number, progress into next, former_progress from header where exists (select from stored);
+    if not found then return false; end if;
+    perform set_config('regent_union.sealed_progress', former_progress::text, false);
+    insert into regent.applied (writer, number) values (own, next);
+    perform regent.publish(0, own, next, next);
+    return true;
+end $$;
+
+-- Announces what this group reads, and begins to send batches when all regions read them. There is no way back.
+-- Returns whether this call has switched.
+create or replace function regent.switch_format(readable int) returns boolean language plpgsql as $$
+begin
+    if regent.has_batches() or exists (select from regent.shared where revision < 3) then return false; end if;
+    update regent.membership set readable_format = readable where readable_format <> readable;
+    -- A region that acknowledges batches has heard from all that they are ready, and sends nothing else any more.
+    if not exists (select from regent.neighbor) and (readable < 2
+        or exists (select from regent.sent left join regent.heard using (region) where (view -> 'reads' >= '2') is not true))
+    then
+        return false;
+    end if;
+    -- This waits for every transaction that has written to the journal through it.
+    perform regent.lock_briefly('regent.outgoing');
+    create or replace view regent.outgoing as select sender, recipient, kind, writer, table_number, content, is_copy from regent.outbox;
+    update regent.membership set format = 2, readable_format = 2;
+    -- For regent.token and regent.await. Default privileges may have granted what the schema has hidden so far.
+    execute (
+        select concat('revoke all on all tables in schema regent from public', roles, '; revoke all on all sequences in schema regent from public', roles)
+        from (
+            select string_agg(distinct ', ' || grantee::regrole, '') from pg_class, aclexplode(relacl)
+            where relnamespace = 'regent'::regnamespace and grantee <> 0 and case when grantee <> 0 then not has_schema_privilege(grantee, 'regent', 'usage') end
+        ) as hidden (roles));
+    grant usage on schema regent to public;
+    grant execute on function regent.token, regent.await to public;
+    return true;
+end $$;
+
+-- Takes back what default privileges have granted on the shadow and the counts of a newly shared table.
+create or replace function regent.hide(table_number int) returns void language plpgsql as $$
+declare
+    statement text;
+begin
+    for statement in
+        select distinct format('revoke all on %s from %s', oid::regclass, coalesce(nullif(grantee, 0)::regrole::text, 'public'))
+        from pg_class, aclexplode(relacl) where relnamespace = 'regent'::regnamespace and relname ~ ('_' || table_number || '$') and grantee <> relowner
+    loop
+        execute statement;
+    end loop;
+end $$;

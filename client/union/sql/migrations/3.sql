@@ -1,0 +1,92 @@
+-- Numbered batches, which are format 2. docs/internals/protocol/batches.md explains them.
+
+-- The highest format that every instance of this group reads.
+alter table regent.membership add readable_format smallint not null default 1;
+
+-- A copy is a state that is sent again. Unlike a write, it need not cover the earlier states of its row.
+alter table regent.journal add is_copy boolean not null default false;
+alter table regent.journal alter is_copy set statistics 1;
+
+-- What is committed here and not yet in a batch.
+create table regent.outbox (
+    transaction xid8 not null default pg_current_xact_id(),
+    -- Each row writes WAL, so this is above all earlier places of its transaction and of its key.
+    place bigint not null default (pg_current_wal_insert_lsn() - '0/0')::bigint,
+    -- As in the journal.
+    sender smallint not null,
+    recipient smallint not null default 0,
+    kind text not null,
+    writer text not null,
+    table_number int,
+    content jsonb not null,
+    is_copy boolean not null default false,
+    primary key (transaction, place)
+) with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_insert_scale_factor = 0, vacuum_truncate = false);
+
+-- Everything that is sent goes through this view. regent.switch_format points it at the outbox.
+create view regent.outgoing as select sender, recipient, kind, writer, table_number, content, is_copy from regent.journal;
+
+-- One row for each part of a batch that was sealed here or has arrived. All parts of a batch appear in one transaction.
+create table regent.batch (
+    writer text collate "C",
+    number bigint,
+    -- The region from which it has arrived. Two links that bring the same batch must not wait for each other.
+    via smallint,
+    part int,
+    format smallint not null,
+    -- The batches that must be applied first, beside the writer's previous one and what that has needed.
+    seen jsonb not null,
+    table_number int,
+    is_copy boolean not null,
+    -- As it is sent.
+    content jsonb not null,
+    stored_at timestamptz not null default clock_timestamp(),
+    primary key (writer, number, via, part)
+) with (autovacuum_vacuum_scale_factor = 0.02, vacuum_truncate = false);
+
+-- The highest number of each writer is applied here, and so are all lower ones. Rows are never updated: beside a long
+-- transaction, each read would visit all their versions.
+create table regent.applied (
+    writer text collate "C",
+    number bigint,
+    applied_at timestamptz not null default clock_timestamp(),
+    primary key (writer, number)
+) with (vacuum_truncate = false);
+
+-- The last acknowledgement of each other region. Only its apply worker writes it.
+create table regent.neighbor (
+    region smallint primary key,
+    writer text not null,
+    arrived_at timestamptz not null,
+    acknowledgement jsonb not null,
+    -- {writer: number} up to which it could not send what was asked for.
+    pruned jsonb
+);
+
+-- What this region has last told each other one. Only regent.exchange writes it.
+create table regent.told (
+    region smallint primary key,
+    told_at timestamptz,
+    -- This region's open request, and the id of the last one that it has served.
+    request jsonb,
+    requested_at timestamptz,
+    served text
+);
+
+-- The batch with which a state has arrived.
+alter table regent.waiting add writer text, add batch bigint;
+-- An earlier revision has taken batches for states. They are fetched again.
+delete from regent.waiting where format > 1;
+
+do $$
+declare
+    queue record;
+begin
+    -- For the same reason as in the journal.
+    for queue in select attrelid::regclass, attname from pg_attribute where attrelid in ('regent.outbox'::regclass, 'regent.batch'::regclass) and attnum > 0 loop
+        execute format('alter table %s alter %I set statistics %s', queue.attrelid, queue.attname, (queue.attname <> 'content')::int);
+    end loop;
+    if (select 'lz4' = any (enumvals) from pg_settings where name = 'default_toast_compression') then
+        alter table regent.batch alter content set compression lz4;
+    end if;
+end $$;
