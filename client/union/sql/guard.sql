@@ -13,6 +13,7 @@ declare
     relation text;
     has_rows boolean;
 begin
+    perform regent.link_table(shared.number);
     perform regent.adopt_sequences(s) from regent.shared s where s.number = shared.number;
     select * into shared from regent.shared s where s.number = shared.number;
     update regent.shared s set hazards = found_now from regent.hazards(shared.name::regclass) as found_now
@@ -77,6 +78,8 @@ begin
             select from unnest(regent.relations(to_regclass(shared.name))) as relation
             where not exists (select from pg_trigger where tgrelid = relation and tgname = '!regent' and tgenabled = 'O'
                 and tgfoid = to_regproc('regent.capture_' || shared.number))
+                or shared.policy is not null and not exists (select from pg_trigger where tgrelid = relation and tgenabled = 'R'
+                    and tgfoid = to_regproc('regent.after_apply_' || shared.number))
         ) or exists (
             select from jsonb_object_keys(shared.sequences) as name
             where not exists (select from pg_sequence where seqrelid = to_regclass(name) and seqincrement = {{key_step}}))
@@ -125,6 +128,6 @@ begin
     delete from regent.audit_progress p where p.table_number = shared.number;
     delete from regent.suspect s where s.table_number = shared.number;
     -- Their partitions may refer to it.
-    update regent.shared s set hazards = regent.hazards(to_regclass(s.name)) where cardinality(s.relations) > 1;
+    update regent.shared s set hazards = regent.hazards(to_regclass(s.name)) where cardinality(s.relations) > 1 or s.policy is not null;
     perform regent.list_tables();
 end $$;

@@ -1,7 +1,8 @@
 -- What lies outside the shape of a table, and can still break its rows. Each text names the object and the remedy.
 
 -- `share` and the guard refuse these. The status notes those that a table had before they were refused.
-create or replace function regent.hazards(relation regclass) returns text[] language plpgsql stable
+-- `checked` has the tables whose constraints home decides.
+create or replace function regent.hazards_among(relation regclass, checked regclass[]) returns text[] language plpgsql stable
 set search_path = pg_catalog, pg_temp set quote_all_identifiers = off set jit = off as $$
 begin
     return array(
@@ -19,17 +20,24 @@ begin
         select format('foreign key %I of partition %s refers to %s: %s', conname, conrelid::regclass, confrelid::regclass,
             case when cardinality(conkey) > 1 then 'declare it on the partitioned table' else 'share that table first' end)
         from pg_constraint
-        where contype = 'f' and conparentid = 0 and conrelid = any (regent.relations(relation)) and conrelid <> relation
+        where contype = 'f' and conparentid = 0 and conrelid = any (regent.relations(relation)) and conrelid <> relation and relation <> all (checked)
             and (cardinality(conkey) > 1 or confrelid <> relation and not regent.is_shared(confrelid))
         union all
         select format('foreign key %I of %s refers to a unique value, which another region can change: let it refer to the primary key',
             conname, conrelid::regclass)
         from regent.referrers(relation) where not confkey @> (select conkey from pg_constraint k where k.conrelid = referrers.confrelid and k.contype = 'p')
+            and relation <> all (checked)
+        union all
+        select regent.home_hazards(relation, checked) where checked <> '{}'
         union all
         select format('sequence %s of column %I gives the same numbers in all regions: use bigint with INCREMENT BY 1', serials.name, column_name)
         from regent.shared, regent.serials(relation) where shared.name = regent.full_name(relation) and not sequences ? serials.name
         order by 1);
 end $$;
+
+create or replace function regent.hazards(relation regclass) returns text[] language sql stable as $$
+    select regent.hazards_among(relation, regent.checked_tables())
+$$;
 
 -- `share` only warns of these: the catalog does not tell whether they matter.
 create or replace function regent.warnings(relation regclass) returns text[] language sql stable

@@ -21,6 +21,9 @@ begin
     outcome := regent.join_state(table_number, state);
 exception
     when lock_not_available or deadlock_detected then outcome := 'lock';
+    when integrity_constraint_violation then
+        outcome := (select case when policy is null then 'error' else 'misfit' end from regent.shared where number = table_number);
+        error := sqlerrm;
     when others then outcome := 'error'; error := sqlerrm;
 end $$;
 
@@ -100,10 +103,11 @@ declare
 begin
     -- The retry needs a turn too: a state that is sent again may already wait here. The agent has other work, so it does not queue.
     if not pg_try_advisory_xact_lock('regent.waiting'::regclass::oid::int, 0) then return false; end if;
+    perform regent.settle_misfits();
     for attempt in
         select * from regent.waiting
         where format <= {{format}} and table_number in (select number from regent.shared)
-            and (reason <> 'error' or tried_at not between now() - interval '1 s' and now())
+            and reason <> 'misfit' and (reason <> 'error' or tried_at not between now() - interval '1 s' and now())
         order by tried_at limit attempts_left
     loop
         select * into outcome, failure from regent.try_to_join(attempt.table_number, attempt.state, is_patient => false);

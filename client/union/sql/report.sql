@@ -60,7 +60,7 @@ create or replace function regent.report() returns jsonb language sql as $$
                 -- At least 1 until all regions have the last of them.
                 'unsent_rows', greatest(unsent_rows, must_send::int, (sent_after >= (select coalesce(regent.settled_beat(), 0)))::int),
                 'waiting', array(
-                    select jsonb_build_object('reason', waiting.reason, 'count', count,
+                    select jsonb_build_object('reason', replace(waiting.reason, 'misfit', 'claim'), 'count', count,
                         'oldest_ms', regent.millis(greatest(clock_timestamp(), since) - since), 'detail', regent.describe(first))
                     from waiting join regent.waiting first on id = oldest where waiting.table_number = number order by waiting.reason))
             from regent.shared order by number))

@@ -80,7 +80,8 @@ begin
                         'parent_column', regent.column_name(confrelid, parent_column), 'equals', regent.operator(equals))
                     from unnest(conkey, confkey, conpfeqop) as part (child_column, parent_column, equals)))
             from pg_constraint where conrelid = relation and contype = 'f' and conparentid = 0 order by conname),
-        'replica_triggers', array(select distinct tgname from pg_trigger where tgrelid = any (family) and tgenabled in ('A', 'R') order by tgname)
+        'replica_triggers', array(select distinct tgname from pg_trigger where tgrelid = any (family) and tgenabled in ('A', 'R')
+            and (select pronamespace <> 'regent'::regnamespace from pg_proc where oid = tgfoid) order by tgname)
     ) from pg_class where oid = relation);
 end $$;
 

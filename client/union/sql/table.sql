@@ -131,6 +131,9 @@ begin
     -- Every role can name this function in a trigger of its own table.
     if coalesce(pg_partition_root(tg_relid), tg_relid) <> {{table_name}}::regclass then
         raise exception 'this function captures only table %', {{table_name}} using errcode = 'insufficient_privilege';
+    elsif {{is_owned}} and not regent.is_home() then
+        raise exception 'only the home region writes table %', {{table_name}} using errcode = 'read_only_sql_transaction',
+            hint = format('Send this request to region %s.', (select home from regent.membership));
     elsif tg_op = 'INSERT' then
         perform regent.record_{{n}}('insert', new, null, new.ctid, null);
     elsif tg_op = 'DELETE' then
@@ -153,7 +156,8 @@ begin
 end {{quote}};
 
 -- Joins a state into its row. Returns 'joined', 'known' if the state teaches nothing, or why it has to wait.
-create or replace function regent.join_{{n}}(state jsonb) returns text language plpgsql as {{quote}}
+-- With `is_lifted`, the row is in its shadow and stays there.
+create or replace function regent.join_{{n}}(state jsonb, is_lifted boolean default false) returns text language plpgsql as {{quote}}
 #variable_conflict use_variable
 declare
     incoming {{table}} := regent.to_row_{{n}}(state -> 'row');
@@ -168,6 +172,7 @@ declare
     earlier regent.shadow_{{n}};
     has_row boolean;
     has_shadow boolean;
+    was_alive boolean;
     is_alive boolean;
     is_concurrent boolean;
     is_changed boolean;
@@ -196,6 +201,8 @@ begin
         shadow.overwrites := case when has_row or has_shadow then coalesce(shadow.overwrites, regent.unknown_overwrites(to_jsonb(shadow.stamps))) end;
         earlier := shadow;
         losses := null;
+        was_alive := has_row or has_shadow and regent.is_alive(shadow.vector, shadow.deleted) and not ({{deletes_win}} and shadow.deleted is not null);
+        if was_alive and not has_row then present := regent.to_row_{{n}}(shadow.last); end if;
 
         if generation = shadow.generation then
             if has_row then merged := present; else merged := regent.to_row_{{n}}(shadow.last); end if;
@@ -207,7 +214,7 @@ begin
         elsif stamps @> 'null' then
             return 'row';
         else
-            if has_row and earlier.deleted is not null and regent.has_unseen_write(earlier.vector, earlier.deleted) then
+            if was_alive and earlier.deleted is not null and regent.has_unseen_write(earlier.vector, earlier.deleted) then
                 losses := array[jsonb_build_object('kind', 'row_replaced', 'lost', regent.to_texts_{{n}}(present))];
             end if;
             merged := incoming;
@@ -217,8 +224,11 @@ begin
             shadow.overwrites := overwrites;
             {{replacements}}
         end if;
-        is_alive := regent.is_alive(shadow.vector, shadow.deleted);
-        shadow.last := case when not is_alive then regent.to_texts_{{n}}(merged) end;
+        is_alive := regent.is_alive(shadow.vector, shadow.deleted) and not ({{deletes_win}} and shadow.deleted is not null);
+        if {{deletes_win}} and was_alive and not is_alive and generation = earlier.generation and regent.has_unseen_write(earlier.vector, shadow.deleted) then
+            losses := array[jsonb_build_object('kind', 'row_deleted', 'lost', regent.to_texts_{{n}}(present))];
+        end if;
+        shadow.last := case when is_lifted or not is_alive then regent.to_texts_{{n}}(merged) end;
         is_changed := not has_row or {{values_differ}};
         if has_row = is_alive and record_image_eq(shadow, earlier) and not (is_alive and is_changed) then return 'known'; end if;
 
@@ -231,6 +241,7 @@ begin
             insert into regent.shadow_{{n}} values (shadow.*) on conflict do nothing;
             continue when not found;
         end if;
+        if is_lifted then return 'joined'; end if;
         if not is_alive then
             if has_row then delete from {{table}} t where {{row_of_incoming}}; end if;
             perform regent.note_missing_parent({{n}}, regent.key_of({{n}}, state -> 'row'),
@@ -243,7 +254,7 @@ begin
         {{parents}}
         if has_yielded then perform regent.write_{{n}}(merged, claimed, 'repair'); end if;
         if losses is not null then perform regent.note_losses({{n}}, state -> 'row', losses); end if;
-        if has_row and generation > earlier.generation and earlier.deleted is null and regent.has_unseen_write(earlier.vector, null) then
+        if was_alive and generation > earlier.generation and earlier.deleted is null and regent.has_unseen_write(earlier.vector, null) then
             perform regent.keep_replaced({{n}}, regent.to_texts_{{n}}(present), earlier.generation, earlier.vector);
         end if;
         if is_concurrent then perform nextval('regent.conflicts_{{n}}'); end if;

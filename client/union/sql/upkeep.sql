@@ -30,7 +30,7 @@ declare
     obstacle text;
 begin
     for parent in
-        select number, name, regent.child_query(to_regclass(name)) as query from regent.shared
+        select number, name, case when policy is null then regent.child_query(to_regclass(name)) end as query from regent.shared
         where number in (select table_number from regent.missing_parent)
     loop
         delete from regent.missing_parent where table_number = parent.number and parent.query is null;

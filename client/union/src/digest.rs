@@ -2,6 +2,7 @@
 
 use crate::Error;
 use crate::database::Database;
+use crate::policy::merged_shape;
 use crate::template::{field, from_text, list};
 use regent_core::union::question::{Digest, PARTS};
 use regent_core::union::rule::{Rule, Rules};
@@ -13,6 +14,7 @@ const LATELY: &str = "5 s";
 impl Database {
     pub async fn digest(&self, table: &str, rules: &Rules) -> Result<Digest, Error> {
         let shape = self.shape_of(table).await?;
+        let shape = merged_shape(&shape, rules);
         let key: Vec<&Column> = shape.columns.iter().filter(|column| shape.is_in_key(&column.name)).collect();
         // Beats tell the time by transactions, whatever the clocks of the writers say.
         let start = format!(

@@ -6,6 +6,7 @@
 mod batches;
 mod database;
 mod digest;
+mod policy;
 mod schema;
 mod sharing;
 mod template;
@@ -14,6 +15,7 @@ mod text;
 use tokio_postgres::error::SqlState;
 
 pub use database::Database;
+pub use policy::Policy;
 pub use schema::{REVISION, Upgrade};
 pub use sharing::Shared;
 pub use text::{identifier, literal};

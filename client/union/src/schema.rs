@@ -6,6 +6,7 @@
 
 use crate::Error;
 use crate::database::{Database, json};
+use crate::policy::{Policy, merged_shape};
 use crate::template::Template;
 use crate::text::fill;
 use regent_core::union::orders::SLOT_PREFIX;
@@ -22,13 +23,17 @@ struct Migration {
 }
 
 /// Any change of released SQL needs a new entry, which may be empty.
-const MIGRATIONS: [Migration; 3] = [
+const MIGRATIONS: [Migration; 4] = [
     Migration { common: include_str!("../sql/migrations/1.sql"), table: "" },
     Migration {
         common: include_str!("../sql/migrations/2.sql"),
         table: include_str!("../sql/migrations/2-table.sql"),
     },
     Migration { common: include_str!("../sql/migrations/3.sql"), table: "" },
+    Migration {
+        common: include_str!("../sql/migrations/4.sql"),
+        table: include_str!("../sql/migrations/4-table.sql"),
+    },
 ];
 
 /// The revision of the schema that this release installs.
@@ -40,7 +45,7 @@ const STATE_FORMAT: i16 = 1;
 const LOCK: &str = include_str!("../sql/lock.sql");
 
 /// In the order in which they need each other.
-const FUNCTIONS: [&str; 18] = [
+const FUNCTIONS: [&str; 21] = [
     LOCK,
     include_str!("../sql/schema.sql"),
     include_str!("../sql/rules.sql"),
@@ -48,11 +53,14 @@ const FUNCTIONS: [&str; 18] = [
     include_str!("../sql/shape.sql"),
     include_str!("../sql/children.sql"),
     include_str!("../sql/sequences.sql"),
+    include_str!("../sql/home/keys.sql"),
     include_str!("../sql/hazards.sql"),
     include_str!("../sql/batches/progress.sql"),
     include_str!("../sql/batches/seal.sql"),
     include_str!("../sql/batches/fetch.sql"),
     include_str!("../sql/batches/apply.sql"),
+    include_str!("../sql/home/fit.sql"),
+    include_str!("../sql/home/reject.sql"),
     include_str!("../sql/beats.sql"),
     include_str!("../sql/receive.sql"),
     include_str!("../sql/upkeep.sql"),
@@ -140,10 +148,13 @@ impl Database {
             json(&transaction, "select revision::text from regent.shared where name = $1", &[name]).await?;
         let shape: Shape =
             json(&transaction, "select regent.shape(to_regclass($1), false)::text", &[name]).await?;
-        let template = Template::new(&shape, &table.terms.rules, union, number, region);
+        let policy: Option<Policy> =
+            json(&transaction, "select policy::text from regent.shared where name = $1", &[name]).await?;
+        let shape = if policy.is_some() { merged_shape(&shape, &table.terms.rules) } else { shape };
+        let template = Template::new(&shape, &table.terms.rules, policy, union, number, region);
         let migrations: String =
             after(revision).map(|migration| template.fill(migration.table, &[])).collect();
-        let functions = template.functions(&key_order(&transaction, name).await?);
+        let functions = template.functions(&key_order(&transaction, &shape).await?);
         // With this lock, no transaction has written the table under the former trigger and is still open.
         transaction.execute("select regent.lock_briefly(to_regclass($1))", &[name]).await?;
         transaction.batch_execute(&(migrations + &functions)).await?;
@@ -155,11 +166,11 @@ impl Database {
 }
 
 /// The operator `>=` of the first column of a table's primary key, as in SQL.
-pub(crate) async fn key_order(transaction: &Transaction<'_>, table: &str) -> Result<String, Error> {
+pub(crate) async fn key_order(transaction: &Transaction<'_>, shape: &Shape) -> Result<String, Error> {
     let query = "select regent.operator(amopopr) from pg_index join pg_opclass c on c.oid = indclass[0]
         join pg_amop on (amopfamily, amoplefttype, amoprighttype, amopstrategy) = (opcfamily, opcintype, opcintype, 4)
-        where indrelid = to_regclass($1) and indisprimary";
-    Ok(transaction.query_one(query, &[&table]).await?.try_get(0)?)
+        where indrelid = to_regclass($1) and (select relname from pg_class where oid = indexrelid) = $2::text";
+    Ok(transaction.query_one(query, &[&shape.name, &shape.key().map(|key| &key.name)]).await?.try_get(0)?)
 }
 
 fn after(revision: i32) -> impl Iterator<Item = Migration> {
@@ -178,6 +189,7 @@ async fn migrate(transaction: &Transaction<'_>, revision: i32, region: RegionNum
     let statements: String = after(revision)
         .map(|migration| migration.common)
         .chain(FUNCTIONS)
+        .chain(["select regent.hide();"])
         .map(|file| fill(file, &values))
         .collect();
     Ok(transaction.batch_execute(&statements).await?)

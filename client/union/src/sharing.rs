@@ -2,6 +2,7 @@
 
 use crate::Error;
 use crate::database::{Database, json};
+use crate::policy::{Policy, merged_shape};
 use crate::schema::{REVISION, key_order};
 use crate::template::{Template, field};
 use regent_core::union::question::{Spelling, TableFacts};
@@ -25,16 +26,27 @@ pub enum Shared {
 impl Database {
     /// Checks whether a table can be shared with these rules. It changes nothing.
     pub async fn examine(&self, table: &str, rules: &Rules) -> Result<TableFacts, Error> {
+        self.examine_among(table, rules, &[]).await
+    }
+
+    /// The same if home will check the constraints of the tables with these full names.
+    pub async fn examine_among(
+        &self,
+        table: &str,
+        rules: &Rules,
+        checked: &[String],
+    ) -> Result<TableFacts, Error> {
         if self.revision().await? < REVISION {
             return Err(Error::refused(
                 "its agent has not upgraded the schema regent yet: see `regent union status`",
             ));
         }
         let shape = self.shape_of(table).await?;
-        let sequences = accept(&self.client, &shape, rules).await?;
-        let hazards: Vec<String> =
-            json(&self.client, "select to_json(regent.hazards(to_regclass($1)))::text", &[&shape.name])
-                .await?;
+        let is_checked = checked.contains(&shape.name);
+        let merged = if is_checked { merged_shape(&shape, rules) } else { shape.clone() };
+        let sequences = accept(&self.client, &merged, rules).await?;
+        let query = "select to_json(regent.hazards_among(to_regclass($1), regent.checked_tables() || $2::text[]::regclass[]))::text";
+        let hazards: Vec<String> = json(&self.client, query, &[&shape.name, &checked]).await?;
         if !hazards.is_empty() {
             return Err(Error::Refused(hazards));
         }
@@ -76,7 +88,7 @@ impl Database {
                 .unsigned_abs(),
             lines: shape.lines(),
             fingerprint: shape.fingerprint(),
-            parents: shape.parents(),
+            parents: merged.parents(),
             has_rows: has_rows(&self.client, &shape, "true").await?,
             respelled: Some(respelled(&self.client, &shape).await?),
             warnings: json(
@@ -102,6 +114,22 @@ impl Database {
     /// Makes a table of the union shared here. Writes to it wait for a moment, and at most for the `lock_timeout` of
     /// the session while open transactions keep it from its lock.
     pub async fn share(&mut self, union: &Union, table: &str, region: RegionNumber) -> Result<Shared, Error> {
+        self.share_with(union, table, region, None).await
+    }
+
+    /// With a policy, home checks the constraints of the table.
+    pub async fn share_with(
+        &mut self,
+        union: &Union,
+        table: &str,
+        region: RegionNumber,
+        policy: Option<Policy>,
+    ) -> Result<Shared, Error> {
+        if policy.is_some() && !json::<bool>(&self.client, "select regent.has_batches()::text", &[]).await? {
+            return Err(Error::refused(
+                "this region does not send batches yet: upgrade all nodes and agents",
+            ));
+        }
         let Some(shared) = union.tables.get(table) else {
             return Err(Error::refused("it is not in the union"));
         };
@@ -130,10 +158,11 @@ impl Database {
                 "it has got rows after the check, and those of another region will come: delete them here",
             ));
         }
+        let shape = if policy.is_some() { merged_shape(&shape, &terms.rules) } else { shape };
         let sequences = accept(&transaction, &shape, &terms.rules).await?;
         take_turns(&transaction, &sequences, &mut highest).await?;
-        let template = Template::new(&shape, &terms.rules, union, shared.number, region);
-        let functions = template.functions(&key_order(&transaction, &name).await?);
+        let template = Template::new(&shape, &terms.rules, policy, union, shared.number, region);
+        let functions = template.functions(&key_order(&transaction, &shape).await?);
         transaction.batch_execute(&(template.shadow() + &functions)).await?;
 
         let key: Vec<&str> =
@@ -146,9 +175,21 @@ impl Database {
         transaction
             .execute(insert, &[&number, &name, &key, &serde_json::to_string(&limits)?, &is_source, &REVISION])
             .await?;
+        if let Some(policy) = policy {
+            let update = "update regent.shared set policy = $2::text::jsonb, merged_columns = $3, stamped_columns = $4::text::jsonb where number = $1";
+            let stamped = serde_json::to_string(&template.stamped_columns())?;
+            transaction
+                .execute(
+                    update,
+                    &[&number, &serde_json::to_string(&policy)?, &template.merged_columns(), &stamped],
+                )
+                .await?;
+            // Their foreign keys may have waited for this table.
+            transaction.batch_execute("update regent.shared set hazards = regent.hazards(to_regclass(name)) where hazards <> '{}'").await?;
+        }
         transaction
             .execute(
-                "select regent.protect(shared), regent.hide(number), regent.list_tables() from regent.shared where number = $1",
+                "select regent.protect(shared), regent.hide(), regent.list_tables() from regent.shared where number = $1",
                 &[&number],
             )
             .await?;

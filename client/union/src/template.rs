@@ -6,6 +6,7 @@
 mod replace;
 
 use crate::digest;
+use crate::policy::Policy;
 use crate::text::{fill, identifier, literal};
 use regent_core::union::rule::{Rule, Rules};
 use regent_core::union::shape::{Column, ForeignKey, KeyPart, Shape, Unique};
@@ -13,6 +14,7 @@ use regent_core::union::{RegionNumber, TableNumber, Union};
 
 const SHADOW: &str = include_str!("../sql/shadow.sql");
 const TABLE: &str = include_str!("../sql/table.sql");
+const CHECKED: &str = include_str!("../sql/home/table.sql");
 const CLAIM: &str = include_str!("../sql/claim.sql");
 
 /// An unchanged value of more bytes is left out of a state.
@@ -31,6 +33,7 @@ const SET_SHADOW: &str = "generation = shadow.generation, vector = shadow.vector
 pub(crate) struct Template<'a> {
     shape: &'a Shape,
     rules: &'a Rules,
+    policy: Option<Policy>,
     union: &'a Union,
     number: TableNumber,
     region: RegionNumber,
@@ -47,6 +50,7 @@ impl<'a> Template<'a> {
     pub fn new(
         shape: &'a Shape,
         rules: &'a Rules,
+        policy: Option<Policy>,
         union: &'a Union,
         number: TableNumber,
         region: RegionNumber,
@@ -72,7 +76,7 @@ impl<'a> Template<'a> {
                 Rule::Max | Rule::Min => {}
             }
         }
-        Template { shape, rules, union, number, region, key, merged, stamps, records }
+        Template { shape, rules, policy, union, number, region, key, merged, stamps, records }
     }
 
     pub fn shadow(&self) -> String {
@@ -100,6 +104,8 @@ impl<'a> Template<'a> {
         let values = [
             ("present_key", fields("present", &key_columns)),
             ("table_name", literal(table)),
+            ("deletes_win", self.policy.is_some_and(|policy| policy.deletes_win).to_string()),
+            ("is_owned", self.policy.is_some_and(|policy| policy.is_owned).to_string()),
             ("set_shadow", SET_SHADOW.to_owned()),
             (
                 "assignments",
@@ -154,7 +160,8 @@ impl<'a> Template<'a> {
                 ),
             ),
         ];
-        self.fill(TABLE, &values) + &self.replace_function()
+        let checked = self.policy.map(|_| self.fill(CHECKED, &values)).unwrap_or_default();
+        self.fill(TABLE, &values) + &self.replace_function() + &checked
     }
 
     pub fn fill(&self, template: &str, values: &[(&str, String)]) -> String {
@@ -165,6 +172,17 @@ impl<'a> Template<'a> {
             ("row_of_incoming", self.row_of(|column| field("incoming", column))),
         ];
         fill(template, &[values, &common].concat())
+    }
+
+    pub fn merged_columns(&self) -> Vec<&str> {
+        self.merged.iter().map(|column| column.name.as_str()).collect()
+    }
+
+    pub fn stamped_columns(&self) -> Vec<Vec<&str>> {
+        self.stamps
+            .iter()
+            .map(|columns| columns.iter().map(|column| column.name.as_str()).collect())
+            .collect()
     }
 
     fn key_columns(&self) -> Vec<&'a Column> {
@@ -282,7 +300,8 @@ impl<'a> Template<'a> {
     /// Leaves a large value out of a state, together with its stamp.
     fn omission(&self, place: usize, columns: &[&Column]) -> String {
         let [column] = columns else { return String::new() };
-        if !LARGE_TYPES.contains(&column.base_type.as_str()) {
+        // Of a table that home checks, a batch has only the last state of each row.
+        if self.policy.is_some() || !LARGE_TYPES.contains(&column.base_type.as_str()) {
             return String::new();
         }
         let value = field("changed", column);

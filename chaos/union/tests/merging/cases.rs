@@ -4,7 +4,7 @@ use crate::regions::{ALL, Mutant, Regions, answer};
 use crate::server::Server;
 use std::time::{Duration, Instant};
 
-const CASES: [&str; 2] = [include_str!("cases.txt"), include_str!("batches.txt")];
+const CASES: [&str; 3] = [include_str!("cases.txt"), include_str!("batches.txt"), include_str!("home.txt")];
 
 /// The name and the lines of each case.
 fn cases() -> impl Iterator<Item = (&'static str, &'static str)> {
@@ -48,6 +48,9 @@ async fn step(
 ) -> Result<(), String> {
     let number = |word: &str| word.parse::<u8>().unwrap();
     match line.split_whitespace().collect::<Vec<_>>()[..] {
+        ["share", "all", ref options @ ..] => {
+            regions.share_all(options).await.map_err(|error| error.to_string())?
+        }
         ["share", table, ref rules @ ..] => {
             regions.share(table, &rules.join(" ")).await.map_err(|error| error.to_string())?
         }
@@ -120,7 +123,32 @@ async fn play_all(cases: impl Iterator<Item = (&'static str, &'static str)>) -> 
 }
 
 /// What each does wrong, and the case that has to notice it.
-const MUTANTS: [(&str, Mutant, &str); 25] = [
+const MUTANTS: [(&str, Mutant, &str); 30] = [
+    (
+        "every region rejects",
+        ["may_reject", "regent.is_home()", "true"],
+        "home: three regions register one name",
+    ),
+    (
+        "a rejected insert keeps its generation",
+        ["undo_insert", "= 'false'", "= 'null'"],
+        "home: a loser that is still written",
+    ),
+    (
+        "no rows are written together",
+        ["settle_misfits", "perform regent.fit_together();", "null;"],
+        "home: exchanged values and cycles",
+    ),
+    (
+        "home rejects while a state waits for a lock",
+        ["may_reject", "('lock', 'unknown')", "('unknown')"],
+        "home: a locked row causes no rejection",
+    ),
+    (
+        "home sees the middle of a transaction",
+        ["seal", "where policy is not null", "where false"],
+        "home: an old user takes a contested name",
+    ),
     (
         "a batch is applied before its causes",
         ["apply_batches", "regent.covers(progress, seen)", "true"],

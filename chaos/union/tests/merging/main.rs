@@ -9,6 +9,7 @@ mod batches;
 mod beats;
 mod capture;
 mod cases;
+mod home;
 mod locks;
 mod losses;
 mod model;

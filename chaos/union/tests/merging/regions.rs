@@ -5,7 +5,7 @@ use regent_core::ids::Revision;
 use regent_core::union::admission::{difference, respell};
 use regent_core::union::rule::Rules;
 use regent_core::union::{Member, SharedTable, TableTerms, Union};
-use regent_union::{Database, Error, REVISION, Shared};
+use regent_union::{Database, Error, Policy, REVISION, Shared};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use tokio_postgres::{Client, SimpleQueryMessage};
@@ -157,6 +157,32 @@ impl<'a> Regions<'a> {
                 self.carry(1, number).await;
             }
             assert_eq!(self.share_in(number, &facts.name).await?, Shared::Yes);
+        }
+        self.mutate().await;
+        Ok(())
+    }
+
+    /// Shares all tables, which have the same rows everywhere, and lets home check them. `options` has `deletes_win`, and
+    /// the names of the tables that home owns.
+    pub async fn share_all(&mut self, options: &[&str]) -> Result<(), Error> {
+        let query = "select regent.full_name(oid) from pg_class where relnamespace = 'public'::regnamespace and relkind in ('r', 'p') and not relispartition order by 1";
+        let tables: Vec<String> = self.sql(1, query).await.split(", ").map(str::to_owned).collect();
+        for table in &tables {
+            let facts = self.region(1).agent.examine_among(table, &Rules::default(), &tables).await?;
+            let terms = TableTerms {
+                rules: Rules::default(),
+                fingerprint: facts.fingerprint,
+                parents: facts.parents,
+                source: None,
+            };
+            self.union.last_table += 1;
+            self.union.tables.insert(facts.name, SharedTable { number: self.union.last_table, terms });
+            let mut policy = Policy::default();
+            policy.deletes_win = options.contains(&"deletes_win");
+            policy.is_owned = options.contains(&table.as_str());
+            for (number, region) in &mut self.regions {
+                region.agent.share_with(&self.union, table, *number, Some(policy)).await?;
+            }
         }
         self.mutate().await;
         Ok(())

@@ -56,6 +56,8 @@ begin
             perform regent.apply_states(part, content -> 'entries');
         when 'keys' then
             insert into regent.highest_keys values (part.table_number, content -> 'entries' -> 0) on conflict do nothing;
+        when 'rejection' then
+            perform regent.keep_rejection(entry) from jsonb_array_elements(content -> 'entries') as entry;
         when 'beat' then
             for beat in select jsonb_array_elements(content -> 'entries') loop
                 -- Relays can bring the beats of a former primary late, also to its own region.
@@ -93,6 +95,12 @@ begin
             perform regent.apply_part(part);
         end loop;
         insert into regent.applied (writer, number) values (head.writer, head.number);
+        -- Older misfits mostly wait for home.
+        if exists (select from regent.waiting where reason = 'misfit'
+            and ((writer, batch) = (head.writer, head.number) or regent.region_of(head.writer) = (select home from regent.membership)))
+        then
+            perform regent.settle_misfits();
+        end if;
         progress := progress || jsonb_build_object(head.writer, head.number);
     end loop;
     return true;

@@ -38,6 +38,7 @@ begin
             pruned := coalesce(pruned, '{}')
                 || jsonb_build_object(origin, least(last, (select min(number) - 1 from regent.batch where writer = origin and number > first)));
             update regent.shared set must_send = true where not must_send;
+            perform regent.send_rejection(r) from regent.rejection r;
         end if;
     end loop;
     return pruned;
@@ -101,7 +102,8 @@ begin
         continue when has_news is not true and link.told_at
             between now() - case when link.request is not null and regent.is_recent(link.requested_at) then interval '0.2 s' else '1 s' end and now();
         insert into regent.journal (sender, recipient, format, kind, writer, content) values (regent.region(), link.region, 2, 'acknowledgement',
-            regent.writer(), jsonb_build_object('applied', progress, 'request', link.request, 'served', link.served, 'pruned', pruned));
+            regent.writer(), jsonb_build_object('applied', progress, 'request', link.request, 'served', link.served, 'pruned', pruned,
+                'is_copying', exists (select from regent.shared where must_send or unsent_rows > 0) or exists (select from regent.outbox where is_copy)));
         insert into regent.told values (link.region, now(), link.request, link.requested_at, link.served)
         on conflict (region) do update set (told_at, request, requested_at, served) = (now(), link.request, link.requested_at, link.served);
     end loop;

@@ -31,10 +31,19 @@ begin
         select progress, regent.number_in(progress, own) + 1 as number,
             (select coalesce(jsonb_object_agg(key, value), '{}') from jsonb_each(progress - own) where value is distinct from former_progress -> key) as seen
         from regent.progress() as progress
+    ), checked as materialized (
+        select number, merged_columns from regent.shared where policy is not null
+    ), final as (
+        -- Home must not accept a row as it was in the middle of a transaction.
+        (select distinct on (table_number, (content -> 'row') - merged_columns, content -> 'g') taken.*
+        from taken join checked on number = table_number where kind = 'state' and not is_copy
+        order by table_number, (content -> 'row') - merged_columns, content -> 'g', place desc)
+        union all
+        select * from taken where kind <> 'state' or is_copy or table_number not in (select number from checked)
     ), sized as (
         -- The concatenation decompresses.
         select *, sum(pg_column_size(content || '{}')) over (partition by table_number, kind, is_copy order by place rows unbounded preceding) >> 20 as chunk
-        from taken
+        from final
     ), parts as (
         -- Beats have no table, so they come last.
         select row_number() over (order by table_number, kind, is_copy, chunk rows unbounded preceding) as part, table_number, kind, is_copy,
@@ -82,14 +91,15 @@ begin
     return true;
 end $$;
 
--- Takes back what default privileges have granted on the shadow and the counts of a newly shared table.
-create or replace function regent.hide(table_number int) returns void language plpgsql as $$
+-- Takes back what default privileges have granted on the relations that this transaction has made.
+create or replace function regent.hide() returns void language plpgsql as $$
 declare
     statement text;
 begin
     for statement in
         select distinct format('revoke all on %s from %s', oid::regclass, coalesce(nullif(grantee, 0)::regrole::text, 'public'))
-        from pg_class, aclexplode(relacl) where relnamespace = 'regent'::regnamespace and relname ~ ('_' || table_number || '$') and grantee <> relowner
+        from pg_class, aclexplode(relacl) where relnamespace = 'regent'::regnamespace and grantee <> relowner and regent.has_batches()
+            and exists (select from pg_depend d where (classid, objid, refclassid) = ('pg_class'::regclass, pg_class.oid, 'pg_namespace'::regclass) and regent.is_own(d.xmin))
     loop
         execute statement;
     end loop;

@@ -1,0 +1,120 @@
+-- How the states that break a constraint, the *misfits*, are fitted in. PostgreSQL's own errors say what does not fit.
+
+-- What a row would become with these states. It changes nothing.
+create or replace function regent.merged_state(table_number int, key jsonb, states jsonb[], out merged jsonb) language plpgsql as $$
+begin
+    perform set_config('regent_union.defers_keys', 'on', true);
+    execute format('select regent.lift_%s($1)', table_number) using key;
+    execute format('select count(regent.join_%s(state, is_lifted => true)) from unnest($1) as state', table_number) using states;
+    execute format('select regent.state_%s($1)', table_number) into merged using key;
+    raise sqlstate 'RG000';
+exception when sqlstate 'RG000' then
+    null;
+end $$;
+
+-- One entry for each row that has misfits.
+create or replace function regent.misfits() returns table (table_number int, key jsonb, states jsonb[], region smallint) language sql stable as $$
+    select table_number, regent.key_of(table_number, state -> 'row'), array_agg(state order by id), (array_agg(regent.region_of(writer) order by id desc))[1]
+    from regent.waiting where reason = 'misfit' and table_number in (select number from regent.shared)
+    group by 1, 2 order by min(id)
+$$;
+
+-- Joins a state if it fits. Otherwise returns why not, and for a missing parent which one.
+create or replace function regent.try_to_fit(table_number int, state jsonb, out error text, out parent jsonb) language plpgsql as $$
+declare
+    detail text;
+begin
+    perform regent.join_state(table_number, state);
+exception when integrity_constraint_violation then
+    get stacked diagnostics error = message_text, detail = pg_exception_detail;
+    parent := case when sqlstate = '23503' then detail::jsonb end;
+end $$;
+
+-- Tries each misfit alone, for as long as that helps. Returns whether some are left.
+create or replace function regent.fit_singly() returns boolean language plpgsql as $$
+declare
+    misfit regent.waiting;
+    has_progress boolean := true;
+    has_rest boolean;
+begin
+    while has_progress loop
+        has_progress := false;
+        has_rest := false;
+        for misfit in select * from regent.waiting where reason = 'misfit' and table_number in (select number from regent.shared) order by id loop
+            if (regent.try_to_fit(misfit.table_number, misfit.state)).error is null then
+                delete from regent.waiting where id = misfit.id;
+                has_progress := true;
+            else
+                has_rest := true;
+            end if;
+        end loop;
+    end loop;
+    return has_rest;
+end $$;
+
+-- Writes all these rows, or none. Returns the places of those that prevent it. Each entry is [table, key, state, former row].
+create or replace function regent.try_together(entries jsonb[], out offenders int[]) language plpgsql as $$
+declare
+    rivals int[] := '{}';
+    orphans int[];
+    place int;
+begin
+    perform set_config('regent_union.defers_keys', 'on', true);
+    for place in 1 .. cardinality(entries) loop
+        if (regent.try_to_fit((entries[place] -> 0)::int, entries[place] -> 2)).error is not null then rivals := rivals || place; end if;
+    end loop;
+    -- They may have exchanged unique values.
+    foreach place in array rivals loop
+        execute format('select regent.lift_%s($1)', entries[place] -> 0) using entries[place] -> 1;
+    end loop;
+    foreach place in array rivals loop
+        if (regent.try_to_fit((entries[place] -> 0)::int, entries[place] -> 2)).error is not null then offenders := offenders || place; end if;
+    end loop;
+    if offenders is not null then raise sqlstate 'RG000'; end if;
+    for place in 1 .. cardinality(entries) loop
+        begin
+            perform regent.check_keys((entries[place] -> 0)::int, entries[place] -> 1, entries[place] ->> 3);
+        exception
+            when restrict_violation then offenders := offenders || place;
+            when foreign_key_violation then orphans := orphans || place;
+        end;
+    end loop;
+    -- A parent that stays may be what the orphans lack.
+    offenders := coalesce(offenders, orphans);
+    if offenders is not null then raise sqlstate 'RG000'; end if;
+    perform set_config('regent_union.defers_keys', 'off', true);
+exception when sqlstate 'RG000' then
+    null;
+end $$;
+
+-- Writes the misfits that fit only together: cycles of foreign keys, exchanged values, and several states of one row.
+create or replace function regent.fit_together() returns void language plpgsql as $$
+declare
+    -- An existing row has the first claim to a value.
+    entries jsonb[] := array(
+        select jsonb_build_array(table_number, key, regent.merged_state(table_number, key, states), former)
+        from regent.misfits() with ordinality, regent.lock_row(table_number, key) as former order by former is null, ordinality);
+    offenders int[];
+begin
+    loop
+        offenders := regent.try_together(entries);
+        exit when offenders is null;
+        entries := array(select entry from unnest(entries) with ordinality as e (entry, place) where place <> all (offenders));
+    end loop;
+end $$;
+
+-- Fits in what it can. Home rejects the rest, and elsewhere it waits for that. After a lock timeout, the next call tries again.
+create or replace function regent.settle_misfits() returns void language plpgsql set lock_timeout = '50ms' as $$
+begin
+    -- The agent's retry may be at work on the same states.
+    if not pg_try_advisory_xact_lock('regent.waiting'::regclass::oid::int, 0) or not regent.fit_singly() then return; end if;
+    perform regent.fit_together();
+    if regent.fit_singly() and regent.may_reject() then
+        perform regent.reject_misfits();
+        perform regent.fit_singly();
+    end if;
+exception
+    when lock_not_available or deadlock_detected then null;
+    -- This must not stop other batches. The retry sorts the states again, and the status shows those that keep failing.
+    when others then update regent.waiting set reason = 'error', error = sqlerrm where reason = 'misfit';
+end $$;

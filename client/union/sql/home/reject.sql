@@ -1,0 +1,190 @@
+-- How home undoes a write that does not fit: it covers it with a higher state, and records it in the same transaction.
+
+create or replace view regent.rejected_writes as
+select case_id, rejected_at, table_name, key, operation, rejected_row, columns, region, reason, resolution from regent.rejection;
+
+-- A misfit may only lack a state that waits, or a row of a table that is being copied.
+create or replace function regent.may_reject() returns boolean language sql stable as $$
+    select regent.is_home() and not exists (select from regent.waiting where reason in ('lock', 'unknown'))
+        and not exists (select from regent.neighbor where acknowledgement -> 'is_copying' = 'true')
+        and not exists (
+            select from regent.neighbor n join regent.batch b using (writer)
+            where b.number > regent.number_in(regent.progress(), n.writer) and is_copy)
+$$;
+
+create or replace function regent.send_copy(table_number int, state jsonb) returns void language sql as $$
+    insert into regent.outgoing (sender, kind, writer, table_number, content, is_copy) values (regent.region(), 'state', regent.writer(), table_number, state, true)
+$$;
+
+-- Two primaries of home may resolve one case differently. Then it counts as restored, because its rows are back.
+create or replace function regent.keep_rejection(entry jsonb) returns void language sql as $$
+    insert into regent.rejection select * from jsonb_populate_record(null::regent.rejection, entry)
+    on conflict (id) do update set resolution = greatest(rejection.resolution, excluded.resolution)
+$$;
+
+create or replace function regent.send_rejection(rejection regent.rejection) returns void language sql as $$
+    insert into regent.outgoing (sender, kind, writer, content) values (regent.region(), 'rejection', regent.writer(), to_jsonb(rejection))
+$$;
+
+-- `merged` with the values of `present` at these places. They are stamped just high enough, so that any later write wins.
+create or replace function regent.reverted(shared regent.shared, merged jsonb, present jsonb, places int[]) returns jsonb language plpgsql stable as $$
+declare
+    mark int := regent.mark(regent.timeline());
+    place int;
+    stamp bigint;
+begin
+    foreach place in array places loop
+        stamp := merged -> 't' -> place;
+        merged := jsonb_set(merged, array['t', place::text], to_jsonb(regent.stamp(stamp, 0, mark))) || jsonb_build_object(
+            'o', regent.overwrite(regent.overwrite(merged -> 'o', place + 1, stamp, mark), place + 1, (present -> 't' -> place)::bigint, mark),
+            'row', (merged -> 'row')
+                || (select jsonb_object_agg(name, present -> 'row' -> name) from jsonb_array_elements_text(shared.stamped_columns -> place) as name));
+    end loop;
+    return merged;
+end $$;
+
+-- Takes back one stamp if that is enough, and otherwise all. Returns the resulting row, or null if neither fits.
+create or replace function regent.undo_update(shared regent.shared, merged jsonb, present jsonb) returns jsonb language plpgsql as $$
+declare
+    changed int[] := array(
+        select place from generate_series(0, jsonb_array_length(merged -> 't') - 1) as place where merged -> 't' -> place <> present -> 't' -> place);
+    places int[];
+    state jsonb;
+begin
+    for places in select array[place] from unnest(changed) as place union all select changed loop
+        state := regent.reverted(shared, merged, present, places);
+        continue when (regent.try_to_fit(shared.number, state)).error is not null;
+        perform regent.send_copy(shared.number, state);
+        return state -> 'row';
+    end loop;
+    return null;
+end $$;
+
+-- The first tombstone tells which writes home has seen. The second one ends a row that is still being written.
+create or replace function regent.undo_insert(shared regent.shared, merged jsonb) returns void language plpgsql as $$
+declare
+    tombstones jsonb[] := array[merged || jsonb_build_object('x', merged -> 'v')];
+    state jsonb;
+begin
+    if shared.policy -> 'deletes_win' = 'false' then
+        tombstones := tombstones || (merged || '{"v": {}, "x": {}, "o": {}}' || jsonb_build_object('g', (merged -> 'g')::int + 1,
+            't', array_fill(0, array[jsonb_array_length(merged -> 't')]), 'r', array_fill(jsonb '{}', array[jsonb_array_length(merged -> 'r')])));
+    end if;
+    foreach state in array tombstones loop
+        perform regent.join_state(shared.number, state);
+        perform regent.send_copy(shared.number, state);
+    end loop;
+end $$;
+
+-- Undoes the misfits of one row, and completes their record.
+create or replace function regent.undo(inout rejection regent.rejection, merged jsonb, has_row boolean) language plpgsql as $$
+declare
+    shared regent.shared := (select s from regent.shared s where number = rejection.table_number);
+    present jsonb;
+    kept jsonb;
+begin
+    rejection.table_name := shared.name;
+    rejection.rejected_row := merged -> 'row';
+    rejection.operation := case
+        when not has_row then 'insert'
+        when merged -> 'x' = merged -> 'v' or merged -> 'x' <> 'null' and shared.policy -> 'deletes_win' = 'true' then 'delete'
+        else 'update' end;
+    if not has_row then
+        perform regent.undo_insert(shared, merged);
+        return;
+    end if;
+    execute format('select regent.state_%s($1)', shared.number) into present using rejection.key;
+    if rejection.operation = 'update' and merged -> 'g' = present -> 'g' then kept := regent.undo_update(shared, merged, present); end if;
+    if kept is null then execute format('select regent.renew_%s($1, $2)', shared.number) using rejection.key, (merged -> 'g')::int; end if;
+    rejection.columns := array(select key from jsonb_each(merged -> 'row') where value <> coalesce(kept, present -> 'row') -> key order by key);
+end $$;
+
+create or replace function regent.reject_misfits() returns void language plpgsql as $$
+declare
+    misfit record;
+    rejection regent.rejection;
+    has_row boolean;
+    merged jsonb;
+    parent jsonb;
+    -- {id of a new rejection: the parent that it lacks}
+    parents jsonb := '{}';
+    ids uuid[];
+    child uuid;
+begin
+    for misfit in select * from regent.misfits() loop
+        has_row := regent.lock_row(misfit.table_number, misfit.key) is not null;
+        merged := regent.merged_state(misfit.table_number, misfit.key, misfit.states);
+        rejection := null;
+        select * into rejection.reason, parent from regent.try_to_fit(misfit.table_number, merged);
+        continue when rejection.reason is null; -- it has needed what an earlier verdict has let pass
+        rejection.id := gen_random_uuid();
+        rejection.case_id := rejection.id;
+        rejection.rejected_at := clock_timestamp();
+        rejection.table_number := misfit.table_number;
+        rejection.key := misfit.key;
+        rejection.region := misfit.region;
+        rejection := regent.undo(rejection, merged, has_row);
+        insert into regent.rejection values (rejection.*);
+        ids := ids || rejection.id;
+        if parent is not null then parents := parents || jsonb_build_object(rejection.id, parent); end if;
+    end loop;
+    -- A child can come before its parent, so cases are joined at the end.
+    for child, parent in select * from jsonb_each(parents) loop
+        update regent.rejection set case_id = found_case from (
+            select case_id from regent.rejection
+            where table_name = parent ->> 'table' and rejected_row @> (parent -> 'row') and resolution is null and operation <> 'delete'
+            order by rejected_at desc limit 1
+        ) as of_parent (found_case) where case_id = child;
+    end loop;
+    perform regent.send_rejection(r) from regent.rejection r where id = any (ids);
+end $$;
+
+create or replace function regent.resolve(wanted uuid, outcome text) returns setof regent.rejection language plpgsql as $$
+declare
+    rejection regent.rejection;
+begin
+    if not regent.is_home() then
+        raise exception 'only the home region resolves rejected writes' using errcode = 'read_only_sql_transaction',
+            hint = format('Connect to region %s.', (select home from regent.membership));
+    end if;
+    for rejection in update regent.rejection set resolution = outcome where case_id = wanted and resolution is null returning * loop
+        perform regent.send_rejection(rejection);
+        return next rejection;
+    end loop;
+    if not found then raise exception 'there is no open case %', wanted using hint = 'The view regent.rejected_writes lists the cases.'; end if;
+end $$;
+
+-- Both return the number of rows in the case.
+create or replace function regent.dismiss(case_id uuid) returns bigint language sql as $$
+    select count(*) from regent.resolve(case_id, 'dismissed')
+$$;
+
+-- Writes all rows of a case again, or none. `changes` has other values for the row that has caused it.
+create or replace function regent.restore(case_id uuid, changes jsonb default '{}') returns bigint language plpgsql strict
+set session_replication_role = replica set search_path = pg_catalog, pg_temp set regent_union.defers_keys = 'on'
+set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set lc_monetary = 'C' as $$
+declare
+    rejection regent.rejection;
+    texts jsonb;
+    written jsonb[];
+begin
+    for rejection in select * from regent.resolve(case_id, 'restored') order by rejected_at loop
+        if rejection.operation = 'delete' then
+            raise exception 'a delete cannot be restored' using hint = 'Delete the row and its children again, and dismiss the case.';
+        elsif not exists (select from regent.shared where number = rejection.table_number) then
+            raise exception 'table % was unshared since', rejection.table_name using hint = 'Copy the row from regent.rejected_writes, and dismiss the case.';
+        end if;
+        select rejection.key || coalesce(jsonb_object_agg(key, value), '{}') into texts
+        from jsonb_each(rejection.rejected_row) where rejection.columns is null or key = any (rejection.columns);
+        if rejection.id = case_id then
+            if changes - (select merged_columns from regent.shared where number = rejection.table_number) <> '{}' then
+                raise exception 'only columns of % outside its key can be changed', rejection.table_name using errcode = 'undefined_column';
+            end if;
+            texts := texts || changes;
+        end if;
+        written := written || jsonb_build_array(rejection.table_number, rejection.key, regent.lock_row(rejection.table_number, rejection.key));
+        execute format('select regent.rewrite_%s($1, $2)', rejection.table_number) using texts, rejection.operation = 'insert';
+    end loop;
+    perform regent.check_keys((entry -> 0)::int, entry -> 1, entry ->> 2) from unnest(written) as entry;
+    return cardinality(written);
+end $$;

@@ -1,0 +1,63 @@
+-- The further functions of a table that home checks. src/template.rs fills it in.
+
+create or replace function regent.lock_row_{{n}}(key jsonb) returns text language plpgsql as {{quote}}
+#variable_conflict use_variable
+begin
+    return (select (t.*)::text from {{table}} t where {{row_of_key}} for no key update);
+end {{quote}};
+
+-- Moves a row into its shadow, where no constraint sees it. The next join puts it back, before the transaction ends.
+create or replace function regent.lift_{{n}}(key jsonb) returns void language plpgsql as {{quote}}
+#variable_conflict use_variable
+declare
+    present {{table}};
+begin
+    delete from {{table}} t where {{row_of_key}} returning t.* into present;
+    if not found then return; end if;
+    insert into regent.shadow_{{n}} select * from regent.first_shadow_{{n}}(present) on conflict do nothing;
+    update regent.shadow_{{n}} s set last = regent.to_texts_{{n}}(present) where {{shadow_of_key}};
+end {{quote}};
+
+-- Sends a locked row as it is, in a generation above this one.
+create or replace function regent.renew_{{n}}(key jsonb, replaced int) returns void language plpgsql as {{quote}}
+#variable_conflict use_variable
+declare
+    present {{table}};
+begin
+    select t.* into strict present from {{table}} t where {{row_of_key}};
+    perform regent.write_{{n}}(present, present, 'delete');
+    update regent.shadow_{{n}} s set generation = replaced where {{shadow_of_key}};
+    perform regent.write_{{n}}(present, present, 'insert');
+end {{quote}};
+
+-- Inserts a row, or updates some of its columns, as a write of this region that fires no trigger of the application.
+create or replace function regent.rewrite_{{n}}(texts jsonb, is_insert boolean) returns void language plpgsql as {{quote}}
+#variable_conflict use_variable
+declare
+    key jsonb := texts;
+    present {{table}};
+    merged {{table}};
+    incoming alias for merged;
+begin
+    if is_insert then
+        merged := regent.to_row_{{n}}(texts);
+        insert into {{table}} ({{columns}}) overriding system value values ({{merged_values}});
+        perform regent.write_{{n}}(merged, merged, 'insert');
+        return;
+    end if;
+    select t.* into present from {{table}} t where {{row_of_key}} for no key update;
+    if not found then raise exception 'the updated row of % was deleted since', {{table_name}} using hint = 'Dismiss the case.'; end if;
+    merged := regent.to_row_{{n}}(regent.to_texts_{{n}}(present) || texts);
+    {{update}}
+    perform regent.write_{{n}}(merged, present, 'update');
+end {{quote}};
+
+-- PostgreSQL checks no foreign key in a replica's session. regent.link_table makes the function that does.
+create or replace function regent.after_apply_{{n}}() returns trigger language plpgsql as {{quote}}
+begin
+    if current_setting('regent_union.defers_keys', true) is distinct from 'on' then perform regent.check_keys_{{n}}(old, new); end if;
+    return null;
+end {{quote}};
+
+create or replace trigger regent_foreign_keys after insert or update or delete on {{table}} for each row execute function regent.after_apply_{{n}}();
+alter table {{table}} enable replica trigger regent_foreign_keys;

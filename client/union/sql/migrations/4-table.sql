@@ -1,0 +1,1 @@
+drop function regent.join_{{n}}(jsonb);
