@@ -2,6 +2,8 @@
 //! `docs/internals/protocol/union.md`, not from the SQL, and `tests/merging` compares both.
 
 mod history;
+#[cfg(test)]
+mod schema_history;
 
 pub use history::random_states;
 
