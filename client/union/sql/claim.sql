@@ -1,10 +1,12 @@
-if is_alive and is_changed then
+-- Who keeps a unique value with `--unique CONSTRAINT=first`. It is a part of regent.join_N.
+create or replace function regent.claim_template() returns text language sql immutable as $function$ select $template$
+        if is_alive and is_changed then
             select t.* into rival from {{table}} t where {{has_same_value}} and not ({{row_of_incoming}}) for no key update;
             if found then
                 claim := {{claim}};
                 rival_claim := coalesce((select {{rival_claim}} from regent.shadow_{{n}} s where {{shadow_of_rival}}), 1);
                 -- Only the region of the later claim knows all that the claim rests on.
-                if regent.region_of_stamp(greatest(claim, rival_claim)) not in (0, {{region}}) then return 'claim'; end if;
+                if regent.region_of_stamp(greatest(claim, rival_claim)) not in (0, regent.region()) then return 'claim'; end if;
                 if claim > rival_claim or claim = rival_claim and row({{merged_key}})::text collate "C" > row({{rival_key}})::text then
                     losses := losses || regent.loss('unique_given_up', jsonb_build_object({{name}}, merged.{{column}}::text), rival_claim);
                     merged.{{column}} := null;
@@ -21,3 +23,4 @@ if is_alive and is_changed then
                 end if;
             end if;
         end if;
+$template$ $function$;

@@ -10,8 +10,6 @@ end $$;
 create or replace function regent.protect(shared regent.shared) returns void language plpgsql as $$
 declare
     present text[] := array(select regent.full_name(relation) from unnest(regent.relations(shared.name::regclass)) as relation order by 1);
-    relation text;
-    has_rows boolean;
 begin
     perform regent.link_table(shared.number);
     perform regent.adopt_sequences(s) from regent.shared s where s.number = shared.number;
@@ -19,12 +17,17 @@ begin
     update regent.shared s set hazards = found_now from regent.hazards(shared.name::regclass) as found_now
     where s.number = shared.number and s.hazards is distinct from found_now;
     update regent.shared s set labels = regent.labels(s.name::regclass) where s.number = shared.number and labels <> regent.labels(s.name::regclass);
-    if present = shared.relations then return; end if;
-    -- First, because each statement below fires the guard again.
+    if present <> shared.relations then perform regent.protect_partitions(shared, present); end if;
+end $$;
+
+create or replace function regent.protect_partitions(shared regent.shared, present text[]) returns void language plpgsql
+set session_replication_role = replica as $$
+declare
+    relation text;
+begin
     update regent.shared s set relations = present where s.number = shared.number;
     for relation in select unnest(present) except select unnest(shared.relations) loop
-        execute format('select exists (select from %s)', relation) into has_rows;
-        if has_rows and shared.relations <> '{}' then
+        if shared.relations <> '{}' and regent.has_rows(relation::regclass) then
             raise exception 'table % is shared with other regions, and they would not get the rows of %', shared.name, relation
                 using errcode = 'feature_not_supported', hint = 'Attach an empty partition, and insert the rows.';
         end if;
@@ -102,32 +105,3 @@ drop event trigger if exists regent_guard_drop;
 create event trigger regent_guard_drop on sql_drop execute function regent.guard();
 drop event trigger if exists regent_guard_rewrite;
 create event trigger regent_guard_rewrite on table_rewrite execute function regent.guard();
-
-create or replace function regent.unshare(table_number int) returns void language plpgsql as $$
-declare
-    shared regent.shared;
-    object record;
-begin
-    delete from regent.shared where number = table_number returning * into shared;
-    for object in
-        select tgname, tgrelid::regclass from pg_trigger
-        where tgrelid = any (regent.relations(to_regclass(shared.name))) and tgname in ('regent_truncate', 'regent_keys')
-    loop
-        execute format('drop trigger %I on %s', object.tgname, object.tgrelid);
-    end loop;
-    for object in
-        select oid::regprocedure as name from pg_proc where pronamespace = 'regent'::regnamespace and proname ~ ('_' || table_number || '$')
-    loop
-        execute format('drop function %s cascade', object.name);
-    end loop;
-    execute format('drop table regent.shadow_%1$s; drop sequence regent.joined_%1$s, regent.conflicts_%1$s', table_number);
-    delete from regent.unsent u where u.table_number = shared.number;
-    delete from regent.missing_parent m where m.table_number = shared.number;
-    delete from regent.replaced r where r.table_number = shared.number;
-    delete from regent.sequence_floor f where f.table_number = shared.number;
-    delete from regent.audit_progress p where p.table_number = shared.number;
-    delete from regent.suspect s where s.table_number = shared.number;
-    -- Their partitions may refer to it.
-    update regent.shared s set hazards = regent.hazards(to_regclass(s.name)) where cardinality(s.relations) > 1 or s.policy is not null;
-    perform regent.list_tables();
-end $$;

@@ -1,8 +1,9 @@
 -- Applies, in one statement, the states that cover all that this region has of their rows. For those, a join would give
--- the state itself and lose nothing. Returns the other states, in their order. src/template/replace.rs fills it in.
+-- the state itself and lose nothing. Returns the other states, in their order. tables/values.sql fills it in.
 --
 -- It locks nothing in advance. A client that changes one of the rows meanwhile also changes its shadow, which raises an
 -- error here. The caller then joins the states one by one.
+create or replace function regent.replace_template() returns text language sql immutable as $function$ select $template$
 create or replace function regent.replace_{{n}}(states jsonb, writer text, are_copies boolean) returns jsonb language plpgsql
 set lock_timeout = '5ms' set enable_hashjoin = off set enable_mergejoin = off set plan_cache_mode = force_generic_plan set work_mem = '16MB' as {{quote}}
 #variable_conflict use_variable
@@ -23,16 +24,16 @@ begin
     ), judged as materialized (
         select i.*, s.xmin as shadow_version, s.ctid as shadow_place, s.ctid is not null or i.vector ? '0.0' and exists (select from {{table}} t where {{row_of_state}}) as has_row,
             (i.overwrites is not null and coalesce(i.deleted = i.vector, true) and case
-                when s.ctid is null then i.generation = 1 and (i.deleted is null or i.vector ? '0.0')
+                when s.ctid is null then (i.deleted is null or i.vector ? '0.0')
                     and array_position(i.stamps, null) is null {{are_maps_plain}}
                 else s.generation = i.generation and s.deleted is null and s.overwrites is not null and i.vector @> (s.vector - writer)
-                    and (i.vector -> writer > coalesce(s.vector -> writer, '0') or i.deleted = s.vector) {{covers_columns}}
-            end) is true as is_covering
+                    and (i.vector -> writer > coalesce(s.vector -> writer, '0') or i.deleted = s.vector) {{covers_stamps}}{{are_maps_plain}}
+            end{{keeps_identities}}) is true as is_covering
         from (select *, {{typed_key}} from unpacked offset 0) as i left join regent.shadow_{{n}} s on {{shadow_of_state}}
     ), covering as not materialized (
         select * from judged where is_covering
     ), updated_rows as (
-        {{update}}
+        {{update_all}}
     ), deleted_rows as (
         delete from {{table}} t using covering i where i.has_row and i.deleted is not null and {{row_of_state}} returning 1
     ), inserted_rows as (
@@ -50,7 +51,7 @@ begin
         insert into regent.missing_parent (table_number, key, deletion, beat)
         select *, coalesce((select max(id) from regent.beat), 0) from (
             select {{n}}, {{key_object}}, jsonb_build_object('g', i.generation, 'x', i.deleted, 'to', i.successor) from covering i where i.deleted is not null
-            {{parents}}
+            {{missing_parents}}
         ) as missing
     )
     select count(*) filter (where has_row) = (select count(*) from updated_rows) + (select count(*) from deleted_rows)
@@ -62,3 +63,4 @@ begin
     if counts.joined > 0 then perform setval('regent.joined_{{n}}', nextval('regent.joined_{{n}}') + counts.joined - 1); end if;
     return counts.rest;
 end {{quote}};
+$template$ $function$;

@@ -1,4 +1,5 @@
--- What a table gets once, when it becomes shared. src/template.rs fills it in.
+-- What a table gets once, when it becomes shared. tables/values.sql fills it in.
+create or replace function regent.shadow_template() returns text language sql immutable as $function$ select $template$
 
 -- The shadow of a deleted row stays as its tombstone: `deleted` has the vector that deletes have seen, and `last` the values.
 create table regent.shadow_{{n}} (
@@ -22,3 +23,6 @@ create table regent.shadow_{{n}} (
 
 create sequence regent.joined_{{n}};
 create sequence regent.conflicts_{{n}};
+-- The generation with which new keys begin. It is above those of all pruned tombstones.
+create sequence regent.generation_{{n}};
+$template$ $function$;

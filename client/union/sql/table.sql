@@ -1,4 +1,5 @@
--- The functions and triggers of one shared table. src/template.rs fills it in.
+-- The functions and triggers of one shared table. tables/values.sql fills it in.
+create or replace function regent.table_template() returns text language sql immutable as $function$ select $template$
 
 create or replace function regent.to_row_{{n}}(texts jsonb) returns {{table}} language plpgsql stable as {{quote}}
 declare
@@ -10,7 +11,7 @@ end {{quote}};
 
 create or replace function regent.to_texts_{{n}}(present {{table}}) returns jsonb language plpgsql stable as {{quote}}
 begin
-    return jsonb_object({{names}}, {{texts}});
+    return {{texts}};
 end {{quote}};
 
 create or replace function regent.empty_shadow_{{n}}(present {{table}}, generation int) returns regent.shadow_{{n}}
@@ -33,7 +34,7 @@ returns void language plpgsql as {{quote}}
 #variable_conflict use_variable
 declare
     timeline int := regent.timeline();
-    writer text := '{{region}}.' || timeline::text;
+    writer text := regent.region()::text || '.' || timeline::text;
     mark int := regent.mark(timeline);
     clock bigint := case when kind = 'repair' then 0 else regent.clock() end;
     is_new boolean;
@@ -52,12 +53,13 @@ begin
         if is_new then
             -- Each generation ends with a delete, which tells other regions whether their writes were seen.
             if has_shadow and shadow.last is null then perform regent.write_{{n}}(changed, changed, 'delete'); end if;
-            shadow := regent.empty_shadow_{{n}}(changed, coalesce(shadow.generation, 0) + 1);
+            shadow := regent.empty_shadow_{{n}}(changed, greatest(1, shadow.generation + 1, pg_sequence_last_value('regent.generation_{{n}}')::int));
         elsif not has_shadow then
             shadow := regent.first_shadow_{{n}}(former);
         elsif shadow.overwrites is null then
             shadow.overwrites := regent.unknown_overwrites(to_jsonb(shadow.stamps));
         end if;
+        shadow.stamps := regent.padded(shadow.stamps, {{ones}});
         if kind = 'delete' then
             shadow.deleted := shadow.vector;
             shadow.last := regent.to_texts_{{n}}(changed);
@@ -76,9 +78,9 @@ begin
     end loop;
     stamps := shadow.stamps;
     {{omissions}}
-    insert into regent.outgoing (sender, kind, writer, table_number, content) values ({{region}}, 'state', writer, {{n}}, jsonb_build_object(
+    insert into regent.outgoing (sender, kind, writer, table_number, content) values (regent.region(), 'state', writer, {{n}}, jsonb_build_object(
         'row', regent.to_texts_{{n}}(changed), 'g', shadow.generation, 'v', shadow.vector, 'x', shadow.deleted, 't', stamps, 'r', shadow.records,
-        'o', shadow.overwrites) || case when successor is null then '{}' else jsonb_build_object('to', successor) end);
+        'o', shadow.overwrites{{version_field}}) || case when successor is null then '{}' else jsonb_build_object('to', successor) end);
 end {{quote}};
 
 -- Handles one trigger event. `written` is its NEW for an insert, and otherwise its OLD, which `written_by` had written.
@@ -163,9 +165,9 @@ declare
     incoming {{table}} := regent.to_row_{{n}}(state -> 'row');
     generation int := state ->> 'g';
     vector jsonb := state -> 'v';
-    stamps jsonb := state -> 't';
-    records jsonb := state -> 'r';
-    overwrites jsonb := coalesce(state -> 'o', regent.unknown_overwrites(stamps));
+    stamps bigint[] := array[{{stamps}}]::bigint[];
+    records jsonb[] := array[{{records}}]::jsonb[];
+    overwrites jsonb := coalesce(state -> 'o', regent.unknown_overwrites(state -> 't'));
     present {{table}};
     merged {{table}};
     shadow regent.shadow_{{n}};
@@ -199,6 +201,7 @@ begin
             return 'known';
         end if;
         shadow.overwrites := case when has_row or has_shadow then coalesce(shadow.overwrites, regent.unknown_overwrites(to_jsonb(shadow.stamps))) end;
+        shadow.stamps := regent.padded(shadow.stamps, {{ones}});
         earlier := shadow;
         losses := null;
         was_alive := has_row or has_shadow and regent.is_alive(shadow.vector, shadow.deleted) and not ({{deletes_win}} and shadow.deleted is not null);
@@ -211,7 +214,7 @@ begin
             if not shadow.overwrites @> overwrites then shadow.overwrites := regent.join_vectors(shadow.overwrites, overwrites); end if;
             is_concurrent := shadow.vector <> earlier.vector and shadow.vector <> vector;
             {{joins}}
-        elsif stamps @> 'null' then
+        elsif state -> 't' @> 'null' then
             return 'row';
         else
             if was_alive and earlier.deleted is not null and regent.has_unseen_write(earlier.vector, earlier.deleted) then
@@ -222,7 +225,8 @@ begin
             shadow.vector := vector;
             shadow.deleted := nullif(state -> 'x', 'null');
             shadow.overwrites := overwrites;
-            {{replacements}}
+            shadow.stamps := stamps;
+            shadow.records := records;
         end if;
         is_alive := regent.is_alive(shadow.vector, shadow.deleted) and not ({{deletes_win}} and shadow.deleted is not null);
         if {{deletes_win}} and was_alive and not is_alive and generation = earlier.generation and regent.has_unseen_write(earlier.vector, shadow.deleted) then
@@ -278,7 +282,8 @@ begin
     if texts is null and shadow.last is null then return null; end if;
     if not found then shadow := regent.first_shadow_{{n}}(present); end if;
     return jsonb_build_object('row', coalesce(texts, shadow.last), 'g', shadow.generation, 'v', shadow.vector, 'x', shadow.deleted,
-        't', shadow.stamps, 'r', shadow.records, 'o', coalesce(shadow.overwrites, regent.unknown_overwrites(to_jsonb(shadow.stamps))));
+        't', regent.padded(shadow.stamps, {{ones}}), 'r', shadow.records,
+        'o', coalesce(shadow.overwrites, regent.unknown_overwrites(to_jsonb(shadow.stamps))){{version_field}});
 end {{quote}};
 
 create or replace function regent.keys_{{n}}() returns setof jsonb language plpgsql stable as {{quote}}
@@ -305,7 +310,7 @@ create or replace function regent.fingerprint_{{n}}(key jsonb) returns jsonb lan
 #variable_conflict use_variable
 begin
     return jsonb_build_array(
-        coalesce((select regent.version(s.generation, s.vector, s.deleted, s.stamps) from regent.shadow_{{n}} s where {{shadow_of_key}}), 0),
+        coalesce((select regent.version(s.generation, s.vector, s.deleted, {{live_stamps}}) from regent.shadow_{{n}} s where {{shadow_of_key}}), 0),
         (select hashtextextended({{content}}, 0) from {{table}} t where {{row_of_key}}));
 end {{quote}};
 
@@ -337,8 +342,4 @@ begin
     end loop;
     close reader;
 end {{quote}};
-
--- Its name lets it fire before the application's triggers. A deferred one would forbid CREATE INDEX after a write.
-create or replace trigger "!regent" after insert or update or delete on {{table}}
-for each row execute function regent.capture_{{n}}();
-{{adjust_trigger}}
+$template$ $function$;

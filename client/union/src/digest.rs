@@ -2,8 +2,7 @@
 
 use crate::Error;
 use crate::database::Database;
-use crate::policy::merged_shape;
-use crate::template::{field, from_text, list};
+use crate::text::{identifier, literal};
 use regent_core::union::question::{Digest, PARTS};
 use regent_core::union::rule::{Rule, Rules};
 use regent_core::union::shape::Column;
@@ -14,8 +13,14 @@ const LATELY: &str = "5 s";
 impl Database {
     pub async fn digest(&self, table: &str, rules: &Rules) -> Result<Digest, Error> {
         let shape = self.shape_of(table).await?;
-        let shape = merged_shape(&shape, rules);
-        let key: Vec<&Column> = shape.columns.iter().filter(|column| shape.is_in_key(&column.name)).collect();
+        let names: Vec<String> = match shape.key() {
+            Some(key) => key.parts.iter().map(|part| part.column.clone()).collect(),
+            None => {
+                let query = "select coalesce(regent.key_columns(to_regclass($1)), regent.stored_columns(to_regclass($1)))";
+                self.client.query_one(query, &[&shape.name]).await?.try_get(0)?
+            }
+        };
+        let key: Vec<&Column> = shape.columns.iter().filter(|column| names.contains(&column.name)).collect();
         // Beats tell the time by transactions, whatever the clocks of the writers say.
         let start = format!(
             "select coalesce((select pg_snapshot_xmin(snapshot) from regent.beat where written_at < now() - interval '{LATELY}'
@@ -24,8 +29,8 @@ impl Database {
         let start: String = self.client.query_one(&start, &[]).await?.try_get(0)?;
         let query = format!(
             "select {}, count(*), bit_xor({}) from {} t group by 1",
-            part(&list(&key, ", ", |column| field("t", column))),
-            hash(&list(&shape.columns, ", ", |column| value(column, rules))),
+            part(&list(&key, |column| field(column))),
+            hash(&list(&shape.columns, |column| value(column, rules))),
             shape.name
         );
         let mut digest = Digest { hashes: vec![0; PARTS], ..Digest::default() };
@@ -44,7 +49,7 @@ impl Database {
                 select content -> 'row' as texts from regent.journal join regent.shared on number = table_number
                 where name = $1 and kind = 'state' and transaction >= $2::text::xid8 {batched}
             ) select distinct {} from states",
-            part(&list(&key, ", ", |column| from_text("texts", column)))
+            part(&list(&key, |column| format!("(texts ->> {})::{}", literal(&column.name), column.full_type)))
         );
         digest.busy = self
             .client
@@ -57,6 +62,14 @@ impl Database {
     }
 }
 
+fn list<T>(items: &[T], text: impl Fn(&T) -> String) -> String {
+    items.iter().map(text).collect::<Vec<_>>().join(", ")
+}
+
+fn field(column: &Column) -> String {
+    format!("t.{}", identifier(&column.name))
+}
+
 fn hash(values: &str) -> String {
     format!("hashtextextended(row({values})::text collate \"C\", 0)")
 }
@@ -66,8 +79,8 @@ fn part(key: &str) -> String {
 }
 
 /// The order in a set and the zeros at the end of a counter may differ between regions.
-pub(crate) fn value(column: &Column, rules: &Rules) -> String {
-    let value = field("t", column);
+fn value(column: &Column, rules: &Rules) -> String {
+    let value = field(column);
     match rules.of(&column.name) {
         Rule::Set => format!(
             "case when cardinality({value}) < 2 then {value}

@@ -9,7 +9,6 @@ mod digest;
 mod policy;
 mod schema;
 mod sharing;
-mod template;
 mod text;
 
 use tokio_postgres::error::SqlState;

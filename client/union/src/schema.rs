@@ -6,35 +6,22 @@
 
 use crate::Error;
 use crate::database::{Database, json};
-use crate::policy::{Policy, merged_shape};
-use crate::template::Template;
-use crate::text::fill;
 use regent_core::union::orders::SLOT_PREFIX;
-use regent_core::union::refusal::ROOM;
-use regent_core::union::shape::Shape;
 use regent_core::union::{KEY_STEP, RegionNumber, TableNumber, Union};
+use serde_json::Value;
 use tokio_postgres::Transaction;
 
-/// What leads to a revision from the one before. A released migration never changes.
-struct Migration {
-    common: &'static str,
-    /// A template, for each table of an earlier revision.
-    table: &'static str,
-}
-
-/// Any change of released SQL needs a new entry, which may be empty.
-const MIGRATIONS: [Migration; 4] = [
-    Migration { common: include_str!("../sql/migrations/1.sql"), table: "" },
-    Migration {
-        common: include_str!("../sql/migrations/2.sql"),
-        table: include_str!("../sql/migrations/2-table.sql"),
-    },
-    Migration { common: include_str!("../sql/migrations/3.sql"), table: "" },
-    Migration {
-        common: include_str!("../sql/migrations/4.sql"),
-        table: include_str!("../sql/migrations/4-table.sql"),
-    },
+/// What leads to each revision. A released one never changes, and any change of released SQL needs a new one, which may
+/// be empty. `regent.upgrade_table` has the steps for each table.
+const MIGRATIONS: &[&str] = &[
+    include_str!("../sql/migrations/1.sql"),
+    include_str!("../sql/migrations/2.sql"),
+    include_str!("../sql/migrations/3.sql"),
+    include_str!("../sql/migrations/4.sql"),
 ];
+
+/// A serial key must have room for this many rows in each region.
+const KEY_ROOM: i64 = 1_000_000;
 
 /// The revision of the schema that this release installs.
 pub const REVISION: i32 = MIGRATIONS.len() as i32;
@@ -45,16 +32,28 @@ const STATE_FORMAT: i16 = 1;
 const LOCK: &str = include_str!("../sql/lock.sql");
 
 /// In the order in which they need each other.
-const FUNCTIONS: [&str; 21] = [
+const FUNCTIONS: &[&str] = &[
     LOCK,
     include_str!("../sql/schema.sql"),
     include_str!("../sql/rules.sql"),
     include_str!("../sql/losses.sql"),
     include_str!("../sql/shape.sql"),
+    include_str!("../sql/tables/rights.sql"),
     include_str!("../sql/children.sql"),
     include_str!("../sql/sequences.sql"),
     include_str!("../sql/home/keys.sql"),
     include_str!("../sql/hazards.sql"),
+    include_str!("../sql/shadow.sql"),
+    include_str!("../sql/table.sql"),
+    include_str!("../sql/claim.sql"),
+    include_str!("../sql/replace.sql"),
+    include_str!("../sql/home/table.sql"),
+    include_str!("../sql/tables/layout.sql"),
+    include_str!("../sql/tables/fields.sql"),
+    include_str!("../sql/tables/refusals.sql"),
+    include_str!("../sql/tables/merging.sql"),
+    include_str!("../sql/tables/values.sql"),
+    include_str!("../sql/tables/generate.sql"),
     include_str!("../sql/batches/progress.sql"),
     include_str!("../sql/batches/seal.sql"),
     include_str!("../sql/batches/fetch.sql"),
@@ -118,7 +117,7 @@ impl Database {
     pub async fn upgrade(&mut self, step: Upgrade, union: &Union, region: RegionNumber) -> Result<(), Error> {
         match step {
             Upgrade::Common => self.upgrade_common(region).await,
-            Upgrade::Table(number) => self.upgrade_table(number, union, region).await,
+            Upgrade::Table(number) => self.upgrade_table(number, union).await,
         }
     }
 
@@ -132,49 +131,49 @@ impl Database {
         Ok(transaction.commit().await?)
     }
 
-    async fn upgrade_table(
-        &mut self,
-        number: TableNumber,
-        union: &Union,
-        region: RegionNumber,
-    ) -> Result<(), Error> {
-        let (name, table) = union.table(number).ok_or_else(|| Error::refused("it is not in the union"))?;
+    async fn upgrade_table(&self, number: TableNumber, union: &Union) -> Result<(), Error> {
+        let rules =
+            union.table(number).map(|(_, table)| serde_json::to_string(&table.terms.rules)).transpose()?;
+        let number = number as i32;
         // This may read a whole column, so it comes before the lock.
         self.client
-            .execute("select regent.protect(shared) from regent.shared where name = $1", &[name])
+            .execute("select regent.protect(shared) from regent.shared where number = $1", &[&number])
             .await?;
-        let transaction = self.client.transaction().await?;
-        let revision =
-            json(&transaction, "select revision::text from regent.shared where name = $1", &[name]).await?;
-        let shape: Shape =
-            json(&transaction, "select regent.shape(to_regclass($1), false)::text", &[name]).await?;
-        let policy: Option<Policy> =
-            json(&transaction, "select policy::text from regent.shared where name = $1", &[name]).await?;
-        let shape = if policy.is_some() { merged_shape(&shape, &table.terms.rules) } else { shape };
-        let template = Template::new(&shape, &table.terms.rules, policy, union, number, region);
-        let migrations: String =
-            after(revision).map(|migration| template.fill(migration.table, &[])).collect();
-        let functions = template.functions(&key_order(&transaction, &shape).await?);
-        // With this lock, no transaction has written the table under the former trigger and is still open.
-        transaction.execute("select regent.lock_briefly(to_regclass($1))", &[name]).await?;
-        transaction.batch_execute(&(migrations + &functions)).await?;
-        transaction
-            .execute("update regent.shared set revision = $2 where name = $1", &[name, &REVISION])
-            .await?;
-        Ok(transaction.commit().await?)
+        self.client.execute("select regent.upgrade_table($1, $2::text::jsonb)", &[&number, &rules]).await?;
+        Ok(())
     }
-}
 
-/// The operator `>=` of the first column of a table's primary key, as in SQL.
-pub(crate) async fn key_order(transaction: &Transaction<'_>, shape: &Shape) -> Result<String, Error> {
-    let query = "select regent.operator(amopopr) from pg_index join pg_opclass c on c.oid = indclass[0]
-        join pg_amop on (amopfamily, amoplefttype, amoprighttype, amopstrategy) = (opcfamily, opcintype, opcintype, 4)
-        where indrelid = to_regclass($1) and (select relname from pg_class where oid = indexrelid) = $2::text";
-    Ok(transaction.query_one(query, &[&shape.name, &shape.key().map(|key| &key.name)]).await?.try_get(0)?)
-}
+    /// Calls `regent.share_all`. A dry run also works in a database that is in no union, and leaves nothing there.
+    pub async fn share_all(&mut self, options: &Value) -> Result<Value, Error> {
+        let is_member = self.membership().await?.is_some();
+        if is_member {
+            self.require_upgrade().await?;
+        }
+        let transaction = self.client.transaction().await?;
+        if !is_member {
+            migrate(&transaction, 0, 1).await?;
+            let insert = "insert into regent.membership (union_name, union_id, format) values ('', 0, 1)";
+            transaction.batch_execute(insert).await?;
+        }
+        let findings =
+            json(&transaction, "select regent.share_all($1::text::jsonb)::text", &[&options.to_string()])
+                .await?;
+        if is_member {
+            transaction.commit().await?;
+        } else {
+            transaction.rollback().await?;
+        }
+        Ok(findings)
+    }
 
-fn after(revision: i32) -> impl Iterator<Item = Migration> {
-    MIGRATIONS.into_iter().skip(revision.unsigned_abs() as usize)
+    pub(crate) async fn require_upgrade(&self) -> Result<(), Error> {
+        if self.revision().await? < REVISION {
+            return Err(Error::refused(
+                "its agent has not upgraded the schema regent yet: see `regent union status`",
+            ));
+        }
+        Ok(())
+    }
 }
 
 /// Brings the common part from `revision` to the present one.
@@ -183,14 +182,15 @@ async fn migrate(transaction: &Transaction<'_>, revision: i32, region: RegionNum
         ("region", region.to_string()),
         ("format", STATE_FORMAT.to_string()),
         ("key_step", KEY_STEP.to_string()),
-        ("key_room", ROOM.to_string()),
+        ("key_room", KEY_ROOM.to_string()),
+        ("revision", REVISION.to_string()),
         ("slot_prefix", SLOT_PREFIX.to_owned()),
     ];
-    let statements: String = after(revision)
-        .map(|migration| migration.common)
-        .chain(FUNCTIONS)
-        .chain(["select regent.hide();"])
-        .map(|file| fill(file, &values))
-        .collect();
+    let files = MIGRATIONS.iter().skip(revision.unsigned_abs() as usize).chain(FUNCTIONS);
+    let mut statements = files.copied().collect::<String>() + "select regent.hide();";
+    // Other names in braces belong to the templates of tables.
+    for (name, value) in values {
+        statements = statements.replace(&["{{", name, "}}"].concat(), &value);
+    }
     Ok(transaction.batch_execute(&statements).await?)
 }

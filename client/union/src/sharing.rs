@@ -2,19 +2,13 @@
 
 use crate::Error;
 use crate::database::{Database, json};
-use crate::policy::{Policy, merged_shape};
-use crate::schema::{REVISION, key_order};
-use crate::template::{Template, field};
+use crate::policy::Policy;
 use regent_core::union::question::{Spelling, TableFacts};
-use regent_core::union::refusal::refusals;
-use regent_core::union::rule::{Rule, Rules};
+use regent_core::union::rule::Rules;
 use regent_core::union::shape::{Sequence, Shape};
 use regent_core::union::{RegionNumber, TableNumber, Union};
-use std::collections::BTreeMap;
-use tokio_postgres::{GenericClient, Transaction};
-
-/// The highest number of each serial column.
-type HighestKeys = BTreeMap<String, i64>;
+use std::collections::BTreeSet;
+use tokio_postgres::GenericClient;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Shared {
@@ -36,48 +30,17 @@ impl Database {
         rules: &Rules,
         checked: &[String],
     ) -> Result<TableFacts, Error> {
-        if self.revision().await? < REVISION {
-            return Err(Error::refused(
-                "its agent has not upgraded the schema regent yet: see `regent union status`",
-            ));
-        }
+        self.require_upgrade().await?;
         let shape = self.shape_of(table).await?;
         let is_checked = checked.contains(&shape.name);
-        let merged = if is_checked { merged_shape(&shape, rules) } else { shape.clone() };
-        let sequences = accept(&self.client, &merged, rules).await?;
-        let query = "select to_json(regent.hazards_among(to_regclass($1), regent.checked_tables() || $2::text[]::regclass[]))::text";
-        let hazards: Vec<String> = json(&self.client, query, &[&shape.name, &checked]).await?;
-        if !hazards.is_empty() {
-            return Err(Error::Refused(hazards));
-        }
-        for column in &shape.columns {
-            let value = field("t", column);
-            let (condition, reason) = match rules.of(&column.name) {
-                Rule::Set => (
-                    format!("exists (select from unnest({value}) e where e is null)"),
-                    "an element that is null",
-                ),
-                Rule::Map => {
-                    (format!("jsonb_typeof({value}) <> 'object'"), "a value that is not a JSON object")
-                }
-                Rule::Counter if column.base_type == "numeric" => (
-                    format!("{value} in ('NaN', 'Infinity', '-Infinity')"),
-                    "a value that is not a finite number",
-                ),
-                // PostgreSQL refuses this for a type without an order.
-                Rule::Max | Rule::Min => {
-                    (format!("false and row(greatest({value}, {value})) is null order by {value}"), "")
-                }
-                _ => continue,
-            };
-            let has_such = has_rows(&self.client, &shape, &condition).await;
-            if has_such.map_err(|error| Error::refused(format!("column {}: {error}", column.name)))? {
-                return Err(Error::refused(format!(
-                    "column {} has {reason}: correct it, or choose another rule",
-                    column.name
-                )));
-            }
-        }
+        let query = "select regent.refusals(to_regclass($1), $2::text::jsonb, $3)";
+        let rules = serde_json::to_string(rules)?;
+        accept(self.client.query_one(query, &[&shape.name, &rules, &is_checked]).await?.try_get(0)?)?;
+        let query =
+            "select regent.hazards_among(to_regclass($1), regent.checked_tables() || $2::text[]::regclass[])";
+        accept(self.client.query_one(query, &[&shape.name, &checked]).await?.try_get(0)?)?;
+        let sequences: Vec<Sequence> =
+            json(&self.client, "select regent.sequences(to_regclass($1))::text", &[&shape.name]).await?;
         let inserts = "select coalesce(sum(pg_stat_get_tuples_inserted(relation)), 0)::int8 from unnest(regent.relations(to_regclass($1))) as relation";
         let inserts: i64 = self.client.query_one(inserts, &[&shape.name]).await?.try_get(0)?;
         Ok(TableFacts {
@@ -88,8 +51,8 @@ impl Database {
                 .unsigned_abs(),
             lines: shape.lines(),
             fingerprint: shape.fingerprint(),
-            parents: merged.parents(),
-            has_rows: has_rows(&self.client, &shape, "true").await?,
+            parents: if is_checked { BTreeSet::new() } else { shape.parents() },
+            has_rows: has_rows(&self.client, &shape).await?,
             respelled: Some(respelled(&self.client, &shape).await?),
             warnings: json(
                 &self.client,
@@ -135,7 +98,7 @@ impl Database {
         };
         let (number, terms) = (shared.number as i32, &shared.terms);
         let is_source = terms.source == Some(region);
-        let mut highest = HighestKeys::new();
+        let mut highest = serde_json::json!({});
         if terms.source.is_some() && !is_source {
             let query = "select (select keys::text from regent.highest_keys where table_number = $1)";
             let Some(keys) = json(&self.client, query, &[&number]).await? else {
@@ -153,46 +116,19 @@ impl Database {
         {
             return Err(Error::refused("it was changed after the check: undo that, or unshare it"));
         }
-        if terms.source.is_some() && !is_source && has_rows(&transaction, &shape, "true").await? {
+        if terms.source.is_some() && !is_source && has_rows(&transaction, &shape).await? {
             return Err(Error::refused(
                 "it has got rows after the check, and those of another region will come: delete them here",
             ));
         }
-        let shape = if policy.is_some() { merged_shape(&shape, &terms.rules) } else { shape };
-        let sequences = accept(&transaction, &shape, &terms.rules).await?;
-        take_turns(&transaction, &sequences, &mut highest).await?;
-        let template = Template::new(&shape, &terms.rules, policy, union, shared.number, region);
-        let functions = template.functions(&key_order(&transaction, &shape).await?);
-        transaction.batch_execute(&(template.shadow() + &functions)).await?;
-
-        let key: Vec<&str> =
-            shape.key().into_iter().flat_map(|key| &key.parts).map(|part| part.column.as_str()).collect();
-        let limits: BTreeMap<&str, i64> =
-            sequences.iter().map(|sequence| (sequence.name.as_str(), sequence.limit)).collect();
-        let insert =
-            "insert into regent.shared (number, name, key_columns, sequences, outline, must_send, revision)
-            values ($1, $2, $3, $4::text::jsonb, regent.shape(to_regclass($2), false), $5, $6)";
-        transaction
-            .execute(insert, &[&number, &name, &key, &serde_json::to_string(&limits)?, &is_source, &REVISION])
-            .await?;
-        if let Some(policy) = policy {
-            let update = "update regent.shared set policy = $2::text::jsonb, merged_columns = $3, stamped_columns = $4::text::jsonb where number = $1";
-            let stamped = serde_json::to_string(&template.stamped_columns())?;
-            transaction
-                .execute(
-                    update,
-                    &[&number, &serde_json::to_string(&policy)?, &template.merged_columns(), &stamped],
-                )
+        let rules = serde_json::to_string(&terms.rules)?;
+        let query = "select regent.refusals(to_regclass($1), $2::text::jsonb, $3, reads_values => false)";
+        accept(transaction.query_one(query, &[&name, &rules, &policy.is_some()]).await?.try_get(0)?)?;
+        let policy = policy.as_ref().map(serde_json::to_string).transpose()?;
+        let query = "select regent.share_table($1, to_regclass($2), $3::text::jsonb, $4::text::jsonb, $5::text::jsonb, $6)::text";
+        highest =
+            json(&transaction, query, &[&number, &name, &rules, &policy, &highest.to_string(), &is_source])
                 .await?;
-            // Their foreign keys may have waited for this table.
-            transaction.batch_execute("update regent.shared set hazards = regent.hazards(to_regclass(name)) where hazards <> '{}'").await?;
-        }
-        transaction
-            .execute(
-                "select regent.protect(shared), regent.hide(), regent.list_tables() from regent.shared where number = $1",
-                &[&number],
-            )
-            .await?;
         if is_source {
             let insert = "insert into regent.outgoing (sender, kind, writer, table_number, content)
                 values (regent.region(), 'keys', regent.writer(), $1, $2::text::jsonb)";
@@ -209,12 +145,8 @@ impl Database {
     }
 }
 
-/// The sequences of a table, unless the core refuses it.
-async fn accept(client: &impl GenericClient, shape: &Shape, rules: &Rules) -> Result<Vec<Sequence>, Error> {
-    let sequences: Vec<Sequence> =
-        json(client, "select regent.sequences(to_regclass($1))::text", &[&shape.name]).await?;
-    let reasons = refusals(shape, &sequences, rules);
-    if reasons.is_empty() { Ok(sequences) } else { Err(Error::Refused(reasons)) }
+fn accept(refusals: Vec<String>) -> Result<(), Error> {
+    if refusals.is_empty() { Ok(()) } else { Err(Error::Refused(refusals)) }
 }
 
 async fn respelled(client: &impl GenericClient, shape: &Shape) -> Result<Spelling, Error> {
@@ -223,24 +155,6 @@ async fn respelled(client: &impl GenericClient, shape: &Shape) -> Result<Spellin
     Ok(Spelling { lines: shape.lines(), fingerprint: shape.fingerprint() })
 }
 
-async fn has_rows(client: &impl GenericClient, shape: &Shape, condition: &str) -> Result<bool, Error> {
-    Ok(client
-        .query_one(&format!("select exists (select from {} t where {condition})", shape.name), &[])
-        .await?
-        .try_get(0)?)
-}
-
-/// Lets each sequence give out only the numbers of this region, above all that are in use in any region.
-async fn take_turns(
-    transaction: &Transaction<'_>,
-    sequences: &[Sequence],
-    highest: &mut HighestKeys,
-) -> Result<(), Error> {
-    for sequence in sequences {
-        let in_use = highest.entry(sequence.column.clone()).or_default();
-        let floor = sequence.highest.max(*in_use);
-        *in_use =
-            json(transaction, "select regent.interleave($1, $2)::text", &[&sequence.name, &floor]).await?;
-    }
-    Ok(())
+async fn has_rows(client: &impl GenericClient, shape: &Shape) -> Result<bool, Error> {
+    json(client, "select regent.has_rows(to_regclass($1))::text", &[&shape.name]).await
 }

@@ -1,4 +1,5 @@
--- The further functions of a table that home checks. src/template.rs fills it in.
+-- The functions with which home fits, undoes and restores the rows of a table. tables/values.sql fills it in.
+create or replace function regent.checked_template() returns text language sql immutable as $function$ select $template$
 
 create or replace function regent.lock_row_{{n}}(key jsonb) returns text language plpgsql as {{quote}}
 #variable_conflict use_variable
@@ -58,6 +59,4 @@ begin
     if current_setting('regent_union.defers_keys', true) is distinct from 'on' then perform regent.check_keys_{{n}}(old, new); end if;
     return null;
 end {{quote}};
-
-create or replace trigger regent_foreign_keys after insert or update or delete on {{table}} for each row execute function regent.after_apply_{{n}}();
-alter table {{table}} enable replica trigger regent_foreign_keys;
+$template$ $function$;

@@ -1,12 +1,28 @@
 -- Tables whose constraints the home region decides. docs/internals/protocol/home.md explains them.
 
-alter table regent.membership add home smallint not null default 1;
+alter table regent.membership add home smallint not null default 1,
+    -- The Raft log gives out the lower numbers.
+    add last_table int not null default 100000,
+    -- The policy of new tables. Null until regent.share_all.
+    add default_policy jsonb,
+    add local_tables text[] not null default '{}';
 
--- All three are null unless home checks the table.
+-- The policy is null unless home checks the table.
 alter table regent.shared add policy jsonb,
-    -- The stored columns outside the key, and the columns of each stamp as an array of arrays.
+    -- {"columns": {column: rule}, "first_claims": [index], "merges": [index]}. Null until the table is upgraded.
+    add rules jsonb,
+    -- Then all stored columns are in key_columns.
+    add is_keyless boolean not null default false,
+    -- The stored columns outside the key, the columns of each stamp, and the column of each record.
     add merged_columns text[],
-    add stamped_columns jsonb;
+    add stamped_columns jsonb not null default '[]',
+    add recorded_columns text[] not null default '{}',
+    -- The schema change that its states name in `s`.
+    add version int not null default 0,
+    -- A hash of all that its functions were made from.
+    add generated bigint;
+
+create type regent.field as (name text, full_type text, base_type text, collate_clause text, rule text, place int, equals text, is_identity boolean);
 
 -- The writes that home has undone. Every region has all of them, and none is ever pruned.
 create table regent.rejection (

@@ -1,1 +1,0 @@
-drop function regent.join_{{n}}(jsonb);

@@ -1,0 +1,76 @@
+-- The columns of a table as the generator sees them, and how they become SQL text.
+
+-- A stamp or a record has a place in its array. A key column has one in the key, and the rule 'key'.
+create or replace function regent.fields_of(shared regent.shared) returns regent.field[] language plpgsql stable as $$
+declare
+    relation regclass := shared.name;
+    key_index oid := regent.key_index(relation, shared.key_columns);
+begin
+    return array(
+        select row(attname, format_type(atttypid, atttypmod), format_type(atttypid, null),
+            case when attcollation <> typcollation then ' collate ' || attcollation::regcollation end,
+            case when key_place is not null then 'key' else regent.rule_of(shared.rules, attname) end,
+            coalesce(key_place, array_position(shared.recorded_columns, attname::text),
+                (select place from jsonb_array_elements(shared.stamped_columns) with ordinality as stamp (names, place) where names ? attname)),
+            regent.index_operator(key_index, key_place, 3), attidentity = 'a')::regent.field
+        from pg_attribute join pg_type t on t.oid = atttypid, array_position(shared.key_columns, attname::text) as key_place
+        where attrelid = relation and attnum > 0 and not attisdropped and attgenerated = '' order by key_place, attname);
+end $$;
+
+create or replace function regent.with_rule(fields regent.field[], variadic rules text[]) returns regent.field[] language plpgsql immutable as $$
+begin
+    return array(select f from unnest(fields) as f where split_part(rule, ':', 1) = any (rules));
+end $$;
+
+-- PL/pgSQL reserves words that quote_ident does not know.
+create or replace function regent.quoted(name text) returns text language sql immutable as $$
+    select '"' || replace(name, '"', '""') || '"'
+$$;
+
+-- Repeats a pattern for each field. The pattern must have no text of a user.
+create or replace function regent.list(fields regent.field[], pattern text, separator text default ', ') returns text language plpgsql stable as $$
+declare
+    words constant text[] := '{@column, @name, @type, @collate, @place, @equals}';
+    field regent.field;
+    items text[] := '{}';
+begin
+    for place in 1 .. cardinality(words) loop
+        pattern := replace(pattern, words[place], '%' || place || '$s');
+    end loop;
+    foreach field in array fields loop
+        items := items || format(pattern, regent.quoted(field.name), quote_literal(field.name), field.full_type, field.collate_clause, field.place, field.equals);
+    end loop;
+    return array_to_string(items, separator);
+end $$;
+
+-- An expression for these fields of a row, as a JSON object of texts.
+create or replace function regent.texts_of(variable text, fields regent.field[]) returns text language sql stable as $$
+    select format('jsonb_object(array[%s], array[%s])', regent.list(fields, '@name'), regent.list(fields, variable || '.@column::text collate "default"'))
+$$;
+
+-- Compares bytes: some types have no `=`, and some take different values for equal.
+create or replace function regent.differ(one text, other text, fields regent.field[]) returns text language plpgsql stable as $$
+begin
+    return format(case
+        when cardinality(fields) = 0 then 'false'
+        when cardinality(fields) = 1 and fields[1].base_type in ('smallint', 'integer', 'bigint', 'boolean', 'uuid') then '%s is distinct from %s'
+        else 'record_image_ne(row(%s), row(%s))' end, regent.list(fields, one || '.@column'), regent.list(fields, other || '.@column'));
+end $$;
+
+-- Replaces each name in double braces by its value, and `quote` by a dollar quote that no value has. Values are not
+-- searched for further names.
+create or replace function regent.fill(template text, fillings jsonb) returns text language plpgsql immutable as $$
+declare
+    parts text[] := string_to_array(template, '{{');
+    tag text := '$regent';
+    name text;
+begin
+    while strpos(fillings::text, tag) > 0 loop tag := tag || '_'; end loop;
+    fillings := fillings || jsonb_build_object('quote', tag || '$');
+    for place in 2 .. cardinality(parts) loop
+        name := split_part(parts[place], '}}', 1);
+        if not fillings ? name then raise exception 'a template of the schema regent names the unknown value %', name; end if;
+        parts[place] := concat(fillings ->> name, substr(parts[place], length(name) + 3));
+    end loop;
+    return array_to_string(parts, '');
+end $$;

@@ -1,0 +1,135 @@
+-- Shares a table, keeps its functions current, and makes it an ordinary one again. Each is one call in a transaction.
+-- Their statements run as a replica, so they are neither guarded nor sent to other regions.
+
+create or replace function regent.next_table_number() returns int language sql as $$
+    update regent.membership set last_table = last_table + 1 returning last_table
+$$;
+
+-- A trigger that exists is left alone: changing it would need a lock, and fails while deferred events are pending.
+create or replace function regent.ensure_trigger(shared regent.shared, name text, events text, function text) returns boolean language plpgsql as $$
+begin
+    function := format('regent.%s_%s', function, shared.number);
+    if exists (select from pg_trigger where (tgrelid, tgname, tgfoid) = (shared.name::regclass, name, function::regproc)) then return false; end if;
+    execute format('create or replace trigger %I %s on %s for each row execute function %s()', name, events, shared.name, function);
+    return true;
+end $$;
+
+create or replace function regent.make_functions(shared regent.shared, fillings jsonb) returns void language plpgsql
+set session_replication_role = replica set check_function_bodies = off as $$
+begin
+    execute regent.fill(concat(
+        case when to_regclass('regent.shadow_' || shared.number) is null then regent.shadow_template() end,
+        regent.table_template(), regent.replace_template(), regent.checked_template()), fillings);
+    -- Their names let them fire before and after the application's triggers.
+    perform regent.ensure_trigger(shared, '!regent', 'after insert or update or delete', 'capture');
+    if fillings ->> 'adjustments' is not null then perform regent.ensure_trigger(shared, '~regent', 'before insert or update', 'adjust'); end if;
+    if shared.policy is null then return; end if;
+    if regent.ensure_trigger(shared, 'regent_foreign_keys', 'after insert or update or delete', 'after_apply') then
+        execute format('alter table %s enable replica trigger regent_foreign_keys', shared.name);
+    end if;
+end $$;
+
+-- Follows the catalog and the table's row in regent.shared. Returns whether its functions have changed.
+create or replace function regent.generate(table_number int) returns boolean language plpgsql
+set search_path = pg_catalog, pg_temp set quote_all_identifiers = off set standard_conforming_strings = on set jit = off
+set plan_cache_mode = force_generic_plan set client_min_messages = warning as $$
+declare
+    former regent.shared := (select s from regent.shared s where number = table_number);
+    shared regent.shared := regent.lay_out(former);
+    fillings jsonb;
+begin
+    shared.outline := regent.shape(shared.name::regclass, false);
+    fillings := regent.template_values(shared);
+    shared.generated := jsonb_hash_extended(fillings, {{revision}});
+    update regent.shared s set (rules, merged_columns, stamped_columns, recorded_columns, outline, generated)
+        = (shared.rules, shared.merged_columns, shared.stamped_columns, shared.recorded_columns, shared.outline, shared.generated)
+    where s.number = table_number and record_image_ne(shared, former);
+    if shared.generated is distinct from former.generated then perform regent.make_functions(shared, fillings); end if;
+    perform regent.protect(shared);
+    return shared.generated is distinct from former.generated;
+end $$;
+
+-- The caller has checked regent.refusals. `highest` is {serial column: the highest number that another region uses}.
+-- Returns it with the numbers of this region.
+create or replace function regent.share_table(
+    table_number int, relation regclass, rules jsonb, policy jsonb, highest jsonb default '{}', must_send boolean default false
+) returns jsonb language plpgsql set session_replication_role = replica set search_path = pg_catalog, pg_temp set jit = off as $$
+declare
+    serial record;
+    limits jsonb := '{}';
+begin
+    execute format('lock table %s in share row exclusive mode', relation);
+    for serial in select * from regent.serials(relation) order by name loop
+        highest := highest || jsonb_build_object(serial.column_name, regent.interleave(serial.name,
+            greatest((highest -> serial.column_name)::bigint, regent.highest_number(relation, serial.name, serial.column_name, serial.is_integer))));
+        limits := limits || jsonb_build_object(serial.name, serial.most);
+    end loop;
+    insert into regent.shared (number, name, key_columns, is_keyless, sequences, outline, must_send, revision, rules, policy)
+    select table_number, regent.full_name(relation), coalesce(key, regent.stored_columns(relation)), key is null, limits, '{}', must_send, {{revision}}, rules, policy
+    from regent.key_columns(relation) as key;
+    update regent.membership set last_table = table_number where last_table < table_number;
+    perform regent.generate(table_number), regent.hide(), regent.list_tables();
+    -- Their foreign keys may have waited for this table.
+    update regent.shared set hazards = regent.hazards(to_regclass(name)) where hazards <> '{}' and to_regclass(name) in (select regent.related_tables(relation));
+    return highest;
+end $$;
+
+-- The tables at the other end of its foreign keys, in both directions.
+create or replace function regent.related_tables(relation regclass) returns setof regclass language plpgsql stable as $$
+declare
+    family regclass[] := regent.relations(relation);
+begin
+    return query select distinct regent.root(case when conrelid = any (family) then confrelid else conrelid end)
+        from pg_constraint where contype = 'f' and (conrelid = any (family)) <> (confrelid = any (family));
+end $$;
+
+-- Revisions before 4 have left the rules to the Raft log, so the agent brings them.
+create or replace function regent.upgrade_table(table_number int, logged_rules jsonb) returns void language plpgsql set session_replication_role = replica as $$
+declare
+    shared regent.shared := (select s from regent.shared s where number = table_number);
+begin
+    if coalesce(shared.rules, logged_rules) is null then raise exception 'it is not in the union'; end if;
+    -- With this lock, no transaction has written the table under the former trigger and is still open.
+    perform regent.lock_briefly(shared.name::regclass);
+    if shared.revision < 2 then
+        execute format('drop trigger "!regent" on %2$s; drop function regent.write_%1$s(%2$s, %2$s, text);
+            alter table regent.shadow_%1$s add overwrites jsonb, add counted jsonb', table_number, shared.name);
+    end if;
+    if shared.revision < 4 then execute format('drop function regent.join_%1$s(jsonb); create sequence regent.generation_%1$s', table_number); end if;
+    update regent.shared s set rules = coalesce(s.rules, logged_rules), revision = {{revision}} where s.number = table_number;
+    perform regent.generate(table_number), regent.hide();
+end $$;
+
+-- They depend on the row type, and would prevent DROP TABLE. The row triggers go with them.
+create or replace function regent.drop_functions(table_number int) returns void language plpgsql
+set session_replication_role = replica set client_min_messages = warning as $$
+begin
+    execute (
+        select coalesce('drop function ' || string_agg(oid::regprocedure::text, ', ') || ' cascade', '')
+        from pg_proc where pronamespace = 'regent'::regnamespace and proname ~ ('_' || table_number || '$'));
+    update regent.shared set generated = null where number = table_number;
+end $$;
+
+create or replace function regent.unshare(table_number int) returns void language plpgsql set session_replication_role = replica as $$
+declare
+    shared regent.shared;
+    object record;
+begin
+    delete from regent.shared where number = table_number returning * into shared;
+    for object in
+        select tgname, tgrelid::regclass from pg_trigger
+        where tgrelid = any (regent.relations(to_regclass(shared.name))) and tgname in ('regent_truncate', 'regent_keys')
+    loop
+        execute format('drop trigger %I on %s', object.tgname, object.tgrelid);
+    end loop;
+    perform regent.drop_functions(table_number);
+    execute format('drop table regent.shadow_%1$s; drop sequence regent.joined_%1$s, regent.conflicts_%1$s, regent.generation_%1$s', table_number);
+    delete from regent.unsent u where u.table_number = shared.number;
+    delete from regent.missing_parent m where m.table_number = shared.number;
+    delete from regent.replaced r where r.table_number = shared.number;
+    delete from regent.sequence_floor f where f.table_number = shared.number;
+    delete from regent.audit_progress p where p.table_number = shared.number;
+    delete from regent.suspect s where s.table_number = shared.number;
+    update regent.shared s set hazards = regent.hazards(to_regclass(s.name)) where to_regclass(s.name) in (select regent.related_tables(to_regclass(shared.name)));
+    perform regent.list_tables();
+end $$;
