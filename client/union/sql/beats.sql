@@ -27,7 +27,8 @@ begin
     end if;
     peer.arrived_at := clock_timestamp();
     peer.lag := peer.arrived_at - written_at;
-    peer.view := ours - 'again' || jsonb_build_object('floors', beat -> 'floors', 'is_busy', beat -> 'is_busy', 'reads', beat -> 'reads');
+    peer.view := ours - 'again' || jsonb_build_object('floors', beat -> 'floors', 'is_busy', beat -> 'is_busy', 'reads', beat -> 'reads',
+        'joined', beat -> 'joined', 'closed', beat -> 'closed');
     update regent.heard set (writer, number, arrived_at, lag, view, accepted, accepted_run, accepted_by, gap_since) = (peer.writer, peer.number,
         peer.arrived_at, peer.lag, peer.view, peer.accepted, peer.accepted_run, peer.accepted_by, peer.gap_since)
     where region = peer.region;
@@ -110,7 +111,7 @@ begin
             if peer.writer is not null and (link.region = any (listening) or link.answered ->> 1 <> own.writer) and (link.answered is distinct from question
                 or peer.view -> 'is_whole' = 'false' and peer.view -> 'seen' ->> 0 = own.writer and (peer.view -> 'seen' ->> 1)::bigint >= link.answer)
             then
-                entry := entry || jsonb_build_object('again', jsonb_build_object('reader', peer.writer, 'from', regent.send_again(peer)));
+                entry := entry || jsonb_build_object('again', jsonb_build_object('reader', peer.writer, 'from', case when link.had_format_1 then regent.send_again(peer) end));
                 update regent.sent set answered = question, answer = own.number where region = link.region;
             end if;
         end if;
@@ -118,7 +119,7 @@ begin
     end loop;
     insert into regent.outgoing (sender, kind, writer, content)
     values (regent.region(), 'beat', own.writer, jsonb_build_object('number', own.number, 'writer', own.writer, 'written_at', own.written_at,
-        'reads', (select readable_format from regent.membership), 'regions', regions,
+        'reads', (select readable_format from regent.membership), 'regions', regions, 'joined', regent.joined(), 'closed', regent.closed_regions(),
         'floors', regent.floors(), 'is_busy', regent.is_busy(), 'audit', (select outgoing from regent.audit)));
     update regent.audit set outgoing = null where outgoing is not null;
     return is_delayed;
@@ -126,39 +127,6 @@ end $$;
 
 -- The newest beat that all other regions have accepted. Null while one has accepted none.
 create or replace function regent.settled_beat() returns bigint language sql stable as $$
-    select nullif(min(coalesce((regent.common_beat(heard)).id, 0)), 0) from regent.sent left join regent.heard using (region)
+    select nullif(coalesce(min(coalesce((regent.common_beat(heard)).id, 0)), (select max(id) from regent.beat)), 0)
+    from regent.sent left join regent.heard using (region)
 $$;
-
--- Removes what all regions have. A standby that is behind may need it when it is promoted, so that takes a while.
-create or replace function regent.prune(kept interval) returns void language plpgsql as $$
-declare
-    settled bigint := regent.settled_beat();
-    oldest regent.beat;
-begin
-    with counted as (
-        delete from regent.conflict where id <= (select max(id) from regent.conflict) - 10000 returning table_number, kind
-    )
-    insert into regent.conflict_count select table_number, kind, count(*) from counted group by 1, 2
-    on conflict (table_number, kind) do update set count = conflict_count.count + excluded.count;
-    -- An agent of revision 1 does not read them.
-    delete from regent.audit_inbox where id <= (select max(id) from regent.audit_inbox) - 100;
-
-    perform regent.prune_batches(kept);
-    select * into oldest from regent.beat where id <= settled and written_at <= now() - kept order by id desc limit 1;
-    if not found then return; end if;
-    -- Only on demand, because each pruned row is then written to the WAL again.
-    if (select relreplident <> 'f' from pg_class where oid = 'regent.journal'::regclass) and exists (
-        select from pg_publication p where pubdelete and (puballtables
-            or exists (select from pg_publication_namespace where pnpubid = p.oid and pnnspid = 'regent'::regnamespace)
-            or exists (select from pg_publication_rel where prpubid = p.oid and prrelid = 'regent.journal'::regclass)))
-    then
-        perform regent.lock_briefly('regent.journal');
-        alter table regent.journal replica identity full;
-        return; -- writers wait for the end of this transaction
-    end if;
-    delete from regent.replaced where since < oldest.written_at;
-    update regent.membership set is_pruned = true where not is_pruned;
-    delete from regent.beat where id < oldest.id;
-    delete from regent.journal
-    where ctid = any (array(select ctid from regent.journal where transaction < pg_snapshot_xmin(oldest.snapshot) limit 20000));
-end $$;

@@ -88,8 +88,13 @@ create or replace function regent.be_careful() returns float8 language sql as $$
     select set_config('regent_union.careful_until', (date_part('epoch', clock_timestamp()) + 5)::text, false)::float8
 $$;
 
-create or replace trigger receive before insert on regent.journal for each row when (new.sender <> {{region}}) execute function regent.receive();
-alter table regent.journal enable replica trigger receive;
+-- A function in the condition would be planned for each row.
+create or replace function regent.listen_to_links() returns void language plpgsql as $$
+begin
+    execute format('create or replace trigger receive before insert on regent.journal for each row when (new.sender <> %s) execute function regent.receive()', regent.region());
+    alter table regent.journal enable replica trigger receive;
+end $$;
+select regent.listen_to_links();
 
 -- Joins the states that wait, for a moment. The one that was not tried for the longest time comes first.
 -- Returns whether another call is useful: this one has joined states, and has reached one of its limits.

@@ -27,7 +27,7 @@ end $$;
 create or replace function regent.report() returns jsonb language sql as $$
     with conflicts as (
         select table_number, kind, count from regent.conflict_count
-        union all select table_number, kind, count(*) from regent.conflict group by 1, 2
+        union all select table_number, kind, count(*) from regent.conflict where not is_counted group by 1, 2
     ), waiting as (
         select table_number, reason, count(*), min(id) as oldest from regent.waiting group by 1, 2
     )

@@ -161,7 +161,7 @@ const MUTANTS: [(&str, Mutant, &str); 30] = [
     ),
     (
         "only the writer is asked",
-        ["wanted", "and regent.is_recent(arrived_at)", "and true"],
+        ["routes", "where regent.is_recent(arrived_at)", "where true"],
         "the last write of a lost region reaches all",
     ),
     (

@@ -58,6 +58,8 @@ begin
             insert into regent.highest_keys values (part.table_number, content -> 'entries' -> 0) on conflict do nothing;
         when 'rejection' then
             perform regent.keep_rejection(entry) from jsonb_array_elements(content -> 'entries') as entry;
+        when 'generation' then
+            perform regent.raise_generation(part.table_number, (content -> 'entries' -> -1 -> 'first')::int);
         when 'beat' then
             for beat in select jsonb_array_elements(content -> 'entries') loop
                 -- Relays can bring the beats of a former primary late, also to its own region.
@@ -95,6 +97,7 @@ begin
             perform regent.apply_part(part);
         end loop;
         insert into regent.applied (writer, number) values (head.writer, head.number);
+        perform regent.forward(head.writer, head.number);
         -- Older misfits mostly wait for home.
         if exists (select from regent.waiting where reason = 'misfit'
             and ((writer, batch) = (head.writer, head.number) or regent.region_of(head.writer) = (select home from regent.membership)))

@@ -6,6 +6,8 @@ create or replace function regent.store(message regent.journal) returns void lan
 declare
     batch_number bigint := message.content ->> 'number';
 begin
+    perform pg_advisory_xact_lock_shared('regent.removed'::regclass::oid::int, message.sender);
+    if exists (select from regent.removed where region = message.sender) then return; end if;
     if message.kind = 'acknowledgement' then
         insert into regent.neighbor values (message.sender, message.writer, clock_timestamp(), message.content, nullif(message.content -> 'pruned', 'null'))
         on conflict (region) do update set writer = excluded.writer, arrived_at = excluded.arrived_at, acknowledgement = excluded.acknowledgement,
@@ -34,7 +36,7 @@ begin
                 select number, sum(pg_column_size(content)) over (order by number) as bytes
                 from regent.batch where writer = origin and number between first and least(last, first + 999)
             ) as sized where number = first or bytes <= 4 << 20;
-        else
+        elsif first > (select regent.number_in(gone, origin) from regent.retention) then
             pruned := coalesce(pruned, '{}')
                 || jsonb_build_object(origin, least(last, (select min(number) - 1 from regent.batch where writer = origin and number > first)));
             update regent.shared set must_send = true where not must_send;
@@ -45,7 +47,7 @@ begin
 end $$;
 
 -- What to ask a region for, or null. A batch that has arrived from it since its acknowledgement shows more that it has.
-create or replace function regent.wanted(peer regent.neighbor, progress jsonb) returns jsonb language plpgsql stable as $$
+create or replace function regent.wanted(peer regent.neighbor, progress jsonb, routes jsonb) returns jsonb language plpgsql stable as $$
 begin
     return (
         with heads as materialized (select * from regent.heads(progress)), offers (vector) as (
@@ -59,61 +61,75 @@ begin
         where highest::bigint >= next and heads.number is distinct from next
             and not exists (select from regent.neighbor where regent.number_in(pruned, origin) >= next)
             and not exists (select from regent.told where request -> 'ranges' ? origin and regent.is_recent(requested_at))
-            -- While the writer's own link works, the batch is on its way.
+            and next > regent.number_in(peer.acknowledgement -> 'gone', origin)
+            -- While the route from the writer works, the batch is on its way.
             and not exists (
-                select from regent.neighbor join regent.told using (region)
-                where writer = origin and region <> peer.region and regent.is_recent(arrived_at) and (request is null or regent.is_recent(requested_at))));
+                select from jsonb_extract_path(routes, regent.region_of(origin)::text) as route
+                join regent.told on region = (route -> 'path' -> 0)::int join regent.neighbor using (region)
+                where route ->> 'writer' = origin and region <> peer.region and next > regent.number_in(acknowledgement -> 'gone', origin)
+                    and (request is null or regent.is_recent(requested_at))));
 end $$;
 
--- One and a half times the pause between two acknowledgements. A clock that was set back makes nothing recent for long.
-create or replace function regent.is_recent(moment timestamptz) returns boolean language sql stable as $$
-    select moment between now() - interval '1.5 s' and now() + interval '1.5 s'
-$$;
+create or replace function regent.acknowledge(link regent.told, peer regent.neighbor, pruned jsonb) returns void language plpgsql as $$
+begin
+    insert into regent.journal (sender, recipient, format, kind, writer, content)
+    select regent.region(), link.region, 2, 'acknowledgement', regent.writer(), report || jsonb_build_object(
+        'request', link.request, 'served', link.served, 'pruned', pruned, 'routes', link.routes, 'relayed', regent.reports_for(peer, link.routes),
+        'hears', array(select region from regent.neighbor where regent.is_recent(arrived_at)),
+        'stalled', array(select writer from regent.heads(report -> 'applied') where not regent.is_recent(stored_at)))
+    from regent.own_report() as report;
+    insert into regent.told values (link.region, now(), link.request, link.requested_at, link.served, link.routes)
+    on conflict (region) do update set (told_at, request, requested_at, served, routes) = (now(), link.request, link.requested_at, link.served, link.routes);
+end $$;
 
--- Serves requests, makes new ones, and acknowledges. The agent calls it many times a second.
-create or replace function regent.exchange() returns void language plpgsql as $$
+-- Serves requests, makes new ones, and acknowledges. Returns whether batches are being fetched.
+create or replace function regent.exchange() returns boolean language plpgsql as $$
 declare
     progress jsonb := regent.progress();
+    chosen jsonb := regent.routes();
     link regent.told;
     peer regent.neighbor;
     pruned jsonb;
     ranges jsonb;
     has_news boolean;
+    is_waiting boolean;
+    is_fetching boolean := false;
 begin
-    for link in select region, told_at, request, requested_at, served from regent.sent left join regent.told using (region) order by region loop
+    perform regent.follow_routes();
+    for link in select region, told_at, request, requested_at, served, routes from regent.sent left join regent.told using (region) order by region loop
         select * into peer from regent.neighbor where region = link.region;
         peer.region := link.region;
         pruned := null;
-        has_news := peer.acknowledgement -> 'request' ->> 'id' <> coalesce(link.served, '');
-        if has_news then
+        has_news := link.routes is distinct from chosen;
+        link.routes := chosen;
+        if peer.acknowledgement -> 'request' ->> 'id' <> coalesce(link.served, '') then
             pruned := regent.serve(link.region, peer.acknowledgement -> 'request' -> 'ranges', progress);
             link.served := peer.acknowledgement -> 'request' ->> 'id';
+            has_news := true;
         end if;
         if link.request ->> 'id' = peer.acknowledgement ->> 'served' then
             update regent.told set request = null where region = link.region returning request into link.request;
         end if;
-        ranges := case when link.request is null then regent.wanted(peer, progress) end;
+        ranges := case when link.request is null then regent.wanted(peer, progress, chosen) end;
         if ranges is not null then
             link.request := jsonb_build_object('id', gen_random_uuid(), 'ranges', ranges);
             link.requested_at := now();
             has_news := true;
         end if;
+        is_waiting := link.request is not null and regent.is_recent(link.requested_at);
+        is_fetching := is_fetching or has_news or is_waiting;
         -- After a failover, the first request is often written before its slot exists.
-        continue when has_news is not true and link.told_at
-            between now() - case when link.request is not null and regent.is_recent(link.requested_at) then interval '0.2 s' else '1 s' end and now();
-        insert into regent.journal (sender, recipient, format, kind, writer, content) values (regent.region(), link.region, 2, 'acknowledgement',
-            regent.writer(), jsonb_build_object('applied', progress, 'request', link.request, 'served', link.served, 'pruned', pruned,
-                'is_copying', exists (select from regent.shared where must_send or unsent_rows > 0) or exists (select from regent.outbox where is_copy)));
-        insert into regent.told values (link.region, now(), link.request, link.requested_at, link.served)
-        on conflict (region) do update set (told_at, request, requested_at, served) = (now(), link.request, link.requested_at, link.served);
+        continue when not has_news and link.told_at between now() - case when is_waiting then interval '0.2 s' else '0.9 s' end and now();
+        perform regent.acknowledge(link, peer, pruned);
     end loop;
+    return is_fetching;
 end $$;
 
 -- Whether more copies would delay other writes in a region that listens.
 create or replace function regent.has_backlog() returns boolean language sql stable as $$
-    select exists (select from regent.outbox where is_copy offset 2000) or exists (
+    select exists (select from regent.unsealed() where is_copy offset 2000) or exists (
         select from regent.batch where writer = regent.writer() and is_copy and number > (
-            select min(regent.number_in(acknowledgement -> 'applied', regent.writer())) from regent.neighbor where regent.is_recent(arrived_at))
+            select min(regent.number_in(acknowledgement -> 'applied', regent.writer())) from regent.acknowledgements where regent.is_recent(arrived_at))
         offset 12)
 $$;
 
@@ -123,11 +139,16 @@ create or replace function regent.reject_orphans(kept interval) returns void lan
 declare
     reachable jsonb := regent.progress();
     head record;
-    peer regent.neighbor;
+    peer regent.acknowledgements;
 begin
-    if not pg_try_advisory_xact_lock('regent.applied'::regclass::oid::int, 0) then return; end if;
-    for head in select * from regent.heads(reachable) where stored_at <= now() - kept loop
-        for peer in select neighbor.* from regent.sent left join regent.neighbor using (region) loop
+    -- A removal waits for the batches of its region.
+    for head in
+        select * from regent.heads(reachable)
+        where stored_at <= now() - least(kept, (select interval '30 s' from regent.removed where region = regent.region_of(writer)))
+    loop
+        if not pg_try_advisory_xact_lock('regent.applied'::regclass::oid::int, 0) then return; end if;
+        reachable := regent.join_vectors(reachable, regent.progress());
+        for peer in select * from regent.acknowledgements loop
             if (peer.arrived_at > head.stored_at and regent.is_recent(peer.arrived_at)) is not true then return; end if;
             reachable := regent.join_vectors(reachable, peer.acknowledgement -> 'applied');
         end loop;
@@ -138,20 +159,4 @@ begin
         from (select distinct on (number, part) * from removed where content ->> 'kind' = 'state' and not is_copy) as parts,
             jsonb_array_elements(content -> 'entries') as state;
     end loop;
-end $$;
-
--- Removes the batches that all regions have applied. A standby that is behind may need them, so that takes a while.
-create or replace function regent.prune_batches(kept interval) returns void language plpgsql as $$
-declare
-    origin text;
-    last bigint;
-begin
-    for origin in select jsonb_object_keys(regent.progress()) loop
-        select max(number) into last from (select * from regent.applied where writer = origin order by number limit 1000) as oldest
-        where applied_at <= now() - kept and number <= (
-            select min(regent.number_in(acknowledgement -> 'applied', origin)) from regent.sent left join regent.neighbor using (region));
-        delete from regent.batch where writer = origin and number <= last;
-        delete from regent.applied where writer = origin and number < last;
-    end loop;
-    perform regent.reject_orphans(kept);
 end $$;

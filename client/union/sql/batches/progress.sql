@@ -25,6 +25,24 @@ create or replace function regent.covers(progress jsonb, needed jsonb) returns b
     select regent.join_vectors(needed, progress) = progress
 $$;
 
+-- The progress that covers all that is committed here now. The next batch may have taken its snapshot already.
+create or replace function regent.horizon() returns jsonb language sql stable as $$
+    select progress || jsonb_build_object(regent.writer(), regent.number_in(progress, regent.writer()) + 2) from regent.progress() as progress
+$$;
+
+create or replace function regent.last_seal() returns pg_snapshot language plpgsql stable as $$
+declare
+    own text := regent.writer();
+begin
+    return coalesce((select sealed from regent.applied where writer = own order by number desc limit 1), '1:1:');
+end $$;
+
+-- The committed entries of the outbox, without a visit to the dead ones that a long transaction keeps there.
+create or replace function regent.unsealed() returns setof regent.outbox language sql stable as $$
+    select * from regent.outbox
+    where transaction >= (select pg_snapshot_xmax(regent.last_seal())) or transaction = any (array(select pg_snapshot_xip(regent.last_seal())))
+$$;
+
 -- The first part of each writer's lowest batch that is stored and not applied.
 create or replace function regent.heads(progress jsonb)
 returns table (writer text, number bigint, via smallint, seen jsonb, stored_at timestamptz) language sql stable as $$
@@ -52,13 +70,13 @@ end $$;
 
 -- Stands for everything that is committed or applied in this region now. It waits until that has a batch number.
 create or replace function regent.token(timeout interval default '5 s') returns text language plpgsql strict security definer
-set search_path = pg_catalog, pg_temp as $$
+set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
 declare
     deadline timestamptz := clock_timestamp() + timeout;
     unsealed xid8[];
 begin
     perform regent.require_fresh_snapshots('regent.token()');
-    unsealed := array(select distinct transaction from regent.outbox where kind = 'state');
+    unsealed := array(select distinct transaction from regent.unsealed() where kind <> 'beat');
     if pg_current_xact_id_if_assigned() = any (unsealed) then
         raise exception 'a token cannot cover the writes of an open transaction'
             using errcode = 'active_sql_transaction', hint = 'Call regent.token() after the commit.';

@@ -58,8 +58,8 @@ begin
     select number, progress into next, former_progress from header where exists (select from stored);
     if not found then return false; end if;
     perform set_config('regent_union.sealed_progress', former_progress::text, false);
-    insert into regent.applied (writer, number) values (own, next);
-    perform regent.publish(0, own, next, next);
+    insert into regent.applied (writer, number, sealed) values (own, next, current_setting('regent_union.sealed_snapshot')::pg_snapshot);
+    perform regent.forward(own, next);
     return true;
 end $$;
 
@@ -75,6 +75,12 @@ begin
     then
         return false;
     end if;
+    return regent.switch_to_batches();
+end $$;
+
+create or replace function regent.switch_to_batches() returns boolean language plpgsql as $$
+begin
+    if regent.has_batches() then return false; end if;
     -- This waits for every transaction that has written to the journal through it.
     perform regent.lock_briefly('regent.outgoing');
     create or replace view regent.outgoing as select sender, recipient, kind, writer, table_number, content, is_copy from regent.outbox;

@@ -50,6 +50,8 @@ create table regent.applied (
     writer text collate "C",
     number bigint,
     applied_at timestamptz not null default clock_timestamp(),
+    -- For a batch that was sealed here: all that this snapshot shows has left the outbox.
+    sealed pg_snapshot,
     primary key (writer, number)
 ) with (vacuum_truncate = false);
 
@@ -70,8 +72,53 @@ create table regent.told (
     -- This region's open request, and the id of the last one that it has served.
     request jsonb,
     requested_at timestamptz,
-    served text
+    served text,
+    routes jsonb
 );
+
+-- Whether the link is outside the topology, the regions whose batches it carries unasked, and whether it is older than the switch.
+alter table regent.sent add is_standby boolean not null default false, add origins smallint[] not null default '{}',
+    add had_format_1 boolean not null default true;
+
+-- 'joining', 'member', 'leaving' or 'removed', and the batches that a joining region needs, or that the others need of a leaving one.
+alter table regent.membership add state text not null default 'member', add awaited jsonb;
+
+create table regent.removed (region smallint primary key, has_left boolean not null default false);
+
+-- One row. An operator may change the three intervals.
+create table regent.retention (
+    id boolean primary key default true check (id),
+    batches interval not null default '10 min',
+    tombstones interval not null default '1 day',
+    conflicts interval not null default '30 days',
+    keep_bytes bigint not null default 10737418240,
+    is_over_limit boolean not null default false,
+    -- {writer: number}. Copies of all rows cannot stand in for the batches up to there.
+    gone jsonb not null default '{}'
+);
+insert into regent.retention default values;
+
+-- At most one row: the present search for tombstones that can go. storage/tombstones.sql fills it in this order.
+create table regent.sweep (
+    writer text primary key,
+    -- It concerns the tombstones of earlier transactions, below {table: generation}.
+    transaction xid8 not null,
+    generations jsonb not null,
+    -- The batches that have their deletes.
+    needed jsonb,
+    -- When all regions had joined those, and the progress and the last beat here at that time.
+    stable_at timestamptz,
+    arrived jsonb,
+    beat bigint,
+    -- Where it continues, and the highest generation of a tombstone in that table.
+    table_number int not null default 0,
+    page bigint not null default 0,
+    highest int
+);
+
+-- Whether regent.conflict_count has it.
+alter table regent.conflict add is_counted boolean not null default false;
+create index on regent.conflict (id) where not is_counted;
 
 -- The batch with which a state has arrived.
 alter table regent.waiting add writer text, add batch bigint;

@@ -1,0 +1,118 @@
+-- What keeps the schema small. docs/internals/protocol/storage.md lists the bound of each table.
+
+-- An estimate from about 1,000 pages. The size of the files would also count the room that pruning has freed.
+create or replace function regent.batch_bytes() returns bigint language plpgsql as $$
+declare
+    percent float4 := least(100, 100 * 1000 * 8192.0 / greatest(pg_relation_size('regent.batch'), 1));
+begin
+    return (select coalesce(sum(pg_column_size(content) + pg_column_size(seen) + 64), 0) * 100 / percent from regent.batch tablesample system (percent));
+end $$;
+
+-- Removes a writer's batches up to `last`. Copies of all rows can stand in for them, unless one has changed the schema.
+create or replace function regent.drop_batches(origin text, last bigint) returns void language plpgsql strict as $$
+begin
+    with dropped as (
+        delete from regent.batch where writer = origin and number <= last
+        returning number, table_number is null and content ->> 'kind' not in ('beat', 'rejection') as is_essential
+    )
+    update regent.retention set gone = regent.join_vectors(gone, jsonb_build_object(origin, essential))
+    from (select max(number) from dropped where is_essential) as newest (essential) where essential is not null;
+    delete from regent.applied where writer = origin and number < last;
+end $$;
+
+-- The highest batch of a writer that all other regions have. Over the limit, a silent region counts only if no other one
+-- answers: then the batch may exist nowhere else. One that is being copied has acknowledged nothing, and always counts.
+create or replace function regent.acknowledged(origin text, is_over_limit boolean) returns bigint language plpgsql stable as $$
+begin
+    return (
+        select coalesce(min(number) filter (where is_over_limit and regent.is_recent(arrived_at) is not false), min(number), regent.number_in(regent.progress(), origin))
+        from regent.acknowledgements, regent.number_in(acknowledgement -> 'applied', origin) as number);
+end $$;
+
+-- Removes the batches that all regions have applied. A standby that is behind may need them, so that takes a while.
+create or replace function regent.prune_batches(kept interval) returns void language plpgsql as $$
+declare
+    is_over boolean := (select case when pg_table_size('regent.batch') > keep_bytes then regent.batch_bytes() > keep_bytes else false end from regent.retention);
+    origin text;
+    newest bigint;
+    last bigint;
+begin
+    update regent.retention set is_over_limit = is_over where is_over_limit <> is_over;
+    if not regent.knows_all_members() then return; end if;
+    for origin, newest in select * from jsonb_each_text(regent.progress()) loop
+        last := regent.acknowledged(origin, is_over);
+        -- Over the limit, the oldest tenth goes, whatever its age.
+        perform regent.drop_batches(origin, max(number))
+        from (select *, min(number) over () as first from (select * from regent.applied where writer = origin order by number limit 5000) as oldest) as ranked
+        where number <= last and case when is_over then number <= first + (newest - first) / 10 + 1 else applied_at <= now() - kept end;
+    end loop;
+end $$;
+
+-- The report counts only the newest conflicts one by one.
+create or replace function regent.prune_conflicts(kept interval) returns void language plpgsql as $$
+declare
+    newest bigint := (select max(id) from regent.conflict);
+begin
+    with counted as (
+        update regent.conflict set is_counted = true where not is_counted and (id <= newest - 1000 or noted_at <= now() - kept) returning table_number, kind
+    )
+    insert into regent.conflict_count select table_number, kind, count(*) from counted group by 1, 2
+    on conflict (table_number, kind) do update set count = conflict_count.count + excluded.count;
+    delete from regent.conflict where is_counted and id < greatest(newest - 999999,
+        coalesce((select id from regent.conflict where noted_at > now() - kept order by id limit 1), newest + 1));
+    delete from regent.rejection where resolution is not null and rejected_at <= now() - kept;
+end $$;
+
+-- A publication of the application that has the journal forbids deletes without a replica identity. It gets one only on
+-- demand, because each pruned row is then written to the WAL again. Returns whether this call has done that.
+create or replace function regent.identify_journal() returns boolean language plpgsql as $$
+begin
+    if (select relreplident = 'f' from pg_class where oid = 'regent.journal'::regclass) or not exists (
+        select from pg_publication p where pubdelete and (puballtables
+            or exists (select from pg_publication_namespace where pnpubid = p.oid and pnnspid = 'regent'::regnamespace)
+            or exists (select from pg_publication_rel where prpubid = p.oid and prrelid = 'regent.journal'::regclass)))
+    then
+        return false;
+    end if;
+    perform regent.lock_briefly('regent.journal');
+    alter table regent.journal replica identity full;
+    return true;
+end $$;
+
+-- Single states stay until all regions have accepted a later beat.
+create or replace function regent.prune_beats(kept interval) returns void language plpgsql as $$
+declare
+    settled bigint := regent.settled_beat();
+    oldest regent.beat;
+begin
+    select * into oldest from regent.beat where id <= settled and written_at <= now() - kept order by id desc limit 1;
+    if not found then return; end if;
+    delete from regent.replaced where since < oldest.written_at and not (regent.has_batches() and generation < regent.first_generation(table_number));
+    update regent.membership set is_pruned = true where not is_pruned;
+    delete from regent.beat where id < oldest.id;
+    delete from regent.journal
+    where ctid = any (array(select ctid from regent.journal where transaction < pg_snapshot_xmin(oldest.snapshot) limit 20000));
+end $$;
+
+-- The agent calls this after each beat.
+create or replace function regent.prune(kept interval) returns void language plpgsql as $$
+declare
+    retention regent.retention := (select r from regent.retention r);
+begin
+    kept := least(kept, retention.batches);
+    if regent.identify_journal() then return; end if; -- writers wait for the end of this transaction
+    if regent.has_batches() then
+        perform regent.prune_tombstones(retention.tombstones);
+        perform regent.reject_orphans(kept);
+        -- Beside a long transaction, each statement below passes all rows that it has deleted before.
+        if kept >= '1 min' and not retention.is_over_limit and (select max(id) % 10 <> 0 from regent.beat) then return; end if;
+        perform regent.record_replaced();
+        perform regent.prune_batches(kept);
+        -- Links read these from the WAL.
+        delete from regent.journal where format > 1 and written_at < now() - interval '5 s';
+    end if;
+    perform regent.prune_beats(kept);
+    perform regent.prune_conflicts(retention.conflicts);
+    -- An agent of revision 1 does not read them.
+    delete from regent.audit_inbox where id <= (select max(id) from regent.audit_inbox) - 100;
+end $$;
