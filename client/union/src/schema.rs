@@ -70,6 +70,9 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/receive.sql"),
     include_str!("../sql/upkeep.sql"),
     include_str!("../sql/audit.sql"),
+    include_str!("../sql/members/salvage.sql"),
+    include_str!("../sql/check/inspect.sql"),
+    include_str!("../sql/check/compare.sql"),
     include_str!("../sql/report.sql"),
     include_str!("../sql/guard.sql"),
 ];

@@ -1,0 +1,117 @@
+-- What a removed region has written and no member has. It becomes rejected writes at home, one for each row.
+
+-- Records and sends a rejected write that is a case by itself. Returns false if `identity` was recorded before.
+create or replace function regent.record_case(identity jsonb, fields jsonb) returns boolean language plpgsql as $$
+declare
+    rejection regent.rejection := jsonb_populate_record(null::regent.rejection, fields);
+begin
+    rejection.id := left(encode(sha256(convert_to(identity::text, 'UTF8')), 'hex'), 32);
+    rejection.case_id := rejection.id;
+    rejection.rejected_at := clock_timestamp();
+    insert into regent.rejection values (rejection.*) on conflict do nothing;
+    if not found then return false; end if;
+    perform regent.send_rejection(rejection);
+    return true;
+end $$;
+
+-- Null if there is no such row, or if the table has another key by now.
+create or replace function regent.present_state(table_number int, key jsonb, out state jsonb) language plpgsql as $$
+begin
+    execute format('select regent.state_%s($1)', table_number) into state using key;
+exception when undefined_function or data_exception or integrity_constraint_violation then
+    null;
+end $$;
+
+create or replace function regent.is_tombstone(state jsonb, policy jsonb) returns boolean language sql immutable as $$
+    select (state -> 'x' = state -> 'v' or state -> 'x' <> 'null' and policy -> 'deletes_win' = 'true') is true
+$$;
+
+-- The entries of this region beyond that progress. `place` is their order.
+create or replace function regent.entries_beyond(progress jsonb) returns table (place bigint[], kind text, table_number int, entry jsonb) language sql stable as $$
+    select array[0, split_part(writer, '.', 2)::bigint, number, part, ordinality], kind, table_number, entry from (
+        select *, content ->> 'kind' as kind from regent.batch
+        where regent.region_of(writer) = regent.region() and number > regent.number_in(progress, writer) and not is_copy offset 0
+    ) as parts, jsonb_array_elements(content -> 'entries') with ordinality as listed (entry)
+    union all
+    select array[1, place], kind, table_number, content from regent.outbox where not is_copy
+$$;
+
+-- For the removed region, with the progress of home. Returns pages of about 250 kB for regent.salvage.
+create or replace function regent.unsent_writes(progress jsonb) returns setof jsonb language plpgsql strict security definer
+set search_path = pg_catalog, pg_temp set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set lc_monetary = 'C'
+set timezone = 'UTC' set bytea_output = hex set jit = off as $$
+begin
+    if not regent.has_batches() then
+        raise exception 'this region was removed before it sent batches' using errcode = 'feature_not_supported', hint = 'Its latest writes are in regent.journal.';
+    elsif (select state <> 'removed' from regent.membership) then
+        raise exception 'this region does not know yet that it was removed' using errcode = 'object_not_in_prerequisite_state', hint = 'Start its agent.';
+    end if;
+    return query with newest as (
+        select distinct on (table_number, identity) min(place) over (partition by table_number, identity) as first_place, kind, table_number, key, entry
+        from regent.entries_beyond(progress), regent.key_of(table_number, entry -> 'row') as key,
+            coalesce(case when key = jsonb_strip_nulls(key) then key end, entry) as identity
+        where kind in ('state', 'rejection', 'schema') order by table_number, identity, place desc
+    ), items as materialized (
+        -- A sent state may omit large values.
+        select first_place, jsonb_build_object('kind', kind, 'table_number', table_number, 'key', coalesce(key, '{}'),
+            'table_name', coalesce((select name from regent.shared where number = table_number), 'a dropped table'),
+            'entry', coalesce(case when key is not null then regent.present_state(table_number, key) end, entry)) as item
+        from newest
+    )
+    select jsonb_build_object('union', (select union_id from regent.membership), 'region', regent.region(), 'items', jsonb_agg(item order by first_place))
+    from (select *, sum(length(item::text)) over (order by first_place) >> 18 as page from items) as sized group by page order by page;
+end $$;
+revoke all on function regent.unsent_writes from public;
+
+-- What a state would do to the row as it is here: {operation, rejected_row, columns}, or null for nothing.
+create or replace function regent.effect_of(shared regent.shared, key jsonb, state jsonb) returns jsonb language plpgsql as $$
+declare
+    present jsonb := case when shared.number is not null then regent.present_state(shared.number, key) end;
+    has_row boolean := present is not null and not regent.is_tombstone(present, shared.policy);
+    merged jsonb := state -> 'row';
+begin
+    if regent.is_tombstone(state, shared.policy) then
+        return case when has_row then jsonb_build_object('operation', 'delete', 'rejected_row', merged) end;
+    elsif not has_row then
+        return jsonb_build_object('operation', 'insert', 'rejected_row', merged);
+    elsif (state -> 'g', state -> 's') is not distinct from (present -> 'g', present -> 's') then
+        merged := regent.merged_state(shared.number, key, array[state]) -> 'row';
+    end if;
+    if merged = present -> 'row' and merged = state -> 'row' then return null; end if;
+    -- A value that a later write has beaten stays on record, but is not among the columns that would be restored.
+    return (
+        select jsonb_build_object('operation', 'update', 'rejected_row', state -> 'row' || coalesce(jsonb_object_agg(name, value), '{}'),
+            'columns', coalesce(array_agg(name order by name), '{}'))
+        from jsonb_each(merged) as field (name, value) where value <> present -> 'row' -> name);
+end $$;
+
+-- For home, with one page. Returns how many rows it has newly recorded, and the schema changes that were lost.
+create or replace function regent.salvage(page jsonb) returns jsonb language plpgsql strict set session_replication_role = replica as $$
+declare
+    item jsonb;
+    shared regent.shared;
+    effect jsonb;
+    rows int := 0;
+begin
+    if (page -> 'union')::bigint is distinct from (select union_id from regent.membership) then
+        raise exception 'these writes belong to another union' using errcode = 'invalid_parameter_value';
+    elsif not regent.has_left((page -> 'region')::int) then
+        raise exception 'other regions may still have writes of region %', page -> 'region'
+            using errcode = 'object_not_in_prerequisite_state', hint = 'Remove it first, and wait until all members have confirmed that.';
+    end if;
+    for item in select jsonb_array_elements(page -> 'items') loop
+        if item ->> 'kind' = 'rejection' then
+            -- A former home's verdict on a write of another region has had no effect.
+            continue when item -> 'entry' -> 'region' <> page -> 'region';
+            rows := rows + regent.record_case(item, item -> 'entry')::int;
+        elsif item ->> 'kind' = 'state' then
+            select * into shared from regent.shared where (number, name) = ((item -> 'table_number')::int, item ->> 'table_name');
+            effect := regent.effect_of(shared, item -> 'key', item -> 'entry');
+            continue when effect is null;
+            -- The new home may have given the number to another table.
+            rows := rows + regent.record_case(item, item || effect || jsonb_build_object('table_number', coalesce(shared.number, 0),
+                'region', page -> 'region', 'reason', 'its region was removed before it had sent this write'))::int;
+        end if;
+    end loop;
+    return jsonb_build_object('rows', rows, 'statements', jsonb_path_query_array(page, '$.items[*] ? (@.kind == "schema").entry.statement'));
+end $$;
