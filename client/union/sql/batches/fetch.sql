@@ -6,7 +6,7 @@ create or replace function regent.store(message regent.journal) returns void lan
 declare
     batch_number bigint := message.content ->> 'number';
 begin
-    perform pg_advisory_xact_lock_shared('regent.removed'::regclass::oid::int, message.sender);
+    perform pg_advisory_xact_lock_shared('regent.arrivals'::regclass::oid::int, 0), case when message.kind = 'batch' then nextval('regent.arrivals') end;
     if exists (select from regent.removed where region = message.sender) then return; end if;
     if message.kind = 'acknowledgement' then
         insert into regent.neighbor values (message.sender, message.writer, clock_timestamp(), message.content, nullif(message.content -> 'pruned', 'null'))
@@ -87,6 +87,7 @@ create or replace function regent.exchange() returns boolean language plpgsql as
 declare
     progress jsonb := regent.progress();
     chosen jsonb := regent.routes();
+    has_heads boolean := exists (select from regent.heads(progress));
     link regent.told;
     peer regent.neighbor;
     pruned jsonb;
@@ -110,7 +111,8 @@ begin
         if link.request ->> 'id' = peer.acknowledgement ->> 'served' then
             update regent.told set request = null where region = link.region returning request into link.request;
         end if;
-        ranges := case when link.request is null then regent.wanted(peer, progress, chosen) end;
+        ranges := case when link.request is null and (has_heads or not regent.covers(progress, peer.acknowledgement -> 'applied'))
+            then regent.wanted(peer, progress, chosen) end;
         if ranges is not null then
             link.request := jsonb_build_object('id', gen_random_uuid(), 'ranges', ranges);
             link.requested_at := now();

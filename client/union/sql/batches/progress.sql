@@ -43,7 +43,7 @@ create or replace function regent.unsealed() returns setof regent.outbox languag
     where transaction >= (select pg_snapshot_xmax(regent.last_seal())) or transaction = any (array(select pg_snapshot_xip(regent.last_seal())))
 $$;
 
--- The first part of each writer's lowest batch that is stored and not applied.
+-- The first part of each writer's lowest batch that is stored and not applied. `progress` may be older than the last seal.
 create or replace function regent.heads(progress jsonb)
 returns table (writer text, number bigint, via smallint, seen jsonb, stored_at timestamptz) language sql stable as $$
     with recursive writers (name) as (
@@ -54,6 +54,7 @@ returns table (writer text, number bigint, via smallint, seen jsonb, stored_at t
     select head.* from writers, lateral (
         select writer, number, via, seen, stored_at from regent.batch
         where writer = name and number > regent.number_in(progress, name) order by number, via, part limit 1) as head
+    where via <> regent.region()
 $$;
 
 -- Both functions below poll, and need a new snapshot for each look.

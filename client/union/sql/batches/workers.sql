@@ -1,4 +1,4 @@
--- The two loops of the agent. Polling inside the server costs no round trip, and no query until something is committed.
+-- The two loops of the agent. Polling inside the server costs no round trip, and no query until there may be work.
 -- Each returns after a second, so it never outlives its caller for long.
 
 -- Sleeps until a transaction has ended since that snapshot, and returns the new one.
@@ -35,17 +35,32 @@ begin
     end loop;
 end $$;
 
+-- Sleeps until regent.arrivals differs from `known`, for at most 0.2 s. Returns its value, or null while a link has not
+-- committed what it has counted. The caller commits at once, which lets the links continue.
+create or replace function regent.wait_for_arrival(known bigint) returns bigint language plpgsql as $$
+declare
+    present bigint;
+    slept text;
+begin
+    for look in 1..25 loop
+        slept := pg_sleep(0.008);
+        present := coalesce(pg_sequence_last_value('regent.arrivals'), 0);
+        exit when present is distinct from known;
+    end loop;
+    return case when pg_try_advisory_xact_lock('regent.arrivals'::regclass::oid::int, 0) then present end;
+end $$;
+
 create or replace procedure regent.keep_applying() language plpgsql as $$
 declare
     began timestamptz := clock_timestamp();
-    known text := '';
+    known bigint;
     has_more boolean;
 begin
     while clock_timestamp() - began between '0' and '1 s' loop
-        known := regent.wait_for_commit(known, began + '1 s');
-        commit;
         has_more := regent.apply_batches();
         commit;
-        if has_more then known := ''; else perform pg_sleep(0.008); end if;
+        continue when has_more;
+        known := regent.wait_for_arrival(known);
+        commit;
     end loop;
 end $$;

@@ -55,6 +55,9 @@ create table regent.applied (
     primary key (writer, number)
 ) with (vacuum_truncate = false);
 
+-- Counts the stored parts. The applier can watch it without a query.
+create sequence regent.arrivals;
+
 -- The last acknowledgement of each other region. Only its apply worker writes it.
 create table regent.neighbor (
     region smallint primary key,
