@@ -5,8 +5,9 @@ use crate::server::Server;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
+use serde_json::json;
 
-async fn with_table<'a>(server: &'a Server, definition: &str, rules: &str) -> Regions<'a> {
+pub async fn with_table<'a>(server: &'a Server, definition: &str, rules: &str) -> Regions<'a> {
     let mut regions = Regions::new(server, None).await;
     regions.switch().await;
     for region in ALL {
@@ -72,8 +73,16 @@ async fn no_region_shows_a_write_without_all_that_its_writer_saw() {
         let mut random = StdRng::seed_from_u64(seed);
         let mut regions = with_table(&server, "(id int primary key, seen int[])", "").await;
         let mut standby = None;
-        for step in 2..300 {
+        for step in 2..300u32 {
             let [from, to] = ALL.choose_multiple_array(&mut random).unwrap();
+            if step % 50 == 0 {
+                // A mesh, a hub, and a pair with a region that has only standby links.
+                let topologies =
+                    [json!(null), json!([[from, to], [from, 6 - from - to]]), json!([[from, to]])];
+                regions
+                    .configure(&json!({"regions": ALL, "links": topologies[step as usize / 50 % 3]}))
+                    .await;
+            }
             match random.random_range(0..100) {
                 0..25 => {
                     let insert = format!("insert into item select {step}, array_agg(id) from item");

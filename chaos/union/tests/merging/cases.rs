@@ -4,12 +4,18 @@ use crate::regions::{ALL, Mutant, Regions, answer};
 use crate::server::Server;
 use std::time::{Duration, Instant};
 
-const CASES: [&str; 3] = [include_str!("cases.txt"), include_str!("batches.txt"), include_str!("home.txt")];
+const CASES: &[&str] = &[
+    include_str!("cases.txt"),
+    include_str!("batches.txt"),
+    include_str!("members.txt"),
+    include_str!("storage.txt"),
+    include_str!("home.txt"),
+];
 
 /// The name and the lines of each case.
 fn cases() -> impl Iterator<Item = (&'static str, &'static str)> {
     CASES
-        .into_iter()
+        .iter()
         .flat_map(|file| file.split("\n== ").skip(1))
         .map(|case| case.split_once('\n').unwrap())
         .flat_map(|(name, lines)| {
@@ -46,6 +52,11 @@ async fn step(
     expected: Option<&str>,
     standby: &mut Vec<String>,
 ) -> Result<(), String> {
+    match regions.member_step(line).await {
+        Some(answer) if answer == expected.unwrap_or_default() => return Ok(()),
+        Some(answer) => return Err(format!("it answers `{answer}`")),
+        None => {}
+    }
     let number = |word: &str| word.parse::<u8>().unwrap();
     match line.split_whitespace().collect::<Vec<_>>()[..] {
         ["share", "all", ref options @ ..] => {
@@ -84,7 +95,7 @@ async fn step(
         }
         _ => {
             let (place, statements) = line.split_once(": ").unwrap();
-            for region in ALL.into_iter().filter(|region| place == "all" || number(place) == *region) {
+            for region in if place == "all" { regions.members.clone() } else { vec![number(place)] } {
                 let answer = regions.sql(region, statements).await;
                 let is_right = match expected.map(|expected| (expected, expected.strip_prefix("ERROR: "))) {
                     Some((_, Some(part))) => answer.starts_with("ERROR: ") && answer.contains(part),
@@ -275,7 +286,8 @@ const MUTANTS: [(&str, Mutant, &str); 30] = [
 #[tokio::test]
 async fn each_wrong_rule_is_noticed() {
     let Some(server) = Server::start().await else { return };
-    for (what, mutant, name) in MUTANTS.into_iter().filter(|(_, _, name)| is_selected(name)) {
+    let mutants = MUTANTS.iter().chain(crate::members::MUTANTS).copied();
+    for (what, mutant, name) in mutants.filter(|(_, _, name)| is_selected(name)) {
         let (_, case) = cases().find(|(other, _)| *other == name).unwrap();
         assert!(play(&server, case, Some(mutant)).await.is_err(), "not noticed: {what}");
     }

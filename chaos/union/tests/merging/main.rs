@@ -12,6 +12,7 @@ mod cases;
 mod home;
 mod locks;
 mod losses;
+mod members;
 mod model;
 mod refusals;
 mod regions;

@@ -26,7 +26,10 @@ pub struct Region {
 pub struct Regions<'a> {
     pub server: &'a Server,
     pub union: Union,
-    regions: BTreeMap<u8, Region>,
+    pub regions: BTreeMap<u8, Region>,
+    /// The regions that take part in rounds, and the links that carry nothing in them.
+    pub members: Vec<u8>,
+    pub cuts: Vec<(u8, u8)>,
     /// The last place in the sender's journal that each link has carried.
     carried: BTreeMap<(u8, u8), i64>,
     mutant: Option<Mutant>,
@@ -42,7 +45,7 @@ impl Region {
         answer(&self.worker, "select format from regent.membership").await == "2"
     }
 
-    async fn connect(server: &Server, name: String) -> Region {
+    pub async fn connect(server: &Server, name: String) -> Region {
         let agent = Database::new(server.connect(&name).await).await.unwrap();
         let worker = server.connect(&name).await;
         worker.batch_execute("set session_replication_role = replica; set search_path = ''").await.unwrap();
@@ -68,8 +71,15 @@ impl<'a> Regions<'a> {
             last_table: 0,
             is_deleted: false,
         };
-        let mut regions =
-            Regions { server, union, regions: BTreeMap::new(), carried: BTreeMap::new(), mutant };
+        let mut regions = Regions {
+            server,
+            union,
+            regions: BTreeMap::new(),
+            members: ALL.into(),
+            cuts: Vec::new(),
+            carried: BTreeMap::new(),
+            mutant,
+        };
         let templates = server.templates.get_or_init(|| regions.install()).await;
         for (number, template) in ALL.into_iter().zip(templates) {
             let region = Region::connect(server, regions.create_database(template).await).await;
@@ -309,10 +319,16 @@ impl<'a> Regions<'a> {
 
     /// All links work for some beats.
     pub async fn heal(&mut self) {
-        for _ in 0..7 {
-            for from in ALL {
-                self.tick(from).await;
-                for to in ALL.into_iter().filter(|to| *to != from) {
+        self.rounds(7).await;
+    }
+
+    pub async fn rounds(&mut self, count: u8) {
+        for from in self.members.repeat(count.into()) {
+            self.tick(from).await;
+            for to in self.members.clone() {
+                if self.cuts.contains(&(from, to)) {
+                    self.region(from).agent.seal().await.unwrap();
+                } else if to != from {
                     self.carry(from, to).await;
                 }
             }
@@ -331,7 +347,7 @@ impl<'a> Regions<'a> {
             let replace = format!("select regent.replace_{}('[]', '', false)", table.number);
             assert_eq!(answer(self.region(2).agent.client(), &replace).await, "[]");
             let mut seen = Vec::new();
-            for region in self.regions.values() {
+            for region in self.members.iter().map(|member| self.region(*member)) {
                 let digest = region.agent.digest(name, &table.terms.rules).await.unwrap();
                 seen.push((digest.rows, digest.hashes, answer(&region.worker, &query).await));
             }
@@ -339,8 +355,8 @@ impl<'a> Regions<'a> {
                 found.push(format!("{name} differs"));
             }
         }
-        for (number, region) in &self.regions {
-            let report = region.agent.report().await.unwrap();
+        for number in &self.members {
+            let report = self.region(*number).agent.report().await.unwrap();
             found.extend(
                 report
                     .tables

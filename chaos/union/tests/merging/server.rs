@@ -79,12 +79,18 @@ impl Server {
 
     /// Makes a database with a dump of another one.
     pub fn dump_into(&self, from: &str, to: &str) {
+        self.dump_with(&[], from, to);
+    }
+
+    pub fn dump_with(&self, options: &[String], from: &str, to: &str) {
+        let source: Vec<&str> = options.iter().map(String::as_str).chain([from]).collect();
         let dump = self.dir.path().join("dump.sql");
         let steps: [(&str, &[&str]); 2] =
-            [("pg_dump", &[from]), ("psql", &["-Xq", "-v", "ON_ERROR_STOP=1", to])];
+            [("pg_dump", &source), ("psql", &["-Xq", "-v", "ON_ERROR_STOP=1", to])];
         for (name, args) in steps {
             output(
                 program(name)
+                    .env("PGOPTIONS", "-c session_replication_role=replica")
                     .args(["-U", "postgres", "-h"])
                     .arg(self.dir.path())
                     .arg("-f")

@@ -54,14 +54,16 @@ async fn a_database_of_a3fe834_becomes_like_a_new_one_and_its_diverged_row_is_fo
     assert!(refusal.contains("uses regent.journal in a long transaction"), "{refusal}");
     regions.sql(1, "commit").await;
 
-    // All regions write before and after each of the five steps.
+    // All regions write before and after each of the five steps. A state waits during each, and during the switch.
     for has_step in [true, true, true, true, true, false] {
         for region in ALL {
             let writes = "update account set balance = balance + 1; insert into scan values (regent.region()); delete from scan";
             assert_eq!(regions.sql(region, writes).await, "");
         }
-        regions.carry(2, 1).await;
         regions.tick(1).await;
+        regions.sql(1, "begin; select from account for update").await;
+        regions.carry(2, 1).await;
+        assert_eq!(regions.sql(1, "commit; select count(*) > 0 from regent.waiting").await, "t");
         assert_eq!(regions.upgrade().await.unwrap(), has_step);
     }
     let upgraded = regions.sql(1, OBJECTS).await;
