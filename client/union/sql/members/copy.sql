@@ -6,10 +6,19 @@ create or replace function regent.private_tables() returns text[] language sql i
         'unsent', 'audit_inbox', 'audit_progress', 'suspect', 'sweep']))
 $$;
 
+-- Default privileges may have granted more than the agent has.
+create or replace function regent.require_replication_role() returns void language plpgsql as $$
+begin
+    if not (select rolsuper or rolreplication from pg_roles where rolname = session_user) then
+        raise exception 'only a role with the REPLICATION attribute may call this function' using errcode = 'insufficient_privilege';
+    end if;
+end $$;
+
 -- For the source, with {region}. Returns the options for pg_dump, and holds schema changes back until this session ends:
 -- pg_dump would show a table as empty that is rewritten between its snapshot and its locks.
 create or replace function regent.begin_copy(orders jsonb) returns jsonb language plpgsql strict security definer set search_path = pg_catalog, pg_temp as $$
 begin
+    perform regent.require_replication_role();
     if not regent.has_batches() or exists (select from regent.sent left join regent.heard using (region) where had_format_1 and accepted_run is distinct from -1) then
         raise exception 'not all regions send batches yet' using errcode = 'object_not_in_prerequisite_state', hint = 'Upgrade all nodes and agents.';
     elsif not exists (select from regent.sent where region = (orders ->> 'region')::int) then

@@ -41,6 +41,7 @@ create or replace function regent.unsent_writes(progress jsonb) returns setof js
 set search_path = pg_catalog, pg_temp set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set lc_monetary = 'C'
 set timezone = 'UTC' set bytea_output = hex set jit = off as $$
 begin
+    perform regent.require_replication_role();
     if not regent.has_batches() then
         raise exception 'this region was removed before it sent batches' using errcode = 'feature_not_supported', hint = 'Its latest writes are in regent.journal.';
     elsif (select state <> 'removed' from regent.membership) then

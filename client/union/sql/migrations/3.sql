@@ -79,7 +79,7 @@ create table regent.told (
     routes jsonb
 );
 
--- Whether the link is outside the topology, the regions whose batches it carries unasked, and whether it is older than the switch.
+-- Whether the link is outside the topology, the regions whose batches it carries unasked, and whether single states may be missing on it.
 alter table regent.sent add is_standby boolean not null default false, add origins smallint[] not null default '{}',
     add had_format_1 boolean not null default true;
 

@@ -94,6 +94,17 @@ begin
     where ctid = any (array(select ctid from regent.journal where transaction < pg_snapshot_xmin(oldest.snapshot) limit 20000));
 end $$;
 
+-- Links read batches from the WAL. The file may be large and empty, so both statements use the index.
+create or replace function regent.prune_journal() returns void language plpgsql as $$
+begin
+    delete from regent.journal where transaction > '0' and format > 1 and written_at < now() - interval '5 s';
+    -- From now on, a standby from before the switch lacks pruned batches too, and gets all rows for that reason.
+    update regent.sent set had_format_1 = false
+    where had_format_1 and region in (select region from regent.heard where accepted_run = -1 and view -> 'is_whole' = 'true')
+        and (select min(number) > 1 from regent.applied where writer = regent.writer())
+        and not exists (select from regent.journal where transaction > '0' and format = 1);
+end $$;
+
 -- The agent calls this after each beat.
 create or replace function regent.prune(kept interval) returns void language plpgsql as $$
 declare
@@ -108,8 +119,7 @@ begin
         if kept >= '1 min' and not retention.is_over_limit and (select max(id) % 10 <> 0 from regent.beat) then return; end if;
         perform regent.record_replaced();
         perform regent.prune_batches(kept);
-        -- Links read these from the WAL.
-        delete from regent.journal where format > 1 and written_at < now() - interval '5 s';
+        perform regent.prune_journal();
     end if;
     perform regent.prune_beats(kept);
     perform regent.prune_conflicts(retention.conflicts);
