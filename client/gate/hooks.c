@@ -15,6 +15,7 @@
 #include "miscadmin.h"
 #include "tcop/utility.h"
 
+#include "ddl.h"
 #include "gate.h"
 #include "proxy.h"
 
@@ -75,6 +76,7 @@ needed_by_standbys(void)
 static void
 before_commit(void)
 {
+	seal_schema_changes();
 	write_for_agent();
 	settings_before_commit();
 	if (TransactionIdIsValid(GetTopTransactionIdIfAny()) && commits_are_gated())

@@ -38,6 +38,7 @@
 #include "storage/shmem.h"
 #include "utils/guc.h"
 
+#include "ddl.h"
 #include "gate.h"
 #include "proxy.h"
 
@@ -166,6 +167,7 @@ _PG_init(void)
 							"How much WAL the agent expects from clients until the stop.",
 							NULL, &expected_wal_bytes, 0, 0, PG_INT32_MAX, PGC_SUSET,
 							GUC_UNIT_BYTE | GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE, NULL, NULL, NULL);
+	ddl_hooks();
 	define_position();
 	define_tiers();
 	define_sessions();

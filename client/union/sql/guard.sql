@@ -1,11 +1,5 @@
 -- Refuses the statements after which the regions would differ without anything showing it.
 
-create or replace function regent.refuse_truncate() returns trigger language plpgsql as $$
-begin
-    raise exception 'table % is shared with other regions, and TRUNCATE does not name the rows that it removes', tg_relid::regclass
-        using errcode = 'feature_not_supported', hint = 'Use DELETE.';
-end $$;
-
 -- Partitions get the row triggers of their table, but not its statement triggers.
 create or replace function regent.protect(shared regent.shared) returns void language plpgsql as $$
 declare
@@ -31,7 +25,7 @@ begin
             raise exception 'table % is shared with other regions, and they would not get the rows of %', shared.name, relation
                 using errcode = 'feature_not_supported', hint = 'Attach an empty partition, and insert the rows.';
         end if;
-        execute format('create or replace trigger regent_truncate before truncate on %s execute function regent.refuse_truncate()', relation);
+        execute format('create or replace trigger regent_truncate before truncate on %s execute function regent.capture_truncate()', relation);
         if shared.sequences <> '{}' then
             execute format('create or replace trigger regent_keys before insert on %s execute function regent.before_insert(%s)',
                 relation, (select string_agg(quote_literal(name), ', ') from jsonb_object_keys(shared.sequences) as name));
@@ -60,7 +54,9 @@ declare
     change constant text := 'change its columns, constraints, triggers or sequences';
     hazard text;
 begin
-    if tg_event = 'table_rewrite' then
+    if regent.tracks_schema() then
+        return;
+    elsif tg_event = 'table_rewrite' then
         -- The reasons 2 and 4 compute values, and no row trigger fires for them.
         perform regent.refuse_change(name, 'rewrite its rows only here', tg_tag) from regent.shared
         where regent.full_name(pg_event_trigger_table_rewrite_oid()) = any (relations) and pg_event_trigger_table_rewrite_reason() & 6 <> 0;

@@ -18,6 +18,7 @@ const MIGRATIONS: &[&str] = &[
     include_str!("../sql/migrations/2.sql"),
     include_str!("../sql/migrations/3.sql"),
     include_str!("../sql/migrations/4.sql"),
+    include_str!("../sql/migrations/5.sql"),
 ];
 
 /// A serial key must have room for this many rows in each region.
@@ -70,6 +71,17 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/receive.sql"),
     include_str!("../sql/upkeep.sql"),
     include_str!("../sql/audit.sql"),
+    include_str!("../sql/ddl/history.sql"),
+    include_str!("../sql/ddl/home.sql"),
+    include_str!("../sql/ddl/compare.sql"),
+    include_str!("../sql/ddl/follow.sql"),
+    include_str!("../sql/ddl/translate.sql"),
+    include_str!("../sql/ddl/late.sql"),
+    include_str!("../sql/ddl/indexes.sql"),
+    include_str!("../sql/ddl/replay.sql"),
+    include_str!("../sql/ddl/capture.sql"),
+    include_str!("../sql/ddl/rule.sql"),
+    include_str!("../sql/ddl/truncate.sql"),
     include_str!("../sql/members/salvage.sql"),
     include_str!("../sql/check/inspect.sql"),
     include_str!("../sql/check/compare.sql"),

@@ -137,7 +137,7 @@ async fn play_all(cases: impl Iterator<Item = (&'static str, &'static str)>) -> 
 const MUTANTS: [(&str, Mutant, &str); 30] = [
     (
         "every region rejects",
-        ["may_reject", "regent.is_home()", "true"],
+        ["may_reject", "regent.acts_as_home()", "true"],
         "home: three regions register one name",
     ),
     (

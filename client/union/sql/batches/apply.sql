@@ -53,7 +53,9 @@ begin
     part.content := null;
     case (case when part.format = 2 then content ->> 'kind' end)
         when 'state' then
-            perform regent.apply_states(part, content -> 'entries');
+            perform regent.apply_states(part, regent.translate_states(part, content -> 'entries'));
+        when 'schema' then
+            perform regent.replay(content -> 'entries' -> 0, part.writer);
         when 'keys' then
             insert into regent.highest_keys values (part.table_number, content -> 'entries' -> 0) on conflict do nothing;
         when 'rejection' then
@@ -73,16 +75,34 @@ begin
     end case;
 end $$;
 
+create or replace function regent.apply_batch(origin text, batch_number bigint, neighbor smallint) returns void language plpgsql as $$
+declare
+    part regent.batch;
+begin
+    for part in select * from regent.batch b where (writer, number, via) = (origin, batch_number, neighbor) order by b.part loop
+        perform regent.apply_part(part);
+    end loop;
+    insert into regent.applied (writer, number) values (origin, batch_number);
+    perform regent.forward(origin, batch_number);
+    -- Older misfits mostly wait for home.
+    if exists (select from regent.waiting where reason = 'misfit'
+        and ((writer, batch) = (origin, batch_number) or regent.region_of(origin) = (select home from regent.membership)))
+    then
+        perform regent.settle_misfits();
+    end if;
+end $$;
+
 -- Applies batches for a moment, the oldest first. Returns whether more are ready.
 create or replace function regent.apply_batches() returns boolean language plpgsql as $$
 declare
     progress jsonb;
     head record;
-    part regent.batch;
     -- Clients may wait for the rows of the first batch until the last one is committed.
     deadline timestamptz := clock_timestamp() + interval '20 ms';
 begin
-    perform pg_advisory_xact_lock('regent.applied'::regclass::oid::int, 0);
+    -- A migration at home holds this lock.
+    if not pg_try_advisory_xact_lock('regent.applied'::regclass::oid::int, 0) then return false; end if;
+    perform regent.follow_home();
     progress := regent.progress();
     -- Whole tables are on their way instead of these.
     insert into regent.applied (writer, number)
@@ -90,20 +110,15 @@ begin
     if found then return true; end if;
     for attempt in 1..50 loop
         select * into head from regent.heads(progress)
-        where number = regent.number_in(progress, writer) + 1 and regent.covers(progress, seen) order by stored_at limit 1;
+        where number = regent.number_in(progress, writer) + 1 and regent.covers(progress, seen) and regent.may_apply(writer, number) order by stored_at limit 1;
         if not found then return false; end if;
         exit when attempt > 1 and clock_timestamp() > deadline;
-        for part in select * from regent.batch b where (writer, number, via) = (head.writer, head.number, head.via) order by b.part loop
-            perform regent.apply_part(part);
-        end loop;
-        insert into regent.applied (writer, number) values (head.writer, head.number);
-        perform regent.forward(head.writer, head.number);
-        -- Older misfits mostly wait for home.
-        if exists (select from regent.waiting where reason = 'misfit'
-            and ((writer, batch) = (head.writer, head.number) or regent.region_of(head.writer) = (select home from regent.membership)))
-        then
-            perform regent.settle_misfits();
+        if regent.changes_schema(head.writer, head.number) then
+            -- It gets a transaction of its own, as at home.
+            if attempt = 1 then perform regent.try_schema_batch(head.writer, head.number, head.via); end if;
+            exit;
         end if;
+        perform regent.apply_batch(head.writer, head.number, head.via);
         progress := progress || jsonb_build_object(head.writer, head.number);
     end loop;
     return true;

@@ -154,7 +154,9 @@ begin
             if (peer.arrived_at > head.stored_at and regent.is_recent(peer.arrived_at)) is not true then return; end if;
             reachable := regent.join_vectors(reachable, peer.acknowledgement -> 'applied');
         end loop;
-        continue when regent.number_in(reachable, head.writer) >= head.number - 1 and regent.covers(reachable, head.seen);
+        continue when regent.number_in(reachable, head.writer) >= head.number - 1 and regent.covers(reachable, head.seen)
+            -- The schema changes of a former home count only if a region had applied them.
+            and (regent.number_in(reachable, head.writer) >= head.number or not regent.changes_schema(head.writer, head.number));
         with removed as (delete from regent.batch where writer = head.writer and number between head.number and head.number + 999 returning *)
         insert into regent.conflict (table_number, kind, key, lost)
         select table_number, 'cause_lost', coalesce(regent.key_of(table_number, state -> 'row'), '{}'), state -> 'row'

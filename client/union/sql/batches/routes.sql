@@ -49,7 +49,7 @@ end $$;
 create or replace function regent.own_report() returns jsonb language plpgsql stable as $$
 begin
     return jsonb_build_object('writer', regent.writer(), 'position', pg_current_wal_insert_lsn() - '0/0', 'applied', regent.progress(),
-        'members', array(select region from regent.sent), 'gone', (select gone from regent.retention),
+        'members', array(select region from regent.sent), 'gone', (select gone from regent.retention), 'home', regent.home_report(),
         'is_copying', exists (select from regent.shared where must_send or unsent_rows > 0) or exists (select from regent.unsealed() where is_copy));
 end $$;
 

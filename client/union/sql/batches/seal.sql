@@ -32,23 +32,26 @@ begin
             (select coalesce(jsonb_object_agg(key, value), '{}') from jsonb_each(progress - own) where value is distinct from former_progress -> key) as seen
         from regent.progress() as progress
     ), checked as materialized (
-        select number, merged_columns from regent.shared where policy is not null
+        select number, version, merged_columns from regent.shared where policy is not null
+    ), segmented as (
+        -- Each schema change begins a segment. The key of a state is known only in the present version of its table.
+        select taken.*, merged_columns, width_bucket(place, array(select place from taken where kind = 'schema' order by place)) as segment
+        from taken left join checked on number = table_number and kind = 'state' and not is_copy and version = coalesce((content -> 's')::int, 0)
     ), final as (
         -- Home must not accept a row as it was in the middle of a transaction.
-        (select distinct on (table_number, (content -> 'row') - merged_columns, content -> 'g') taken.*
-        from taken join checked on number = table_number where kind = 'state' and not is_copy
-        order by table_number, (content -> 'row') - merged_columns, content -> 'g', place desc)
+        (select distinct on (segment, table_number, (content -> 'row') - merged_columns, content -> 'g') * from segmented where merged_columns is not null
+        order by segment, table_number, (content -> 'row') - merged_columns, content -> 'g', place desc)
         union all
-        select * from taken where kind <> 'state' or is_copy or table_number not in (select number from checked)
+        select * from segmented where merged_columns is null
     ), sized as (
         -- The concatenation decompresses.
         select *, sum(pg_column_size(content || '{}')) over (partition by table_number, kind, is_copy order by place rows unbounded preceding) >> 20 as chunk
         from final
     ), parts as (
         -- Beats have no table, so they come last.
-        select row_number() over (order by table_number, kind, is_copy, chunk rows unbounded preceding) as part, table_number, kind, is_copy,
+        select row_number() over (order by segment, kind <> 'schema', table_number, kind, is_copy, chunk rows unbounded preceding) as part, table_number, kind, is_copy,
             jsonb_agg(content order by place) as entries
-        from sized group by table_number, kind, is_copy, chunk
+        from sized group by segment, table_number, kind, is_copy, chunk
     ), stored as (
         insert into regent.batch (writer, number, via, part, format, seen, table_number, is_copy, content)
         select own, number, regent.region(), part, 2, seen, table_number, is_copy,

@@ -4,6 +4,12 @@ create or replace function regent.is_home() returns boolean language sql stable 
     select home = regent.region() from regent.membership
 $$;
 
+-- A new primary of home, or a new home, first passes the barrier in ddl/home.sql.
+create or replace function regent.acts_as_home() returns boolean language plpgsql stable as $$
+begin
+    return (select home = regent.region() and home_writer is not distinct from regent.writer() from regent.membership, regent.schema_state);
+end $$;
+
 create or replace function regent.checked_tables() returns regclass[] language sql stable as $$
     select array(select to_regclass(name) from regent.shared where policy is not null)
 $$;

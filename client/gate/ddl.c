@@ -1,0 +1,240 @@
+/*
+ * ddl.c - hands each schema change in a union's database to SQL, in the
+ * transaction of the statement.
+ *
+ * An event trigger cannot do that: it sees the client's whole query string
+ * instead of the statement, and nothing of roles.  Outside a union, a DDL
+ * statement costs one catalog cache lookup here.
+ */
+#include "postgres.h"
+
+#include "access/xact.h"
+#include "catalog/objectaccess.h"
+#include "catalog/pg_authid.h"
+#include "catalog/pg_class.h"
+#include "catalog/pg_type.h"
+#include "commands/event_trigger.h"
+#include "commands/extension.h"
+#include "commands/trigger.h"
+#include "executor/spi.h"
+#include "miscadmin.h"
+#include "tcop/utility.h"
+#include "utils/builtins.h"
+#include "utils/guc.h"
+#include "utils/snapmgr.h"
+
+#include "ddl.h"
+
+/* A union needs PostgreSQL 15, and the hook had other arguments before 14. */
+#if PG_VERSION_NUM >= 140000
+
+static ProcessUtility_hook_type next_ProcessUtility = NULL;
+static object_access_hook_type prev_object_access = NULL;
+
+static bool replicates_ddl = true;
+static bool is_capturing = false;
+
+/* The first relation that the captured statement has created. */
+static Oid	created = InvalidOid;
+
+/* The last transaction of this session that has recorded a schema change. */
+static FullTransactionId changed_in;
+
+/* Only a superuser can make an event trigger, and a dump restores it after all tables. */
+static bool
+is_tracked(void)
+{
+	return !IsBinaryUpgrade && OidIsValid(get_event_trigger_oid("regent_schema", true));
+}
+
+static void
+set_locally(const char *name, const char *value)
+{
+	set_config_option(name, value, PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+}
+
+/* Runs a query for one value as a superuser.  After an error, the rollback restores user and settings. */
+static char *
+call(const char *query, const char *statement, const char *outcome)
+{
+	Oid			types[] = {TEXTOID, TEXTOID};
+	Datum		values[] = {CStringGetTextDatum(statement), CStringGetTextDatum(outcome)};
+	int			level = NewGUCNestLevel();
+	MemoryContext memory = CurrentMemoryContext;
+	char	   *result;
+	Oid			user;
+	int			security;
+
+	GetUserIdAndSecContext(&user, &security);
+	SetUserIdAndSecContext(BOOTSTRAP_SUPERUSERID, security | SECURITY_LOCAL_USERID_CHANGE);
+	set_locally("search_path", "pg_catalog, pg_temp");
+	set_locally("standard_conforming_strings", "on");
+	set_locally("quote_all_identifiers", "off");
+	set_locally("client_min_messages", "warning");
+	set_locally("jit", "off");
+
+	/* Through its setting, this would discard all cached plans twice for each call. */
+	SessionReplicationRole = SESSION_REPLICATION_ROLE_REPLICA;
+	PushActiveSnapshot(GetTransactionSnapshot());
+	SPI_connect();
+	if (SPI_execute_with_args(query, lengthof(types), types, values, NULL, false, 0) != SPI_OK_SELECT)
+		elog(ERROR, "regent gate: could not run \"%s\"", query);
+	result = SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1);
+	result = MemoryContextStrdup(memory, result ? result : "");
+	SPI_finish();
+	PopActiveSnapshot();
+
+	AtEOXact_GUC(false, level);
+	SetUserIdAndSecContext(user, security);
+	return result;
+}
+
+/* The statements of SQL that the gate calls are not captured themselves. */
+static char *
+call_as_replica(const char *query, const char *statement, const char *outcome)
+{
+	int			role = SessionReplicationRole;
+	char	   *volatile result;
+
+	PG_TRY();
+	{
+		result = call(query, statement, outcome);
+	}
+	PG_FINALLY();
+	{
+		SessionReplicationRole = role;
+	}
+	PG_END_TRY();
+	return result;
+}
+
+/* It advances only if something was written. */
+static CommandId
+next_command(void)
+{
+	CommandCounterIncrement();
+	return GetCurrentCommandId(false);
+}
+
+static void
+capture(PlannedStmt *pstmt, const char *source, bool readOnlyTree, ProcessUtilityContext context,
+		ParamListInfo params, QueryEnvironment *queryEnv, DestReceiver *dest, QueryCompletion *qc)
+{
+	bool		is_nested = is_capturing;
+	bool		commits = is_concurrent(pstmt->utilityStmt);
+	Reach		reach = reach_of(pstmt->utilityStmt);
+	char	   *volatile statement = describe_statement(pstmt, source, is_nested);
+	char	   *conversions;
+	CommandId	command;
+	int			earlier_flag;
+	volatile bool uses_temporary = false;
+
+	statement = call_as_replica("select regent.before_statement($1::jsonb)", statement, "");
+	conversions = describe_conversions(pstmt->utilityStmt);
+	command = next_command();
+	earlier_flag = MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE;
+	MyXactFlags &= ~XACT_FLAGS_ACCESSEDTEMPNAMESPACE;
+	if (!is_nested)
+		created = InvalidOid;
+	is_capturing = true;
+	PG_TRY();
+	{
+		next_ProcessUtility(pstmt, source, readOnlyTree, context, params, queryEnv, dest, qc);
+		uses_temporary = (MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE) != 0;
+	}
+	PG_FINALLY();
+	{
+		is_capturing = is_nested;
+		MyXactFlags |= earlier_flag;
+	}
+	PG_END_TRY();
+
+	/* IF EXISTS and IF NOT EXISTS may have left nothing to do.  DROP SCHEMA regent ends the tracking. */
+	if ((next_command() == command && !commits) || (uses_temporary && reach == REACH_UNKNOWN) || !is_tracked())
+		return;
+	call_as_replica("select regent.after_statement($1::jsonb || $2::jsonb)", statement,
+					psprintf("{\"conversions\": %s, \"created\": %u, \"uses_temporary\": %s}",
+							 conversions, created, uses_temporary ? "true" : "false"));
+	changed_in = GetTopFullTransactionId();
+}
+
+static bool
+has_changed_schema(void)
+{
+	return FullTransactionIdIsValid(changed_in) && FullTransactionIdEquals(changed_in, GetTopFullTransactionIdIfAny());
+}
+
+static void
+ddl_ProcessUtility(PlannedStmt *pstmt, const char *source, bool readOnlyTree, ProcessUtilityContext context,
+				   ParamListInfo params, QueryEnvironment *queryEnv, DestReceiver *dest, QueryCompletion *qc)
+{
+	Node	   *stmt = pstmt->utilityStmt;
+	bool		is_whole = context != PROCESS_UTILITY_SUBCOMMAND && !creating_extension;
+
+	if (run_replay_command(stmt))
+		return;
+	if (IsA(stmt, TransactionStmt) && ((TransactionStmt *) stmt)->kind == TRANS_STMT_PREPARE &&
+		IsTransactionState() && has_changed_schema())
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot prepare a transaction that has changed the schema of a union"),
+				 errhint("Commit schema changes directly.")));
+	if (is_whole && !XactReadOnly && (IsA(stmt, ReindexStmt) || GetCommandLogLevel(stmt) == LOGSTMT_DDL) && is_tracked())
+	{
+		if (SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA)
+			pstmt = adapt_for_replay(pstmt, source);
+		else if (reach_of(stmt) != REACH_LOCAL)
+		{
+			capture(pstmt, source, readOnlyTree, context, params, queryEnv, dest, qc);
+			return;
+		}
+	}
+	next_ProcessUtility(pstmt, source, readOnlyTree, context, params, queryEnv, dest, qc);
+}
+
+static void
+ddl_object_access(ObjectAccessType access, Oid classId, Oid objectId, int subId, void *arg)
+{
+	if (is_capturing && access == OAT_POST_CREATE && classId == RelationRelationId && !OidIsValid(created))
+		created = objectId;
+	if (prev_object_access)
+		prev_object_access(access, classId, objectId, subId, arg);
+}
+
+/*
+ * Ends the batch with this transaction, so that the other regions commit where
+ * home did: a new enum value, for one, is unusable before that.
+ */
+void
+seal_schema_changes(void)
+{
+	if (has_changed_schema() && is_tracked())
+		call_as_replica("select regent.seal()", "", "");
+}
+
+void
+ddl_hooks(void)
+{
+	DefineCustomBoolVariable("regent.replicates_ddl",
+							 "This gate replicates the schema changes of a union.",
+							 NULL, &replicates_ddl, true, PGC_INTERNAL,
+							 GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
+	next_ProcessUtility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = ddl_ProcessUtility;
+	prev_object_access = object_access_hook;
+	object_access_hook = ddl_object_access;
+}
+
+#else
+
+void
+seal_schema_changes(void)
+{
+}
+
+void
+ddl_hooks(void)
+{
+}
+
+#endif

@@ -1,0 +1,185 @@
+-- What the gate calls around a DDL statement. client/gate/ddl_describe.c makes `statement`.
+
+create or replace function regent.refuse_statement(what text, advice text) returns void language plpgsql as $$
+begin
+    raise exception '% cannot be sent to the other regions of the union', what using errcode = 'feature_not_supported', hint = advice;
+end $$;
+
+-- The shared tables to which these tables, partitions, indexes or sequences belong.
+create or replace function regent.tables_of(relations oid[]) returns int[] language plpgsql stable as $$
+begin
+    return array(
+        select distinct number from (
+            select regent.full_name(regent.root(coalesce((select indrelid from pg_index where indexrelid = relation), relation))) from unnest(tables_of.relations) as relation offset 0
+        ) as named (wanted) join regent.shared on name = wanted or sequences ? wanted);
+end $$;
+
+create or replace function regent.tables_related_to(relations regclass[]) returns int[] language sql stable as $$
+    select regent.tables_of(array(select regent.related_tables(relation)::oid from unnest(relations) as relation))
+$$;
+
+-- Returns the statement with what the catalog will no longer tell afterwards.
+create or replace function regent.before_statement(statement jsonb) returns jsonb language plpgsql as $$
+declare
+    targets oid[] := regent.texts_in(statement -> 'targets');
+    attached oid[] := regent.texts_in(statement -> 'attached');
+    tag text := statement ->> 'tag';
+begin
+    if tag = 'REINDEX' then
+        perform regent.refuse_statement('REINDEX of an invalid index', 'Drop the index, and create it again.');
+    elsif tag = 'ALTER TABLE' and statement -> 'is_concurrent' = 'true' then
+        perform regent.refuse_statement('DETACH PARTITION CONCURRENTLY', 'Leave out CONCURRENTLY.');
+    elsif regent.is_home() then
+        perform regent.lock_schema();
+    end if;
+    -- Other statements are cheap, and may turn out to be temporary or to do nothing.
+    if targets <> '{}' and not exists (select from pg_index join pg_class on oid = indexrelid where indrelid = targets[1] and relname = statement ->> 'unless_exists') then
+        perform regent.require_home();
+    end if;
+    if regent.tables_of(targets) <> '{}' and regent.tables_of(attached) = '{}' and exists (select from pg_class where oid = any (attached) and relkind in ('r', 'p')) then
+        perform regent.refuse_statement('a local table as a partition of a shared one', 'Share it first, with `regent union rule`.');
+    end if;
+    statement := statement || jsonb_build_object('tables', regent.tables_of(targets || attached), 'related', regent.tables_related_to(targets::regclass[]),
+        'local_partitions', array(select unnest(regent.relations(to_regclass(name)))::oid from regent.membership, unnest(local_tables) as name));
+    -- The functions would prevent a drop, and the triggers an attachment. A role without the right fails before it locks anything.
+    perform regent.lock_table(name), regent.drop_functions(number)
+    from pg_class c join pg_namespace n on n.oid = relnamespace join regent.shared on name = format('%I.%I', nspname, relname)
+    where c.oid = any (case tag when 'DROP TABLE' then targets else attached end)
+        and (pg_has_role(statement ->> 'role', relowner, 'usage') or pg_has_role(statement ->> 'role', nspowner, 'usage'));
+    return statement;
+end $$;
+
+-- The shared tables that a statement may have changed.
+create or replace function regent.touched_tables(statement jsonb) returns int[] language plpgsql as $$
+declare
+    tag text := statement ->> 'tag';
+    locked int[] := case when tag ~ '^(DROP|ALTER SEQUENCE|CREATE SCHEMA|CREATE RULE)' then regent.tables_of(array(
+        select relation from pg_locks join pg_class on oid = relation where pid = pg_backend_pid() and relkind in ('r', 'p') and relnamespace <> 'regent'::regnamespace
+            and (mode = 'AccessExclusiveLock' or tag = 'ALTER SEQUENCE' and statement ->> 'text' ~* 'owned'))) end;
+    named int[] := locked || regent.texts_in(statement -> 'tables')::int[] || regent.tables_of(array[statement ->> 'created']::oid[]);
+begin
+    return array(
+        select number from regent.shared s where case
+            when tag in ('GRANT', 'REVOKE') then false
+            when tag in ('ALTER SCHEMA', 'ALTER EXTENSION', 'ALTER COLLATION', 'REASSIGN OWNED', 'DROP OWNED', 'DROP SCHEMA') then true
+            when tag in ('ALTER TYPE', 'ALTER DOMAIN') then regent.table_change(s, statement) is not null
+            else number = any (named) or to_regclass(name) is null end);
+end $$;
+
+-- The effects of a statement, each by table number, as regent.follow_change reads them.
+create or replace function regent.effects(statement jsonb) returns jsonb language plpgsql as $$
+declare
+    touched int[] := regent.touched_tables(statement);
+    shareable regclass[] := array(select regent.shareable_tables());
+    shared regent.shared;
+    relation regclass;
+    relations regclass[];
+    change jsonb;
+    ended jsonb := '{}';
+    changed jsonb := '{}';
+    begun jsonb := '{}';
+begin
+    for shared in select * from regent.shared where number = any (touched) order by number loop
+        relation := regent.relation_of(shared.number);
+        relations := relations || relation;
+        change := case when relation = any (shareable) then regent.table_change(shared, statement) end;
+        if relation is null then
+            ended := ended || regent.ending(shared, case when to_regclass(shared.name) is null then 'dropped'
+                when regent.root(to_regclass(shared.name)) = any (shareable) then 'replaced' else 'local' end);
+        elsif relation <> all (shareable) then
+            ended := ended || regent.ending(shared, 'local');
+        elsif regent.keeps_number(shared, change) then
+            changed := changed || jsonb_build_object(shared.number, change);
+        else
+            ended := ended || regent.ending(shared, 'replaced');
+            begun := begun || regent.beginning(relation, regent.remaining_rules(shared.rules, relation), shared.policy, false);
+        end if;
+    end loop;
+    for relation in select unnest(shareable) except select unnest(relations) except select to_regclass(name) from regent.shared where number <> all (touched) loop
+        relations := relations || relation;
+        begun := begun || regent.beginning(relation, '{}', (select default_policy from regent.membership), statement -> 'tables' = '[]');
+    end loop;
+    return jsonb_build_object('ended', ended, 'changed', changed, 'begun', begun,
+        'related', regent.texts_in(statement -> 'related')::int[] || regent.tables_related_to(relations || regent.texts_in(statement -> 'targets')::oid[]::regclass[]
+            || (statement ->> 'created')::oid::regclass));
+end $$;
+
+-- The rows of CREATE TABLE AS travel as states, and its query may have parameters or read temporary tables.
+create or replace function regent.creation_of(relation regclass) returns text language sql stable as $$
+    select format('CREATE %sTABLE %s (%s)%s', case when relpersistence = 'u' then 'UNLOGGED ' end, relation, (
+        select string_agg(concat(quote_ident(attname), ' ', format_type(atttypid, atttypmod), ' COLLATE ' || nullif(attcollation, 0)::regcollation), ', ' order by attnum)
+        from pg_attribute where attrelid = relation and attnum > 0), ' WITH (' || array_to_string(reloptions, ', ') || ')')
+    from pg_class where oid = relation
+$$;
+
+-- What the other regions run, and how.
+create or replace function regent.replay_of(statement jsonb) returns jsonb language plpgsql as $$
+declare
+    created regclass := (statement ->> 'created')::oid;
+    target regclass := (statement -> 'targets' ->> 0)::oid;
+begin
+    if statement -> 'is_nested' = 'true' then
+        perform regent.refuse_statement('DDL that runs inside another DDL statement', 'Run it directly, not from an event trigger or an expression.');
+    elsif statement ->> 'tag' in ('CREATE TABLE AS', 'SELECT INTO') then
+        return jsonb_build_object('statement', regent.creation_of(created));
+    elsif statement ->> 'tag' in ('EXPLAIN', 'EXECUTE') then
+        perform regent.refuse_statement(format('DDL inside %s', statement ->> 'tag'), 'Run it directly.');
+    elsif statement -> 'uses_temporary' = 'true' and statement ->> 'tag' in ('CREATE TABLE', 'DROP TABLE', 'DROP VIEW', 'DROP SEQUENCE', 'GRANT', 'REVOKE') then
+        perform regent.refuse_statement('a statement on both permanent and temporary objects', 'Handle the temporary ones in a statement of their own.');
+    elsif statement ->> 'tag' = 'CREATE INDEX' and statement -> 'is_concurrent' = 'true' then
+        -- Names may have changed during the build.
+        return jsonb_build_object('statement', pg_get_indexdef(created), 'index', regent.full_name(created));
+    end if;
+    return jsonb_strip_nulls(jsonb_build_object('settings', statement -> 'settings', 'password_of', statement -> 'password_of',
+        'verifier', (select rolpassword from pg_authid where rolname = statement ->> 'password_of'),
+        'validated', case when statement -> 'validated' <> '[]' then jsonb_build_object('table', regent.full_name(target), 'names', statement -> 'validated') end));
+end $$;
+
+-- Refuses what the regions could not merge any more. `former` has the hazards of each table before the statement.
+create or replace function regent.check_tables(change jsonb, former jsonb) returns void language plpgsql as $$
+begin
+    perform regent.refuse_table(name::regclass, array(
+        select unnest(regent.refusals(name::regclass, rules, policy is not null, false))
+        -- It takes several statements to widen a key that runs out of numbers.
+        except select regent.sequence_refusal(serial.name, column_name, {{key_step}}, most::numeric - regent.highest_number(s.name::regclass, serial.name, column_name, is_integer))
+        from regent.serials(s.name::regclass) as serial where sequences ? serial.name
+        union select 'its writes would not be captured: leave the triggers of Regent as they are' from unnest(regent.relations(name::regclass)) as relation
+        where exists (select from pg_trigger join pg_proc p on p.oid = tgfoid where tgrelid = relation and pronamespace = 'regent'::regnamespace
+                and tgenabled <> case tgname when 'regent_foreign_keys' then 'R' else 'O' end::"char")
+            or not array(select tgname::text from pg_trigger join pg_proc p on p.oid = tgfoid where tgrelid = relation and pronamespace = 'regent'::regnamespace)
+                @> array_remove(array['!regent', 'regent_truncate', case when policy is not null then 'regent_foreign_keys' end], null)))
+    from regent.shared s where change -> 'changed' ? number::text;
+    -- A new name changes the text of a hazard, but not their number.
+    perform regent.refuse_table(name::regclass, hazards) from regent.shared where cardinality(hazards) > regent.number_in(former, number::text);
+end $$;
+
+-- Follows a change at home, and sends it with the rows that the other regions cannot compute.
+create or replace function regent.make_change(change jsonb) returns void language plpgsql as $$
+declare
+    hazards jsonb := (select jsonb_object_agg(number, cardinality(s.hazards)) from regent.shared s where s.hazards <> '{}');
+begin
+    change := change || (select jsonb_build_object('local_tables', local_tables) from regent.membership);
+    perform regent.end_tables(change), regent.follow_change(change), regent.check_tables(change, hazards), regent.send_change(change);
+    perform regent.send_copy(number::int, regent.row_state(number::int, key)) from jsonb_object_keys(change -> 'begun') as number, regent.table_keys(number::int) as key;
+    perform regent.restamp(s, key, columns) from regent.shared s, lateral (
+        select array_agg(key) from jsonb_each(change -> 'changed' -> number::text -> 'computed') where value -> 'is_repeatable' = 'false' having count(*) > 0
+    ) as unrepeatable (columns), regent.table_keys(case when columns is not null then number end) as key;
+end $$;
+
+create or replace function regent.after_statement(statement jsonb) returns void language plpgsql
+set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set lc_monetary = 'C' set array_nulls = on set xmloption = content
+set plan_cache_mode = force_generic_plan as $$
+declare
+    change jsonb;
+    names text[] := array(
+        select regent.full_name(oid) from pg_class where oid = any (regent.texts_in(statement -> 'local_partitions')::oid[]) and not relispartition order by 1);
+    attached regclass := (select oid from pg_class where oid = (statement -> 'attached' ->> 0)::oid and relkind in ('r', 'p'));
+begin
+    if statement -> 'is_concurrent' = 'true' and (statement -> 'targets' = '[]' or statement ->> 'tag' = 'CREATE INDEX' and statement -> 'created' = '0') then return; end if;
+    if regent.is_home() then perform regent.lock_schema(); end if;
+    perform regent.require_home();
+    update regent.membership set local_tables = names where local_tables <> names;
+    change := regent.new_change(btrim(statement ->> 'text', e' \t\r\n')) || jsonb_build_object('role', statement -> 'role') || regent.replay_of(statement);
+    perform regent.make_change(change || regent.effects(statement));
+    perform regent.write_rows(number, attached, 'insert') from unnest(regent.tables_of(array[attached])) as number;
+end $$;

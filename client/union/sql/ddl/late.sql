@@ -1,0 +1,141 @@
+-- How home answers late writes: those that were made before a schema change, and that it had not seen then.
+
+-- The states of a table that this region has written or applied, beyond the batches in `seen`.
+create or replace function regent.unseen_states(wanted int, seen jsonb) returns table (writer text, batch bigint, is_copy boolean, state jsonb)
+language sql stable as $$
+    select writer, number, is_copy, jsonb_array_elements(content -> 'entries') from jsonb_each(regent.progress()) as applied, lateral (
+        select distinct on (number, part) * from regent.batch
+        where writer = applied.key and number > regent.number_in(seen, applied.key) and number <= applied.value::bigint and table_number = wanted
+    ) as parts where content ->> 'kind' = 'state'
+    union all
+    select regent.writer(), next, is_copy, content from regent.outbox, (select regent.number_in(regent.progress(), regent.writer()) + 1) as own (next)
+    where table_number = wanted and kind = 'state' and next > regent.number_in(seen, regent.writer())
+$$;
+
+create or replace function regent.note_unseen(wanted int, seen jsonb) returns void language sql as $$
+    insert into regent.late_write (table_number, writer, batch, is_copy, state)
+    select wanted, * from regent.unseen_states(wanted, seen) except select table_number, writer, batch, is_copy, state from regent.late_write
+$$;
+
+create or replace function regent.stamp_places(shared regent.shared, columns text[]) returns int[] language sql immutable as $$
+    select array(select place::int - 1 from jsonb_array_elements(shared.stamped_columns) with ordinality as stamp (names, place) where names ?| columns)
+$$;
+
+-- Sends a locked row with slightly higher stamps for these columns, so that home's values replace what others have computed.
+create or replace function regent.restamp(shared regent.shared, key jsonb, columns text[]) returns void language plpgsql set enable_seqscan = off as $$
+declare
+    state jsonb := regent.row_state(shared.number, key);
+begin
+    if state is null then return; end if;
+    state := regent.reverted(shared, state, state, regent.stamp_places(shared, columns));
+    perform regent.join_state(shared.number, state), regent.send_copy(shared.number, state);
+end $$;
+
+-- The dropped columns to which a late write has given a value.
+create or replace function regent.dropped_writes(late regent.late_write, lost jsonb) returns text[] language sql stable as $$
+    select array_agg(key) from unnest(regent.changes_since(late.table_number, late.state)) as change, jsonb_each_text(change -> 'dropped'),
+        lateral (select (late.state -> 't' ->> value::int)::bigint) as written (stamp)
+    where lost -> (key || ' (dropped)') <> 'null' and late.state -> 'x' <> late.state -> 'v' and (value is null
+        or regent.region_of_stamp(stamp) = regent.region_of(late.writer) and stamp > coalesce((late.known_stamps ->> value::int)::bigint, 1))
+$$;
+
+-- Covers a state whose `failed` columns do not convert. An existing row keeps its values for those, and takes the others.
+-- Returns 'insert' or 'update' if that undoes a write.
+create or replace function regent.undo_conversion(shared regent.shared, late regent.late_write, state jsonb, failed text[]) returns text language plpgsql as $$
+declare
+    present jsonb := regent.row_state(shared.number, state -> 'row');
+    places int[] := regent.stamp_places(shared, failed);
+    is_lost boolean;
+begin
+    if present -> 'g' > state -> 'g' then return null; end if;
+    state := state || jsonb_build_object('t', regent.padded(regent.texts_in(state -> 't')::bigint[], array_fill(1::bigint, array[jsonb_array_length(shared.stamped_columns)])));
+    if regent.lock_row(shared.number, state -> 'row') is null then
+        perform regent.undo_insert(shared, regent.merged_state(shared.number, state -> 'row', array[state]));
+        return 'insert';
+    end if;
+    is_lost := exists (select from unnest(failed) as name, regent.stamp_place(shared, name) as place
+        where state -> 't' -> place > present -> 't' -> place or present -> 'row' -> name = 'null');
+    state := regent.reverted(shared, state, present, places);
+    insert into regent.waiting (table_number, format, state, reason, writer, batch) values (shared.number, 1, state, 'misfit', late.writer, late.batch) on conflict do nothing;
+    perform regent.send_copy(shared.number, state), regent.settle_misfits();
+    return case when is_lost then 'update' end;
+end $$;
+
+-- Every home that answers the same write makes the same record.
+create or replace function regent.record_late(late regent.late_write, table_name text, key_columns text[], texts jsonb, operation text, columns text[], reason text)
+returns void language sql as $$
+    with recorded as (
+        insert into regent.rejection (id, case_id, rejected_at, table_number, table_name, key, operation, rejected_row, columns, region, reason)
+        select id, id, clock_timestamp(), coalesce((select number from regent.shared where name = table_name), late.table_number), table_name,
+            (select coalesce(jsonb_object_agg(name, texts -> name), '{}') from unnest(key_columns) as name), operation, texts, columns, regent.region_of(late.writer), reason
+        from (select md5(late.table_number::text || late.state::text)::uuid) as hashed (id) where not late.is_copy and operation is not null
+        on conflict do nothing returning rejection
+    )
+    select count(regent.send_rejection(rejection)) from recorded
+$$;
+
+create or replace function regent.answer_ended(late regent.late_write) returns void language sql as $$
+    select regent.record_late(late, ending ->> 'name', regent.texts_in(ending -> 'key'), late.state -> 'row',
+        case when late.state -> 'x' = late.state -> 'v' then case when ending ->> 'fate' = 'replaced' then 'delete' end
+            when late.state -> 'v' = jsonb_build_object(late.writer, 1) then 'insert' else 'update' end, null,
+        case ending ->> 'fate' when 'dropped' then 'the table was dropped meanwhile' else 'the key or the rules of the table were changed meanwhile' end)
+    from (select change from regent.table_version where table_number = late.table_number and definition is null) as ended (ending) where ending ->> 'fate' <> 'local'
+$$;
+
+-- Returns false while a state of the row waits, which may bring values that this region has computed.
+create or replace function regent.answer_late_write(late regent.late_write) returns boolean language plpgsql as $$
+declare
+    shared regent.shared := (select s from regent.shared s where number = late.table_number);
+    translated record;
+    key jsonb;
+    texts jsonb;
+begin
+    if shared.number is null then
+        perform regent.answer_ended(late);
+        return true;
+    end if;
+    translated := regent.translate_state(shared.number, late.state);
+    texts := (translated.state -> 'row') || translated.lost;
+    key := regent.key_of(shared.number, translated.state -> 'row');
+    perform regent.lock_row(shared.number, key);
+    if exists (select from regent.waiting where table_number = shared.number and state -> 'row' @> key) then return false; end if;
+    if translated.failed <> '{}' then
+        perform regent.record_late(late, shared.name, shared.key_columns, texts, operation, case operation when 'update' then translated.failed end,
+            format('the value of column %s does not convert to its new type', array_to_string(translated.failed, ', ')))
+        from regent.undo_conversion(shared, late, translated.state, translated.failed) as operation;
+        if exists (select from regent.waiting where table_number = shared.number and state -> 'row' @> key) then return false; end if;
+    end if;
+    perform regent.record_late(late, shared.name, shared.key_columns, texts, 'update', array(select unnest(names) || ' (dropped)'),
+        format('column %s was dropped meanwhile', array_to_string(names, ', ')))
+    from regent.dropped_writes(late, translated.lost) as names where names is not null;
+    perform regent.restamp(shared, key, translated.computed);
+    return true;
+end $$;
+
+create or replace function regent.answer_late_writes() returns void language plpgsql set lock_timeout = '5ms' as $$
+declare
+    late regent.late_write;
+    deadline timestamptz := clock_timestamp() + interval '200 ms';
+begin
+    for late in select * from regent.late_write order by batch loop
+        begin
+            if regent.answer_late_write(late) then
+                delete from regent.late_write where id = late.id;
+                exit when clock_timestamp() > deadline;
+            end if;
+        exception
+            when lock_not_available or deadlock_detected then null;
+            when others then
+                -- This must not stop the applier.
+                perform regent.record_late(late, name, key_columns, late.state -> 'row', 'update', null, 'it cannot be translated: ' || sqlerrm)
+                from regent.shared where number = late.table_number;
+                delete from regent.late_write where id = late.id;
+        end;
+    end loop;
+end $$;
+
+-- A batch is pruned only long after home has applied it.
+create or replace function regent.prune_late_writes() returns void language sql as $$
+    delete from regent.late_write l where not regent.is_home() and batch <= regent.number_in((select regent.progress()), writer)
+        and not exists (select from regent.batch b where (b.writer, b.number) = (l.writer, l.batch))
+$$;

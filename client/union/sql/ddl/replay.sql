@@ -1,0 +1,141 @@
+-- How the other regions apply a schema change. client/gate/ddl_replay.c has the two SET commands.
+
+create or replace function regent.run_statement(change jsonb) returns void language plpgsql set check_function_bodies = off as $$
+begin
+    if current_setting('regent.replicates_ddl', true) is null then
+        raise exception 'this server has not loaded the current regent_gate: restart it with `regent restart`';
+    end if;
+    execute format('set regent.replay to %L, %L%s', change ->> 'role', change ->> 'statement',
+        (select string_agg(format(', %L, %L', key, value), '') from jsonb_each_text(change -> 'settings') where current_setting(key, true) is not null));
+end $$;
+
+-- Takes a row out of its table. It comes back as a misfit, if it fits or when home has answered.
+create or replace function regent.lift_row(table_number int, key jsonb) returns void language plpgsql set regent_union.defers_keys = 'on' as $$
+begin
+    if regent.lock_row(table_number, key) is null then return; end if;
+    insert into regent.waiting (table_number, format, state, reason, error, writer)
+    values (table_number, 1, regent.row_state(table_number, key), 'misfit', 'it does not fit a schema change', regent.writer()) on conflict do nothing;
+    execute format('select regent.lift_%s($1)', table_number) using key;
+end $$;
+
+-- Lifts the rows that may differ from those on which home has run a statement. Without `seen`, that is all.
+create or replace function regent.lift_rows(shared regent.shared, seen jsonb) returns void language plpgsql as $$
+begin
+    perform regent.lock_table(shared.name);
+    perform regent.lift_row(shared.number, key) from (
+        select regent.key_of(shared.number, (regent.translate_state(shared.number, state)).state -> 'row') from regent.unseen_states(shared.number, seen) where seen is not null
+        union select regent.key_of(shared.number, state -> 'row') from regent.waiting where table_number = shared.number
+        union select regent.table_keys(shared.number) where seen is null
+    ) as unseen (key);
+end $$;
+
+-- A table on which the statement fails first loses its unseen rows. If that is not enough, for example because their batches
+-- are pruned or the parents of other rows are among them, it loses all.
+create or replace function regent.run_with_lifting(change jsonb) returns void language plpgsql as $$
+declare
+    failed_schema text;
+    failed_table text;
+    suspects int[];
+    lifted int[] := '{}';
+    emptied int[] := '{}';
+begin
+    loop
+        begin
+            perform regent.run_statement(change);
+            return;
+        exception when data_exception or integrity_constraint_violation or program_limit_exceeded or plpgsql_error then
+            get stacked diagnostics failed_schema = schema_name, failed_table = table_name;
+            suspects := case when failed_table = '' then array(select jsonb_object_keys(change -> 'changed')::int)
+                else regent.tables_of(array[to_regclass(format('%I.%I', failed_schema, failed_table))]) end;
+            if suspects <@ emptied then raise; end if;
+        end;
+        perform regent.lift_rows(s, case when not suspects <@ lifted then change -> 'seen' end) from regent.shared s where number = any (suspects);
+        if suspects <@ lifted then emptied := emptied || suspects; end if;
+        lifted := lifted || suspects;
+    end loop;
+end $$;
+
+-- The table is not shared at this moment.
+create or replace function regent.discard_rows(name text) returns void language sql as $$
+    select count(*) from regent.as_owner(name::regclass, format('with gone as (delete from %s) select null::jsonb', name))
+$$;
+
+-- Home's rows will replace those that a local table has here.
+create or replace function regent.record_local_rows(table_number int, name text) returns void language sql as $$
+    select count(regent.record_late(row(null, table_number, regent.writer(), 0, false, texts, null), name, regent.key_columns(name::regclass), texts, 'insert', null,
+        'the table was local, and now has the rows of home'))
+    from regent.as_owner(name::regclass, format('select %s from %s t', regent.texts_of_columns('t', regent.stored_columns(name::regclass)), name)) as texts
+$$;
+
+-- DEFAULT now() has given the existing rows another value here than at home.
+create or replace function regent.set_missing_values(relation regclass, missing jsonb) returns void language plpgsql as $$
+begin
+    execute (
+        select coalesce(string_agg(format('set regent.missing_value to %L, %L, %L;', oid, key, value), ''), '')
+        from pg_class, jsonb_each_text(missing) where oid = any (regent.relations(relation)) and relkind = 'r' and value is not null);
+end $$;
+
+create or replace function regent.replay_statement(change jsonb) returns void language plpgsql as $$
+begin
+    perform regent.end_tables(change);
+    perform regent.discard_rows(value ->> 'name') from jsonb_each(change -> 'ended') where value ->> 'fate' = 'replaced';
+    -- As with a new foreign key, home judges the rows that it has not seen.
+    if change ? 'validated' then
+        update pg_constraint set convalidated = true
+        where contype = 'f' and conrelid = any (regent.relations((change -> 'validated' ->> 'table')::regclass)) and change -> 'validated' -> 'names' ? conname;
+    end if;
+    if change ? 'role' then perform regent.run_with_lifting(change); end if;
+    if change ? 'password_of' then execute format('alter role %I password %L', change ->> 'password_of', change ->> 'verifier'); end if;
+    perform regent.set_missing_values(regent.relation_of(key::int), value -> 'missing') from jsonb_each(change -> 'changed') where value -> 'missing' <> '{}';
+    perform regent.lock_table(value ->> 'name') from jsonb_each(change -> 'begun');
+    perform regent.record_local_rows(key::int, value ->> 'name') from jsonb_each(change -> 'begun') where value -> 'was_local' = 'true';
+    perform regent.discard_rows(value ->> 'name') from jsonb_each(change -> 'begun');
+    perform regent.follow_change(change);
+end $$;
+
+-- The detail of an error is the statement.
+create or replace function regent.replay(change jsonb, origin text) returns void language plpgsql set enable_seqscan = on set client_min_messages = error as $$
+begin
+    if (change -> 'version')::int <> regent.schema_version() + 1
+        or change ->> 'follows' is distinct from (select writer from regent.schema_change where version = regent.schema_version())
+    then
+        raise exception 'this region has another history of schema changes than home: remove it from the union, and add it again';
+    end if;
+    perform regent.lock_schema(), regent.finish_index(), regent.keep_change(change, origin);
+    update regent.schema_state set may_have_orphans = true where not may_have_orphans;
+    if change ? 'function' then
+        execute format('select regent.%I($1)', change ->> 'function') using change -> 'argument';
+    elsif change ? 'index' and change -> 'begun' = '{}' then
+        insert into regent.pending_index values (change ->> 'index', change);
+    else
+        perform regent.replay_statement(change);
+    end if;
+exception when others then
+    raise using errcode = sqlstate, message = sqlerrm, detail = change ->> 'statement';
+end $$;
+
+create or replace function regent.changes_schema(origin text, batch_number bigint) returns boolean language plpgsql stable as $$
+begin
+    return exists (select from regent.batch where writer = origin and number = batch_number and case when table_number is null then content ->> 'kind' = 'schema' end);
+end $$;
+
+-- For a batch whose causes are applied.
+create or replace function regent.may_apply(writer text, number bigint) returns boolean language plpgsql stable cost 10000 as $$
+begin
+    if not regent.changes_schema(writer, number) then return true; end if;
+    return regent.is_vouched_for(writer, number) and not regent.is_building()
+        and (select ((failure ->> 'retry_at')::timestamptz between now() and now() + interval '1 min') is not true from regent.schema_state);
+end $$;
+
+-- Applies a batch with schema changes, or notes why that fails. Clients queue behind its locks, so it pauses between attempts.
+create or replace function regent.try_schema_batch(origin text, batch_number bigint, neighbor smallint) returns void language plpgsql as $$
+declare
+    statement text;
+begin
+    perform regent.apply_batch(origin, batch_number, neighbor);
+    update regent.schema_state set failure = null where failure is not null;
+exception when others then
+    get stacked diagnostics statement = pg_exception_detail;
+    update regent.schema_state set failure = jsonb_build_object('statement', statement, 'error', sqlerrm,
+        'since', coalesce(failure -> 'since', to_jsonb(now())), 'retry_at', clock_timestamp() + least(2 * (clock_timestamp() - now()) + interval '0.2 s', '1 min'));
+end $$;

@@ -1,0 +1,127 @@
+-- How a state of an earlier version of its table becomes one of the present version.
+
+create or replace function regent.changes_since(wanted int, state jsonb) returns jsonb[] language plpgsql stable as $$
+begin
+    return array(select change from regent.table_version where table_number = wanted and version > coalesce((state -> 's')::int, 0) order by version);
+end $$;
+
+-- Renames and constant defaults give the same result everywhere, and lose nothing.
+create or replace function regent.needs_answer(change jsonb) returns boolean language sql immutable as $$
+    select change -> 'dropped' <> '{}' or change -> 'computed' <> '{}' or change -> 'has_lost_partition' = 'true'
+$$;
+
+-- The query for a computed column of the row $1. A type that was dropped since is read as text.
+create or replace function regent.computation(change jsonb, name text, failed text[]) returns text language sql stable as $$
+    select case
+        when source ? 'expression' then format('select to_jsonb((%s)::%s::text) from (select %s) as t', source ->> 'expression',
+            case when to_regtype(target) is null then 'text' else target end, (
+                select string_agg(format('($1 ->> %1$L)::%2$s as %1$I', key, case when to_regtype(type) is null then 'text' else type end), ', ')
+                from jsonb_each(change -> 'former'), lateral (
+                    select case when source -> 'is_cast' = 'true' and value ->> 'plain' = 'text' then 'text' else value ->> 'type' end) as read (type)
+                where key <> all (failed)))
+        when target like '%[]' then (
+            select format('select to_jsonb(array_replace(($1 ->> %L)::text[], %L, %L)::text)', name, min(key), min(value)) from jsonb_each_text(source -> 'labels'))
+        else format('select coalesce(%1$L::jsonb -> ($1 ->> %2$L), $1 -> %2$L)', source -> 'labels', name) end
+    from jsonb_extract_path(change, 'computed', name) as source, jsonb_extract_path_text(change, 'definition', 'columns', name, 'plain') as target
+$$;
+
+-- The query that reads a column of the row $1 as an assignment would. A cast would cut a long string silently.
+create or replace function regent.assignment(name text, definition jsonb) returns text language sql stable as $$
+    select format(case when definition ->> 'plain' ~ '^(character varying|bpchar|"bit"|bit varying)'
+        then 'select to_jsonb(t.%1$I::text) from jsonb_to_record($1) as t (%1$I %2$s)' else 'select to_jsonb(($1 ->> %1$L)::%2$s::text)' end, name, definition ->> 'type')
+$$;
+
+-- The value as JSON, or SQL's null if the query fails on this row.
+create or replace function regent.evaluate(relation regclass, query text, texts jsonb, zone text) returns jsonb language plpgsql set timezone = 'UTC' as $$
+begin
+    perform set_config('timezone', zone, true);
+    return coalesce((select regent.as_owner(relation, query, texts)), 'null');
+exception
+    when lock_not_available or transaction_rollback or insufficient_resources or system_error then raise;
+    when others then return null;
+end $$;
+
+-- `failed` has the columns whose value does not convert, and is null in `texts`. `lost` has those values, and the dropped ones.
+create or replace function regent.translate_row(relation regclass, inout texts jsonb, changes jsonb[], out computed text[], out failed text[], out lost jsonb)
+language plpgsql as $$
+declare
+    change jsonb;
+    former jsonb;
+    name text;
+    renamed text;
+    result jsonb;
+begin
+    computed := '{}';
+    failed := '{}';
+    lost := '{}';
+    foreach change in array changes loop
+        former := texts;
+        for name, renamed in select key, value from jsonb_each_text(change -> 'renamed') union all select key, key || ' (dropped)' from jsonb_each(change -> 'dropped') loop
+            texts := texts - name || jsonb_build_object(renamed, former -> name);
+            computed := array_replace(computed, name, renamed);
+            failed := array_replace(failed, name, renamed);
+        end loop;
+        texts := texts || (select coalesce(jsonb_object_agg(key, (value::text[])[1]), '{}') from jsonb_each_text(change -> 'missing'));
+        for name in select key from jsonb_each(change -> 'computed') where key <> all (failed) loop
+            result := regent.evaluate(relation, regent.computation(change, name, failed), former, change ->> 'timezone');
+            computed := array_remove(computed, name) || name;
+            if result is null then failed := failed || name; end if;
+            texts := texts || jsonb_build_object(name, coalesce(result, texts -> name));
+        end loop;
+    end loop;
+    for name in select key from jsonb_each(texts) where key = any (computed) or not change -> 'definition' -> 'columns' ? key loop
+        result := case when change -> 'definition' -> 'columns' ? name and name <> all (failed)
+            then regent.evaluate(relation, regent.assignment(name, change -> 'definition' -> 'columns' -> name), texts, 'UTC') end;
+        failed := array_remove(failed, name);
+        if result is null then lost := lost || jsonb_build_object(name, texts -> name); end if;
+        texts := texts - name;
+        continue when not change -> 'definition' -> 'columns' ? name;
+        if result is null then failed := failed || name; end if;
+        texts := texts || jsonb_build_object(name, result);
+    end loop;
+end $$;
+
+-- Stamps and records have permanent places, so only the values change. Those of a tombstone need not convert.
+create or replace function regent.translate_state(table_number int, inout state jsonb, out computed text[], out failed text[], out lost jsonb)
+language plpgsql as $$
+declare
+    shared record;
+    texts jsonb;
+begin
+    select name, version into shared from regent.shared where number = table_number;
+    select * into texts, computed, failed, lost from regent.translate_row(shared.name::regclass, state -> 'row', regent.changes_since(table_number, state));
+    if state -> 'x' = state -> 'v' then failed := '{}'; end if;
+    if jsonb_typeof(state -> 'to') = 'object' then state := state - 'to'; end if;
+    state := state || jsonb_build_object('row', texts, 's', shared.version);
+end $$;
+
+-- The state to join, or null if only home can deal with it.
+create or replace function regent.receive_late(part regent.batch, state jsonb) returns jsonb language plpgsql as $$
+declare
+    translated record := regent.translate_state(part.table_number, state);
+begin
+    insert into regent.late_write (table_number, writer, batch, is_copy, state, known_stamps)
+    select part.table_number, part.writer, part.number, part.is_copy, state, regent.row_state(part.table_number, translated.state -> 'row') -> 't'
+    where exists (select from unnest(regent.changes_since(part.table_number, state)) as change where regent.needs_answer(change));
+    return case when translated.failed = '{}' then translated.state end;
+end $$;
+
+-- Every arriving state passes here. None is of a later version, because batches are applied in causal order.
+create or replace function regent.translate_states(part regent.batch, states jsonb) returns jsonb language plpgsql as $$
+declare
+    newest record;
+begin
+    select version, case when definition is null then change ->> 'fate' end as fate into newest
+    from regent.table_version where table_number = part.table_number order by version desc limit 1;
+    if newest.fate is not null then
+        insert into regent.late_write (table_number, writer, batch, is_copy, state)
+        select part.table_number, part.writer, part.number, false, jsonb_array_elements(states) where not part.is_copy and newest.fate <> 'local';
+        return '[]';
+    elsif coalesce(newest.version, 0) = 0 or not jsonb_path_exists(states, '$[*] ? (!(@.s == $version))', jsonb_build_object('version', newest.version)) then
+        return states;
+    end if;
+    return (
+        select coalesce(jsonb_agg(present order by place), '[]') from jsonb_array_elements(states) with ordinality as arrived (state, place),
+            lateral (select case when state -> 's' = to_jsonb(newest.version) then state else regent.receive_late(part, state) end) as translated (present)
+        where present is not null);
+end $$;

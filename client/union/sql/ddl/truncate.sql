@@ -1,0 +1,28 @@
+-- TRUNCATE and ATTACH PARTITION fire no row trigger, so their rows are recorded here.
+
+-- Records an 'insert' or a 'delete' of each row in a table, or in one of its partitions.
+create or replace function regent.write_rows(table_number int, relation regclass, kind text) returns void language plpgsql set enable_seqscan = off as $$
+begin
+    perform regent.as_owner(regent.root(relation),
+        format('select to_jsonb(count(regent.write_%1$s((t.*)::%2$s, (t.*)::%2$s, %3$L))) from %4$s t', table_number, regent.root(relation), kind, relation));
+end $$;
+
+-- It fires for a partitioned table and for each partition. Rows that other regions insert meanwhile stay.
+create or replace function regent.capture_truncate() returns trigger language plpgsql security definer set search_path = pg_catalog, pg_temp
+set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set lc_monetary = 'C' set jit = off as $$
+declare
+    shared regent.shared := (select s from regent.shared s where name = regent.full_name(regent.root(tg_relid)));
+begin
+    if shared.number is null then
+        return null;
+    elsif not regent.tracks_schema() or current_setting('transaction_isolation') in ('repeatable read', 'serializable') then
+        raise exception 'table % is shared with other regions, and TRUNCATE does not name the rows that it removes', tg_relid::regclass
+            using errcode = 'feature_not_supported', hint = 'Use DELETE. After `regent union share --all`, TRUNCATE works at READ COMMITTED.';
+    elsif shared.policy -> 'is_owned' = 'true' and not regent.is_home() then
+        raise exception 'only the home region writes table %', shared.name using errcode = 'read_only_sql_transaction',
+            hint = format('Send this request to region %s.', (select home from regent.membership));
+    end if;
+    perform regent.write_rows(shared.number, oid, 'delete') from pg_class where oid = tg_relid and relkind = 'r';
+    return null;
+end $$;
+revoke all on function regent.capture_truncate from public;
