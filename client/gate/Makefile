@@ -6,6 +6,7 @@ OBJS += position.o reports.o tiers.o pins.o settings.o sessions.o outcomes.o wal
 OBJS += ddl.o ddl_describe.o ddl_replay.o
 EXTENSION = regent
 DATA = regent--1.0.sql
+OBJS += union_rights.o union_capture.o
 PGFILEDESC = "regent_gate - no commit is acknowledged without a lease"
 PG_CFLAGS = -Wall -Wextra -Wno-unused-parameter -Wno-sign-compare $(GATE_CFLAGS)
 

@@ -41,6 +41,7 @@
 #include "ddl.h"
 #include "gate.h"
 #include "proxy.h"
+#include "union.h"
 
 #if PG_VERSION_NUM < 130000
 #error "regent_gate needs PostgreSQL 13 or later"
@@ -172,6 +173,7 @@ _PG_init(void)
 	define_tiers();
 	define_sessions();
 	define_outcomes();
+	union_hooks();
 #if PG_VERSION_NUM >= 150000
 	MarkGUCPrefixReserved("regent");
 #else

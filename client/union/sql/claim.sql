@@ -12,8 +12,8 @@ create or replace function regent.claim_template() returns text language sql imm
                     merged.{{column}} := null;
                     has_yielded := true;
                 else
-                    perform regent.note_losses({{n}}, regent.to_texts_{{n}}(rival),
-                        array[regent.loss('unique_given_up', jsonb_build_object({{name}}, rival.{{column}}::text), claim)]);
+                    perform regent.note_{{n}}('losses', regent.to_texts_{{n}}(rival),
+                        jsonb_build_array(regent.loss('unique_given_up', jsonb_build_object({{name}}, rival.{{column}}::text), claim)));
                     declare
                         yielded {{table}};
                     begin

@@ -4,7 +4,7 @@
 -- It locks nothing in advance. A client that changes one of the rows meanwhile also changes its shadow, which raises an
 -- error here. The caller then joins the states one by one.
 create or replace function regent.replace_template() returns text language sql immutable as $function$ select $template$
-create or replace function regent.replace_{{n}}(states jsonb, writer text, are_copies boolean) returns jsonb language plpgsql
+create or replace function regent.replace_{{n}}(states jsonb, writer text, are_copies boolean) returns jsonb language plpgsql {{as_owner}}
 set lock_timeout = '5ms' set enable_hashjoin = off set enable_mergejoin = off set plan_cache_mode = force_generic_plan set work_mem = '16MB' as {{quote}}
 #variable_conflict use_variable
 declare
@@ -12,6 +12,7 @@ declare
 begin
     -- Who keeps a unique value depends on the order of the states.
     if {{has_claims}} then return states; end if;
+    {{immediate}}
     with grouped as (
         -- A write covers the earlier ones of its region to the same generation of the row.
         select max(place) as last_place, array_agg(place) as places
@@ -47,13 +48,7 @@ begin
         insert into regent.shadow_{{n}}
         select {{key}}, i.generation, i.vector, i.deleted, case when i.deleted is not null then i.texts end, i.stamps, {{zeros}}, i.records, i.overwrites
         from covering i where i.shadow_place is null
-    ), missing_parents as (
-        insert into regent.missing_parent (table_number, key, deletion, beat)
-        select *, coalesce((select max(id) from regent.beat), 0) from (
-            select {{n}}, {{key_object}}, jsonb_build_object('g', i.generation, 'x', i.deleted, 'to', i.successor) from covering i where i.deleted is not null
-            {{missing_parents}}
-        ) as missing
-    )
+    ){{missing_parents}}
     select count(*) filter (where has_row) = (select count(*) from updated_rows) + (select count(*) from deleted_rows)
             and count(shadow_place) = (select count(*) from updated_shadows) as is_complete,
         sum(cardinality(places)) as joined,

@@ -24,8 +24,8 @@ language plpgsql as $$
 declare
     highest bigint;
 begin
-    execute format('select greatest(last_value, %s) from %s',
-        case when is_integer then format('(select max(%I) from %s)', column_name, relation) else '0' end, sequence) into highest;
+    if is_integer then highest := regent.as_owner(relation, format('select to_jsonb(max(%I)) from %s', column_name, regent.full_name(relation))); end if;
+    execute format('select greatest(last_value, $1, 0) from %s', sequence) into highest using highest;
     return highest;
 end $$;
 
@@ -74,9 +74,62 @@ create or replace function regent.floors() returns jsonb language sql stable as 
     select jsonb_object_agg(table_number || ' ' || column_name, highest order by highest) from regent.sequence_floor
 $$;
 
-create or replace function regent.pass_floors() returns void language sql as $$
-    select count(regent.interleave(name, floor)) from (
+create or replace function regent.pass_floors() returns void language plpgsql as $$
+begin
+    -- No trigger notices when a client sets one of these.
+    if exists (select from regent.free_sequence) then perform regent.move_keys_on(); end if;
+    perform count(regent.interleave(name, floor)) from (
         select name, max((view -> 'floors' ->> (table_number || ' ' || column_name))::bigint) as floor
         from regent.sequence_floor, regent.heard group by name
-    ) as floors where floor >= regent.highest_number(null, name, null, false)
-$$;
+    ) as floors where floor >= regent.highest_number(null, name, null, false);
+end $$;
+
+-- After a schema change. Without relations, regent.protect makes their triggers again.
+create or replace function regent.forget_sequences(shared regent.shared) returns void language plpgsql as $$
+declare
+    kept jsonb := (
+        select coalesce(jsonb_object_agg(name, most order by most desc), '{}') from regent.serials(shared.name::regclass)
+        where shared.sequences ? name and increment = {{key_step}});
+begin
+    if kept = shared.sequences then return; end if;
+    update regent.shared s set sequences = kept, relations = '{}' where s.number = shared.number;
+    delete from regent.sequence_floor where table_number = shared.number and not kept ? name;
+    perform regent.run_locally(format('drop trigger if exists regent_keys on %s', member)) from unnest(regent.relations(shared.name::regclass)) as member where kept = '{}';
+end $$;
+
+-- The sequences that no column owns or has in its default. An application may number anything with them.
+create or replace function regent.free_sequences() returns table (name text, most bigint, increment bigint, can_interleave boolean) language plpgsql as $$
+begin
+    return query select regent.full_name(seqrelid), seqmax, seqincrement, seqincrement = {{key_step}}
+        or seqincrement = 1 and seqmax - {{key_room}}::numeric * {{key_step}} >= regent.highest_number(null, regent.full_name(seqrelid), null, false)
+    from regent.user_relations('{S}') as sequence join pg_sequence on seqrelid = sequence
+    where not exists (select from pg_depend where (classid, objid) = ('pg_class'::regclass, seqrelid) and deptype in ('a', 'i'))
+        and not exists (select from pg_depend where (refclassid, refobjid, classid) = ('pg_class'::regclass, seqrelid, 'pg_attrdef'::regclass));
+end $$;
+
+-- `highest` is {sequence: the highest number that another region uses}.
+create or replace function regent.share_sequences(highest jsonb default '{}') returns void language plpgsql as $$
+declare
+    free record;
+    names text[] := '{}';
+begin
+    for free in select * from regent.free_sequences() where can_interleave loop
+        names := names || free.name;
+        continue when free.increment = {{key_step}} and exists (select from regent.free_sequence where (name, most) = (free.name, free.most));
+        perform regent.interleave(free.name, (highest -> free.name)::bigint);
+        insert into regent.free_sequence values (free.name, free.most) on conflict (name) do update set most = excluded.most;
+    end loop;
+    delete from regent.free_sequence where name <> all (names);
+end $$;
+
+-- Moves a sequence past a number that has arrived, unless that would use it up. Over a short distance clients could
+-- overtake setval, which would then move it backwards.
+create or replace function regent.pass_number(table_number int, sequence text, arrived bigint) returns void language plpgsql as $$
+declare
+    last bigint;
+begin
+    if not exists (select from regent.shared where number = table_number and (sequences -> sequence)::numeric - {{key_room}} * {{key_step}} >= arrived) then return; end if;
+    execute format('select last_value - (not is_called)::int from %s', sequence) into last;
+    if arrived > last::numeric + 100000 * {{key_step}} then last := setval(sequence, arrived); end if;
+    while last < arrived loop last := nextval(sequence); end loop;
+end $$;

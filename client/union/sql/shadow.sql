@@ -17,6 +17,7 @@ create table regent.shadow_{{n}} (
     -- losses.sql explains it. Null if revision 1 has written the shadow.
     overwrites jsonb,
     -- The stamps of this region that are in regent.conflict, in the same form. It is not sent.
+    -- A tombstone also keeps here what an insert in the same transaction needs to take the delete back.
     counted jsonb,
     primary key ({{shadow_key}})
 ) with (fillfactor = 85);

@@ -81,7 +81,7 @@ begin
                     from unnest(conkey, confkey, conpfeqop) as part (child_column, parent_column, equals)))
             from pg_constraint where conrelid = relation and contype = 'f' and conparentid = 0 order by conname),
         'replica_triggers', array(select distinct tgname from pg_trigger where tgrelid = any (family) and tgenabled in ('A', 'R')
-            and (select pronamespace <> 'regent'::regnamespace from pg_proc where oid = tgfoid) order by tgname)
+            and (select pronamespace <> 'regent'::regnamespace and proname <> 'unique_key_recheck' from pg_proc where oid = tgfoid) order by tgname)
     ) from pg_class where oid = relation);
 end $$;
 

@@ -1,19 +1,6 @@
 -- The functions and triggers of one shared table. tables/values.sql fills it in.
 create or replace function regent.table_template() returns text language sql immutable as $function$ select $template$
 
-create or replace function regent.to_row_{{n}}(texts jsonb) returns {{table}} language plpgsql stable as {{quote}}
-declare
-    result {{table}};
-begin
-    {{assignments}}
-    return result;
-end {{quote}};
-
-create or replace function regent.to_texts_{{n}}(present {{table}}) returns jsonb language plpgsql stable as {{quote}}
-begin
-    return {{texts}};
-end {{quote}};
-
 create or replace function regent.empty_shadow_{{n}}(present {{table}}, generation int) returns regent.shadow_{{n}}
 language plpgsql immutable as {{quote}}
 begin
@@ -29,6 +16,9 @@ end {{quote}};
 -- Records a write of this region, and appends its state to the journal. `kind` is 'insert', 'update', 'delete', or
 -- 'repair' for a value that is given up: its stamp loses against each write that was made without knowing of it.
 -- `successor` has the new values of a row that is deleted because its key has changed, or false if it surely has not.
+--
+-- With a policy, a 'remove' and a 'put' of one key in a transaction make an update: no batch will have the delete.
+-- Otherwise they are a 'delete' and an 'insert'.
 create or replace function regent.write_{{n}}(changed {{table}}, former {{table}}, kind text, successor jsonb default null)
 returns void language plpgsql as {{quote}}
 #variable_conflict use_variable
@@ -39,7 +29,7 @@ declare
     clock bigint := case when kind = 'repair' then 0 else regent.clock() end;
     is_new boolean;
     -- A new key is tried without a look at the index, on which serializable transactions would conflict.
-    may_have_shadow boolean := kind <> 'insert';
+    may_have_shadow boolean := kind not in ('insert', 'put');
     shadow regent.shadow_{{n}};
     has_shadow boolean;
     event bigint;
@@ -49,7 +39,16 @@ begin
         if may_have_shadow then select s.* into shadow from regent.shadow_{{n}} s where {{shadow_of_changed}} for update; end if;
         has_shadow := may_have_shadow and found;
         may_have_shadow := true;
-        is_new := kind = 'insert' or kind = 'update' and shadow.last is not null;
+        if kind = 'put' and shadow.counted ? 'removed' and shadow.counted -> 'removed' = regent.write_span() then
+            former := regent.to_row_{{n}}(shadow.last);
+            if not ({{key_is_respelled}}) then
+                kind := 'update';
+                shadow.deleted := nullif(shadow.counted -> 'deleted', 'null');
+                shadow.last := null;
+            end if;
+        end if;
+        shadow.counted := shadow.counted - 'removed' - 'deleted';
+        is_new := kind in ('insert', 'put') or kind = 'update' and shadow.last is not null;
         if is_new then
             -- Each generation ends with a delete, which tells other regions whether their writes were seen.
             if has_shadow and shadow.last is null then perform regent.write_{{n}}(changed, changed, 'delete'); end if;
@@ -60,7 +59,10 @@ begin
             shadow.overwrites := regent.unknown_overwrites(to_jsonb(shadow.stamps));
         end if;
         shadow.stamps := regent.padded(shadow.stamps, {{ones}});
-        if kind = 'delete' then
+        if kind = 'remove' and {{has_policy}} then
+            shadow.counted := coalesce(shadow.counted, '{}') || jsonb_build_object('removed', regent.write_span(), 'deleted', shadow.deleted);
+        end if;
+        if kind in ('delete', 'remove') then
             shadow.deleted := shadow.vector;
             shadow.last := regent.to_texts_{{n}}(changed);
         else
@@ -78,9 +80,9 @@ begin
     end loop;
     stamps := shadow.stamps;
     {{omissions}}
-    insert into regent.outgoing (sender, kind, writer, table_number, content) values (regent.region(), 'state', writer, {{n}}, jsonb_build_object(
+    perform regent.send_{{n}}(jsonb_build_object(
         'row', regent.to_texts_{{n}}(changed), 'g', shadow.generation, 'v', shadow.vector, 'x', shadow.deleted, 't', stamps, 'r', shadow.records,
-        'o', shadow.overwrites{{version_field}}) || case when successor is null then '{}' else jsonb_build_object('to', successor) end);
+        'o', shadow.overwrites{{version_field}}) || case when successor is null then '{}' else jsonb_build_object('to', successor) end, writer);
 end {{quote}};
 
 -- Handles one trigger event. `written` is its NEW for an insert, and otherwise its OLD, which `written_by` had written.
@@ -103,7 +105,7 @@ begin
     if not found then select t.* into present from {{table}} t where {{row_of_written}}; end if;
     has_row := found;
     if has_row and (kind = 'insert' or kind = 'update' and record_image_ne(present, written) and not regent.is_own(written_by)) then
-        perform regent.write_{{n}}(present, written, kind);
+        perform regent.write_{{n}}(present, written, case kind when 'insert' then 'put' else kind end);
         return;
     end if;
 
@@ -120,27 +122,24 @@ begin
         return;
     end if;
 
-    perform regent.write_{{n}}(written, written, 'delete', successor);
+    -- A row can return only if all earlier writes to it are recorded. In a nested statement, their events may still be to come.
+    perform regent.write_{{n}}(written, written, case when kind = 'delete' and is_tombstone is not true and not has_row
+        and (is_recorded or not regent.is_own(written_by)) then 'remove' else 'delete' end, successor);
     if kind = 'delete' and is_tombstone is not true and (has_row and is_recorded) is not true then return; end if;
     if not has_row then present := written; end if;
     perform regent.write_{{n}}(present, present, 'insert');
     if not has_row then perform regent.write_{{n}}(present, present, 'delete', successor); end if;
 end {{quote}};
 
-create or replace function regent.capture_{{n}}() returns trigger language plpgsql security definer
+create or replace function regent.capture_{{n}}() returns trigger language plpgsql security definer {{as_owner}}
 set search_path = pg_catalog, pg_temp set enable_seqscan = off{{settings}} as {{quote}}
 begin
-    -- Every role can name this function in a trigger of its own table.
-    if coalesce(pg_partition_root(tg_relid), tg_relid) <> {{table_name}}::regclass then
-        raise exception 'this function captures only table %', {{table_name}} using errcode = 'insufficient_privilege';
-    elsif {{is_owned}} and not regent.is_home() then
-        raise exception 'only the home region writes table %', {{table_name}} using errcode = 'read_only_sql_transaction',
-            hint = format('Send this request to region %s.', (select home from regent.membership));
-    elsif tg_op = 'INSERT' then
+    if {{is_owned}} or tg_relid <> {{table_name}}::regclass then perform regent.admit_write(tg_relid, {{table_name}}, {{is_owned}}); end if;
+    if tg_op = 'INSERT' then
         perform regent.record_{{n}}('insert', new, null, new.ctid, null);
     elsif tg_op = 'DELETE' then
         -- A row that moves to another partition fires this too.
-        perform regent.record_{{n}}('delete', old, null, null, case when pg_partition_root(tg_relid) is null then jsonb 'false' end);
+        perform regent.record_{{n}}('delete', old, old.xmin, null, case when pg_partition_root(tg_relid) is null then jsonb 'false' end);
     elsif {{key_has_changed}} then
         perform regent.record_{{n}}('delete', old, null, null, regent.to_texts_{{n}}(new));
         perform regent.record_{{n}}('insert', new, null, new.ctid, null);
@@ -159,7 +158,7 @@ end {{quote}};
 
 -- Joins a state into its row. Returns 'joined', 'known' if the state teaches nothing, or why it has to wait.
 -- With `is_lifted`, the row is in its shadow and stays there.
-create or replace function regent.join_{{n}}(state jsonb, is_lifted boolean default false) returns text language plpgsql as {{quote}}
+create or replace function regent.join_{{n}}(state jsonb, is_lifted boolean default false) returns text language plpgsql {{as_owner}} as {{quote}}
 #variable_conflict use_variable
 declare
     incoming {{table}} := regent.to_row_{{n}}(state -> 'row');
@@ -188,6 +187,7 @@ declare
     claim bigint;
     rival_claim bigint;
 begin
+    {{immediate}}
     for attempt in 1..3 loop
         -- First the row and then its shadow, as in local writes.
         select t.* into present from {{table}} t where {{row_of_incoming}} for no key update;
@@ -197,7 +197,7 @@ begin
         continue when has_shadow and not has_row and shadow.last is null; -- the row has appeared between the two reads
         if has_row and not has_shadow then shadow := regent.first_shadow_{{n}}(present); end if;
         if generation < shadow.generation then
-            if state -> 'x' <> 'null' then perform regent.judge_replaced({{n}}, state); end if;
+            if state -> 'x' <> 'null' then perform regent.note_{{n}}('old delete', null, state); end if;
             return 'known';
         end if;
         shadow.overwrites := case when has_row or has_shadow then coalesce(shadow.overwrites, regent.unknown_overwrites(to_jsonb(shadow.stamps))) end;
@@ -248,8 +248,12 @@ begin
         if is_lifted then return 'joined'; end if;
         if not is_alive then
             if has_row then delete from {{table}} t where {{row_of_incoming}}; end if;
-            perform regent.note_missing_parent({{n}}, regent.key_of({{n}}, state -> 'row'),
-                jsonb_build_object('g', shadow.generation, 'x', shadow.deleted, 'to', state -> 'to'));
+            if not {{has_policy}} then
+                perform regent.note_missing_parent({{n}}, regent.key_of({{n}}, state -> 'row'),
+                    jsonb_build_object('g', shadow.generation, 'x', shadow.deleted, 'to', state -> 'to'));
+            elsif not was_alive and shadow.last <> earlier.last then
+                perform regent.note_{{n}}('late write', shadow.last, state);
+            end if;
         elsif not has_row then
             insert into {{table}} ({{columns}}) overriding system value values ({{merged_values}});
         elsif is_changed then
@@ -257,9 +261,9 @@ begin
         end if;
         {{parents}}
         if has_yielded then perform regent.write_{{n}}(merged, claimed, 'repair'); end if;
-        if losses is not null then perform regent.note_losses({{n}}, state -> 'row', losses); end if;
+        if losses is not null then perform regent.note_{{n}}('losses', state -> 'row', to_jsonb(losses)); end if;
         if was_alive and generation > earlier.generation and earlier.deleted is null and regent.has_unseen_write(earlier.vector, null) then
-            perform regent.keep_replaced({{n}}, regent.to_texts_{{n}}(present), earlier.generation, earlier.vector);
+            perform regent.note_{{n}}('replaced', regent.to_texts_{{n}}(present), jsonb_build_object('g', earlier.generation, 'v', earlier.vector));
         end if;
         if is_concurrent then perform nextval('regent.conflicts_{{n}}'); end if;
         perform nextval('regent.joined_{{n}}');
@@ -269,7 +273,7 @@ begin
 end {{quote}};
 
 -- The whole state of a row or a tombstone. Both reads have one snapshot, because the function is stable.
-create or replace function regent.state_{{n}}(key jsonb) returns jsonb language plpgsql stable as {{quote}}
+create or replace function regent.state_{{n}}(key jsonb) returns jsonb language plpgsql stable {{as_owner}} as {{quote}}
 #variable_conflict use_variable
 declare
     present {{table}};
@@ -286,27 +290,27 @@ begin
         'o', coalesce(shadow.overwrites, regent.unknown_overwrites(to_jsonb(shadow.stamps))){{version_field}});
 end {{quote}};
 
-create or replace function regent.keys_{{n}}() returns setof jsonb language plpgsql stable as {{quote}}
+create or replace function regent.keys_{{n}}() returns setof jsonb language plpgsql stable {{as_owner}} as {{quote}}
 begin
     return query select {{key_of_row}} from {{table}} t
         union all select {{key_of_shadow}} from regent.shadow_{{n}} s where s.last is not null;
 end {{quote}};
 
 -- For rows that have gone with their partition.
-create or replace function regent.forget_{{n}}() returns void language plpgsql as {{quote}}
+create or replace function regent.forget_{{n}}() returns void language plpgsql {{as_owner}} as {{quote}}
 begin
     delete from regent.shadow_{{n}} s where s.last is null and not exists (select from {{table}} t where {{shadow_of_row}});
 end {{quote}};
 
 -- The transaction that has locked a row, if it is the only one.
-create or replace function regent.locker_{{n}}(key jsonb) returns xid language plpgsql stable as {{quote}}
+create or replace function regent.locker_{{n}}(key jsonb) returns xid language plpgsql stable {{as_owner}} as {{quote}}
 #variable_conflict use_variable
 begin
     return (select t.xmax from {{table}} t where {{row_of_key}});
 end {{quote}};
 
 -- For the audit: [the hash of a row's version, the hash of its values]. The second is null if there is no row.
-create or replace function regent.fingerprint_{{n}}(key jsonb) returns jsonb language plpgsql stable as {{quote}}
+create or replace function regent.fingerprint_{{n}}(key jsonb) returns jsonb language plpgsql stable {{as_owner}} as {{quote}}
 #variable_conflict use_variable
 begin
     return jsonb_build_array(
@@ -317,7 +321,7 @@ end {{quote}};
 -- The same for the rows behind the key `after`, up to the key `upto`. Null is no bound. It ends early, with `is_cut`,
 -- after `most` rows or 4 kB for each of them.
 create or replace function regent.scan_{{n}}(after jsonb, upto jsonb, most int)
-returns table (key jsonb, version bigint, content bigint, is_cut boolean) language plpgsql stable as {{quote}}
+returns table (key jsonb, version bigint, content bigint, is_cut boolean) language plpgsql stable {{as_owner}} as {{quote}}
 #variable_conflict use_variable
 declare
     reader refcursor;

@@ -100,7 +100,10 @@ begin
     perform pg_advisory_xact_lock('regent.timeline_of_keys'::regclass::oid::int, 0);
     -- Each timeline that this server has not seen may have made its own jump.
     promotions := greatest(regent.timeline() - pg_sequence_last_value('regent.timeline_of_keys'), 0);
-    for name, most in select key, min(value::bigint) from regent.shared, jsonb_each_text(sequences) group by key loop
+    for name, most in
+        select key, min(value) from (select key, value::bigint from regent.shared, jsonb_each(sequences) union all table regent.free_sequence) as listed
+        where to_regclass(key) is not null group by key
+    loop
         execute format('select last_value, is_called from %s', name) into last, is_called;
         next := last + ((regent.region() - last) % {{key_step}} + {{key_step}}) % {{key_step}};
         next := next + {{key_step}} * least(promotions::bigint * case when most > 2147483647 then 16777216 else 65536 end, (most - next) / {{key_step}});

@@ -6,7 +6,6 @@
 mod batches;
 mod database;
 mod digest;
-mod policy;
 mod schema;
 mod sharing;
 mod text;
@@ -14,7 +13,6 @@ mod text;
 use tokio_postgres::error::SqlState;
 
 pub use database::Database;
-pub use policy::Policy;
 pub use schema::{REVISION, Upgrade};
 pub use sharing::Shared;
 pub use text::{identifier, literal};

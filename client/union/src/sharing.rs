@@ -2,12 +2,10 @@
 
 use crate::Error;
 use crate::database::{Database, json};
-use crate::policy::Policy;
 use regent_core::union::question::{Spelling, TableFacts};
 use regent_core::union::rule::Rules;
 use regent_core::union::shape::{Sequence, Shape};
 use regent_core::union::{RegionNumber, TableNumber, Union};
-use std::collections::BTreeSet;
 use tokio_postgres::GenericClient;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -20,25 +18,13 @@ pub enum Shared {
 impl Database {
     /// Checks whether a table can be shared with these rules. It changes nothing.
     pub async fn examine(&self, table: &str, rules: &Rules) -> Result<TableFacts, Error> {
-        self.examine_among(table, rules, &[]).await
-    }
-
-    /// The same if home will check the constraints of the tables with these full names.
-    pub async fn examine_among(
-        &self,
-        table: &str,
-        rules: &Rules,
-        checked: &[String],
-    ) -> Result<TableFacts, Error> {
         self.require_upgrade().await?;
         let shape = self.shape_of(table).await?;
-        let is_checked = checked.contains(&shape.name);
-        let query = "select regent.refusals(to_regclass($1), $2::text::jsonb, $3)";
+        let query = "select regent.refusals(to_regclass($1), $2::text::jsonb, false)";
         let rules = serde_json::to_string(rules)?;
-        accept(self.client.query_one(query, &[&shape.name, &rules, &is_checked]).await?.try_get(0)?)?;
-        let query =
-            "select regent.hazards_among(to_regclass($1), regent.checked_tables() || $2::text[]::regclass[])";
-        accept(self.client.query_one(query, &[&shape.name, &checked]).await?.try_get(0)?)?;
+        accept(self.client.query_one(query, &[&shape.name, &rules]).await?.try_get(0)?)?;
+        let query = "select regent.hazards(to_regclass($1))";
+        accept(self.client.query_one(query, &[&shape.name]).await?.try_get(0)?)?;
         let sequences: Vec<Sequence> =
             json(&self.client, "select regent.sequences(to_regclass($1))::text", &[&shape.name]).await?;
         let inserts = "select coalesce(sum(pg_stat_get_tuples_inserted(relation)), 0)::int8 from unnest(regent.relations(to_regclass($1))) as relation";
@@ -51,7 +37,7 @@ impl Database {
                 .unsigned_abs(),
             lines: shape.lines(),
             fingerprint: shape.fingerprint(),
-            parents: if is_checked { BTreeSet::new() } else { shape.parents() },
+            parents: shape.parents(),
             has_rows: has_rows(&self.client, &shape).await?,
             respelled: Some(respelled(&self.client, &shape).await?),
             warnings: json(
@@ -77,22 +63,6 @@ impl Database {
     /// Makes a table of the union shared here. Writes to it wait for a moment, and at most for the `lock_timeout` of
     /// the session while open transactions keep it from its lock.
     pub async fn share(&mut self, union: &Union, table: &str, region: RegionNumber) -> Result<Shared, Error> {
-        self.share_with(union, table, region, None).await
-    }
-
-    /// With a policy, home checks the constraints of the table.
-    pub async fn share_with(
-        &mut self,
-        union: &Union,
-        table: &str,
-        region: RegionNumber,
-        policy: Option<Policy>,
-    ) -> Result<Shared, Error> {
-        if policy.is_some() && !json::<bool>(&self.client, "select regent.has_batches()::text", &[]).await? {
-            return Err(Error::refused(
-                "this region does not send batches yet: upgrade all nodes and agents",
-            ));
-        }
         let Some(shared) = union.tables.get(table) else {
             return Err(Error::refused("it is not in the union"));
         };
@@ -122,13 +92,11 @@ impl Database {
             ));
         }
         let rules = serde_json::to_string(&terms.rules)?;
-        let query = "select regent.refusals(to_regclass($1), $2::text::jsonb, $3, reads_values => false)";
-        accept(transaction.query_one(query, &[&name, &rules, &policy.is_some()]).await?.try_get(0)?)?;
-        let policy = policy.as_ref().map(serde_json::to_string).transpose()?;
-        let query = "select regent.share_table($1, to_regclass($2), $3::text::jsonb, $4::text::jsonb, $5::text::jsonb, $6)::text";
+        let query = "select regent.refusals(to_regclass($1), $2::text::jsonb, false, reads_values => false)";
+        accept(transaction.query_one(query, &[&name, &rules]).await?.try_get(0)?)?;
+        let query = "select regent.share_table($1, to_regclass($2), $3::text::jsonb, null, $4::text::jsonb, $5)::text";
         highest =
-            json(&transaction, query, &[&number, &name, &rules, &policy, &highest.to_string(), &is_source])
-                .await?;
+            json(&transaction, query, &[&number, &name, &rules, &highest.to_string(), &is_source]).await?;
         if is_source {
             let insert = "insert into regent.outgoing (sender, kind, writer, table_number, content)
                 values (regent.region(), 'keys', regent.writer(), $1, $2::text::jsonb)";

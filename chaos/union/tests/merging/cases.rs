@@ -59,9 +59,11 @@ async fn step(
     }
     let number = |word: &str| word.parse::<u8>().unwrap();
     match line.split_whitespace().collect::<Vec<_>>()[..] {
-        ["share", "all", ref options @ ..] => {
-            regions.share_all(options).await.map_err(|error| error.to_string())?
-        }
+        ["share", "all", ref options @ ..] => match (regions.share_all(options).await, expected) {
+            (Ok(()), None) => {}
+            (Err(error), Some(part)) if error.to_string().contains(part.trim_start_matches("ERROR: ")) => {}
+            (result, _) => return Err(format!("it answers {result:?}")),
+        },
         ["share", table, ref rules @ ..] => {
             regions.share(table, &rules.join(" ")).await.map_err(|error| error.to_string())?
         }

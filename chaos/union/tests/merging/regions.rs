@@ -5,7 +5,8 @@ use regent_core::ids::Revision;
 use regent_core::union::admission::{difference, respell};
 use regent_core::union::rule::Rules;
 use regent_core::union::{Member, SharedTable, TableTerms, Union};
-use regent_union::{Database, Error, Policy, REVISION, Shared};
+use regent_union::{Database, Error, REVISION, Shared};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use tokio_postgres::{Client, SimpleQueryMessage};
@@ -130,6 +131,8 @@ impl<'a> Regions<'a> {
     async fn mutate(&self) {
         let Some([function, right, wrong]) = self.mutant else { return };
         for region in self.regions.values() {
+            // The gate's capture would bypass a wrong rule in SQL.
+            region.application.batch_execute("set regent.fast_capture = off").await.unwrap();
             let query = "select pg_get_functiondef(oid) from pg_proc where pronamespace = 'regent'::regnamespace and proname = $1::text";
             let Some(row) = region.worker.query_opt(query, &[&function]).await.unwrap() else { continue };
             let text: &str = row.get(0);
@@ -172,27 +175,24 @@ impl<'a> Regions<'a> {
         Ok(())
     }
 
-    /// Shares all tables, which have the same rows everywhere, and lets home check them. `options` has `deletes_win`, and
-    /// the names of the tables that home owns.
-    pub async fn share_all(&mut self, options: &[&str]) -> Result<(), Error> {
-        let query = "select regent.full_name(oid) from pg_class where relnamespace = 'public'::regnamespace and relkind in ('r', 'p') and not relispartition order by 1";
-        let tables: Vec<String> = self.sql(1, query).await.split(", ").map(str::to_owned).collect();
-        for table in &tables {
-            let facts = self.region(1).agent.examine_among(table, &Rules::default(), &tables).await?;
-            let terms = TableTerms {
-                rules: Rules::default(),
-                fingerprint: facts.fingerprint,
-                parents: facts.parents,
-                source: None,
-            };
-            self.union.last_table += 1;
-            self.union.tables.insert(facts.name, SharedTable { number: self.union.last_table, terms });
-            let mut policy = Policy::default();
-            policy.deletes_win = options.contains(&"deletes_win");
-            policy.is_owned = options.contains(&table.as_str());
-            for (number, region) in &mut self.regions {
-                region.agent.share_with(&self.union, table, *number, Some(policy)).await?;
-            }
+    /// `words` has `deletes_win` and the names of the tables that home owns, or the JSON for `regent.share_all`.
+    pub async fn share_all(&mut self, words: &[&str]) -> Result<(), Error> {
+        let owned: Vec<_> = words.iter().filter(|word| word.contains('.')).collect();
+        let mut options: Value = serde_json::from_str(&words.join(" "))
+            .unwrap_or_else(|_| json!({"deletes_win": words.contains(&"deletes_win"), "owned": owned}));
+        let mut dry_run = options.clone();
+        dry_run["dry_run"] = true.into();
+        let others = self.members[1..].to_vec();
+        for number in &others {
+            options["others"][format!("r{number}")] =
+                self.regions.get_mut(number).unwrap().agent.share_all(&dry_run).await?;
+        }
+        let mut findings = self.regions.get_mut(&1).unwrap().agent.share_all(&options).await?;
+        if findings["is_shared"] != true {
+            return Err(Error::Refused(serde_json::from_value(findings["refusals"].take())?));
+        }
+        for number in others {
+            self.carry(1, number).await;
         }
         self.mutate().await;
         Ok(())
@@ -338,17 +338,21 @@ impl<'a> Regions<'a> {
     /// What differs between the regions, or still waits. A missing shadow counts as that of an unchanged row.
     pub async fn differences(&self) -> Vec<String> {
         let mut found = Vec::new();
-        for (name, table) in &self.union.tables {
+        let witness = &self.region(*self.members.last().unwrap()).agent;
+        for table in
+            witness.client().query("select number, name, rules::text from regent.shared", &[]).await.unwrap()
+        {
+            let (number, name): (i32, &str) = (table.get(0), table.get(1));
+            let rules: Rules = serde_json::from_str(table.get(2)).unwrap();
             let query = format!(
-                "select md5(string_agg(state, '' order by state)) from regent.keys_{0}() as key, concat(regent.state_{0}(key) - 'row' #- '{{o,below}}') as state",
-                table.number
+                "select md5(string_agg(state, '' order by state)) from regent.keys_{number}() as key, concat(regent.state_{number}(key) - 'row' #- '{{o,below}}') as state"
             );
             // The applier would hide a mistake in this statement by falling back to single joins.
-            let replace = format!("select regent.replace_{}('[]', '', false)", table.number);
-            assert_eq!(answer(self.region(2).agent.client(), &replace).await, "[]");
+            let replace = format!("select regent.replace_{number}('[]', '', false)");
+            assert_eq!(answer(witness.client(), &replace).await, "[]");
             let mut seen = Vec::new();
             for region in self.members.iter().map(|member| self.region(*member)) {
-                let digest = region.agent.digest(name, &table.terms.rules).await.unwrap();
+                let digest = region.agent.digest(name, &rules).await.unwrap();
                 seen.push((digest.rows, digest.hashes, answer(&region.worker, &query).await));
             }
             if seen.windows(2).any(|pair| pair[0] != pair[1]) {

@@ -21,6 +21,14 @@ static EMPTY_CLUSTER: LazyLock<Vec<u8>> = LazyLock::new(|| {
     output(as_user("tar").arg("-cC").arg(dir.path()).arg("data"))
 });
 
+/// The gate changes roles, records writes and captures schema changes.
+static GATE: LazyLock<PathBuf> = LazyLock::new(|| {
+    let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("gate");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/build-gate");
+    output(Command::new(script).arg(&dir).env("GATE_CFLAGS", "-Werror"));
+    dir.join("regent_gate.so")
+});
+
 pub struct Server {
     postmaster: Child,
     dir: TempDir,
@@ -40,7 +48,12 @@ impl Server {
             println!("skipped: a union needs PostgreSQL 15");
             return None;
         }
+        // The server's user may be unable to read the build directory. With the mark, commits need no lease.
+        let gate = dir.path().join("regent_gate.so");
+        std::fs::copy(&*GATE, &gate).unwrap();
+        std::fs::write(data.join("regent.restored"), "").unwrap();
         let mut command = program("postgres");
+        command.arg("-c").arg(format!("shared_preload_libraries={}", gate.display()));
         command.arg("-D").arg(&data).arg("-k").arg(dir.path()).args([
             "-h",
             "",

@@ -20,13 +20,13 @@ create or replace function regent.misfits() returns table (table_number int, key
 $$;
 
 -- Joins a state if it fits. Otherwise returns why not, and for a missing parent which one.
-create or replace function regent.try_to_fit(table_number int, state jsonb, out error text, out parent jsonb) language plpgsql as $$
+create or replace function regent.try_to_fit(table_number int, state jsonb, out error text, out parent jsonb, out violated text) language plpgsql as $$
 declare
     detail text;
 begin
     perform regent.join_state(table_number, state);
 exception when integrity_constraint_violation then
-    get stacked diagnostics error = message_text, detail = pg_exception_detail;
+    get stacked diagnostics error = message_text, detail = pg_exception_detail, violated = constraint_name;
     parent := case when sqlstate = '23503' then detail::jsonb end;
 end $$;
 

@@ -22,58 +22,113 @@ create or replace function regent.fields(variable text, relation oid, columns sm
     select string_agg(format('%s.%I', variable, regent.column_name(relation, number)), ', ') from unnest(columns) as number
 $$;
 
--- Statements that raise an error if the row `changed` has got a parent that is not here. The detail names that parent.
-create or replace function regent.parent_check(reference pg_constraint) returns text language sql stable as $$
+-- Statements that set FOUND by a query about the row `variable`. A table of another owner is read by a function that runs as that owner.
+create or replace function regent.probe(shared regent.shared, target regclass, variable text, query text) returns text language plpgsql as $$
+declare
+    clause text := (select regent.owner_clause(s) from regent.shared s where name = regent.full_name(regent.root(target)));
+    name text := format('regent.probe_%s_%s', to_hex(hashtextextended(clause || query collate "C", 0)), shared.number);
+begin
+    if clause is null or regent.owner_of(target) = regent.owner_of(shared.name::regclass) then return format('perform %s;', query); end if;
+    if to_regproc(name) is null then
+        perform regent.run_locally(format(
+            'create function %s(%s %s) returns boolean language plpgsql security definer %s set search_path = pg_catalog, pg_temp as %L',
+            name, variable, shared.name, clause, format(e'#variable_conflict use_column\nbegin perform %s; return found; end', query)));
+    end if;
+    return format('found := %s(%s);', name, variable);
+end $$;
+
+-- Statements that raise an error if the row `new` has got a parent that is not here. The detail names that parent.
+create or replace function regent.parent_check(shared regent.shared, reference pg_constraint) returns text language sql as $$
     select format($sql$
-    if num_nulls(%1$s) < %9$s and record_image_ne(row(%1$s), row(%2$s)) %8$s then
-        perform from %3$s p where %4$s for key share;
-        if not found then raise foreign_key_violation using message = %5$L, detail = jsonb_build_object('table', %6$L, 'row', jsonb_build_object(%7$s)); end if;
+    if num_nulls(%1$s) < %8$s and record_image_ne(row(%1$s), row(%2$s)) %7$s then
+        %3$s
+        if not found then raise foreign_key_violation using message = %4$L, detail = jsonb_build_object('table', %5$L, 'row', jsonb_build_object(%6$s)); end if;
     end if;$sql$,
-        regent.fields('changed', reference.conrelid, reference.conkey), regent.fields('former', reference.conrelid, reference.conkey),
-        regent.rows_of(reference.confrelid), regent.refers(reference, 'changed', 'p'),
+        regent.fields('new', reference.conrelid, reference.conkey), regent.fields('old', reference.conrelid, reference.conkey),
+        regent.probe(shared, reference.confrelid, 'new', format('from %s p where %s for key share', regent.rows_of(reference.confrelid), regent.refers(reference, 'new', 'p'))),
         format('foreign key %I finds no row in %s', reference.conname, regent.full_name(reference.confrelid)),
         regent.full_name(regent.root(reference.confrelid)),
-        (select string_agg(format('%L, changed.%I::text', regent.column_name(reference.confrelid, parent), regent.column_name(reference.conrelid, child)), ', ')
+        (select string_agg(format('%L, new.%I::text', regent.column_name(reference.confrelid, parent), regent.column_name(reference.conrelid, child)), ', ')
             from unnest(reference.conkey, reference.confkey) as part (child, parent)),
-        'and (select ' || pg_get_partition_constraintdef(reference.conrelid) || ' from (select changed.*) as c)',
+        'and (select ' || pg_get_partition_constraintdef(reference.conrelid) || ' from (select new.*) as c)',
         case reference.confmatchtype when 'f' then cardinality(reference.conkey) else 1 end)
 $$;
 
--- The same if the row `former` has left children behind. Other regions let it go, because home will answer for the children.
-create or replace function regent.child_check(reference pg_constraint) returns text language sql stable as $$
+-- The same if the row `old` has left children behind. Other regions let it go, because home will answer for the children.
+create or replace function regent.child_check(shared regent.shared, reference pg_constraint) returns text language sql as $$
     select format($sql$
-    if num_nulls(%1$s) = 0 and record_image_ne(row(%1$s), row(%2$s)) then
-        if regent.is_home() and exists (select from %3$s c where %4$s and not exists (select from %5$s p where %6$s)) then
-            raise restrict_violation using message = %7$L;
-        end if;
+    if num_nulls(%1$s) = 0 and record_image_ne(row(%1$s), row(%2$s)) and regent.home_region() = regent.region() then
+        %3$s
+        if found and not exists (select from %4$s p where %5$s) then raise restrict_violation using message = %6$L; end if;
     end if;$sql$,
-        regent.fields('former', reference.confrelid, reference.confkey), regent.fields('changed', reference.confrelid, reference.confkey),
-        regent.rows_of(reference.conrelid), regent.refers(reference, 'c', 'former'), regent.rows_of(reference.confrelid), regent.refers(reference, 'c', 'p'),
+        regent.fields('old', reference.confrelid, reference.confkey), regent.fields('new', reference.confrelid, reference.confkey),
+        regent.probe(shared, reference.conrelid, 'old', format('from %s c where %s limit 1', regent.rows_of(reference.conrelid), regent.refers(reference, 'c', 'old'))),
+        regent.rows_of(reference.confrelid),
+        (select string_agg(format('p.%1$I %2$s old.%1$I', regent.column_name(reference.confrelid, number), regent.operator(equals)), ' and ')
+            from unnest(reference.confkey, reference.conppeqop) as part (number, equals)),
         format('table %s still refers to it by %I', regent.full_name(reference.conrelid), reference.conname))
 $$;
 
--- Makes regent.check_keys_N for a table that home checks.
-create or replace function regent.link_table(table_number int) returns void language plpgsql
-set session_replication_role = replica set search_path = pg_catalog, pg_temp as $$
+-- A client can give a row any number, also one that this region's sequence has not reached yet.
+create or replace function regent.number_checks(shared regent.shared) returns text language sql stable as $$
+    select string_agg(format($sql$
+    if new.%1$s %% {{key_step}} = regent.region() and new.%1$s is distinct from old.%1$s then
+        perform regent.note_%2$s('number', null, jsonb_build_array(%3$L, new.%1$s));
+    end if;$sql$, regent.quoted(column_name), shared.number, name), '' order by name, column_name) from regent.serials(shared.name::regclass) where is_integer
+$$;
+
+-- PostgreSQL's triggers for deferrable unique and exclusion constraints. Unlike a query, they also see uncommitted rows.
+create or replace function regent.rechecks(relation regclass) returns table (constraint_name text, enabling text) language sql stable as $$
+    select format('%s.%I', connamespace::regnamespace, conname),
+        case when tgenabled <> 'A' then format('alter table only %s enable always trigger %I', tgrelid::regclass, tgname) end
+    from unnest(regent.relations(relation)) as member join pg_trigger on tgrelid = member join pg_constraint k on k.oid = tgconstraint
+    where tgfoid = 'pg_catalog.unique_key_recheck'::regproc
+$$;
+
+-- PostgreSQL checks no foreign key in a replica's session. This makes the trigger that does, and regent.check_keys_N with the same checks.
+-- A table without a policy gets only the function, and only for a restore.
+create or replace function regent.link_table(table_number int, is_for_restore boolean default false) returns void language plpgsql
+set search_path = pg_catalog, pg_temp set timezone = 'UTC' set datestyle = iso as $$
 declare
-    relation regclass := (select name from regent.shared where policy is not null and number = table_number);
+    shared regent.shared := (select s from regent.shared s where number = table_number);
+    family regclass[] := regent.relations(shared.name::regclass);
+    -- A session plans the checks again only if their text changes, and it must after a change of a column's type.
+    head text := format(e'#variable_conflict use_column\nbegin -- %s', shared.generated);
+    checks text;
     body text;
 begin
-    if relation is null then return; end if;
-    select concat(e'#variable_conflict use_column\nbegin',
-        string_agg(regent.child_check(k), '' order by conname) filter (where confrelid = any (family)),
-        string_agg(regent.parent_check(k), '' order by conname) filter (where conrelid = any (family)), e'\nend')
-    into body from regent.relations(relation) as family, pg_constraint k where contype = 'f' and conparentid = 0;
-    if exists (select from pg_proc where oid = to_regproc('regent.check_keys_' || table_number) and prosrc = body) then return; end if;
-    execute format('create or replace function regent.check_keys_%s(former %2$s, changed %2$s) returns void language plpgsql as %3$L',
-        table_number, relation, body);
+    if shared.policy is null and not is_for_restore then return; end if;
+    select concat(string_agg(regent.child_check(shared, k), '' order by conname, conrelid::regclass::text) filter (where confrelid = any (family)),
+        string_agg(regent.parent_check(shared, k), '' order by conname, conrelid::regclass::text) filter (where conrelid = any (family)))
+    into checks from pg_constraint k where contype = 'f' and conparentid = 0;
+    body := concat(head, regent.number_checks(shared),
+        e'\n    if current_setting(''regent_union.defers_keys'', true) = ''on'' then return null; end if;', checks, e'\n    return null;\nend');
+    if not exists (select from pg_proc where oid = to_regproc('regent.after_apply_' || table_number) and prosrc = body) then
+        perform regent.run_locally(format('create or replace function regent.check_keys_%1$s(old %2$s, new %2$s) returns void language plpgsql as %3$L;
+            create or replace function regent.after_apply_%1$s() returns trigger language plpgsql as %4$L;
+            grant execute on function regent.check_keys_%1$s to public', table_number, shared.name, head || checks || e'\nend', body));
+    end if;
+    if shared.policy is null then return; end if;
+    if regent.ensure_trigger(shared, 'regent_foreign_keys', 'after insert or update or delete', 'after_apply') then
+        perform regent.run_locally(format('alter table %s enable replica trigger regent_foreign_keys', shared.name));
+    end if;
+    perform regent.run_locally(enabling) from regent.rechecks(shared.name::regclass) where enabling is not null;
+    perform regent.grant_rights(table_number);
 end $$;
 
 -- Checks a row that was written with deferred keys. `former` is what regent.lock_row had returned before.
 create or replace function regent.check_keys(table_number int, key jsonb, former text) returns void language plpgsql as $$
+declare
+    shared regent.shared := (select s from regent.shared s where number = table_number);
+    query text := format('select null::jsonb from regent.check_keys_%1$s(($1 ->> 0)::%2$s, ($1 ->> 1)::%2$s)', table_number, shared.name);
+    rows jsonb := jsonb_build_array(former, regent.lock_row(table_number, key));
 begin
-    execute format('select regent.check_keys_%1$s($1::%2$s, $2::%2$s)', table_number, (select name from regent.shared where number = table_number))
-    using former, regent.lock_row(table_number, key);
+    if shared.policy is null then
+        perform regent.link_table(table_number, is_for_restore => true);
+        execute query using rows;
+    else
+        perform regent.as_owner(shared.name::regclass, query, rows);
+    end if;
 end $$;
 
 create or replace function regent.lock_row(table_number int, key jsonb, out present text) language plpgsql as $$
@@ -83,10 +138,14 @@ end $$;
 
 -- Why home cannot check a table together with these.
 create or replace function regent.home_hazards(relation regclass, checked regclass[]) returns setof text language sql stable as $$
-    select format('foreign key %I connects %s and %s: share them together', conname, conrelid::regclass, confrelid::regclass)
-    from pg_constraint, lateral (select array[regent.root(conrelid), regent.root(confrelid)]) as pair (ends)
-    where contype = 'f' and conparentid = 0 and relation = any (ends) and ends && checked and not ends <@ checked
+    select format('foreign key %I connects %s and %s: share them together with --all, or keep both local', conname, conrelid::regclass, confrelid::regclass)
+    from pg_constraint, regent.relations(relation) as family, lateral (select array[regent.root(conrelid), regent.root(confrelid)]) as pair (ends)
+    where contype = 'f' and conparentid = 0 and case when conrelid = any (family) or confrelid = any (family) then ends && checked and not ends <@ checked end
     union all
-    select format('constraint %I is deferrable, so arriving rows are not checked against it: make it NOT DEFERRABLE', conname)
-    from pg_constraint where relation = any (checked) and conrelid = any (regent.relations(relation)) and contype in ('u', 'x') and condeferrable
+    select format('its owner %s applies the rows of other regions, and lacks the privilege %s: grant that, or give the table another owner', owner, privilege)
+    from regent.owner_of(relation) as owner, unnest('{SELECT, INSERT, UPDATE, DELETE}'::text[]) as privilege
+    where relation = any (checked) and not has_table_privilege(owner, relation, privilege)
+    union all
+    select format('its owner %s applies the rows of other regions, and may not use schema %s: grant USAGE', relowner::regrole, relnamespace::regnamespace)
+    from pg_class where oid = relation and relation = any (checked) and not has_schema_privilege(relowner, relnamespace, 'usage')
 $$;

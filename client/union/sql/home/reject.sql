@@ -19,7 +19,9 @@ $$;
 -- Two primaries of home may resolve one case differently. Then it counts as restored, because its rows are back.
 create or replace function regent.keep_rejection(entry jsonb) returns void language sql as $$
     insert into regent.rejection select * from jsonb_populate_record(null::regent.rejection, entry)
-    on conflict (id) do update set resolution = greatest(rejection.resolution, excluded.resolution)
+    on conflict (id) do update set resolution = greatest(rejection.resolution, excluded.resolution), successor = coalesce(rejection.successor, excluded.successor),
+        (rejected_at, rejected_row, version) = (
+            values (rejection.rejected_at, rejection.rejected_row, rejection.version), (excluded.rejected_at, excluded.rejected_row, excluded.version) order by 1 desc limit 1)
 $$;
 
 create or replace function regent.send_rejection(rejection regent.rejection) returns void language sql as $$
@@ -85,6 +87,13 @@ declare
 begin
     rejection.table_name := shared.name;
     rejection.rejected_row := merged -> 'row';
+    rejection.generation := merged -> 'g';
+    rejection.version := shared.version;
+    if shared.is_keyless then
+        rejection.operation := case when merged -> 'x' = 'null' then 'insert' else 'delete' end;
+        execute format('select regent.join_%1$s($1, is_lifted => true), regent.write_%1$s($1 -> ''row'', 0)', shared.number) using merged;
+        return;
+    end if;
     rejection.operation := case
         when not has_row then 'insert'
         when merged -> 'x' = merged -> 'v' or merged -> 'x' <> 'null' and shared.policy -> 'deletes_win' = 'true' then 'delete'
@@ -115,7 +124,7 @@ begin
         has_row := regent.lock_row(misfit.table_number, misfit.key) is not null;
         merged := regent.merged_state(misfit.table_number, misfit.key, misfit.states);
         rejection := null;
-        select * into rejection.reason, parent from regent.try_to_fit(misfit.table_number, merged);
+        select * into rejection.reason, parent, rejection.constraint_name from regent.try_to_fit(misfit.table_number, merged);
         continue when rejection.reason is null; -- it has needed what an earlier verdict has let pass
         rejection.id := gen_random_uuid();
         rejection.case_id := rejection.id;
@@ -137,54 +146,30 @@ begin
         ) as of_parent (found_case) where case_id = child;
     end loop;
     perform regent.send_rejection(r) from regent.rejection r where id = any (ids);
+    perform regent.merge_new_rejections(ids);
 end $$;
 
-create or replace function regent.resolve(wanted uuid, outcome text) returns setof regent.rejection language plpgsql as $$
-declare
-    rejection regent.rejection;
-begin
-    if not regent.is_home() then
-        raise exception 'only the home region resolves rejected writes' using errcode = 'read_only_sql_transaction',
-            hint = format('Connect to region %s.', (select home from regent.membership));
-    end if;
-    for rejection in update regent.rejection set resolution = outcome where case_id = wanted and resolution is null returning * loop
-        perform regent.send_rejection(rejection);
-        return next rejection;
-    end loop;
-    if not found then raise exception 'there is no open case %', wanted using hint = 'The view regent.rejected_writes lists the cases.'; end if;
-end $$;
-
--- Both return the number of rows in the case.
-create or replace function regent.dismiss(case_id uuid) returns bigint language sql as $$
-    select count(*) from regent.resolve(case_id, 'dismissed')
+-- A write that was made before its region heard of the rejection belongs to the same record.
+create or replace function regent.amend_rejection(number int, texts jsonb, written_generation int) returns void language sql as $$
+    with amended as (
+        update regent.rejection r set rejected_row = texts, rejected_at = greatest(clock_timestamp(), rejected_at + '1 us'),
+            version = (select version from regent.shared s where s.number = $1)
+        where regent.is_home() and resolution is null and rejected_row @> regent.key_of(number, texts)
+            and (table_number, operation, generation) = (number, 'insert', written_generation) returning r
+    )
+    select regent.send_rejection(r) from amended
 $$;
 
--- Writes all rows of a case again, or none. `changes` has other values for the row that has caused it.
-create or replace function regent.restore(case_id uuid, changes jsonb default '{}') returns bigint language plpgsql strict
-set session_replication_role = replica set search_path = pg_catalog, pg_temp set regent_union.defers_keys = 'on'
-set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set lc_monetary = 'C' as $$
-declare
-    rejection regent.rejection;
-    texts jsonb;
-    written jsonb[];
-begin
-    for rejection in select * from regent.resolve(case_id, 'restored') order by rejected_at loop
-        if rejection.operation = 'delete' then
-            raise exception 'a delete cannot be restored' using hint = 'Delete the row and its children again, and dismiss the case.';
-        elsif not exists (select from regent.shared where number = rejection.table_number) then
-            raise exception 'table % was unshared since', rejection.table_name using hint = 'Copy the row from regent.rejected_writes, and dismiss the case.';
-        end if;
-        select rejection.key || coalesce(jsonb_object_agg(key, value), '{}') into texts
-        from jsonb_each(rejection.rejected_row) where rejection.columns is null or key = any (rejection.columns);
-        if rejection.id = case_id then
-            if changes - (select merged_columns from regent.shared where number = rejection.table_number) <> '{}' then
-                raise exception 'only columns of % outside its key can be changed', rejection.table_name using errcode = 'undefined_column';
-            end if;
-            texts := texts || changes;
-        end if;
-        written := written || jsonb_build_array(rejection.table_number, rejection.key, regent.lock_row(rejection.table_number, rejection.key));
-        execute format('select regent.rewrite_%s($1, $2)', rejection.table_number) using texts, rejection.operation = 'insert';
-    end loop;
-    perform regent.check_keys((entry -> 0)::int, entry -> 1, entry ->> 2) from unnest(written) as entry;
-    return cardinality(written);
-end $$;
+-- Records a state that has no table to go to. Every region that does so gives it the same id.
+create or replace function regent.record_lost(table_number int, table_name text, state jsonb, region int, reason text) returns void language sql as $$
+    with recorded as (
+        insert into regent.rejection as r (id, case_id, rejected_at, table_number, table_name, key, operation, rejected_row, region, reason, version)
+        select id, id, clock_timestamp(), $1, $2, coalesce(regent.key_of($1, state -> 'row'),
+                (select jsonb_object_agg(part, state -> 'row' -> part) from regent.unshared, unnest(key_columns) as part where number = $1), '{}'),
+            case when state -> 'x' = state -> 'v' then 'delete' else 'write' end,
+            -- A large value that the state omits must not be restored as null.
+            case when state -> 't' @> 'null' then jsonb_strip_nulls(state -> 'row') else coalesce(state -> 'row', '{}') end, $4, $5, coalesce((state -> 's')::int, 0)
+        from (select left(encode(sha256(convert_to($1 || state::text, 'UTF8')), 'hex'), 32)::uuid) as hashed (id) on conflict do nothing returning r
+    )
+    select regent.send_rejection(r) from recorded where regent.has_batches()
+$$;

@@ -1,14 +1,14 @@
 -- The functions with which home fits, undoes and restores the rows of a table. tables/values.sql fills it in.
 create or replace function regent.checked_template() returns text language sql immutable as $function$ select $template$
 
-create or replace function regent.lock_row_{{n}}(key jsonb) returns text language plpgsql as {{quote}}
+create or replace function regent.lock_row_{{n}}(key jsonb) returns text language plpgsql {{as_owner}} as {{quote}}
 #variable_conflict use_variable
 begin
     return (select (t.*)::text from {{table}} t where {{row_of_key}} for no key update);
 end {{quote}};
 
 -- Moves a row into its shadow, where no constraint sees it. The next join puts it back, before the transaction ends.
-create or replace function regent.lift_{{n}}(key jsonb) returns void language plpgsql as {{quote}}
+create or replace function regent.lift_{{n}}(key jsonb) returns void language plpgsql {{as_owner}} as {{quote}}
 #variable_conflict use_variable
 declare
     present {{table}};
@@ -20,7 +20,7 @@ begin
 end {{quote}};
 
 -- Sends a locked row as it is, in a generation above this one.
-create or replace function regent.renew_{{n}}(key jsonb, replaced int) returns void language plpgsql as {{quote}}
+create or replace function regent.renew_{{n}}(key jsonb, replaced int) returns void language plpgsql {{as_owner}} as {{quote}}
 #variable_conflict use_variable
 declare
     present {{table}};
@@ -32,7 +32,7 @@ begin
 end {{quote}};
 
 -- Inserts a row, or updates some of its columns, as a write of this region that fires no trigger of the application.
-create or replace function regent.rewrite_{{n}}(texts jsonb, is_insert boolean) returns void language plpgsql as {{quote}}
+create or replace function regent.rewrite_{{n}}(texts jsonb, is_insert boolean) returns void language plpgsql {{as_owner}} as {{quote}}
 #variable_conflict use_variable
 declare
     key jsonb := texts;
@@ -40,6 +40,7 @@ declare
     merged {{table}};
     incoming alias for merged;
 begin
+    {{immediate}}
     if is_insert then
         merged := regent.to_row_{{n}}(texts);
         insert into {{table}} ({{columns}}) overriding system value values ({{merged_values}});
@@ -51,12 +52,5 @@ begin
     merged := regent.to_row_{{n}}(regent.to_texts_{{n}}(present) || texts);
     {{update}}
     perform regent.write_{{n}}(merged, present, 'update');
-end {{quote}};
-
--- PostgreSQL checks no foreign key in a replica's session. regent.link_table makes the function that does.
-create or replace function regent.after_apply_{{n}}() returns trigger language plpgsql as {{quote}}
-begin
-    if current_setting('regent_union.defers_keys', true) is distinct from 'on' then perform regent.check_keys_{{n}}(old, new); end if;
-    return null;
 end {{quote}};
 $template$ $function$;

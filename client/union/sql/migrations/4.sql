@@ -24,7 +24,7 @@ alter table regent.shared add policy jsonb,
 
 create type regent.field as (name text, full_type text, base_type text, collate_clause text, rule text, place int, equals text, is_identity boolean);
 
--- The writes that home has undone. Every region has all of them, and none is ever pruned.
+-- The writes that home has undone. Every region has all of them, and an open one is never pruned.
 create table regent.rejection (
     id uuid primary key,
     -- That of the rejected parent, or its own.
@@ -33,18 +33,29 @@ create table regent.rejection (
     table_number int not null,
     table_name text not null,
     key jsonb not null,
-    -- 'insert', 'update' or 'delete'
+    -- 'insert', 'update', 'delete', or 'write' for either of the first two
     operation text not null,
     -- The whole row as it would have become, and the columns that an update has lost.
     rejected_row jsonb not null,
     columns text[],
     region smallint,
     reason text not null,
-    -- 'restored' or 'dismissed'
-    resolution text
+    constraint_name text,
+    -- Those of the row and of its table at that time.
+    generation int,
+    version int,
+    -- 'restored', 'merged' or 'dismissed'
+    resolution text,
+    -- The row to which its children belong instead.
+    successor jsonb
 );
 create index on regent.rejection (case_id);
-create index on regent.rejection using gin (rejected_row jsonb_path_ops) where resolution is null;
+create index on regent.rejection using gin (rejected_row jsonb_path_ops) where resolution is null or successor is not null;
+
+create table regent.unshared (number int primary key, name text, key_columns text[]);
+
+-- The interleaved sequences that belong to no column, and their highest numbers.
+create table regent.free_sequence (name text primary key, most bigint not null);
 
 create index on regent.waiting (id) where reason = 'misfit';
 

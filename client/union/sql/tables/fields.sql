@@ -45,7 +45,7 @@ end $$;
 
 -- An expression for these fields of a row, as a JSON object of texts.
 create or replace function regent.texts_of(variable text, fields regent.field[]) returns text language sql stable as $$
-    select format('jsonb_object(array[%s], array[%s])', regent.list(fields, '@name'), regent.list(fields, variable || '.@column::text collate "default"'))
+    select format('jsonb_object(array[%s]::text[], array[%s]::text[])', regent.list(fields, '@name'), regent.list(fields, variable || '.@column::text collate "default"'))
 $$;
 
 -- Compares bytes: some types have no `=`, and some take different values for equal.
@@ -74,3 +74,20 @@ begin
     end loop;
     return array_to_string(parts, '');
 end $$;
+
+-- For client/gate/union_capture.c: one row for each stored column of a table or partition, the key first.
+-- There is none if regent.capture_N has to record all its writes.
+create or replace function regent.capture_layout(relation oid) returns table (
+    attribute smallint, place int, merging "char", number int, version int, stamp_count int, record_count int, omits_large boolean, writer text, mark int,
+    trigger_function oid, first_shadow oid, shadow oid, generation oid, outbox oid
+) language sql stable as $$
+    select attnum, f.place, case split_part(rule, ':', 1)
+            when 'key' then 'k' when 'lww' then 's' when 'counter' then 'c' when 'max' then 'e' when 'min' then 'e' else 'o' end::"char",
+        s.number, s.version, jsonb_array_length(stamped_columns), cardinality(recorded_columns), policy is null, regent.writer(), regent.mark(regent.timeline()),
+        ('regent.capture_' || s.number)::regproc, ('regent.first_shadow_' || s.number)::regproc,
+        ('regent.shadow_' || s.number)::regclass, ('regent.generation_' || s.number)::regclass, 'regent.outbox'::regclass
+    from regent.shared s, unnest(regent.fields_of(s)) with ordinality as f join pg_attribute on (attrelid, attname) = (relation, f.name::name)
+    where s.name = (select regent.full_name(coalesce(pg_partition_root(relation), relation::regclass))) and generated is not null and not is_keyless and policy -> 'is_owned' is distinct from 'true'
+        and (select format >= 2 from regent.membership) and (f.place is not null or rule in ('max', 'min'))
+    order by ordinality
+$$;

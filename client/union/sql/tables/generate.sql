@@ -10,23 +10,26 @@ create or replace function regent.ensure_trigger(shared regent.shared, name text
 begin
     function := format('regent.%s_%s', function, shared.number);
     if exists (select from pg_trigger where (tgrelid, tgname, tgfoid) = (shared.name::regclass, name, function::regproc)) then return false; end if;
-    execute format('create or replace trigger %I %s on %s for each row execute function %s()', name, events, shared.name, function);
+    perform regent.run_locally(format('create or replace trigger %I %s on %s for each row execute function %s()', name, events, shared.name, function));
     return true;
 end $$;
 
 create or replace function regent.make_functions(shared regent.shared, fillings jsonb) returns void language plpgsql
 set session_replication_role = replica set check_function_bodies = off as $$
+declare
+    is_new boolean := to_regclass('regent.shadow_' || shared.number) is null;
 begin
-    execute regent.fill(concat(
-        case when to_regclass('regent.shadow_' || shared.number) is null then regent.shadow_template() end,
-        regent.table_template(), regent.replace_template(), regent.checked_template()), fillings);
+    execute regent.fill(concat(case when is_new then regent.shadow_template() end, regent.row_template(), case
+        when shared.is_keyless then regent.keyless_template()
+        else regent.table_template() || regent.replace_template() || regent.checked_template() end), fillings);
+    -- Default privileges may have let others put triggers on the shadow.
+    if is_new and shared.policy is not null then
+        perform regent.grant_only(null, c.oid::regclass::text, relacl, relowner, relowner) from pg_class c where c.oid = any (regent.bookkeeping(shared.number));
+    end if;
+    if is_new and shared.is_keyless then execute format('select regent.count_%s()', shared.number); end if;
     -- Their names let them fire before and after the application's triggers.
     perform regent.ensure_trigger(shared, '!regent', 'after insert or update or delete', 'capture');
     if fillings ->> 'adjustments' is not null then perform regent.ensure_trigger(shared, '~regent', 'before insert or update', 'adjust'); end if;
-    if shared.policy is null then return; end if;
-    if regent.ensure_trigger(shared, 'regent_foreign_keys', 'after insert or update or delete', 'after_apply') then
-        execute format('alter table %s enable replica trigger regent_foreign_keys', shared.name);
-    end if;
 end $$;
 
 -- Follows the catalog and the table's row in regent.shared. Returns whether its functions have changed.
@@ -45,6 +48,7 @@ begin
         = (shared.rules, shared.merged_columns, shared.stamped_columns, shared.recorded_columns, shared.outline, shared.generated)
     where s.number = table_number and record_image_ne(shared, former);
     if shared.generated is distinct from former.generated then perform regent.make_functions(shared, fillings); end if;
+    if shared.policy is not null then perform regent.forget_sequences(shared); end if;
     perform regent.protect(shared);
     return shared.generated is distinct from former.generated;
 end $$;
@@ -68,7 +72,8 @@ begin
     select table_number, regent.full_name(relation), coalesce(key, regent.stored_columns(relation)), key is null, limits, '{}', must_send, {{revision}}, rules, policy
     from regent.key_columns(relation) as key;
     update regent.membership set last_table = table_number where last_table < table_number;
-    perform regent.generate(table_number), regent.hide(), regent.list_tables();
+    perform regent.generate(table_number), regent.list_tables();
+    if policy is null then perform regent.hide(); end if;
     -- Their foreign keys may have waited for this table.
     update regent.shared set hazards = regent.hazards(to_regclass(name)) where hazards <> '{}' and to_regclass(name) in (select regent.related_tables(relation));
     return highest;
@@ -97,7 +102,8 @@ begin
     end if;
     if shared.revision < 4 then execute format('drop function regent.join_%1$s(jsonb); create sequence regent.generation_%1$s', table_number); end if;
     update regent.shared s set rules = coalesce(s.rules, logged_rules), revision = {{revision}} where s.number = table_number;
-    perform regent.generate(table_number), regent.hide();
+    perform regent.generate(table_number);
+    if shared.policy is null then perform regent.hide(); end if;
 end $$;
 
 -- They depend on the row type, and would prevent DROP TABLE. The row triggers go with them.
@@ -116,6 +122,7 @@ declare
     object record;
 begin
     delete from regent.shared where number = table_number returning * into shared;
+    insert into regent.unshared values (table_number, shared.name, shared.key_columns) on conflict do nothing;
     for object in
         select tgname, tgrelid::regclass from pg_trigger
         where tgrelid = any (regent.relations(to_regclass(shared.name))) and tgname in ('regent_truncate', 'regent_keys')
@@ -133,3 +140,16 @@ begin
     update regent.shared s set hazards = regent.hazards(to_regclass(s.name)) where to_regclass(s.name) in (select regent.related_tables(to_regclass(shared.name)));
     perform regent.list_tables();
 end $$;
+
+-- Writes that were on their way when their table was unshared become rejected writes. The Raft log has given out the
+-- numbers up to `last_logged`, and still lists `logged`.
+create or replace function regent.record_unshared(last_logged int default 0, logged int[] default '{}') returns void language sql as $$
+    with taken as (
+        delete from regent.waiting where id = any (array(
+            select id from regent.waiting where table_number not in (select number from regent.shared)
+                and (table_number in (select number from regent.unshared) or table_number between 1 and last_logged and table_number <> all (logged))
+            order by id limit 2000)) returning *
+    )
+    select count(regent.record_lost(table_number, coalesce(name, 'table ' || table_number), state, regent.region_of(writer), 'its table was unshared before it arrived'))
+    from taken left join regent.unshared on number = table_number
+$$;

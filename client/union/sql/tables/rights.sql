@@ -10,3 +10,88 @@ end $$;
 create or replace function regent.has_rows(relation regclass, condition text default 'true') returns boolean language sql as $$
     select regent.as_owner(relation, format('select to_jsonb(exists (select from %s t where %s))', regent.full_name(relation), condition))::boolean
 $$;
+
+create or replace function regent.owner_of(relation regclass) returns regrole language sql stable as $$
+    select relowner from pg_class where oid = relation
+$$;
+
+-- The clause that lets a function run as the owner of this table.
+create or replace function regent.owner_clause(shared regent.shared) returns text language sql stable as $$
+    select format('set regent_union.owner_of = %L', shared.number || ' ' || shared.name) where shared.policy is not null
+$$;
+
+-- Lets one role use an object, and takes back what a former owner or default privileges have got.
+create or replace function regent.grant_only(privileges text, object text, acl aclitem[], owner oid, wanted regrole) returns void language plpgsql as $$
+declare
+    grantees oid[] := array(select distinct grantee from aclexplode(acl));
+    others text := (select string_agg(coalesce(nullif(id, 0)::regrole::text, 'public'), ', ') from unnest(grantees) as id where id not in (owner, wanted));
+begin
+    if others is not null then perform regent.run_locally(format('revoke all on %s from %s cascade', object, others)); end if;
+    if wanted <> all (grantees || owner) then perform regent.run_locally(format('grant %s on %s to %s', privileges, object, wanted)); end if;
+end $$;
+
+create or replace function regent.run_locally(statements text) returns void language plpgsql
+set session_replication_role = replica set client_min_messages = warning as $$
+begin
+    execute statements;
+end $$;
+
+create or replace function regent.bookkeeping(table_number int) returns regclass[] language sql stable as $$
+    select array(select format('regent.%s_%s', unnest('{shadow, joined, conflicts, generation}'::text[]), table_number)::regclass)
+$$;
+
+-- An owner may use the bookkeeping of its own table. The gate calls this too, because REASSIGN OWNED fires no event trigger.
+create or replace function regent.grant_rights(table_number int) returns void language plpgsql set search_path = pg_catalog, pg_temp as $$
+declare
+    owner regrole := (select regent.owner_of(name::regclass) from regent.shared where number = table_number and policy is not null);
+    missing text;
+begin
+    if owner is null then return; end if;
+    perform pg_advisory_xact_lock('regent.rejection'::regclass::oid::int, table_number);
+    if not has_table_privilege(owner, 'regent.shadow_' || table_number, 'update') then
+        -- Default privileges may have closed what PostgreSQL opens to all.
+        select string_agg(oid::regprocedure::text, ', ') into missing from pg_proc
+        where pronamespace = 'regent'::regnamespace and proacl is not null and prokind = 'f' and not prosecdef and not has_function_privilege(owner, oid, 'execute');
+        if missing is not null then perform regent.run_locally(format('grant execute on function %s to public', missing)); end if;
+    end if;
+    perform regent.grant_only(case relkind when 'S' then 'usage, update' else 'select, insert, update, delete' end, c.oid::regclass::text, relacl, relowner, owner)
+    from pg_class c where c.oid = any (regent.bookkeeping(table_number));
+    perform regent.grant_only('execute', 'function ' || p.oid::regprocedure, coalesce(proacl, acldefault('f', proowner)), proowner, owner)
+    from pg_proc p where pronamespace = 'regent'::regnamespace
+        and (proname in ('send_' || table_number, 'note_' || table_number) or proname like 'probe\_%' and proname like '%\_' || table_number);
+end $$;
+
+-- Every role can name a capture function in a trigger of its own table.
+create or replace function regent.admit_write(written oid, table_name text, is_owned boolean) returns void language plpgsql stable as $$
+begin
+    if coalesce(pg_partition_root(written), written) <> table_name::regclass then
+        raise exception 'this function captures only table %', table_name using errcode = 'insufficient_privilege';
+    elsif is_owned and regent.home_region() <> regent.region() then
+        raise exception 'only the home region writes table %', table_name using errcode = 'read_only_sql_transaction',
+            hint = format('Send this request to region %s.', regent.home_region());
+    end if;
+end $$;
+
+create or replace function regent.home_region() returns smallint language plpgsql stable security definer set search_path = pg_catalog, pg_temp as $$
+begin
+    return (select home from regent.membership);
+end $$;
+
+-- Equal for the writes of one transaction between two schema changes. A batch has only the last state of each row from those.
+create or replace function regent.write_span() returns jsonb language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+begin
+    return jsonb_build_array(regent.region(), pg_current_xact_id()::text, regent.schema_version());
+end $$;
+grant execute on function regent.home_region, regent.write_span to public;
+
+-- All that a join records outside the shadow. It comes through regent.note_N, which fixes the table.
+create or replace function regent.note(table_number int, what text, texts jsonb, detail jsonb) returns void language plpgsql as $$
+begin
+    case what
+        when 'losses' then perform regent.note_losses(table_number, texts, array(select jsonb_array_elements(detail)));
+        when 'replaced' then perform regent.keep_replaced(table_number, texts, (detail -> 'g')::int, detail -> 'v');
+        when 'old delete' then perform regent.judge_replaced(table_number, detail);
+        when 'late write' then perform regent.amend_rejection(table_number, texts, (detail -> 'g')::int);
+        when 'number' then perform regent.pass_number(table_number, detail ->> 0, (detail -> 1)::bigint);
+    end case;
+end $$;

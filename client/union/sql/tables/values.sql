@@ -20,7 +20,9 @@ begin
     return jsonb_build_object(
         'n', shared.number, 'table', shared.name, 'table_name', quote_literal(shared.name), 'version', shared.version,
         'version_field', ', ''s'', ' || nullif(shared.version, 0),
-        'as_owner', null,
+        'as_owner', regent.owner_clause(shared),
+        'for_owner', case when shared.policy is not null then 'security definer set search_path = pg_catalog, pg_temp' end,
+        'immediate', (select 'set constraints ' || string_agg(distinct constraint_name, ', ') || ' immediate;' from regent.rechecks(shared.name::regclass)),
         'has_policy', shared.policy is not null,
         'deletes_win', coalesce(shared.policy -> 'deletes_win', 'false'), 'is_owned', coalesce(shared.policy -> 'is_owned', 'false'),
         'settings', regent.text_settings(fields),
@@ -43,6 +45,7 @@ begin
         'key_object', format('jsonb_build_object(%s)', regent.list(key, '@name, i.texts -> @name')),
         'key_of_row', regent.texts_of('t', key),
         'key_of_shadow', format('jsonb_object(array[%s], array[%s])', regent.list(key, '@name'), regent.list(key, 's.k@place::text collate "default"')),
+        'key_is_respelled', regent.differ('changed', 'former', key),
         'key_has_changed', regent.differ('new', 'old', key)
     ) || (
         select jsonb_object_agg(subject || '_of_' || source, regent.list(key, own || ' @equals ' || other, ' and '))
@@ -124,6 +127,14 @@ begin
             ' = jsonb_array_length(jsonb_path_query_array(i.records[@place], ''$.*''))', ''));
 end $$;
 
+-- Columns of these types narrow the search for a row, and let it use an index.
+create or replace function regent.keyless_values(fields regent.field[]) returns jsonb language sql stable as $$
+    select jsonb_build_object('key_definitions', 'k1 bytea', 'shadow_key', 'k1', 'listed_texts', regent.list(fields, 'texts ->> @name'),
+        'is_like_incoming', regent.list(
+            array(select f from unnest(fields) as f where base_type ~ '^(smallint|integer|bigint|numeric|text|character.*|uuid|bytea|date|timestamp.*)$'),
+            '(incoming.@column is null or t.@column = incoming.@column) and ', ''))
+$$;
+
 create or replace function regent.template_values(shared regent.shared) returns jsonb language plpgsql stable as $$
 declare
     fields regent.field[] := regent.fields_of(shared);
@@ -139,6 +150,15 @@ begin
     -- With a policy, a batch has only the last state of each row, which must be complete.
     if shared.policy is null then
         fillings := fillings || regent.parent_statements(shared, fields) || jsonb_build_object('omissions', regent.omit_statements(fields));
+        fillings := fillings || jsonb_build_object('missing_parents', regent.fill($sql$, missing_parents as (
+        insert into regent.missing_parent (table_number, key, deletion, beat)
+        select *, coalesce((select max(id) from regent.beat), 0) from (
+            select {{n}}, {{key_object}}, jsonb_build_object('g', i.generation, 'x', i.deleted, 'to', i.successor) from covering i where i.deleted is not null
+            {{missing_parents}}
+        ) as missing
+    )$sql$, fillings));
+    elsif shared.is_keyless then
+        return fillings || regent.keyless_values(fields);
     end if;
     return fillings || regent.update_values(merged, fillings) || jsonb_build_object(
         'has_claims', fillings ->> 'claims' is not null,

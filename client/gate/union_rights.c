@@ -1,0 +1,210 @@
+/*
+ * union_rights.c - runs the functions of a shared table as its owner.
+ *
+ * Writing a row runs the owner's checks, domains, casts and index expressions.
+ * A function with the clause SET regent_union.owner_of = 'NUMBER TABLE' therefore
+ * gives up a superuser's rights, as VACUUM does: its code cannot take the role
+ * back, and its settings end with the call.  '$1' stands for the first argument.
+ *
+ * SQL alone cannot do that.  SET ROLE can be reset, and whoever owns a function
+ * with SECURITY DEFINER can alter it.
+ */
+#include "postgres.h"
+
+#include "access/htup_details.h"
+#include "access/xact.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_proc.h"
+#include "catalog/pg_type.h"
+#include "commands/proclang.h"
+#include "executor/spi.h"
+#include "fmgr.h"
+#include "miscadmin.h"
+#include "utils/acl.h"
+#include "utils/array.h"
+#include "utils/builtins.h"
+#include "utils/guc.h"
+#include "utils/lsyscache.h"
+#include "utils/syscache.h"
+
+#include "union.h"
+
+#define OWNER_OF "regent_union.owner_of"
+#define SAFE_PATH "pg_catalog, pg_temp"
+
+static needs_fmgr_hook_type prev_needs_hook = NULL;
+static fmgr_hook_type prev_hook = NULL;
+static PGFunction plpgsql_handler = NULL;
+
+/* After an error, the end of the transaction or subtransaction restores role and settings. */
+static Datum
+call_with_safe_path(PG_FUNCTION_ARGS)
+{
+	int			level = NewGUCNestLevel();
+	Datum		result;
+
+	if (strcmp(namespace_search_path, SAFE_PATH) != 0)
+		set_config_option("search_path", SAFE_PATH, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+	result = plpgsql_handler(fcinfo);
+	AtEOXact_GUC(false, level);
+	return result;
+}
+
+/* A session resolves the types of a function's variables at the first call, also for later calls with more rights. */
+static Datum
+call_as_caller(PG_FUNCTION_ARGS)
+{
+	if (superuser() || strcmp(namespace_search_path, SAFE_PATH) == 0)
+		return plpgsql_handler(fcinfo);
+	return call_with_safe_path(fcinfo);
+}
+
+static Oid
+owner_of(Oid relation)
+{
+	HeapTuple	tuple = SearchSysCache1(RELOID, ObjectIdGetDatum(relation));
+	Oid			owner;
+
+	if (!HeapTupleIsValid(tuple))
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_TABLE), errmsg("relation with OID %u does not exist", relation)));
+	owner = ((Form_pg_class) GETSTRUCT(tuple))->relowner;
+	ReleaseSysCache(tuple);
+	return owner;
+}
+
+/* The owner that a clause names.  A new one gets its privileges first. */
+static Oid
+prepared_owner(const char *clause)
+{
+	char	   *table;
+	long		number = strtol(clause, &table, 10);
+	Oid			owner = owner_of(DatumGetObjectId(DirectFunctionCall1(regclassin, CStringGetDatum(table))));
+	Oid			shadow = get_relname_relid(psprintf("shadow_%ld", number), get_namespace_oid("regent", false));
+
+	if (pg_class_aclcheck(shadow, owner, ACL_UPDATE) != ACLCHECK_OK)
+	{
+		SPI_connect();
+		SPI_execute(psprintf("select regent.grant_rights(%ld)", number), false, 0);
+		SPI_finish();
+	}
+	return owner;
+}
+
+static Datum
+call_as_owner(PG_FUNCTION_ARGS)
+{
+	const char *clause = GetConfigOption(OWNER_OF, false, false);
+	Oid			caller;
+	Oid			owner;
+	int			context;
+	Datum		result;
+
+	if (!superuser())
+		return call_as_caller(fcinfo);
+	owner = strcmp(clause, "$1") == 0 ? owner_of(PG_ARGISNULL(0) ? InvalidOid : PG_GETARG_OID(0)) : prepared_owner(clause);
+	GetUserIdAndSecContext(&caller, &context);
+	/* The region that has made a write has checked it against row security. */
+	SetUserIdAndSecContext(owner, context | SECURITY_LOCAL_USERID_CHANGE | SECURITY_RESTRICTED_OPERATION | SECURITY_NOFORCE_RLS);
+	result = call_with_safe_path(fcinfo);
+	SetUserIdAndSecContext(caller, context);
+	return result;
+}
+
+static bool
+is_captured(FunctionCallInfo fcinfo)
+{
+	return CALLED_AS_TRIGGER(fcinfo) && capture_event((TriggerData *) fcinfo->context);
+}
+
+static Datum
+capture_as_owner(PG_FUNCTION_ARGS)
+{
+	return is_captured(fcinfo) ? PointerGetDatum(NULL) : call_as_owner(fcinfo);
+}
+
+static Datum
+capture_as_definer(PG_FUNCTION_ARGS)
+{
+	return is_captured(fcinfo) ? PointerGetDatum(NULL) : plpgsql_handler(fcinfo);
+}
+
+static bool
+has_owner_clause(HeapTuple function)
+{
+	bool		is_null;
+	Datum		config = SysCacheGetAttr(PROCOID, function, Anum_pg_proc_proconfig, &is_null);
+	Datum	   *clauses = NULL;
+	int			count = 0;
+
+	if (!is_null)
+		deconstruct_array(DatumGetArrayTypeP(config), TEXTOID, -1, false, TYPALIGN_INT, &clauses, NULL, &count);
+	for (int place = 0; place < count; place++)
+		if (strncmp(TextDatumGetCString(clauses[place]), OWNER_OF "=", sizeof(OWNER_OF)) == 0)
+			return true;
+	return false;
+}
+
+static bool
+belongs_to_union(Form_pg_proc function)
+{
+	return function->prokind == PROKIND_FUNCTION && function->pronamespace == get_namespace_oid("regent", true) &&
+		function->prolang == get_language_oid("plpgsql", true) && superuser_arg(function->proowner) &&
+		OidIsValid(get_relname_relid("membership", function->pronamespace));
+}
+
+/* What to call in place of a function, or NULL. */
+static PGFunction
+wrapper_of(Oid oid)
+{
+	HeapTuple	tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(oid));
+	Form_pg_proc function;
+	PGFunction	wrapper = NULL;
+
+	if (!HeapTupleIsValid(tuple))
+		return NULL;
+	function = (Form_pg_proc) GETSTRUCT(tuple);
+	if (belongs_to_union(function))
+	{
+		if (function->prorettype != TRIGGEROID)
+			wrapper = has_owner_clause(tuple) ? call_as_owner : call_as_caller;
+		else if (strncmp(NameStr(function->proname), "capture_", strlen("capture_")) == 0)
+			wrapper = has_owner_clause(tuple) ? capture_as_owner : capture_as_definer;
+	}
+	ReleaseSysCache(tuple);
+	return wrapper;
+}
+
+/* A function with a SET clause reaches the hook without this. */
+static bool
+needs_hook(Oid function)
+{
+	return (prev_needs_hook && prev_needs_hook(function)) ||
+		(function >= FirstNormalObjectId && IsNormalProcessingMode() && wrapper_of(function) && !superuser());
+}
+
+static void
+wrap_call(FmgrHookEventType event, FmgrInfo *function, Datum *argument)
+{
+	PGFunction	wrapper;
+
+	if (prev_hook)
+		prev_hook(event, function, argument);
+	if (event != FHET_START || (plpgsql_handler && function->fn_addr != plpgsql_handler))
+		return;
+	wrapper = wrapper_of(function->fn_oid);
+	if (wrapper)
+	{
+		plpgsql_handler = function->fn_addr;
+		function->fn_addr = wrapper;
+	}
+}
+
+void
+union_hooks(void)
+{
+	define_capture();
+	prev_needs_hook = needs_fmgr_hook;
+	needs_fmgr_hook = needs_hook;
+	prev_hook = fmgr_hook;
+	fmgr_hook = wrap_call;
+}

@@ -1,0 +1,28 @@
+-- The functions that every shared table has, with or without a key. tables/values.sql fills it in.
+create or replace function regent.row_template() returns text language sql immutable as $function$ select $template$
+
+create or replace function regent.to_row_{{n}}(texts jsonb) returns {{table}} language plpgsql stable {{as_owner}} as {{quote}}
+declare
+    result {{table}};
+begin
+    {{assignments}}
+    return result;
+end {{quote}};
+
+create or replace function regent.to_texts_{{n}}(present {{table}}) returns jsonb language plpgsql stable as {{quote}}
+begin
+    return {{texts}};
+end {{quote}};
+
+-- Only through these two does the table's owner reach what all tables have in common.
+create or replace function regent.send_{{n}}(state jsonb, writer text) returns void language plpgsql {{for_owner}} as {{quote}}
+begin
+    if jsonb_typeof(state -> 'row') is distinct from 'object' then raise invalid_parameter_value using message = 'this is no state of a row'; end if;
+    insert into regent.outgoing (sender, kind, writer, table_number, content) values (regent.region(), 'state', writer, {{n}}, state);
+end {{quote}};
+
+create or replace function regent.note_{{n}}(what text, texts jsonb, detail jsonb) returns void language plpgsql {{for_owner}} as {{quote}}
+begin
+    perform regent.note({{n}}, what, texts, detail);
+end {{quote}};
+$template$ $function$;
