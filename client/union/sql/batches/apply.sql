@@ -92,8 +92,9 @@ begin
     end if;
 end $$;
 
--- Applies batches for a moment, the oldest first. Returns whether more are ready.
-create or replace function regent.apply_batches() returns boolean language plpgsql as $$
+-- Applies batches for a moment, the oldest first. Returns whether more are ready. Reading the acknowledgements costs as much
+-- as a small batch, and is only delayed if a call leaves it out.
+create or replace function regent.apply_batches(reads_acknowledgements boolean default true) returns boolean language plpgsql as $$
 declare
     progress jsonb;
     head record;
@@ -102,12 +103,14 @@ declare
 begin
     -- A migration at home holds this lock.
     if not pg_try_advisory_xact_lock('regent.applied'::regclass::oid::int, 0) then return false; end if;
-    perform regent.follow_home();
     progress := regent.progress();
-    -- Whole tables are on their way instead of these.
-    insert into regent.applied (writer, number)
-    select key, max(value::bigint) from regent.neighbor, jsonb_each(pruned) where value::bigint > regent.number_in(progress, key) group by key;
-    if found then return true; end if;
+    if reads_acknowledgements then
+        perform regent.follow_home();
+        -- Whole tables are on their way instead of these.
+        insert into regent.applied (writer, number)
+        select key, max(value::bigint) from regent.neighbor, jsonb_each(pruned) where value::bigint > regent.number_in(progress, key) group by key;
+        if found then return true; end if;
+    end if;
     for attempt in 1..50 loop
         select * into head from regent.heads(progress)
         where number = regent.number_in(progress, writer) + 1 and regent.covers(progress, seen) and regent.may_apply(writer, number) order by stored_at limit 1;

@@ -54,10 +54,14 @@ create or replace procedure regent.keep_applying() language plpgsql as $$
 declare
     began timestamptz := clock_timestamp();
     known bigint;
+    read_at timestamptz := began;
+    is_due boolean;
     has_more boolean;
 begin
     while clock_timestamp() - began between '0' and '1 s' loop
-        has_more := regent.apply_batches();
+        is_due := clock_timestamp() >= read_at;
+        has_more := regent.apply_batches(reads_acknowledgements => is_due);
+        if is_due then read_at := clock_timestamp() + interval '0.15 s'; end if;
         commit;
         continue when has_more;
         known := regent.wait_for_arrival(known);

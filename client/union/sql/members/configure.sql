@@ -106,8 +106,8 @@ begin
         end if;
     elsif orders -> 'leaving' @> to_jsonb(regent.region()) then
         perform regent.enter_state('leaving');
-        -- A former primary seals nothing any more.
-        update regent.membership set awaited = regent.horizon() where not awaited ? regent.writer();
+        -- A former primary seals nothing any more, and home still writes its decisions.
+        update regent.membership set awaited = regent.horizon() where not awaited ? regent.writer() or regent.is_home();
     else
         perform regent.enter_state('member');
     end if;

@@ -56,6 +56,7 @@ begin
         -- A sent state may omit large values.
         select first_place, jsonb_build_object('kind', kind, 'table_number', table_number, 'key', coalesce(key, '{}'),
             'table_name', coalesce((select name from regent.shared where number = table_number), 'a dropped table'),
+            'history', (select jsonb_build_array(version, writer) from regent.shared join regent.schema_change using (version) where number = table_number),
             'entry', coalesce(case when key is not null then regent.present_state(table_number, key) end, entry)) as item
         from newest
     )
@@ -67,7 +68,7 @@ revoke all on function regent.unsent_writes from public;
 -- What a state would do to the row as it is here: {operation, rejected_row, columns}, or null for nothing.
 create or replace function regent.effect_of(shared regent.shared, key jsonb, state jsonb) returns jsonb language plpgsql as $$
 declare
-    present jsonb := case when shared.number is not null then regent.present_state(shared.number, key) end;
+    present jsonb := regent.present_state(shared.number, key);
     has_row boolean := present is not null and not regent.is_tombstone(present, shared.policy);
     merged jsonb := state -> 'row';
 begin
@@ -75,7 +76,7 @@ begin
         return case when has_row then jsonb_build_object('operation', 'delete', 'rejected_row', merged) end;
     elsif not has_row then
         return jsonb_build_object('operation', 'insert', 'rejected_row', merged);
-    elsif (state -> 'g', state -> 's') is not distinct from (present -> 'g', present -> 's') then
+    elsif state -> 'g' = present -> 'g' then
         merged := regent.merged_state(shared.number, key, array[state]) -> 'row';
     end if;
     if merged = present -> 'row' and merged = state -> 'row' then return null; end if;
@@ -86,12 +87,33 @@ begin
         from jsonb_each(merged) as field (name, value) where value <> present -> 'row' -> name);
 end $$;
 
+-- The fields of the rejected write for a state, or null. One that does not convert whole is kept as it was written.
+create or replace function regent.salvaged_state(item jsonb) returns jsonb language plpgsql as $$
+declare
+    -- A former home may have made tables and versions whose numbers mean something else here.
+    shared regent.shared := (
+        select s from regent.shared s where number = (item -> 'table_number')::int and item -> 'key' <> '{}'
+            and (item -> 'history' = 'null' or item -> 'history' in (select jsonb_build_array(version, writer) from regent.schema_change)));
+    state jsonb := item -> 'entry';
+    translated record;
+begin
+    if shared.version > coalesce((state -> 's')::int, 0) then
+        translated := regent.translate_state(shared.number, state);
+        if translated.failed = '{}' and translated.lost = '{}' then state := translated.state; end if;
+    end if;
+    if shared.version is distinct from coalesce((state -> 's')::int, 0) then
+        return item || jsonb_build_object('table_number', 0, 'rejected_row', state -> 'row',
+            'operation', case when state -> 'x' = state -> 'v' then 'delete' else 'insert' end);
+    end if;
+    item := item || jsonb_build_object('table_name', shared.name, 'key', regent.key_of(shared.number, state -> 'row'));
+    return item || regent.effect_of(shared, item -> 'key', state);
+end $$;
+
 -- For home, with one page. Returns how many rows it has newly recorded, and the schema changes that were lost.
 create or replace function regent.salvage(page jsonb) returns jsonb language plpgsql strict set session_replication_role = replica as $$
 declare
     item jsonb;
-    shared regent.shared;
-    effect jsonb;
+    fields jsonb;
     rows int := 0;
 begin
     if (page -> 'union')::bigint is distinct from (select union_id from regent.membership) then
@@ -106,12 +128,10 @@ begin
             continue when item -> 'entry' -> 'region' <> page -> 'region';
             rows := rows + regent.record_case(item, item -> 'entry')::int;
         elsif item ->> 'kind' = 'state' then
-            select * into shared from regent.shared where (number, name) = ((item -> 'table_number')::int, item ->> 'table_name');
-            effect := regent.effect_of(shared, item -> 'key', item -> 'entry');
-            continue when effect is null;
-            -- The new home may have given the number to another table.
-            rows := rows + regent.record_case(item, item || effect || jsonb_build_object('table_number', coalesce(shared.number, 0),
-                'region', page -> 'region', 'reason', 'its region was removed before it had sent this write'))::int;
+            fields := regent.salvaged_state(item);
+            continue when fields is null;
+            rows := rows + regent.record_case(item,
+                fields || jsonb_build_object('region', page -> 'region', 'reason', 'its region was removed before it had sent this write'))::int;
         end if;
     end loop;
     return jsonb_build_object('rows', rows, 'statements', jsonb_path_query_array(page, '$.items[*] ? (@.kind == "schema").entry.statement'));
