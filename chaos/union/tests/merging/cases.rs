@@ -136,7 +136,17 @@ async fn play_all(cases: impl Iterator<Item = (&'static str, &'static str)>) -> 
 }
 
 /// What each does wrong, and the case that has to notice it.
-const MUTANTS: [(&str, Mutant, &str); 30] = [
+const MUTANTS: [(&str, Mutant, &str); 32] = [
+    (
+        "rows are applied as superuser",
+        ["owner_clause", "shared.policy is not null", "false"],
+        "home: the code of an owner never runs as superuser",
+    ),
+    (
+        "a replaced row is a new one",
+        ["write_span", "pg_current_xact_id()", "random()"],
+        "home: a delete and an insert in one transaction are an update",
+    ),
     (
         "every region rejects",
         ["may_reject", "regent.acts_as_home()", "true"],

@@ -13,12 +13,14 @@ create table person (id int primary key, name int not null, is_active bool not n
     team int references team (code) on update cascade on delete set null, check (low < high));
 create unique index on person ((name % 7)) where is_active;
 alter table team add foreign key (boss) references person;
-create table booking (id int primary key, person int not null references person on delete cascade, span int4range, exclude using gist (span with &&))";
+create table booking (id int primary key, person int not null references person on delete cascade, span int4range, exclude using gist (span with &&) deferrable);
+create table visit (person int references person on delete cascade, seat int unique)";
 const IDS: &str = "select id from team union all select id from person union all select id from booking";
 const RECORDED: &str = "select key ->> 'id' from regent.rejected_writes where operation = 'insert'";
 const ORPHANS: &str =
     "select (select count(*) from team where boss not in (select id from person) and boss is not null)
     + (select count(*) from person p where p.team not in (select code from team) and p.team is not null)
+    + (select count(*) from visit v where v.person not in (select id from person) and v.person is not null)
     + (select count(*) from booking b where b.person not in (select id from person))";
 
 fn random_write(random: &mut StdRng, id: u32) -> String {
@@ -26,7 +28,7 @@ fn random_write(random: &mut StdRng, id: u32) -> String {
     let [team, code, person] = [("team", "id"), ("team", "code"), ("person", "id")].map(|(table, column)| {
         format!("(select {column} from {table} order by hashint4(id + {id}) limit 1)")
     });
-    match random.random_range(0..15) {
+    match random.random_range(0..17) {
         0 | 1 => format!("insert into team values ({id}, {value}, {person})"),
         2..5 => format!("insert into person (id, name, team) values ({id}, {value}, {code})"),
         5 | 6 => format!("insert into booking values ({id}, {person}, int4range({value}, {value} + 2))"),
@@ -37,6 +39,8 @@ fn random_write(random: &mut StdRng, id: u32) -> String {
         11 => "update team set code = code + 100; update team set code = 108 - code".to_owned(),
         12 => format!("update team set boss = {person} where id = {team}"),
         13 => format!("delete from team where id = {team}"),
+        14 => format!("insert into visit values ({person}, nullif({value} % 3, 0))"),
+        15 => format!("update visit set person = {person} where seat is distinct from {value} % 3"),
         _ => format!("delete from person where id = {person}"),
     }
 }
