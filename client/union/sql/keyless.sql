@@ -172,6 +172,14 @@ returns table (key jsonb, version bigint, content bigint, is_cut boolean) langua
 -- No two rows exchange a value: the deletes make room for the inserts.
 create or replace function regent.lift_{{n}}(key jsonb) returns void language plpgsql as 'begin end';
 
+-- For a schema change. The next join puts them back.
+create or replace function regent.lift_copies_{{n}}(key jsonb) returns void language plpgsql {{as_owner}} as {{quote}}
+#variable_conflict use_variable
+begin
+    delete from {{table}} t using regent.copies_{{n}}(key, null) as c where t.ctid = c.place and t.tableoid = c.relation;
+    update regent.shadow_{{n}} set events = '{0}' where k1 = regent.hash_{{n}}(key);
+end {{quote}};
+
 create or replace function regent.lock_row_{{n}}(key jsonb) returns text language plpgsql {{as_owner}} as {{quote}}
 begin
     return (select whole from regent.copies_{{n}}(key, 1));

@@ -35,22 +35,16 @@ begin
     end loop;
 end $$;
 
--- Brings the names of a table, its partitions and its sequences up to date. regent.protect adopts what is missing then.
+-- Brings the names of a table and its partitions up to date. Without relations, regent.protect makes their triggers again.
 create or replace function regent.follow_names(shared regent.shared) returns void language plpgsql as $$
 declare
     relation regclass := regent.relation_of(shared.number);
     names text[] := array(select regent.full_name(member) from unnest(regent.relations(relation)) as member order by 1);
-    kept jsonb := (select coalesce(jsonb_object_agg(name, most), '{}') from regent.serials(relation) where shared.sequences ? name and increment = {{key_step}});
-    member regclass;
 begin
-    if names = shared.relations and kept = shared.sequences then return; end if;
-    for member in select tgrelid from pg_trigger where tgname = 'regent_keys' and (tgrelid = any (regent.relations(relation)) and kept = '{}'
-        or tgrelid in (select to_regclass(unnest(shared.relations)) except select unnest(regent.relations(relation))))
-    loop
-        execute format('drop trigger regent_keys on %s', member);
-    end loop;
-    delete from regent.sequence_floor where table_number = shared.number and not kept ? name;
-    update regent.shared s set name = regent.full_name(relation), sequences = kept, relations = '{}' where number = shared.number;
+    if names = shared.relations then return; end if;
+    perform regent.run_locally(format('drop trigger if exists regent_keys on %s', detached))
+    from unnest(shared.relations) as detached where detached <> all (names) and to_regclass(detached) is not null;
+    update regent.shared s set name = regent.full_name(relation), relations = '{}' where number = shared.number;
     update regent.rejection set table_name = regent.full_name(relation) where table_number = shared.number and table_name <> regent.full_name(relation);
 end $$;
 
@@ -75,7 +69,7 @@ begin
     end if;
 end $$;
 
--- Translates the rows that are kept as text: tombstones, lifted rows, waiting states and open rejected writes.
+-- Translates the rows that are kept as text: tombstones, lifted rows and waiting states.
 create or replace function regent.translate_stored(shared regent.shared, change jsonb) returns void language plpgsql as $$
 declare
     has_defaults boolean := jsonb_strip_nulls(change -> 'missing') <> '{}';
@@ -91,10 +85,6 @@ begin
     insert into regent.waiting (id, table_number, format, state, reason, error, since, writer, batch)
     select id, table_number, format, translated.state, reason, error, since, writer, batch from former, regent.translate_state(shared.number, former.state) as translated
     where translated.failed = '{}' or batch is null order by id on conflict do nothing;
-    update regent.rejection r set (rejected_row, key, columns) = (
-        select texts || lost, regent.key_of(shared.number, texts), (select array_agg(coalesce(change -> 'renamed' ->> name, name)) from unnest(r.columns) as name)
-        from regent.translate_row(shared.name::regclass, rejected_row, array[change]))
-    where table_number = shared.number and resolution is null;
 end $$;
 
 create or replace function regent.begin_version(shared regent.shared, change jsonb, new_version int, seen jsonb) returns void language plpgsql as $$

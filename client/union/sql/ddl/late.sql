@@ -1,15 +1,15 @@
 -- How home answers late writes: those that were made before a schema change, and that it had not seen then.
 
--- The states of a table that this region has written or applied, beyond the batches in `seen`.
-create or replace function regent.unseen_states(wanted int, seen jsonb) returns table (writer text, batch bigint, is_copy boolean, state jsonb)
+-- The states of a table that this region has written or applied, beyond the batches in `known`.
+create or replace function regent.unseen_states(wanted int, known jsonb) returns table (writer text, batch bigint, is_copy boolean, state jsonb)
 language sql stable as $$
     select writer, number, is_copy, jsonb_array_elements(content -> 'entries') from jsonb_each(regent.progress()) as applied, lateral (
         select distinct on (number, part) * from regent.batch
-        where writer = applied.key and number > regent.number_in(seen, applied.key) and number <= applied.value::bigint and table_number = wanted
+        where writer = applied.key and number > regent.number_in(known, applied.key) and number <= applied.value::bigint and table_number = wanted
     ) as parts where content ->> 'kind' = 'state'
     union all
     select regent.writer(), next, is_copy, content from regent.outbox, (select regent.number_in(regent.progress(), regent.writer()) + 1) as own (next)
-    where table_number = wanted and kind = 'state' and next > regent.number_in(seen, regent.writer())
+    where table_number = wanted and kind = 'state' and next > regent.number_in(known, regent.writer())
 $$;
 
 create or replace function regent.note_unseen(wanted int, seen jsonb) returns void language sql as $$
@@ -65,22 +65,31 @@ end $$;
 create or replace function regent.record_late(late regent.late_write, table_name text, key_columns text[], texts jsonb, operation text, columns text[], reason text)
 returns void language sql as $$
     with recorded as (
-        insert into regent.rejection (id, case_id, rejected_at, table_number, table_name, key, operation, rejected_row, columns, region, reason)
-        select id, id, clock_timestamp(), coalesce((select number from regent.shared where name = table_name), late.table_number), table_name,
-            (select coalesce(jsonb_object_agg(name, texts -> name), '{}') from unnest(key_columns) as name), operation, texts, columns, regent.region_of(late.writer), reason
-        from (select md5(late.table_number::text || late.state::text)::uuid) as hashed (id) where not late.is_copy and operation is not null
+        insert into regent.rejection (id, case_id, rejected_at, table_number, table_name, key, operation, rejected_row, columns, region, reason, version)
+        select id, id, clock_timestamp(), coalesce(number, late.table_number), table_name,
+            (select coalesce(jsonb_object_agg(name, texts -> name), '{}') from unnest(key_columns) as name), operation, texts, columns, regent.region_of(late.writer), reason,
+            coalesce(version, 0)
+        from (select left(encode(sha256(convert_to(concat(late.table_number, late.state, reason), 'UTF8')), 'hex'), 32)::uuid) as hashed (id)
+        left join (select number, version from regent.shared where name = table_name) as present on true where not late.is_copy and operation is not null
         on conflict do nothing returning rejection
     )
     select count(regent.send_rejection(rejection)) from recorded
 $$;
 
-create or replace function regent.answer_ended(late regent.late_write) returns void language sql as $$
-    select regent.record_late(late, ending ->> 'name', regent.texts_in(ending -> 'key'), late.state -> 'row',
-        case when late.state -> 'x' = late.state -> 'v' then case when ending ->> 'fate' = 'replaced' then 'delete' end
-            when late.state -> 'v' = jsonb_build_object(late.writer, 1) then 'insert' else 'update' end, null,
-        case ending ->> 'fate' when 'dropped' then 'the table was dropped meanwhile' else 'the key or the rules of the table were changed meanwhile' end)
-    from (select change from regent.table_version where table_number = late.table_number and definition is null) as ended (ending) where ending ->> 'fate' <> 'local'
-$$;
+create or replace function regent.answer_ended(late regent.late_write) returns void language plpgsql as $$
+declare
+    changes jsonb[] := regent.changes_since(late.table_number, late.state);
+    ending jsonb := changes[cardinality(changes)];
+    successor regclass := case when ending ->> 'fate' = 'replaced' then to_regclass(ending ->> 'name') end;
+    is_delete boolean := late.state -> 'x' = late.state -> 'v';
+    written jsonb := late.state -> 'row';
+begin
+    if ending ->> 'fate' = 'local' or is_delete and ending ->> 'fate' = 'dropped' then return; end if;
+    if successor is not null then select texts || lost into written from regent.translate_row(successor, written, trim_array(changes, 1)); end if;
+    perform regent.record_late(late, ending ->> 'name', coalesce(regent.key_columns(successor), regent.texts_in(ending -> 'key')), written,
+        case when is_delete then 'delete' else 'write' end, null,
+        case ending ->> 'fate' when 'dropped' then 'the table was dropped meanwhile' else 'the key or the rules of the table were changed meanwhile' end);
+end $$;
 
 -- Returns false while a state of the row waits, which may bring values that this region has computed.
 create or replace function regent.answer_late_write(late regent.late_write) returns boolean language plpgsql as $$
@@ -100,8 +109,8 @@ begin
     perform regent.lock_row(shared.number, key);
     if exists (select from regent.waiting where table_number = shared.number and state -> 'row' @> key) then return false; end if;
     if translated.failed <> '{}' then
-        perform regent.record_late(late, shared.name, shared.key_columns, texts, operation, case operation when 'update' then translated.failed end,
-            format('the value of column %s does not convert to its new type', array_to_string(translated.failed, ', ')))
+        perform regent.record_late(late, shared.name, shared.key_columns, texts - array(select jsonb_object_keys(translated.lost - translated.failed)), operation,
+            case operation when 'update' then translated.failed end, format('the value of column %s does not convert to its new type', array_to_string(translated.failed, ', ')))
         from regent.undo_conversion(shared, late, translated.state, translated.failed) as operation;
         if exists (select from regent.waiting where table_number = shared.number and state -> 'row' @> key) then return false; end if;
     end if;

@@ -15,7 +15,8 @@ begin
     if regent.lock_row(table_number, key) is null then return; end if;
     insert into regent.waiting (table_number, format, state, reason, error, writer)
     values (table_number, 1, regent.row_state(table_number, key), 'misfit', 'it does not fit a schema change', regent.writer()) on conflict do nothing;
-    execute format('select regent.lift_%s($1)', table_number) using key;
+    execute (select format('select regent.%s_%s($1)', case when is_keyless then 'lift_copies' else 'lift' end, number) from regent.shared where number = table_number)
+    using key;
 end $$;
 
 -- Lifts the rows that may differ from those on which home has run a statement. Without `seen`, that is all.

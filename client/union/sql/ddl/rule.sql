@@ -35,7 +35,7 @@ end $$;
 create or replace function regent.set_rule(request jsonb) returns jsonb language plpgsql set session_replication_role = replica set search_path = pg_catalog, pg_temp
 set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set lc_monetary = 'C' set client_min_messages = warning as $$
 declare
-    relation regclass := to_regclass(case cardinality(parse_ident(request ->> 'table')) when 1 then 'public.' else '' end || (request ->> 'table'));
+    relation regclass := regent.named_relation(request ->> 'table');
     name text := regent.full_name(relation);
     change jsonb;
 begin

@@ -1,10 +1,15 @@
 -- TRUNCATE and ATTACH PARTITION fire no row trigger, so their rows are recorded here.
 
 -- Records an 'insert' or a 'delete' of each row in a table, or in one of its partitions.
-create or replace function regent.write_rows(table_number int, relation regclass, kind text) returns void language plpgsql set enable_seqscan = off as $$
+create or replace function regent.write_rows(table_number int, relation regclass, kind text) returns void language plpgsql
+set enable_seqscan = off set timezone = 'UTC' set bytea_output = hex as $$
+declare
+    arguments text := (
+        select case when is_keyless then format('regent.to_texts_%s((t.*)::%s), %s', number, name, case kind when 'insert' then 1 else -1 end)
+            else format('(t.*)::%1$s, (t.*)::%1$s, %2$L', name, kind) end
+        from regent.shared where number = table_number);
 begin
-    perform regent.as_owner(regent.root(relation),
-        format('select to_jsonb(count(regent.write_%1$s((t.*)::%2$s, (t.*)::%2$s, %3$L))) from %4$s t', table_number, regent.root(relation), kind, relation));
+    perform regent.as_owner(regent.root(relation), format('select to_jsonb(count(regent.write_%s(%s))) from %s t', table_number, arguments, relation));
 end $$;
 
 -- It fires for a partitioned table and for each partition. Rows that other regions insert meanwhile stay.
@@ -18,10 +23,8 @@ begin
     elsif not regent.tracks_schema() or current_setting('transaction_isolation') in ('repeatable read', 'serializable') then
         raise exception 'table % is shared with other regions, and TRUNCATE does not name the rows that it removes', tg_relid::regclass
             using errcode = 'feature_not_supported', hint = 'Use DELETE. After `regent union share --all`, TRUNCATE works at READ COMMITTED.';
-    elsif shared.policy -> 'is_owned' = 'true' and not regent.is_home() then
-        raise exception 'only the home region writes table %', shared.name using errcode = 'read_only_sql_transaction',
-            hint = format('Send this request to region %s.', (select home from regent.membership));
     end if;
+    perform regent.admit_write(tg_relid, shared.name, shared.policy -> 'is_owned' = 'true');
     perform regent.write_rows(shared.number, oid, 'delete') from pg_class where oid = tg_relid and relkind = 'r';
     return null;
 end $$;
