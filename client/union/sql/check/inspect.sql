@@ -52,18 +52,36 @@ begin
         'rows', array(select regent.look_at(shared, key) from jsonb_array_elements(question -> 'keys') as key));
 end $$;
 
+-- Tells the shadow of a row without a key how many copies are really here, so that the next join corrects them. Returns
+-- whether that will remove some. A row that no shadow knows becomes a write of this region.
+create or replace function regent.recount(table_number int, key jsonb) returns boolean language plpgsql as $$
+declare
+    counter jsonb;
+    copies bigint;
+begin
+    execute format('select (regent.lock_shadow_%s($1)).records[1]', table_number) into counter using key;
+    copies := coalesce(regent.fingerprint(table_number, key) ->> 1, '0');
+    execute format('update regent.shadow_%1$s set events = array[$2] where k1 = regent.hash_%1$s($1)', table_number) using key, copies;
+    if counter = '{}' then execute format('select regent.write_%s($1, 0)', table_number) using key; end if;
+    return counter <> '{}' and copies > regent.total(counter);
+end $$;
+
 -- One step of the repair of a row.
 create or replace function regent.repair_row(shared regent.shared, step text, difference jsonb) returns void language plpgsql as $$
 declare
     key jsonb := difference -> 'key';
     has_row boolean := regent.lock_row(shared.number, key) is not null;
     state jsonb := regent.present_state(shared.number, key);
+    is_replaced boolean := step = 'record' and difference -> 'unlike_home' @> to_jsonb(regent.region());
 begin
+    if step = 'prepare' and has_row then
+        is_replaced := case when shared.is_keyless then regent.recount(shared.number, key) else regent.is_tombstone(state, shared.policy) end;
+    end if;
     if step = 'resend' and state is not null then
         perform regent.send_copy(shared.number, state);
     elsif step = 'overrule' and has_row and regent.is_home() then
         execute format('select regent.renew_%s($1, $2)', shared.number) using key, greatest((difference -> 'generation')::int, (state -> 'g')::int);
-    elsif has_row and (step = 'prepare' and regent.is_tombstone(state, shared.policy) or step = 'record' and difference -> 'unlike_home' @> to_jsonb(regent.region())) then
+    elsif has_row and is_replaced then
         perform regent.record_case(jsonb_build_array(shared.number, state), jsonb_build_object('table_number', shared.number, 'table_name', shared.name,
             'key', key, 'rejected_row', state -> 'row', 'region', regent.region(), 'reason', 'it differed from the other regions, and a repair has replaced it')
             || case step when 'record' then jsonb_build_object('operation', 'update', 'columns', difference -> 'columns') else '{"operation": "insert"}' end);

@@ -29,6 +29,7 @@ $$;
 
 create or replace function regent.require_home() returns void language plpgsql as $$
 begin
+    perform regent.refuse_if_removed();
     if not regent.is_home() then
         raise exception 'only the home region of a union changes the schema' using errcode = 'read_only_sql_transaction',
             hint = (select format('Run the migration in region %s. `regent union status %s` shows it.', home, union_name) from regent.membership);

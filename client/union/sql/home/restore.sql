@@ -2,6 +2,7 @@
 
 create or replace function regent.require_home(action text) returns void language plpgsql as $$
 begin
+    perform regent.refuse_if_removed();
     if not regent.is_home() then
         raise exception 'only the home region %', action using errcode = 'read_only_sql_transaction', hint = format('Connect to region %s.', regent.home_region());
     end if;

@@ -11,6 +11,15 @@ begin
         using errcode = 'read_only_sql_transaction', hint = 'Write in another region. `regent union status` lists them.';
 end $$;
 
+-- Schema changes and restores run as a replica, which fires no trigger.
+create or replace function regent.refuse_if_removed() returns void language plpgsql as $$
+begin
+    if (select state = 'removed' from regent.membership) then
+        raise exception 'this region was removed from its union' using errcode = 'read_only_sql_transaction',
+            hint = 'Connect to the home region. After `regent union salvage`, DROP SCHEMA regent CASCADE makes this an ordinary database.';
+    end if;
+end $$;
+
 -- Only a member takes writes of clients. The lock waits for those that have begun.
 create or replace function regent.enter_state(wanted text) returns void language plpgsql as $$
 declare

@@ -7,6 +7,7 @@ declare
 begin
     rejection.id := left(encode(sha256(convert_to(identity::text, 'UTF8')), 'hex'), 32);
     rejection.case_id := rejection.id;
+    rejection.version := coalesce(rejection.version, (select version from regent.shared where number = rejection.table_number), 0);
     rejection.rejected_at := clock_timestamp();
     insert into regent.rejection values (rejection.*) on conflict do nothing;
     if not found then return false; end if;
@@ -40,6 +41,11 @@ $$;
 create or replace function regent.unsent_writes(progress jsonb) returns setof jsonb language plpgsql strict security definer
 set search_path = pg_catalog, pg_temp set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set lc_monetary = 'C'
 set timezone = 'UTC' set bytea_output = hex set jit = off as $$
+declare
+    -- {table: the last schema change that has made or changed it}
+    histories jsonb := (
+        select jsonb_object_agg(number, jsonb_build_array(c.version, writer) order by c.version)
+        from regent.shared s join regent.schema_change c on c.version = s.version or content -> 'begun' ? number::text);
 begin
     perform regent.require_replication_role();
     if not regent.has_batches() then
@@ -56,7 +62,7 @@ begin
         -- A sent state may omit large values.
         select first_place, jsonb_build_object('kind', kind, 'table_number', table_number, 'key', coalesce(key, '{}'),
             'table_name', coalesce((select name from regent.shared where number = table_number), 'a dropped table'),
-            'history', (select jsonb_build_array(version, writer) from regent.shared join regent.schema_change using (version) where number = table_number),
+            'history', histories -> table_number::text,
             'entry', coalesce(case when key is not null then regent.present_state(table_number, key) end, entry)) as item
         from newest
     )
@@ -65,14 +71,19 @@ begin
 end $$;
 revoke all on function regent.unsent_writes from public;
 
--- What a state would do to the row as it is here: {operation, rejected_row, columns}, or null for nothing.
+-- What a state would do to the row as it is here: {operation, rejected_row, columns, copies}, or null for nothing.
 create or replace function regent.effect_of(shared regent.shared, key jsonb, state jsonb) returns jsonb language plpgsql as $$
 declare
     present jsonb := regent.present_state(shared.number, key);
     has_row boolean := present is not null and not regent.is_tombstone(present, shared.policy);
     merged jsonb := state -> 'row';
+    copies numeric;
 begin
-    if regent.is_tombstone(state, shared.policy) then
+    if shared.is_keyless then
+        copies := greatest(regent.total(regent.merged_state(shared.number, key, array[state]) -> 'r' -> 0), 0) - greatest(regent.total(coalesce(present -> 'r' -> 0, '{}')), 0);
+        return case when copies <> 0 then
+            jsonb_build_object('operation', case when copies > 0 then 'insert' else 'delete' end, 'rejected_row', merged, 'copies', abs(copies)::int) end;
+    elsif regent.is_tombstone(state, shared.policy) then
         return case when has_row then jsonb_build_object('operation', 'delete', 'rejected_row', merged) end;
     elsif not has_row then
         return jsonb_build_object('operation', 'insert', 'rejected_row', merged);
@@ -103,7 +114,7 @@ begin
     end if;
     if shared.version is distinct from coalesce((state -> 's')::int, 0) then
         return item || jsonb_build_object('table_number', 0, 'rejected_row', state -> 'row',
-            'operation', case when state -> 'x' = state -> 'v' then 'delete' else 'insert' end);
+            'operation', case when state -> 'x' = state -> 'v' then 'delete' else 'write' end);
     end if;
     item := item || jsonb_build_object('table_name', shared.name, 'key', regent.key_of(shared.number, state -> 'row'));
     return item || regent.effect_of(shared, item -> 'key', state);
@@ -130,8 +141,10 @@ begin
         elsif item ->> 'kind' = 'state' then
             fields := regent.salvaged_state(item);
             continue when fields is null;
-            rows := rows + regent.record_case(item,
-                fields || jsonb_build_object('region', page -> 'region', 'reason', 'its region was removed before it had sent this write'))::int;
+            fields := fields || jsonb_build_object('region', page -> 'region', 'reason', 'its region was removed before it had sent this write');
+            for copy in 1 .. coalesce((fields -> 'copies')::int, 1) loop
+                rows := rows + regent.record_case(jsonb_build_array(item, copy), fields)::int;
+            end loop;
         end if;
     end loop;
     return jsonb_build_object('rows', rows, 'statements', jsonb_path_query_array(page, '$.items[*] ? (@.kind == "schema").entry.statement'));
