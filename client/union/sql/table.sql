@@ -132,7 +132,7 @@ begin
 end {{quote}};
 
 create or replace function regent.capture_{{n}}() returns trigger language plpgsql security definer {{as_owner}}
-set search_path = pg_catalog, pg_temp set enable_seqscan = off{{settings}} as {{quote}}
+set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off{{settings}} as {{quote}}
 begin
     if {{is_owned}} or tg_relid <> {{table_name}}::regclass then perform regent.admit_write(tg_relid, {{table_name}}, {{is_owned}}); end if;
     if tg_op = 'INSERT' then

@@ -16,7 +16,7 @@ begin
     return query execute format('select * from regent.keys_%s()', table_number);
 end $$;
 
-create or replace function regent.row_state(table_number int, key jsonb, out state jsonb) language plpgsql set enable_seqscan = off as $$
+create or replace function regent.row_state(table_number int, key jsonb, out state jsonb) language plpgsql set enable_seqscan = off set jit = off as $$
 begin
     execute format('select regent.state_%s($1)', table_number) into state using key;
 end $$;

@@ -22,7 +22,7 @@ create or replace function regent.stamp_places(shared regent.shared, columns tex
 $$;
 
 -- Sends a locked row with slightly higher stamps for these columns, so that home's values replace what others have computed.
-create or replace function regent.restamp(shared regent.shared, key jsonb, columns text[]) returns void language plpgsql set enable_seqscan = off as $$
+create or replace function regent.restamp(shared regent.shared, key jsonb, columns text[]) returns void language plpgsql set enable_seqscan = off set jit = off as $$
 declare
     state jsonb := regent.row_state(shared.number, key);
 begin

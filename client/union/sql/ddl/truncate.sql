@@ -2,7 +2,7 @@
 
 -- Records an 'insert' or a 'delete' of each row in a table, or in one of its partitions.
 create or replace function regent.write_rows(table_number int, relation regclass, kind text) returns void language plpgsql
-set enable_seqscan = off set timezone = 'UTC' set bytea_output = hex as $$
+set enable_seqscan = off set jit = off set timezone = 'UTC' set bytea_output = hex as $$
 declare
     arguments text := (
         select case when is_keyless then format('regent.to_texts_%s((t.*)::%s), %s', number, name, case kind when 'insert' then 1 else -1 end)
