@@ -36,7 +36,7 @@ pub enum Command {
     /// hold. 1: one is broken. 3: none is broken, but one shows too little
     Live(live::Args),
     /// Lets three regions write the same tables through faults, and checks that they end equal and exact
-    Union(union::faults::Args),
+    Union(union::soak::Args),
     /// Judges the record of a run again
     Check(check::Args),
     /// Emulates a network of regions for any programs, with delay, loss and cuts between the regions
@@ -202,7 +202,7 @@ impl Command {
     pub fn run(self) -> ExitCode {
         match self {
             Command::Bench { what } => exit(run_until_stopped(false, Box::pin(what.run()))),
-            Command::Union(args) => exit(run_until_stopped(false, Box::pin(union::faults::run(args)))),
+            Command::Union(args) => exit(run_until_stopped(false, Box::pin(union::soak::run(args)))),
             Command::Sim(args) => exit(sim::run(&args)),
             Command::Model(args) => exit(model::run(&args)),
             Command::Wan(args) => exit(wan::run(&args)),

@@ -34,7 +34,7 @@ enum Command {
         /// Instead, a web shop with five edge sites and their caches; needs Varnish
         #[arg(long, conflicts_with_all = ["union", "two_regions", "trials", "rtt"])]
         edge: bool,
-        /// Instead, three regions write the same rows, and one of them is cut off
+        /// Instead, a running database becomes active-active in four regions, and one is lost
         #[arg(long, conflicts_with_all = ["trials", "mode", "json"])]
         union: bool,
         /// Instead, two regions with so many nodes: the primary's is lost, an operator fails over, and then back

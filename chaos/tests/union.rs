@@ -3,32 +3,37 @@
 
 #![allow(clippy::unwrap_used, reason = "a test ends where it cannot go on")]
 
+#[path = "union/django.rs"]
+mod django;
+#[path = "union/members.rs"]
+mod members;
+#[path = "union/upgrade.rs"]
+mod upgrade;
+
 mod on_stage {
     use anyhow::ensure;
-    use rand::SeedableRng;
-    use rand::rngs::StdRng;
     use regent_chaos::cluster::topology::{REGIONS, RoundTrips};
+    use regent_chaos::cluster::unions::LinkLogin;
     use regent_chaos::union::faults::Fault;
-    use regent_chaos::union::load::{ROWS, TABLES, Writer, share_all};
+    use regent_chaos::union::load::Load;
+    use regent_chaos::union::shop::Mix;
     use regent_chaos::union::stage::{ALL, Layout, Stage, until};
     use regent_chaos::union::verdict::judge;
     use std::time::Duration;
 
     /// Transactions a second in each region. At the usual rate, a busy machine never catches up after the failover.
-    const RATE: u32 = 20;
+    const RATE: u32 = 10;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_database_becomes_a_union_under_load_and_survives_a_failover_in_a_region_that_is_cut_off() {
         let round_trips = RoundTrips::even(3, Duration::from_millis(2)).unwrap();
-        let layout = Layout { round_trips, nodes_in_region: 1, has_link_certificates: true };
-        let mut stage = Stage::start(layout).await.unwrap();
-        let result = Box::pin(life(&mut stage)).await;
-        stage.keeping_logs(result).unwrap();
+        Stage::run(Layout { login: LinkLogin::Certificate, ..Layout::new(round_trips) }, life).await.unwrap();
     }
 
     async fn life(stage: &mut Stage) -> anyhow::Result<()> {
         let version = stage.psql(stage.primary(1).await?, "postgres", "show server_version_num").await?;
         if version.parse::<u32>()? < 150_000 {
+            stage.create_database(1).await?;
             return says(
                 stage,
                 "union create shop --database shop --groups shop-us-east,shop-us-west",
@@ -37,9 +42,14 @@ mod on_stage {
             )
             .await;
         }
-        stage.everywhere(TABLES).await?;
-        stage.connect(0).await?.batch_execute(ROWS).await?;
-        let first = Writer::at_rate(stage, 0, 1, RATE);
+        Box::pin(table_by_table(stage)).await?;
+        for region in &ALL[1..] {
+            stage.drop_database(*region).await?;
+        }
+        Box::pin(whole_database(stage)).await
+    }
+
+    async fn table_by_table(stage: &Stage) -> anyhow::Result<()> {
         says(
             stage,
             "union create shop --database none --groups shop-us-east,shop-us-west",
@@ -49,26 +59,38 @@ mod on_stage {
         .await?;
         stage.create_union().await?;
         refusals(stage).await?;
-        share_all(stage).await?;
+        locked_row(stage).await?;
+        settings_of_the_database(stage).await?;
+        stage.settle().await?;
+        for region in ALL {
+            let counts = stage
+                .as_superuser(region, "select array_agg(count order by id) from stock where id < 3")
+                .await?;
+            ensure!(counts == "{30000,30000}", "the stock in {} is {counts}", REGIONS[region]);
+        }
+        says(stage, "union delete shop", 6, "still shares tables").await?;
+        says(stage, "union unshare shop stock --wait 2m", 0, "its rules again: count=counter").await?;
+        end(stage, "union delete shop").await?;
+        Ok(stage.connect(0).await?.batch_execute("drop table stock").await?)
+    }
+
+    async fn whole_database(stage: &mut Stage) -> anyhow::Result<()> {
+        let mut load = Load::new(stage, Mix::Ordinary, 1, RATE)?;
+        stage.create_shop(&mut load, "--hub us-east").await?;
+        load.announce("the database is in three regions");
         let encrypted = "select count(*) from pg_stat_replication join pg_stat_ssl using (pid) where usename = 'regent_link' and client_dn is not null";
         ensure!(stage.as_superuser(1, encrypted).await? == "2", "the links use certificates");
 
-        let writers = [first, Writer::at_rate(stage, 1, 1, RATE), Writer::at_rate(stage, 2, 1, RATE)];
-        Fault::FailoverAlone.happen(stage, &mut StdRng::seed_from_u64(1)).await?;
-        writes_arrive_everywhere(stage).await?;
-        locked_row(stage).await?;
-        judge(stage, &Writer::stop_all(writers).await?).await?;
-        for region in ALL {
-            let counts = stage.as_superuser(region, "select array_agg(count order by id) from stock").await?;
-            ensure!(counts == "{30000,30000}", "the stock in {} is {counts}", REGIONS[region]);
-        }
-
-        says(stage, "union status", 0, "Without conflicts or pending rows:\n").await?;
+        load.start_migrations(stage, Duration::from_secs(1), Duration::ZERO);
+        load.until_migrated(2).await?;
+        Fault::FailoverAlone.replace_primary(stage).await?;
+        load.until_migrated(1).await?;
+        load.announce("the new primary has migrated");
+        println!("{}", judge(stage, &load.stop().await?).await?);
         for region in ALL {
             let found = stage.as_superuser(region, "select count(found_at) from regent.suspect").await?;
             ensure!(found == "0", "the audit in {} has confirmed {found} differences", REGIONS[region]);
         }
-        settings_of_the_database(stage).await?;
 
         stage.until_calm().await?;
         says(stage, &format!("drain {}", REGIONS[0]), 0, "shop-us-east: stays in us-east").await?;
@@ -76,15 +98,15 @@ mod on_stage {
         stage
             .as_superuser(1, "set session_replication_role = replica; insert into payment values (-1, -1)")
             .await?;
-        until("the check finds it", async || {
-            says(stage, "union check shop payment", 1, "DIFFERENT in 1 of").await
-        })
-        .await?;
+        until("the check finds it", async || says(stage, "union check shop payment", 1, "DIFFERENT").await)
+            .await?;
         until("the status shows it", async || {
             says(stage, "status", 1, "table public.payment has diverged from us-east in at least 1 row").await
         })
         .await?;
-        end(stage).await
+        stage.regent("union check shop payment --repair").await?;
+        stage.succeed("union check shop payment").await?;
+        end(stage, "union delete shop --force").await
     }
 
     async fn says(stage: &Stage, arguments: &str, code: i32, part: &str) -> anyhow::Result<()> {
@@ -97,49 +119,27 @@ mod on_stage {
     }
 
     async fn refusals(stage: &Stage) -> anyhow::Result<()> {
-        stage.everywhere("create sequence free; create table odd (id int primary key); create table filled (id serial primary key); insert into filled values (1)").await?;
+        stage.everywhere("create sequence free; create table plain (id bigserial primary key); create table odd (id int primary key); create table filled (id serial primary key); insert into filled values (1)").await?;
         stage
             .connect(2)
             .await?
             .batch_execute("alter table odd add extra text; insert into filled values (2)")
             .await?;
         for (arguments, code, part) in [
-            ("share shop users", 6, "with --unique users_email_key=first the later email becomes null"),
-            ("share shop post", 6, "share public.users first"),
             ("share shop odd", 6, "it has `column extra text` in eu-west, and not in us-east"),
             (
                 "share shop filled",
                 6,
                 "its rows differ between the regions (2 in eu-west, 1 in us-east, 1 in us-west)",
             ),
-            ("share shop payment --dry-run", 0, "Nothing was changed"),
-            ("share shop payment --dry-run", 0, "warning: sequence public.free belongs to no column"),
+            ("share shop plain --dry-run", 0, "Nothing was changed"),
+            ("share shop plain --dry-run", 0, "warning: sequence public.free belongs to no column"),
             ("unshare shop payment", 3, "shares no table payment"),
             ("status other", 3, "known are shop"),
         ] {
             says(stage, &format!("union {arguments}"), code, part).await?;
         }
         says(stage, "electorate shop-us-west 1,2,3", 6, "only nodes of us-west may govern").await
-    }
-
-    async fn writes_arrive_everywhere(stage: &Stage) -> anyhow::Result<()> {
-        for region in ALL {
-            let insert = format!("insert into account (id) values (1000 + {region}) on conflict do nothing");
-            until("a region writes", async || {
-                Ok(stage.connect(region).await?.batch_execute(&insert).await?)
-            })
-            .await?;
-        }
-        for region in ALL {
-            until("the writes of all regions arrive", async || {
-                let count =
-                    stage.as_superuser(region, "select count(*) from account where id >= 1000").await?;
-                ensure!(count == "3", "{} has {count} of them", REGIONS[region]);
-                Ok(())
-            })
-            .await?;
-        }
-        Ok(())
     }
 
     /// A real apply worker meets a lock, and later a state that it cannot apply.
@@ -196,14 +196,8 @@ mod on_stage {
         stage.psql(primary, "postgres", "alter database shop reset all").await.map(drop)
     }
 
-    async fn end(stage: &Stage) -> anyhow::Result<()> {
-        says(stage, "union delete shop", 6, "still shares tables").await?;
-        says(stage, "union unshare shop users", 6, "unshare public.post first").await?;
-        says(stage, "union unshare shop account --wait 2m", 0, "its rules again: balance=counter").await?;
-        for table in ["post", "users", "payment", "bag", "stock"] {
-            stage.succeed(&format!("union unshare shop {table} --wait 2m")).await?;
-        }
-        stage.succeed("union delete shop").await?;
+    async fn end(stage: &Stage, command: &str) -> anyhow::Result<()> {
+        stage.succeed(command).await?;
         let left = "select (select count(*) from pg_subscription) + (select count(*) from pg_replication_slots where slot_type = 'logical')
             + (select count(*) from pg_roles where rolname = 'regent_apply') + (select count(*) from pg_publication) + count(*) from pg_namespace where nspname = 'regent'";
         for region in ALL {

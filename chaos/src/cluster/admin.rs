@@ -135,7 +135,7 @@ impl Admin {
         let nodes = regions.iter().map(|region| cluster.node(*region));
         let options = Options { timeout, ..Options::default() };
         let client = cluster.client(Caller::Admin, nodes, options)?;
-        Ok(Admin { client, standbys: cluster.instances() - 1 })
+        Ok(Admin { client, standbys: cluster.instances().saturating_sub(1) })
     }
 
     /// For calls that have no method here.

@@ -153,7 +153,7 @@ impl Certificates {
         self.issue_another(Holder::Reader(name.parse()?), &names)
     }
 
-    fn issue_another(&self, holder: Holder, names: &Names) -> anyhow::Result<TlsFiles> {
+    pub(super) fn issue_another(&self, holder: Holder, names: &Names) -> anyhow::Result<TlsFiles> {
         let made = self.authority.issue(holder, names, LASTS)?;
         let files = self.files_of(&made.name, TlsMode::Required);
         give(&files.cert, self.owner.as_ref())?;

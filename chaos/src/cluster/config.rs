@@ -52,7 +52,8 @@ impl Location {
 impl Cluster {
     pub(super) fn write_config(&self, region: usize) -> anyhow::Result<()> {
         let dir = self.run.region(region);
-        fs::write(dir.join("node.toml"), self.node_config(region))?;
+        let tls = self.tls_keys(Caller::Node(region), self.regions[region].tls[0]);
+        fs::write(dir.join("node.toml"), self.node_config(region, "node", &tls))?;
         if region < self.instances() {
             let group = self.first_group();
             let tls = self.tls_keys(Caller::Agent(region), self.regions[region].tls[1]);
@@ -70,22 +71,24 @@ impl Cluster {
         }
     }
 
-    fn node_config(&self, here: usize) -> String {
-        let nodes = &self.regions[here].seen_nodes;
+    /// `index` is a position in [`Cluster::all_nodes`], and `name` begins the names of the node's files.
+    pub(super) fn node_config(&self, index: usize, name: &str, tls: &str) -> String {
+        let nodes = self.all_nodes();
+        let here = nodes[index].region;
         let mut text = format!(
             "cluster = \"{CLUSTER}\"\nnode = {id}\nregion = \"{region}\"\nlisten = \"{listen}\"\n\
-             data_dir = \"{durable}/node\"\naudit = \"{dir}/node.audit\"\nmax_round_trip_ms = {round_trip}\n{tls}",
-            id = here + 1,
+             data_dir = \"{durable}/{name}\"\naudit = \"{dir}/{name}.audit\"\nmax_round_trip_ms = {round_trip}\n{tls}",
+            id = index + 1,
             region = self.node_regions[here],
-            listen = nodes[here],
+            listen = nodes[index].addresses[here],
             dir = self.run.region(here).display(),
             durable = self.durable(here).display(),
-            round_trip = self.round_trips.longest_ms().max(1),
-            tls = self.tls_keys(Caller::Node(here), self.regions[here].tls[0]),
+            round_trip = self.max_round_trip_ms,
         );
         // The membership has each node's own address, which is the same on all nodes.
-        for (index, own) in self.regions.iter().map(|region| region.node).enumerate() {
-            let (id, region, address) = (index + 1, self.node_regions[index], self.named(here, nodes[index]));
+        for (id, peer) in (1..).zip(&nodes) {
+            let (region, own) = (self.node_regions[peer.region], peer.addresses[peer.region]);
+            let address = self.named(here, peer.addresses[here]);
             let _ = write!(
                 text,
                 "\n[[peers]]\nid = {id}\nregion = \"{region}\"\naddress = \"{address}\"\nadvertise = \"{own}\"\n"
@@ -146,25 +149,17 @@ impl Cluster {
         text + &here.route_table()
     }
 
-    pub(super) fn proxy_config(
-        &self,
-        name: &str,
-        here: &Location,
-        group: &Group,
-        strong: SocketAddr,
-        keys: &MoreKeys,
-    ) -> String {
+    pub(super) fn proxy_config(&self, name: &str, here: &Location, table: &str, keys: &MoreKeys) -> String {
         // The network of a run belongs to the harness alone, and most of its clients have no TLS.
         format!(
             "cluster = \"{CLUSTER}\"\nname = \"{name}\"\nregion = \"{region}\"\nnetworks = [\"{networks}\"]\n\
-             insecure = true\n{top}{nodes}\n[[groups]]\nname = \"{group}\"\nstrong = \"{strong}\"\n{more}{routes}",
+             insecure = true\n{top}{nodes}\n{table}{more}{routes}",
             top = keys.top,
             more = keys.group,
             region = here.region,
             networks = self.network.networks(),
             nodes = here.node_tables(),
             routes = here.route_table(),
-            group = group.name,
         )
     }
 
@@ -173,7 +168,7 @@ impl Cluster {
             region: REGIONS[here],
             gate: self.run.gate_of(here),
             lease_dir: self.run.lease_dir(here),
-            nodes: self.regions[here].seen_nodes.iter().map(|node| self.named(here, *node)).collect(),
+            nodes: self.all_nodes().iter().map(|node| self.named(here, node.addresses[here])).collect(),
             routes: members
                 .map(|member| (member.name.clone(), self.named(here, member.addresses[here])))
                 .collect(),
@@ -183,6 +178,10 @@ impl Cluster {
     fn tls_keys(&self, caller: Caller, mode: Option<TlsMode>) -> String {
         mode.map(|mode| keys_of(self.certificates.files(caller, mode))).unwrap_or_default()
     }
+}
+
+pub(super) fn group_table(group: &Group, strong: SocketAddr) -> String {
+    format!("[[groups]]\nname = \"{}\"\nstrong = \"{strong}\"\n", group.name)
 }
 
 pub(super) fn keys_of(TlsFiles { mode, ca, cert, key, revoked }: TlsFiles) -> String {

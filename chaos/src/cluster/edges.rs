@@ -11,7 +11,7 @@ use regent_client::{InstanceName, RegionName};
 use regent_proto::lock::Lock;
 
 use super::admin::{Admin, group};
-use super::config::{Location, keys_of};
+use super::config::{Location, group_table, keys_of};
 use super::groups::Member;
 use super::network::free_port;
 use super::proxy::{MoreKeys, PASSWORD};
@@ -225,7 +225,7 @@ impl Edge {
         };
         fs::write(
             self.dir.join("proxy.toml"),
-            cluster.proxy_config(&name, &self.location, &group, self.strong, &keys),
+            cluster.proxy_config(&name, &self.location, &group_table(&group, self.strong), &keys),
         )?;
         let address = cluster.free_edge_address()?;
         let http = address.to_string();

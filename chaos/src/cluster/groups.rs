@@ -9,7 +9,7 @@ use anyhow::Context;
 use regent_client::{GroupName, InstanceName, NewGroup, RegionName};
 
 use super::admin::Admin;
-use super::services::Service;
+use super::services::{Service, ServiceId};
 use super::topology::{GROUP, REGIONS, instance};
 use super::{Cluster, config, processes, superuser};
 use crate::wait::{self, Wait};
@@ -29,7 +29,7 @@ pub struct Member {
     /// The address of its PostgreSQL as seen from each region.
     pub addresses: Vec<SocketAddr>,
     /// Has its socket, audit file and server log.
-    pub(super) dir: PathBuf,
+    pub(crate) dir: PathBuf,
     /// Has its data directory and the agent's state.
     pub(super) durable: PathBuf,
 }
@@ -98,7 +98,7 @@ impl Cluster {
         Ok(processes::output(&mut psql, &format!("psql on {primary}"))?.trim().to_owned())
     }
 
-    fn new_member(&self, name: String, region: usize) -> anyhow::Result<Member> {
+    pub(crate) fn new_member(&self, name: String, region: usize) -> anyhow::Result<Member> {
         let dir = self.run.region(region).join(&name);
         self.run.make(&dir)?;
         let address = self.free_address(region)?;
@@ -113,15 +113,18 @@ impl Cluster {
             GroupName::new(group.name.as_str())?,
             InstanceName::new(member.name.as_str())?,
         )?;
+        self.add_agent(member, &self.agent_config(group, member, &config::keys_of(tls))).map(drop)
+    }
+
+    pub(super) fn add_agent(&mut self, member: &Member, config: &str) -> anyhow::Result<ServiceId> {
         let file = member.dir.join("agent.toml");
-        fs::write(&file, self.agent_config(group, member, &config::keys_of(tls)))?;
+        fs::write(&file, config)?;
         self.add_service(Service {
             region: member.region,
             name: member.name.clone(),
             program: self.run.program_of(member.region, "regent-agent"),
             args: vec!["--config".to_owned(), file.display().to_string()],
             variables: Vec::new(),
-        })?;
-        Ok(())
+        })
     }
 }

@@ -22,6 +22,7 @@ pub mod hold_up;
 pub mod http;
 pub mod lost_wal;
 pub mod network;
+mod nodes;
 pub mod pgbouncer;
 pub mod processes;
 pub mod proxy;
@@ -32,6 +33,7 @@ pub mod services;
 pub mod shell;
 pub mod superuser;
 pub mod topology;
+pub mod unions;
 pub mod ways;
 
 use std::collections::BTreeSet;
@@ -79,6 +81,8 @@ pub struct Cluster {
     has_logical_wal: bool,
     serves_http: bool,
     node_regions: &'static [&'static str],
+    further_nodes: Vec<nodes::Node>,
+    max_round_trip_ms: u64,
     max_connections: Option<u32>,
     /// Ports that were handed out. Their servers may not listen yet, or be down.
     ports: Mutex<BTreeSet<u16>>,
@@ -136,6 +140,10 @@ pub struct Options {
     pub adopted: bool,
     /// The region that each node says it is in. Several may share one.
     pub node_regions: &'static [&'static str],
+    /// The region of each node beyond the one that every region has. They need TLS.
+    pub further_nodes: Vec<usize>,
+    /// Raft's timers allow for at least this round trip, however close the regions are.
+    pub least_round_trip_ms: u64,
     /// Whether the servers archive their WAL.
     pub archives: bool,
     /// Whether `wal_level` is `logical`.
@@ -167,6 +175,8 @@ impl Options {
             tls: true,
             adopted: false,
             node_regions: &REGIONS,
+            further_nodes: Vec::new(),
+            least_round_trip_ms: 1,
             archives: false,
             has_logical_wal: false,
             http: true,
@@ -187,6 +197,7 @@ impl Cluster {
     /// Returns as soon as the processes run, before they are ready.
     pub fn start(options: Options) -> anyhow::Result<Cluster> {
         let mut cluster = Cluster::make(&options)?;
+        cluster.place_further_nodes(&options.further_nodes)?;
         if options.shim {
             cluster.install_shim()?;
         }
@@ -211,6 +222,7 @@ impl Cluster {
             }
             cluster.start_processes(region)?;
         }
+        cluster.start_further_nodes()?;
         Ok(cluster)
     }
 
@@ -261,6 +273,8 @@ impl Cluster {
             has_logical_wal: options.has_logical_wal,
             serves_http: options.http,
             node_regions: options.node_regions,
+            further_nodes: Vec::new(),
+            max_round_trip_ms: round_trips.longest_ms().max(options.least_round_trip_ms),
             max_connections: options.max_connections,
             ports: Mutex::new(taken),
             services: Vec::new(),

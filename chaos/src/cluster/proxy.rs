@@ -46,10 +46,25 @@ impl Cluster {
         group: &Group,
         region: usize,
         strong: SocketAddr,
+        keys: MoreKeys,
+    ) -> anyhow::Result<Proxy> {
+        let table = config::group_table(group, strong);
+        self.launch_proxy(std::slice::from_ref(group), &table, region, strong, keys).await
+    }
+
+    /// `table` is the part of the configuration that says what the proxy serves.
+    pub(super) async fn launch_proxy(
+        &mut self,
+        groups: &[Group],
+        table: &str,
+        region: usize,
+        strong: SocketAddr,
         mut keys: MoreKeys,
     ) -> anyhow::Result<Proxy> {
         let program = self.run.add_program(&self.programs, "regent-proxy")?;
-        self.create_proxy_role(group, &program).await?;
+        for group in groups {
+            self.create_proxy_role(group, &program).await?;
+        }
         let name = format!("proxy-{}", self.services.len() + 1);
         let http = self.free_address(region)?;
         let mut variables =
@@ -60,8 +75,8 @@ impl Cluster {
             keys.top += &config::keys_of(self.certificates.issue_reader(&name, strong.ip())?);
         }
         let file = self.run.region(region).join(format!("{name}.toml"));
-        let location = self.location(region, group.members.iter());
-        fs::write(&file, self.proxy_config(&name, &location, group, strong, &keys))?;
+        let location = self.location(region, groups.iter().flat_map(|group| &group.members));
+        fs::write(&file, self.proxy_config(&name, &location, table, &keys))?;
         let args = vec!["--config".to_owned(), file.display().to_string()];
         let service = self.add_service(Service { region, name, program, args, variables })?;
         READY

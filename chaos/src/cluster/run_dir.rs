@@ -188,7 +188,7 @@ impl RunDir {
     }
 
     /// The path of a program for a region: its own one, if it has one.
-    pub(super) fn program_of(&self, region: usize, name: &str) -> PathBuf {
+    pub(crate) fn program_of(&self, region: usize, name: &str) -> PathBuf {
         let own = self.region(region).join("bin").join(name);
         if own.exists() { own } else { self.program(name) }
     }

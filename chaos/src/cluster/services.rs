@@ -12,7 +12,8 @@ use super::{Cluster, processes};
 
 pub struct Service {
     pub region: usize,
-    /// Unique in its region. The log is `NAME.log` in the region's directory, which is the working directory.
+    /// Unique in its region. The log is `NAME.log` in the region's directory. It works there, or in the
+    /// subdirectory `NAME` if that exists.
     pub name: String,
     pub program: PathBuf,
     pub args: Vec<String>,
@@ -95,7 +96,9 @@ impl Cluster {
         let mut command = self.region_command(service.region, &service.program)?;
         command.args(&service.args).envs(service.variables.iter().cloned());
         let log = processes::append(&self.log_path(service))?;
-        processes::spawn_command(command, &self.run.region(service.region), log, self.run.user())
+        let region = self.run.region(service.region);
+        let own = region.join(&service.name);
+        processes::spawn_command(command, if own.is_dir() { &own } else { &region }, log, self.run.user())
     }
 
     fn log_path(&self, service: &Service) -> PathBuf {

@@ -1,6 +1,11 @@
 //! `regent-chaos bench union`: what a shared table costs beside a plain one, in one run. `docs/benchmarks.md` has the method.
 
-use super::stage::{ALL, Layout, Stage, UNION, connect, until};
+use super::figures;
+use super::load::Load;
+use super::membership::HYBRID;
+use super::shop::Mix;
+use super::stage::{ALL, FOURTH, Layout, Stage, UNION, connect, until};
+use super::verdict::judge;
 use crate::bench::report::quantile;
 use crate::cluster::topology::RoundTrips;
 use crate::wait::Wait;
@@ -26,17 +31,69 @@ pub struct Args {
     /// Round trips in ms: us-east to us-west, us-east to eu-west, us-west to eu-west
     #[arg(long, default_value = "60,80,140", value_name = "A,B,C", value_parser = RoundTrips::parse)]
     rtt: RoundTrips,
+    /// Measure only these
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "cost,lag,failovers,large,regions")]
+    only: Vec<Part>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Part {
+    /// Throughput, WAL and CPU time
+    Cost,
+    /// Replication lag beside a plain subscription
+    Lag,
+    /// How soon links work again
+    Failovers,
+    /// A large table and a large statement
+    Large,
+    /// Lag in each topology, write gaps behind proxies, and the writes that are lost with a region
+    Regions,
 }
 
 pub async fn run(args: Args) -> anyhow::Result<bool> {
-    let mut stage =
-        Stage::start(Layout { round_trips: args.rtt, nodes_in_region: 1, has_link_certificates: false })
-            .await?;
-    let measured = measure(&mut stage, args.failovers).await;
-    stage.keeping_logs(measured).map(|()| true)
+    if args.only != [Part::Regions] {
+        Stage::run(Layout::new(args.rtt), async |stage| measure(stage, &args).await).await?;
+    }
+    if args.only.contains(&Part::Regions) {
+        Stage::run(Layout { has_fourth_region: true, ..Layout::new(args.rtt) }, regions).await?;
+    }
+    Ok(true)
 }
 
-async fn measure(stage: &mut Stage, failovers: usize) -> anyhow::Result<()> {
+async fn regions(stage: &mut Stage) -> anyhow::Result<()> {
+    let mut load = Load::new(stage, Mix::Payments, 1, 20)?;
+    stage.create_shop(&mut load, "").await?;
+    for topology in ["--mesh", "--hub us-east"] {
+        topology_lag(stage, topology).await?;
+    }
+    for _ in 0..ROUNDS {
+        println!("eu-west is destroyed: {}", figures::lost_writes(stage, &mut load, 2).await?);
+    }
+    for region in ALL {
+        let proxy = stage.add_proxy(region).await?;
+        load.stop_writer(region).await?;
+        load.start_writer(region, proxy);
+    }
+    for _ in 0..ROUNDS {
+        println!("eu-west loses its database: {}", figures::write_gaps(stage, &load, 2).await?);
+    }
+    stage.add_region(FOURTH).await?;
+    load.start_writer(FOURTH, stage.application(FOURTH));
+    topology_lag(stage, HYBRID).await?;
+    println!("{}", judge(stage, &load.stop().await?).await?);
+    Ok(())
+}
+
+async fn topology_lag(stage: &Stage, topology: &str) -> anyhow::Result<()> {
+    stage.insist(&format!("union set {UNION} {topology}")).await?;
+    // The regions learn the new paths with their next beats.
+    sleep(Duration::from_secs(3)).await;
+    println!("{topology}: {}", figures::lag(stage, Duration::from_secs(10)).await?);
+    Ok(())
+}
+
+async fn measure(stage: &mut Stage, args: &Args) -> anyhow::Result<()> {
+    stage.create_union().await?;
     for table in ["plain", "shared"] {
         stage
             .everywhere(&format!(
@@ -44,18 +101,37 @@ async fn measure(stage: &mut Stage, failovers: usize) -> anyhow::Result<()> {
             ))
             .await?;
     }
-    stage.create_union().await?;
     stage.succeed(&format!("union share {UNION} shared {RULES}")).await?;
     subscribe_to_plain_table(stage).await?;
-    let clients = [stage.connect(0).await?, stage.connect(1).await?, stage.connect(2).await?];
-    compare("small transactions a second", async |table| throughput(stage, &clients, table).await).await?;
-    compare("bytes of WAL for a written row", async |table| Ok(cost(stage, &clients, table).await?.0))
-        .await?;
+    for part in &args.only {
+        match part {
+            Part::Cost => costs(stage, &clients(stage).await?).await?,
+            Part::Lag => {
+                let clients = clients(stage).await?;
+                compare("ms of lag", async |table| lag(&clients, table).await).await?;
+            }
+            Part::Failovers => time_failovers(stage, args.failovers).await?,
+            Part::Large => large_table(stage).await?,
+            Part::Regions => {}
+        }
+    }
+    Ok(())
+}
+
+async fn clients(stage: &Stage) -> anyhow::Result<[Client; 3]> {
+    Ok([stage.connect(0).await?, stage.connect(1).await?, stage.connect(2).await?])
+}
+
+async fn costs(stage: &Stage, clients: &[Client; 3]) -> anyhow::Result<()> {
+    compare("small transactions a second", async |table| throughput(stage, clients, table).await).await?;
+    compare("bytes of WAL for a written row", async |table| Ok(cost(stage, clients, table).await?.0)).await?;
     compare("µs of processor time for an applied row", async |table| {
-        Ok(cost(stage, &clients, table).await?.1)
+        Ok(cost(stage, clients, table).await?.1)
     })
-    .await?;
-    compare("ms of lag", async |table| lag(&clients, table).await).await?;
+    .await
+}
+
+async fn time_failovers(stage: &mut Stage, failovers: usize) -> anyhow::Result<()> {
     for freezes in [false, true] {
         let mut times = Vec::new();
         for _ in 0..failovers {
@@ -68,7 +144,7 @@ async fn measure(stage: &mut Stage, failovers: usize) -> anyhow::Result<()> {
             summary(&times)
         );
     }
-    large_table(stage).await
+    Ok(())
 }
 
 /// From us-west to eu-west, as the links of the shared table go.
@@ -143,7 +219,7 @@ async fn settle(clients: &[Client; 3], table: &str) -> anyhow::Result<()> {
 /// One session in us-west. The other regions share its processors, so their links stand still meanwhile.
 async fn throughput(stage: &Stage, clients: &[Client; 3], table: &str) -> anyhow::Result<f64> {
     let links = [stage.seen_from(0, stage.primary(1).await?), stage.seen_from(2, stage.primary(1).await?)];
-    links.iter().for_each(|link| stage.relays.cut_link(*link));
+    links.iter().try_for_each(|link| stage.cluster.cut_link(*link))?;
     let update =
         clients[1].prepare(&format!("update {table} set balance = balance + 1 where id = $1")).await?;
     let (start, mut count) = (Instant::now(), 0_u32);
@@ -152,7 +228,7 @@ async fn throughput(stage: &Stage, clients: &[Client; 3], table: &str) -> anyhow
         count += 1;
     }
     let rate = f64::from(count) / start.elapsed().as_secs_f64();
-    links.iter().for_each(|link| stage.relays.heal_link(*link));
+    links.iter().try_for_each(|link| stage.cluster.heal_link(*link))?;
     settle(clients, table).await.map(|()| rate)
 }
 
@@ -161,7 +237,7 @@ async fn cost(stage: &Stage, clients: &[Client; 3], table: &str) -> anyhow::Resu
     let subscription = if table == "plain" { "plain" } else { "regent_from_2" };
     let query = format!(
         "select pid from pg_stat_subscription where subname = '{subscription}'
-         union all select pid from pg_stat_activity where query = 'select regent.apply_batches()' and '{table}' = 'shared'"
+         union all select pid from pg_stat_activity where query like 'call regent.keep_applying%' and '{table}' = 'shared'"
     );
     let workers = stage.as_superuser(2, &query).await?;
     let position = "select (pg_current_wal_insert_lsn() - '0/0')::float8";
@@ -188,6 +264,8 @@ fn cpu_nanos(pids: &str) -> anyhow::Result<f64> {
 async fn lag(clients: &[Client; 3], table: &str) -> anyhow::Result<f64> {
     let mut millis = Vec::new();
     for _ in 0..11 {
+        // Or each write would meet the same phase of sealing.
+        sleep(Duration::from_millis(rand::random_range(0..30))).await;
         let start = Instant::now();
         mark_arrives(clients, table, &[2]).await?;
         millis.push(start.elapsed().as_secs_f64() * 1e3);

@@ -1,78 +1,103 @@
-//! `regent-chaos demo --union`: three regions write the same rows, one is cut off and continues, and all end equal.
+//! `regent-chaos demo --union`: a running database becomes a union, grows, loses a region in three ways, and ends equal.
 
-use super::load::{ROWS, TABLES, Writer, share_all};
-use super::stage::{ALL, Layout, Stage, UNION, until};
+use super::figures;
+use super::load::Load;
+use super::membership::HYBRID;
+use super::shop::Mix;
+use super::stage::{FOURTH, Layout, Stage, UNION};
 use super::verdict::judge;
-use crate::cluster::topology::{REGIONS, RoundTrips};
+use crate::cluster::topology::{REGIONS, RoundTrips, address};
+use crate::cluster::ways::Ways;
 use crate::terminal::{Progress, bold, dim, shell_word};
-use anyhow::ensure;
 use std::time::Duration;
+use tokio_postgres::Config;
 
-const CUT_OFF: usize = 2;
-/// How long each part of the demo writes.
-const WRITING: Duration = Duration::from_secs(3);
+const VICTIM: usize = 2;
+/// Transactions a second in each region, which two processors can carry with unoptimised programs.
+const RATE: u32 = 10;
 
 /// With `stays`, the regions stay up afterwards, until Ctrl-C.
 pub async fn run(round_trips: RoundTrips, stays: bool) -> anyhow::Result<bool> {
     println!(
         "{}\n",
-        bold(format!("Three regions write the same rows, with round trips of {} ms", round_trips.words()))
+        bold(format!("All regions write the same rows, with round trips of {} ms", round_trips.words()))
     );
-    let progress = Progress::begin("three regions start");
-    let mut stage =
-        Stage::start(Layout { round_trips, nodes_in_region: 1, has_link_certificates: false }).await?;
-    progress.done("each has a node and a group of its own");
-    let shown = show(&stage).await;
-    stage.keeping_logs(shown)?;
-    if stays {
-        how_to_try(&stage).await?;
-        std::future::pending::<()>().await;
-    }
-    Ok(true)
+    let progress = Progress::begin("four regions start");
+    Stage::run(Layout { has_fourth_region: true, ..Layout::new(round_trips) }, async move |stage| {
+        progress.done("each has a node and a group of its own");
+        let mut load = Load::new(stage, Mix::Payments, 1, RATE)?;
+        grow(stage, &mut load).await?;
+        let proxies = lose_region(stage, &mut load).await?;
+        let progress = Progress::begin("the dumps are compared");
+        progress.done(judge(stage, &load.stop().await?).await?);
+        println!("\n{}\n{}", dim("$ regent union status"), stage.regent("union status").await?.text);
+        if stays {
+            how_to_try(stage, &proxies);
+            std::future::pending::<()>().await;
+        }
+        Ok(true)
+    })
+    .await
 }
 
-async fn show(stage: &Stage) -> anyhow::Result<()> {
-    let progress = Progress::begin("they form a union");
-    stage.everywhere(TABLES).await?;
-    stage.connect(0).await?.batch_execute(ROWS).await?;
-    stage.create_union().await?;
-    share_all(stage).await?;
-    progress.done(format!("five tables are shared, and {} has sent its rows", REGIONS[0]));
+async fn grow(stage: &mut Stage, load: &mut Load) -> anyhow::Result<()> {
+    let progress = Progress::begin("a running shop becomes a union");
+    stage.create_shop(load, "--hub us-east").await?;
+    progress.done("regent union create shop --from shop-us-east --groups shop-us-west,shop-eu-west ...");
+
+    let progress = Progress::begin(format!("{} joins under load", REGIONS[FOURTH]));
+    stage.add_region(FOURTH).await?;
+    stage.insist(&format!("union set {UNION} {HYBRID}")).await?;
+    load.start_writer(FOURTH, stage.application(FOURTH));
+    progress.done(format!("hybrid topology: {HYBRID}"));
 
     let progress = Progress::begin("all write the same 100 accounts");
-    let writers = ALL.map(|region| Writer::start(stage, region, 1));
-    tokio::time::sleep(WRITING).await;
-    progress.done(format!("{} transactions", writers.iter().map(Writer::acknowledged).sum::<u64>()));
-
-    let progress = Progress::begin(format!("{} is cut off", REGIONS[CUT_OFF]));
-    stage.relays.cut(REGIONS[CUT_OFF]);
-    let before = writers[CUT_OFF].acknowledged();
-    tokio::time::sleep(WRITING).await;
-    until("the region that is cut off writes", async || {
-        ensure!(writers[CUT_OFF].acknowledged() > before + 10, "it does not");
-        Ok(())
-    })
-    .await?;
-    progress.done(format!("it acknowledges {} more transactions", writers[CUT_OFF].acknowledged() - before));
-
-    let progress = Progress::begin("it is back");
-    stage.relays.heal(REGIONS[CUT_OFF]);
-    let account = Writer::stop_all(writers).await?;
-    progress.done(judge(stage, &account).await?);
-    let status = stage.succeed("union status").await?;
-    println!("\n{}\n{status}", dim("$ regent union status"));
+    progress.done(figures::lag(stage, Duration::from_secs(5)).await?);
     Ok(())
 }
 
-async fn how_to_try(stage: &Stage) -> anyhow::Result<()> {
+/// Returns how to connect to the proxy of each region.
+async fn lose_region(stage: &mut Stage, load: &mut Load) -> anyhow::Result<Vec<Config>> {
+    let victim = REGIONS[VICTIM];
+    let progress = Progress::begin(format!("{victim} loses power"));
+    progress.done(figures::lost_writes(stage, load, VICTIM).await?);
+
+    let progress = Progress::begin("each region gets a proxy");
+    let mut proxies = Vec::new();
+    for region in 0..=FOURTH {
+        let proxy = stage.add_proxy(region).await?;
+        load.stop_writer(region).await?;
+        load.start_writer(region, proxy.clone());
+        proxies.push(proxy);
+    }
+    progress.done("its clients know only that address");
+
+    let progress = Progress::begin(format!("{victim} loses its database"));
+    progress.done(figures::write_gaps(stage, load, VICTIM).await?);
+
+    let progress = Progress::begin(format!("{victim} is cut off"));
+    stage.cluster.cut(&Ways::Around(VICTIM))?;
+    load.start_migrations(stage, Duration::ZERO, Duration::ZERO);
+    load.until_migrated(3).await?;
+    load.stop_migrations().await?;
+    load.until_written(VICTIM, 20).await?;
+    stage.cluster.heal(&Ways::Around(VICTIM))?;
+    progress.done("it keeps writing while us-east changes the schema");
+    Ok(proxies)
+}
+
+fn how_to_try(stage: &Stage, proxies: &[Config]) {
     println!("{}", bold("Try it in another terminal. Ctrl-C ends everything."));
-    for (name, value) in stage.variables(&ALL) {
+    for (name, value) in stage.cluster.variables_of_admin() {
         println!("  export {name}={}", shell_word(&value));
     }
-    println!("  {} union status", shell_word(&stage.program("regent").to_string_lossy()));
-    for region in ALL {
-        let address = stage.machines[stage.primary(region).await?].address;
-        println!("  psql postgresql://app:app@{address}/{UNION}   # {}", REGIONS[region]);
+    println!("  {} union status", shell_word(&stage.cluster.run_dir().program("regent").to_string_lossy()));
+    for (region, proxy) in proxies.iter().enumerate() {
+        println!(
+            "  psql postgresql://app:app@{}:{}/{UNION}   # {}",
+            address(region),
+            proxy.get_ports()[0],
+            REGIONS[region]
+        );
     }
-    Ok(())
 }

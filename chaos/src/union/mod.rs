@@ -1,15 +1,21 @@
-//! A union of three regions with real processes: `regent-chaos demo --union`, `regent-chaos union`, and its benchmark.
+//! A union on the test [cluster](crate::cluster): `regent-chaos demo --union`, `regent-chaos union`, and its benchmark.
 //!
-//! - [`stage`] runs the processes, and `config` has their files.
-//! - [`load`] writes in every region, and [`verdict`] judges what the regions have afterwards.
-//! - [`faults`] breaks things meanwhile.
+//! - [`stage`] has a group in each region, and [`membership`] makes them a union.
+//! - [`load`] runs the transactions of [`shop`], and [`verdict`] judges what the regions have afterwards.
+//! - [`soak`] adds random [`faults`], and [`figures`] measures lag, write gaps and lost writes.
 
 #[cfg(feature = "harness")]
 pub mod bench;
-mod config;
 pub mod demo;
 #[cfg(feature = "harness")]
 pub mod faults;
+pub mod figures;
 pub mod load;
+pub mod membership;
+pub mod shop;
+#[cfg(feature = "harness")]
+pub mod soak;
 pub mod stage;
+#[cfg(feature = "harness")]
+mod storage;
 pub mod verdict;

@@ -1,63 +1,60 @@
-//! Three regions, each with its own nodes and its own group. The first region has two instances, the others one.
-//! Everything is done through `regent` and `psql`, as an admin would.
+//! A cluster with a group in each region. The first group has two instances, the others one. Everything is done through
+//! `regent` and `psql`, as an admin would.
 
-use super::config::{Files, issue};
-use crate::cluster::network::free_port;
-use crate::cluster::run_dir::{Programs, RunDir};
-use crate::cluster::topology::{REGIONS, RoundTrips, address};
-use crate::cluster::{CLUSTER, ending, processes};
-use crate::wait;
-use crate::wan::relays::{LinkSpec, Relays};
+use crate::cluster::admin::Admin;
+use crate::cluster::groups::Group;
+use crate::cluster::run_dir::Programs;
+use crate::cluster::services::ServiceId;
+use crate::cluster::topology::{REGIONS, RoundTrips};
+use crate::cluster::unions::LinkLogin;
+use crate::cluster::{Cluster, Options, processes};
+use crate::wait::Wait;
 use anyhow::{Context, ensure};
 use nix::sys::signal::Signal;
-use regent_pki::{Authority, Names};
-use std::collections::BTreeSet;
+use regent_client::{GroupName, GroupStatus};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::Child;
 use std::time::Duration;
 use tokio::process::Command;
 use tokio_postgres::config::{LoadBalanceHosts, TargetSessionAttrs};
 use tokio_postgres::{Client, Config, NoTls};
 
 pub const UNION: &str = "shop";
+/// The regions with which a union begins.
 pub const ALL: [usize; 3] = [0, 1, 2];
+/// The region that can join later.
+pub const FOURTH: usize = 3;
 /// It only ends a wait for something that does not come.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
-#[derive(Clone, Copy, Debug)]
 pub struct Layout {
+    /// Between the first three regions.
     pub round_trips: RoundTrips,
     pub nodes_in_region: u64,
-    /// Whether links use TLS and log in with certificates, instead of a password.
-    pub has_link_certificates: bool,
+    /// It has one node, and is close to the third.
+    pub has_fourth_region: bool,
+    pub login: LinkLogin,
+    pub has_logical_wal: bool,
+    /// The programs of a release, with which all regions begin.
+    pub older: Option<Programs>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Part {
-    Node(u64),
-    Instance,
-}
-
-/// A node, or an agent with its PostgreSQL. All its processes work in its directory.
+/// An agent with its PostgreSQL. All its processes work in its directory.
 pub struct Machine {
     pub name: String,
-    pub part: Part,
     pub region: usize,
     pub address: SocketAddr,
-    pub dir: PathBuf,
-    process: Option<Child>,
+    pub agent: ServiceId,
+    seen: Vec<SocketAddr>,
+    dir: PathBuf,
 }
 
-/// Dropping it kills every process.
 pub struct Stage {
+    pub cluster: Cluster,
     pub machines: Vec<Machine>,
-    pub relays: Relays,
-    /// For each region, the address at which it reaches each machine.
-    seen: Vec<Vec<SocketAddr>>,
-    admin: [PathBuf; 3],
-    postgres_bin: PathBuf,
-    run: RunDir,
+    /// The regions that belong to the union now.
+    pub members: Vec<usize>,
+    groups: Vec<Group>,
 }
 
 #[derive(Debug)]
@@ -71,81 +68,82 @@ pub fn group(region: usize) -> String {
     format!("{UNION}-{}", REGIONS[region])
 }
 
-impl Stage {
-    /// Returns when every group has its primary, an empty database, and the role of the application.
-    pub async fn start(layout: Layout) -> anyhow::Result<Stage> {
-        let mut stage = Stage::make(&layout)?;
-        for machine in 0..stage.machines.len() {
-            stage.start_machine(machine)?;
+impl Layout {
+    pub fn new(round_trips: RoundTrips) -> Layout {
+        Layout {
+            round_trips,
+            nodes_in_region: 1,
+            has_fourth_region: false,
+            login: LinkLogin::Password,
+            has_logical_wal: true,
+            older: None,
         }
-        let prepared = stage.prepare_groups(&layout).await;
-        stage.keeping_logs(prepared)?;
-        Ok(stage)
     }
 
-    fn make(layout: &Layout) -> anyhow::Result<Stage> {
-        let (programs, relays) = (Programs::find()?, Relays::start()?);
-        let run = RunDir::create(&programs, ALL.len())?;
-        let (mut machines, mut ports) = (Vec::new(), BTreeSet::new());
-        for region in ALL {
-            let nodes = node_ids(layout, region).map(|id| (format!("node-{id}"), Part::Node(id)));
-            let instances = ["a", "b"].iter().take(if region == 0 { 2 } else { 1 });
-            for (name, part) in
-                nodes.chain(instances.map(|letter| (format!("{}-{letter}", group(region)), Part::Instance)))
-            {
-                let dir = run.region(region).join(&name);
-                run.make(&dir)?;
+    fn options(&self) -> anyhow::Result<Options> {
+        let mut trips = self.round_trips;
+        if self.has_fourth_region {
+            let [coasts, east, west] = [(0, 1), (0, 2), (1, 2)].map(|(from, to)| trips.between(from, to));
+            trips = RoundTrips::of(4, &[coasts, east, east + east / 4, west, west + east / 4, coasts / 2])?;
+        }
+        Ok(Options {
+            instances: 0,
+            further_nodes: (1..self.nodes_in_region).flat_map(|_| ALL).collect(),
+            // With less, Raft elects a new leader whenever the load takes both processors.
+            least_round_trip_ms: 140,
+            has_logical_wal: self.has_logical_wal,
+            older: self.older.clone(),
+            http: false,
+            ..Options::over_relays(trips)
+        })
+    }
+}
+
+impl Stage {
+    /// Starts the groups, gives the first one an empty database, and runs `play`. A failure keeps the logs.
+    pub async fn run<T>(
+        layout: Layout,
+        play: impl AsyncFnOnce(&mut Stage) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let mut stage = Box::new(Stage::start(&layout)?);
+        let prepared = Box::pin(stage.prepare_groups()).await;
+        stage.cluster.keeping_logs(prepared)?;
+        let result = Box::pin(play(&mut stage)).await;
+        if result.is_err() {
+            eprintln!("$ regent union status\n{}", stage.regent("union status").await?.text);
+        }
+        stage.cluster.keeping_logs(result)
+    }
+
+    fn start(layout: &Layout) -> anyhow::Result<Stage> {
+        let mut cluster = Cluster::start(layout.options()?)?;
+        let mut groups = Vec::new();
+        for region in 0..cluster.regions() {
+            let letters = ["a", "b"].iter().take(if region == 0 { 2 } else { 1 });
+            let members =
+                letters.map(|letter| cluster.new_member(format!("{}-{letter}", group(region)), region));
+            groups.push(Group { name: group(region), members: members.collect::<anyhow::Result<_>>()? });
+        }
+        let mut machines = Vec::new();
+        for group in &groups {
+            for member in &group.members {
                 machines.push(Machine {
-                    name,
-                    part,
-                    region,
-                    address: free_port(address(region), &mut ports)?,
-                    dir,
-                    process: None,
+                    name: member.name.clone(),
+                    region: member.region,
+                    address: member.address(),
+                    agent: cluster.add_linked_agent(&groups, group, member, layout.login)?,
+                    seen: member.addresses.clone(),
+                    dir: member.dir.clone(),
                 });
             }
         }
-        let mut seen = Vec::new();
-        for from in ALL {
-            let addresses = machines.iter().map(|machine| {
-                match machine.region == from || layout.round_trips.longest_ms() == 0 {
-                    true => Ok(machine.address),
-                    false => relays.link(LinkSpec {
-                        from: REGIONS[from].to_owned(),
-                        to: REGIONS[machine.region].to_owned(),
-                        listen: address(from),
-                        target: machine.address,
-                        round_trip: layout.round_trips.between(from, machine.region),
-                    }),
-                }
-            });
-            seen.push(addresses.collect::<Result<Vec<_>, _>>()?);
-        }
-        let authority = Authority::init(&run.secrets(), CLUSTER)?;
-        let files = Files {
-            run: &run,
-            postgres_bin: &programs.postgres_bin,
-            layout,
-            machines: &machines,
-            authority: &authority,
-        };
-        for machine in &machines {
-            std::fs::write(machine.dir.join("config.toml"), files.text(machine, &seen[machine.region])?)?;
-        }
-        let (certificate, key) = issue(&run, &authority, "admin/harness", &Names::default())?;
-        Ok(Stage {
-            machines,
-            relays,
-            seen,
-            admin: [authority.ca(), certificate, key],
-            postgres_bin: programs.postgres_bin,
-            run,
-        })
+        Ok(Stage { cluster, machines, members: ALL.to_vec(), groups })
     }
 
-    async fn prepare_groups(&self, layout: &Layout) -> anyhow::Result<()> {
-        for region in ALL {
-            let electorate = node_ids(layout, region).map(|id| id.to_string()).collect::<Vec<_>>().join(",");
+    async fn prepare_groups(&self) -> anyhow::Result<()> {
+        for region in 0..self.cluster.regions() {
+            let electorate =
+                self.cluster.node_ids(region).iter().map(u64::to_string).collect::<Vec<_>>().join(",");
             // Load takes both processors of a small machine, and a lease has to last through that.
             let create = format!(
                 "group create {0} --first {0}-a --electorate {electorate} --ttl-ms 1000 --suspicion-ms 1200",
@@ -160,36 +158,30 @@ impl Stage {
         }
         let sync = format!("group set {} --mode sync --sync-count 1 --policy proceed", group(0));
         until("the first group has its standby", async || self.succeed(&sync).await).await?;
-        for region in ALL {
-            let primary = self.primary(region).await?;
-            self.psql(primary, "postgres", "create role app login password 'app'").await?;
-            self.psql(primary, "postgres", &format!("create database {UNION} owner app")).await?;
-        }
-        Ok(())
+        self.until_calm().await?;
+        self.create_database(0).await
     }
 
-    /// Keeps the files of the run if this has failed.
-    pub fn keeping_logs<T>(&mut self, result: anyhow::Result<T>) -> anyhow::Result<T> {
-        if result.is_err() {
-            self.run.keep();
-        }
-        result.with_context(|| format!("logs are kept in {}", self.run.path().display()))
+    pub async fn create_database(&self, region: usize) -> anyhow::Result<()> {
+        let primary = self.primary(region).await?;
+        self.psql(primary, "postgres", "create role app login password 'app'").await?;
+        self.psql(primary, "postgres", &format!("create database {UNION} owner app")).await.map(drop)
+    }
+
+    /// Returns how an application connects to it.
+    pub async fn add_proxy(&mut self, region: usize) -> anyhow::Result<Config> {
+        let proxy = Box::pin(self.cluster.add_union_proxy(UNION, &self.groups, region)).await?;
+        Ok(format!("postgresql://app:app@{}/{UNION}", proxy.strong).parse()?)
     }
 
     pub fn start_machine(&mut self, index: usize) -> anyhow::Result<()> {
-        let machine = &mut self.machines[index];
-        let program =
-            self.run.program(if machine.part == Part::Instance { "regent-agent" } else { "regentd" });
-        let (log, config) = (machine.dir.join("regent.log"), machine.dir.join("config.toml"));
-        let arguments = ["--config", &config.to_string_lossy()];
-        machine.process = Some(processes::spawn(&program, &arguments, &machine.dir, &log, self.run.user())?);
-        Ok(())
+        self.cluster.start_services(self.machines[index].region)
     }
 
     pub fn kill(&mut self, index: usize) -> anyhow::Result<()> {
         processes::signal_all_under(&self.machines[index].dir, Signal::SIGSTOP)?;
         processes::kill_all_under(&self.machines[index].dir)?;
-        processes::end(&mut self.machines[index].process);
+        self.cluster.kill_service(self.machines[index].agent);
         Ok(())
     }
 
@@ -199,38 +191,17 @@ impl Stage {
 
     /// The address at which a region reaches a machine.
     pub fn seen_from(&self, region: usize, machine: usize) -> SocketAddr {
-        self.seen[region][machine]
-    }
-
-    /// The variables with which `regent` calls the nodes of these regions as an admin.
-    pub fn variables(&self, regions: &[usize]) -> Vec<(&'static str, String)> {
-        let nodes = self
-            .machines
-            .iter()
-            .filter(|machine| machine.part != Part::Instance && regions.contains(&machine.region));
-        let endpoints = nodes.map(|node| node.address.to_string()).collect::<Vec<_>>().join(",");
-        let files = ["REGENT_TLS_CA", "REGENT_TLS_CERT", "REGENT_TLS_KEY"].into_iter().zip(&self.admin);
-        files
-            .map(|(name, path)| (name, path.display().to_string()))
-            .chain([("REGENT_ENDPOINTS", endpoints)])
-            .collect()
-    }
-
-    pub fn program(&self, name: &str) -> PathBuf {
-        self.run.program(name)
+        self.machines[machine].seen[region]
     }
 
     pub async fn regent(&self, arguments: &str) -> anyhow::Result<Answer> {
-        self.regent_in(&ALL, arguments).await
-    }
-
-    /// The same with the nodes of these regions only.
-    pub async fn regent_in(&self, regions: &[usize], arguments: &str) -> anyhow::Result<Answer> {
-        let mut command = Command::new(self.program("regent"));
-        command.envs(self.variables(regions)).args(["--timeout", "20s"]).args(arguments.split_whitespace());
+        let mut command = Command::new(self.cluster.run_dir().program_of(0, "regent"));
+        command
+            .envs(self.cluster.variables_of_admin())
+            .args(["--timeout", "20s"])
+            .args(arguments.split_whitespace());
         let output = command.kill_on_drop(true).output().await.context("cannot run regent")?;
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        Ok(Answer { code: output.status.code().unwrap_or(-1), text })
+        Ok(Answer { code: output.status.code().unwrap_or(-1), text: processes::printed(&output) })
     }
 
     /// Runs `regent`, and returns its answer if the exit code is 0.
@@ -240,39 +211,73 @@ impl Stage {
         Ok(text)
     }
 
+    /// Asks the node in the group's region, which may be cut off.
+    async fn group_status(&self, region: usize) -> anyhow::Result<GroupStatus> {
+        let admin = Admin::at(&self.cluster, &[region])?;
+        let mut status = Box::pin(admin.client().status(&[GroupName::new(group(region))?])).await?;
+        status.groups.pop().context("the node does not know the group")
+    }
+
+    /// Waits until every group has a primary, and the first one can fail over without a loss.
     pub async fn until_calm(&self) -> anyhow::Result<()> {
-        self.succeed("status --wait 2m").await.map(drop)
+        for region in 0..self.cluster.regions() {
+            self.primary(region).await?;
+        }
+        until("the standby can take over", async || {
+            let status = self.group_status(0).await?;
+            let has_candidate = status.instances.iter().any(|one| one.streaming && one.place.is_some());
+            ensure!(status.leased && status.group.in_force() && has_candidate, "{:?}", status.troubles);
+            Ok(())
+        })
+        .await
     }
 
     /// The machine of a region's primary, as soon as it accepts writes.
     pub async fn primary(&self, region: usize) -> anyhow::Result<usize> {
-        let find = async || {
-            let answer = self.regent_in(&[region], &format!("primary {}", group(region))).await?;
+        until("the group has a primary", async || {
+            let node = self.cluster.node(region);
+            let answer = self.regent(&format!("--endpoints {node} primary {}", group(region))).await?;
             self.machines
                 .iter()
                 .position(|machine| machine.address.to_string() == answer.text.trim())
                 .context(answer.text)
-        };
-        until("the group has a primary", find).await
+        })
+        .await
     }
 
-    /// Runs statements as the superuser. Returns the rows without headings.
-    pub async fn psql(&self, machine: usize, database: &str, statements: &str) -> anyhow::Result<String> {
+    /// Runs a client program of PostgreSQL as the superuser, and returns its output.
+    pub async fn run_client(
+        &self,
+        machine: usize,
+        program: &str,
+        arguments: &[&str],
+    ) -> anyhow::Result<String> {
         let machine = &self.machines[machine];
-        let mut psql = Command::from(processes::command(self.postgres_bin.join("psql"), self.run.user()));
-        psql.args(["-XqAt", "-v", "ON_ERROR_STOP=1", "-U", "postgres", "-d", database]);
-        psql.args(["-c", statements, "-h"]).arg(&machine.dir);
-        psql.args(["-p", &machine.address.port().to_string()])
-            .current_dir(self.run.path())
-            .kill_on_drop(true);
-        let output = tokio::time::timeout(PATIENCE, psql.output()).await.context("psql does not end")??;
+        let run = self.cluster.run_dir();
+        let mut command =
+            Command::from(processes::command(self.cluster.postgres_bin().join(program), run.user()));
+        command.args(["-U", "postgres", "-p", &machine.address.port().to_string(), "-h"]).arg(&machine.dir);
+        command.args(arguments).current_dir(run.path()).kill_on_drop(true);
+        let output = tokio::time::timeout(PATIENCE, command.output())
+            .await
+            .with_context(|| format!("{program} does not end"))??;
         ensure!(
             output.status.success(),
-            "psql on {}: {}",
+            "{program} on {}: {}",
             machine.name,
             String::from_utf8_lossy(&output.stderr)
         );
         Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    }
+
+    /// Runs statements as the superuser. Returns the rows without headings.
+    pub async fn psql(&self, machine: usize, database: &str, statements: &str) -> anyhow::Result<String> {
+        self.run_client(
+            machine,
+            "psql",
+            &["-XqAt", "-v", "ON_ERROR_STOP=1", "-d", database, "-c", statements],
+        )
+        .await
     }
 
     /// The same in the database of the union, on the primary of a region.
@@ -283,9 +288,7 @@ impl Stage {
     /// How the application of a region connects: to whichever of its instances accepts writes.
     pub fn application(&self, region: usize) -> Config {
         let mut config = Config::new();
-        for machine in
-            self.machines.iter().filter(|machine| machine.part == Part::Instance && machine.region == region)
-        {
+        for machine in self.machines.iter().filter(|machine| machine.region == region) {
             config.host(machine.address.ip().to_string()).port(machine.address.port());
         }
         config
@@ -311,47 +314,6 @@ impl Stage {
         }
         Ok(())
     }
-
-    pub async fn create_union(&self) -> anyhow::Result<()> {
-        self.succeed(&format!(
-            "union create {UNION} --database {UNION} --groups {} --wait 2m",
-            ALL.map(group).join(",")
-        ))
-        .await?;
-        until("all regions have switched to batches", async || self.settle().await).await?;
-        self.until_calm().await
-    }
-
-    /// Waits until every region has all that any region has committed so far.
-    pub async fn settle(&self) -> anyhow::Result<()> {
-        for from in ALL {
-            let token: String =
-                self.connect(from).await?.query_one("select regent.token()", &[]).await?.get(0);
-            for to in ALL {
-                let row =
-                    self.connect(to).await?.query_one("select regent.await($1, '20 s')", &[&token]).await?;
-                ensure!(
-                    row.get::<_, bool>(0),
-                    "{} has not reached the token {token} of {}",
-                    REGIONS[to],
-                    REGIONS[from]
-                );
-            }
-        }
-        Ok(())
-    }
-}
-
-impl Drop for Stage {
-    fn drop(&mut self) {
-        let _ = ending::end_all(self.run.path());
-        self.machines.iter_mut().for_each(|machine| processes::end(&mut machine.process));
-    }
-}
-
-fn node_ids(layout: &Layout, region: usize) -> impl Iterator<Item = u64> + use<> {
-    let first = region as u64 * layout.nodes_in_region + 1;
-    first..first + layout.nodes_in_region
 }
 
 /// A frozen server accepts the connection and never answers.
@@ -363,5 +325,6 @@ pub async fn connect(config: &Config) -> anyhow::Result<Client> {
 
 /// Repeats an attempt until it succeeds.
 pub async fn until<T>(what: &str, attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    wait::until(&format!("waited in vain until {what}"), PATIENCE, attempt).await
+    Box::pin(Wait::up_to(PATIENCE).every_ms(200).until(&format!("waited in vain until {what}"), attempt))
+        .await
 }

@@ -87,6 +87,15 @@ impl Cluster {
         self.shim(region)?.mislead(Names::Right)
     }
 
+    /// Cuts the one link that listens on this address. Only relays can do this.
+    pub fn cut_link(&self, link: SocketAddr) -> anyhow::Result<()> {
+        self.network.relays("cutting one link").map(|relays| relays.cut_link(link))
+    }
+
+    pub fn heal_link(&self, link: SocketAddr) -> anyhow::Result<()> {
+        self.network.relays("healing one link").map(|relays| relays.heal_link(link))
+    }
+
     /// Cuts a region's agent and node off from all other nodes. PostgreSQL's links stay. Only relays can do
     /// this: with network namespaces, a link does not know the sender.
     pub fn cut_nodes(&self, region: usize) -> anyhow::Result<()> {

@@ -1,0 +1,105 @@
+//! Measures a union while its clients make payments. Each function returns a sentence.
+
+use super::load::{Account, Load};
+use super::shop::TOKENS;
+use super::stage::{Stage, until};
+use super::verdict::numbers;
+use crate::clock::now_ns;
+use crate::cluster::topology::REGIONS;
+use anyhow::ensure;
+use nix::sys::signal::Signal;
+use std::time::{Duration, SystemTime};
+use tokio::time::sleep;
+
+/// Transactions a second in a region that is destroyed.
+const RATE_BEFORE_LOSS: u32 = 100;
+
+/// From the insert of each payment to the commit that applies it in each other region. All servers share one clock.
+pub async fn lag(stage: &Stage, span: Duration) -> anyhow::Result<String> {
+    stage.settle().await?;
+    let start = SystemTime::now();
+    sleep(span).await;
+    stage.settle().await?;
+    let mut millis: Vec<i32> = Vec::new();
+    for &region in &stage.members {
+        let query = format!(
+            "select (1000 * extract(epoch from pg_xact_commit_timestamp(xmin) - paid))::int from payment
+             where paid between $1 and $2 and token / {TOKENS} <> {region}"
+        );
+        let rows = stage.connect(region).await?.query(&query, &[&start, &(start + span)]).await?;
+        millis.extend(rows.iter().map(|row| row.get::<_, i32>(0)));
+    }
+    ensure!(!millis.is_empty(), "no payment was made in {span:?}");
+    millis.sort_unstable();
+    let [median, p99] = [50, 99].map(|percent| millis[millis.len() * percent / 100]);
+    Ok(format!("replication lag: median {median} ms, p99 {p99} ms, of {} arrivals", millis.len()))
+}
+
+/// The database of a region falls silent while all clients write through proxies. It is back afterwards.
+pub async fn write_gaps(stage: &mut Stage, load: &Load, region: usize) -> anyhow::Result<String> {
+    let machine = stage.primary(region).await?;
+    let is_local = format!(
+        "select id % 64 = regent.region() from payment where token < {region} * {TOKENS}::int8 + {TOKENS} order by token desc limit 1"
+    );
+    load.until_written(region, 10).await?;
+    until("the clients write in their own region", async || {
+        ensure!(stage.as_superuser(region, &is_local).await? == "t", "those of {} do not", REGIONS[region]);
+        Ok(())
+    })
+    .await?;
+    load.until_written(region, 10).await?;
+    let start_ns = now_ns();
+    stage.signal(machine, Signal::SIGSTOP)?;
+    load.until_written(region, 10).await?;
+    let own = longest_gap_ms(&load.account(), region, start_ns);
+    let others = stage.members.iter().filter(|other| **other != region);
+    let others = others.map(|other| longest_gap_ms(&load.account(), *other, start_ns)).max().unwrap_or(0);
+    stage.kill(machine)?;
+    stage.start_machine(machine)?;
+    stage.settle().await?;
+    Ok(format!("write gap {own} ms; elsewhere {others} ms, with a write due every {} ms", 1000 / load.rate))
+}
+
+/// The longest time without an acknowledgement that has ended after `start_ns`, or lasts until now.
+fn longest_gap_ms(account: &Account, region: usize, start_ns: u64) -> u64 {
+    let times: Vec<u64> =
+        account.of_region(region).map(|(_, receipt)| receipt.at_ns).chain([now_ns()]).collect();
+    times
+        .windows(2)
+        .filter(|pair| pair[1] > start_ns)
+        .map(|pair| (pair[1] - pair[0]) / 1_000_000)
+        .max()
+        .unwrap_or(0)
+}
+
+/// Destroys a region together with the data on its links, and counts what the first region never gets. The region is back
+/// afterwards, with clients that use no proxy.
+pub async fn lost_writes(stage: &mut Stage, load: &mut Load, region: usize) -> anyhow::Result<String> {
+    load.stop_writer(region).await?;
+    let usual_rate = std::mem::replace(&mut load.rate, RATE_BEFORE_LOSS);
+    load.start_writer(region, stage.application(region));
+    load.rate = usual_rate;
+    load.until_written(region, 3 * RATE_BEFORE_LOSS as usize).await?;
+    let loss = stage.cluster.kill_region(region)?;
+    load.stop_writer(region).await?;
+    let members = stage.members.clone();
+    stage.members.retain(|member| *member != region);
+    stage.settle().await?;
+    let present = numbers(&stage.as_superuser(0, "select token from payment").await?);
+    // The processes outlive their links by a moment.
+    let ages_ns: Vec<u64> = load
+        .account()
+        .of_region(region)
+        .filter(|(token, _)| !present.contains(*token))
+        .filter_map(|(_, receipt)| loss.at_ns.checked_sub(receipt.at_ns))
+        .collect();
+    stage.cluster.restore_region(region)?;
+    stage.members = members;
+    stage.settle().await?;
+    load.start_writer(region, stage.application(region));
+    let oldest_ms = ages_ns.iter().max().unwrap_or(&0) / 1_000_000;
+    Ok(format!(
+        "{} writes of its last {oldest_ms} ms are missing until it returns, at {RATE_BEFORE_LOSS} a second",
+        ages_ns.len()
+    ))
+}
