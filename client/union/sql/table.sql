@@ -17,7 +17,7 @@ end {{quote}};
 -- 'repair' for a value that is given up: its stamp loses against each write that was made without knowing of it.
 -- `successor` has the new values of a row that is deleted because its key has changed, or false if it surely has not.
 --
--- With a policy, a 'remove' and a 'put' of one key in a transaction make an update: no batch will have the delete.
+-- With a policy, a 'remove' and a 'put' of one key in a transaction make an update: the delete leaves the outbox again.
 -- Otherwise they are a 'delete' and an 'insert'.
 create or replace function regent.write_{{n}}(changed {{table}}, former {{table}}, kind text, successor jsonb default null)
 returns void language plpgsql as {{quote}}
@@ -42,12 +42,13 @@ begin
         if kind = 'put' and shadow.counted ? 'removed' and shadow.counted -> 'removed' = regent.write_span() then
             former := regent.to_row_{{n}}(shadow.last);
             if not ({{key_is_respelled}}) then
+                perform regent.note_{{n}}('retract', null, shadow.counted -> 'place');
                 kind := 'update';
                 shadow.deleted := nullif(shadow.counted -> 'deleted', 'null');
                 shadow.last := null;
             end if;
         end if;
-        shadow.counted := shadow.counted - 'removed' - 'deleted';
+        shadow.counted := shadow.counted - '{removed, deleted, place}'::text[];
         is_new := kind in ('insert', 'put') or kind = 'update' and shadow.last is not null;
         if is_new then
             -- Each generation ends with a delete, which tells other regions whether their writes were seen.
@@ -60,7 +61,8 @@ begin
         end if;
         shadow.stamps := regent.padded(shadow.stamps, {{ones}});
         if kind = 'remove' and {{has_policy}} then
-            shadow.counted := coalesce(shadow.counted, '{}') || jsonb_build_object('removed', regent.write_span(), 'deleted', shadow.deleted);
+            shadow.counted := coalesce(shadow.counted, '{}')
+                || jsonb_build_object('removed', regent.write_span(), 'deleted', shadow.deleted, 'place', pg_current_wal_insert_lsn() - '0/0');
         end if;
         if kind in ('delete', 'remove') then
             shadow.deleted := shadow.vector;

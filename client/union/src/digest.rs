@@ -1,7 +1,7 @@
 //! Hashes the rows of a table, so that regions can compare them.
 
 use crate::Error;
-use crate::database::Database;
+use crate::database::{Database, json};
 use crate::text::{identifier, literal};
 use regent_core::union::question::{Digest, PARTS};
 use regent_core::union::rule::{Rule, Rules};
@@ -27,39 +27,60 @@ impl Database {
              order by id desc limit 1), '0')::text"
         );
         let start: String = self.client.query_one(&start, &[]).await?.try_get(0)?;
+        let revision = self.revision().await?;
+        let hashes = hash(&list(&shape.columns, |column| value(column, rules)));
+        let combined = match shape.key() {
+            Some(_) => format!("bit_xor({hashes})"),
+            // Equal rows would cancel each other.
+            None => format!("sum({hashes}) % {}", i64::MAX),
+        };
         let query = format!(
-            "select {}, count(*), bit_xor({}) from {} t group by 1",
+            "select jsonb_build_array(part, rows, hash) from (select {}, count(*), {combined} from {} t group by 1) as parts (part, rows, hash)",
             part(&list(&key, |column| field(column))),
-            hash(&list(&shape.columns, |column| value(column, rules))),
             shape.name
         );
+        let parts: Vec<(usize, u64, i64)> =
+            json(&self.client, &as_owner(revision, &shape.name, |_| query, "null"), &[]).await?;
         let mut digest = Digest { hashes: vec![0; PARTS], ..Digest::default() };
-        for row in self.client.query(&query, &[]).await? {
-            digest.rows += row.try_get::<_, i64>(1)?.unsigned_abs();
-            digest.hashes[row.try_get::<_, i32>(0)? as usize] = row.try_get::<_, i64>(2)? as u64;
+        for (part, rows, hash) in parts {
+            digest.rows += rows;
+            digest.hashes[part] = hash as u64;
         }
-        let batched = match self.revision().await? {
+        let batched = match revision {
             ..3 => String::new(),
             _ => format!(
                 "union all select regent.recent_states(number, '{LATELY}') -> 'row' from regent.shared where name = $1"
             ),
         };
-        let query = format!(
-            "with states as materialized (
+        // This many keys reach every part.
+        let keys = format!(
+            "to_jsonb(array(select distinct jsonb_object(array[{}], array[{}]) from (
                 select content -> 'row' as texts from regent.journal join regent.shared on number = table_number
                 where name = $1 and kind = 'state' and transaction >= $2::text::xid8 {batched}
-            ) select distinct {} from states",
-            part(&list(&key, |column| format!("(texts ->> {})::{}", literal(&column.name), column.full_type)))
+            ) as states limit 50000))",
+            list(&key, |column| literal(&column.name)),
+            list(&key, |column| format!("texts ->> {}", literal(&column.name)))
         );
-        digest.busy = self
-            .client
-            .query(&query, &[&shape.name, &start])
-            .await?
-            .iter()
-            .map(|row| row.try_get(0).map(i32::unsigned_abs))
-            .collect::<Result<_, _>>()?;
+        let busy = part(&list(&key, |column| {
+            format!("(texts ->> {})::{}", literal(&column.name), column.full_type)
+        }));
+        let query = |keys: &str| {
+            format!("select distinct to_jsonb({busy}) from jsonb_array_elements({keys}) as texts")
+        };
+        digest.busy =
+            json(&self.client, &as_owner(revision, &shape.name, query, &keys), &[&shape.name, &start])
+                .await?;
         Ok(digest)
     }
+}
+
+/// Collects the rows of a query as a JSON array. From revision 4 on, it runs as the table's owner, but its argument does not.
+fn as_owner(revision: i32, table: &str, query: impl FnOnce(&str) -> String, argument: &str) -> String {
+    let rows = match revision {
+        ..4 => query(argument),
+        _ => format!("select regent.as_owner({}, {}, {argument})", literal(table), literal(&query("$1"))),
+    };
+    format!("select to_jsonb(array({rows}))::text")
 }
 
 fn list<T>(items: &[T], text: impl Fn(&T) -> String) -> String {

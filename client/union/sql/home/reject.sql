@@ -119,6 +119,7 @@ declare
     parents jsonb := '{}';
     ids uuid[];
     child uuid;
+    copies int;
 begin
     for misfit in select * from regent.misfits() loop
         has_row := regent.lock_row(misfit.table_number, misfit.key) is not null;
@@ -132,10 +133,15 @@ begin
         rejection.table_number := misfit.table_number;
         rejection.key := misfit.key;
         rejection.region := misfit.region;
+        select regent.total(merged -> 'r' -> 0) - regent.total(coalesce(regent.row_state(number, misfit.key) -> 'r' -> 0, '{}')) into copies
+        from regent.shared where number = misfit.table_number and is_keyless;
         rejection := regent.undo(rejection, merged, has_row);
-        insert into regent.rejection values (rejection.*);
-        ids := ids || rejection.id;
-        if parent is not null then parents := parents || jsonb_build_object(rejection.id, parent); end if;
+        for copy in 1 .. greatest(copies, 1) loop
+            insert into regent.rejection values (rejection.*);
+            ids := ids || rejection.id;
+            rejection.id := gen_random_uuid();
+        end loop;
+        if parent is not null then parents := parents || jsonb_build_object(rejection.case_id, parent); end if;
     end loop;
     -- A child can come before its parent, so cases are joined at the end.
     for child, parent in select * from jsonb_each(parents) loop

@@ -1,10 +1,25 @@
 -- Code of a table's owner never runs with the rights of the agent. client/gate/union_rights.c changes the role.
 
--- Even planning a query can run the functions in a table's indexes. The query returns jsonb, and $1 is the argument.
-create or replace function regent.as_owner(relation regclass, query text, argument jsonb default null) returns setof jsonb language plpgsql
+create or replace function regent.run_as_owner(relation regclass, query text, argument jsonb) returns setof jsonb language plpgsql
 set regent_union.owner_of = '$1' as $$
 begin
     return query execute query using argument;
+end $$;
+
+create or replace function regent.owner_can_read(relation regclass) returns boolean language plpgsql stable as $$
+begin
+    return (select has_table_privilege(relowner, oid, 'select') and has_schema_privilege(relowner, relnamespace, 'usage') from pg_class where oid = relation);
+end $$;
+
+-- Even planning a query can run the functions in a table's indexes. The query returns jsonb, and $1 is the argument.
+-- Sharing a table without a policy is an admin's decision to trust its owner, and needs no privilege of that owner.
+create or replace function regent.as_owner(relation regclass, query text, argument jsonb default null) returns setof jsonb language plpgsql as $$
+begin
+    if regent.owner_can_read(relation) or regent.shares_all() or regent.root(relation) = any (regent.checked_tables()) then
+        return query select * from regent.run_as_owner(relation, query, argument);
+    else
+        return query execute query using argument;
+    end if;
 end $$;
 
 create or replace function regent.has_rows(relation regclass, condition text default 'true') returns boolean language sql as $$
@@ -77,14 +92,14 @@ begin
     return (select home from regent.membership);
 end $$;
 
--- Equal for the writes of one transaction between two schema changes. A batch has only the last state of each row from those.
+-- Equal for the writes of one transaction between two schema changes.
 create or replace function regent.write_span() returns jsonb language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
     return jsonb_build_array(regent.region(), pg_current_xact_id()::text, regent.schema_version());
 end $$;
 grant execute on function regent.home_region, regent.write_span to public;
 
--- All that a join records outside the shadow. It comes through regent.note_N, which fixes the table.
+-- All that a write or a join records outside the shadow. It comes through regent.note_N, which fixes the table.
 create or replace function regent.note(table_number int, what text, texts jsonb, detail jsonb) returns void language plpgsql as $$
 begin
     case what
@@ -93,5 +108,8 @@ begin
         when 'old delete' then perform regent.judge_replaced(table_number, detail);
         when 'late write' then perform regent.amend_rejection(table_number, texts, (detail -> 'g')::int);
         when 'number' then perform regent.pass_number(table_number, detail ->> 0, (detail -> 1)::bigint);
+        when 'retract' then
+            delete from regent.outbox o where o.table_number = note.table_number and kind = 'state' and ctid = (
+                select ctid from regent.outbox where transaction = pg_current_xact_id() and place >= detail::bigint order by place limit 1);
     end case;
 end $$;

@@ -39,6 +39,9 @@ create or replace function regent.option_refusals(options jsonb, chosen regclass
     union all
     select format('table %s: only %s has it: create it in all regions, or drop it', entry ->> 'name', key)
     from jsonb_each(options -> 'others'), jsonb_array_elements(value -> 'tables') as entry where to_regclass(entry ->> 'name') is null
+    union all
+    select 'PostgreSQL runs without the current regent_gate, so the code of table owners would run as superuser: restart it'
+    where not exists (select from pg_settings where name = 'regent.fast_capture')
 $$;
 
 create or replace function regent.readiness_refusals(options jsonb) returns setof text language sql stable as $$
@@ -47,9 +50,6 @@ create or replace function regent.readiness_refusals(options jsonb) returns seto
     union all
     select format('the dry run of region %s is missing from "others"', region)
     from regent.sent where region not in (select (value -> 'region')::int from jsonb_each(options -> 'others'))
-    union all
-    select 'PostgreSQL runs without the current regent_gate, so the code of table owners would run as superuser: restart it'
-    where not exists (select from pg_settings where name = 'regent.fast_capture')
 $$;
 
 -- Rows are sent and applied in the order of their tables' numbers. A table has more ancestors than each of its parents.

@@ -76,7 +76,7 @@ begin
     then
         refusals := array['it is shared already, with other choices: leave them out, and change them with `regent union rule`'];
     elsif mode <> 'local' then
-        refusals := case when shared.number is null then regent.refusals(relation, rules, true) end
+        refusals := case when shared.number is null and regent.owner_can_read(relation) then regent.refusals(relation, rules, true) end
             || array(select unnest(regent.hazards_among(relation, checked)) except select unnest(shared.hazards) order by 1);
         entry := entry || jsonb_build_object('definition', regent.definition_hashes(relation));
         if shared.number is null and refusals = '{}' and not regent.is_home() then entry := entry || regent.hash_rows(relation); end if;
