@@ -9,9 +9,11 @@
 #include "postgres.h"
 
 #include "access/xact.h"
+#include "catalog/namespace.h"
 #include "catalog/objectaccess.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_class.h"
+#include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "commands/event_trigger.h"
 #include "commands/extension.h"
@@ -21,7 +23,9 @@
 #include "tcop/utility.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
+#include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
+#include "utils/syscache.h"
 
 #include "ddl.h"
 
@@ -36,6 +40,9 @@ static bool is_capturing = false;
 
 /* The first relation that the captured statement has created. */
 static Oid	created = InvalidOid;
+
+/* Whether it has altered or dropped a permanent type or function.  Each table has a type. */
+static bool has_permanent_effect = false;
 
 /* The last transaction of this session that has recorded a schema change. */
 static FullTransactionId changed_in;
@@ -72,6 +79,8 @@ call(const char *query, const char *statement, const char *outcome)
 	set_locally("quote_all_identifiers", "off");
 	set_locally("client_min_messages", "warning");
 	set_locally("jit", "off");
+	set_locally("regent_union.sealed_snapshot", "");
+	set_locally("regent_union.sealed_progress", "");
 
 	/* Through its setting, this would discard all cached plans twice for each call. */
 	SessionReplicationRole = SESSION_REPLICATION_ROLE_REPLICA;
@@ -135,7 +144,10 @@ capture(PlannedStmt *pstmt, const char *source, bool readOnlyTree, ProcessUtilit
 	earlier_flag = MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE;
 	MyXactFlags &= ~XACT_FLAGS_ACCESSEDTEMPNAMESPACE;
 	if (!is_nested)
+	{
 		created = InvalidOid;
+		has_permanent_effect = false;
+	}
 	is_capturing = true;
 	PG_TRY();
 	{
@@ -150,7 +162,8 @@ capture(PlannedStmt *pstmt, const char *source, bool readOnlyTree, ProcessUtilit
 	PG_END_TRY();
 
 	/* IF EXISTS and IF NOT EXISTS may have left nothing to do.  DROP SCHEMA regent ends the tracking. */
-	if ((next_command() == command && !commits) || (uses_temporary && reach == REACH_UNKNOWN) || !is_tracked())
+	if ((next_command() == command && !commits) || !is_tracked() ||
+		(uses_temporary && reach == REACH_UNKNOWN && !has_permanent_effect))
 		return;
 	call_as_replica("select regent.after_statement($1::jsonb || $2::jsonb)", statement,
 					psprintf("{\"conversions\": %s, \"created\": %u, \"uses_temporary\": %s}",
@@ -192,11 +205,29 @@ ddl_ProcessUtility(PlannedStmt *pstmt, const char *source, bool readOnlyTree, Pr
 	next_ProcessUtility(pstmt, source, readOnlyTree, context, params, queryEnv, dest, qc);
 }
 
+/* PostgreSQL notes the use of temporary relations, but not every change of a temporary type or function. */
+static void
+note_effect(Oid catalog, Oid object)
+{
+	Oid			schema = InvalidOid;
+
+	if (catalog == TypeRelationId)
+		schema = GetSysCacheOid1(TYPEOID, Anum_pg_type_typnamespace, ObjectIdGetDatum(object));
+	if (catalog == ProcedureRelationId)
+		schema = get_func_namespace(object);
+	if (isTempNamespace(schema))
+		MyXactFlags |= XACT_FLAGS_ACCESSEDTEMPNAMESPACE;
+	else if (OidIsValid(schema))
+		has_permanent_effect = true;
+}
+
 static void
 ddl_object_access(ObjectAccessType access, Oid classId, Oid objectId, int subId, void *arg)
 {
 	if (is_capturing && access == OAT_POST_CREATE && classId == RelationRelationId && !OidIsValid(created))
 		created = objectId;
+	if (is_capturing && (access == OAT_POST_ALTER || access == OAT_DROP))
+		note_effect(classId, objectId);
 	if (prev_object_access)
 		prev_object_access(access, classId, objectId, subId, arg);
 }

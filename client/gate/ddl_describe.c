@@ -185,12 +185,16 @@ reach_of(Node *stmt)
 {
 	RangeVar   *name = new_relation(stmt);
 	List	   *relations = targets(stmt);
+	char	   *function;
 	ListCell   *cell;
 
 	if (is_for_this_server(stmt))
 		return REACH_LOCAL;
 	if (name && (name->relpersistence == RELPERSISTENCE_TEMP || isTempNamespace(RangeVarGetCreationNamespace(name))))
 		return REACH_LOCAL;
+	if (IsA(stmt, CreateFunctionStmt))
+		return isTempNamespace(QualifiedNameGetCreationNamespace(((CreateFunctionStmt *) stmt)->funcname, &function)) ?
+			REACH_LOCAL : REACH_SHARED;
 	/* A view of a temporary table is temporary without saying so. */
 	if (name && !IsA(stmt, ViewStmt))
 		return REACH_SHARED;
@@ -296,7 +300,7 @@ add_names(StringInfo json, const char *key, List *commands)
 	appendStringInfoChar(json, ']');
 }
 
-/* The text lacks a role's PASSWORD clause.  The stored verifier travels instead. */
+/* The text lacks a role's password.  The stored verifier travels instead. */
 static void
 add_source(StringInfo json, PlannedStmt *pstmt, const char *source)
 {
@@ -317,7 +321,7 @@ add_source(StringInfo json, PlannedStmt *pstmt, const char *source)
 
 		if (strcmp(option->defname, "password") != 0)
 			continue;
-		own = psprintf("%s%s", pnstrdup(own, option->location - start),
+		own = psprintf("%sPASSWORD NULL %s", pnstrdup(own, option->location - start),
 					   next ? own + (lfirst_node(DefElem, next)->location - start) : "");
 		add_text(json, "password_of", IsA(stmt, CreateRoleStmt) ?
 				 ((CreateRoleStmt *) stmt)->role : get_rolespec_name(((AlterRoleStmt *) stmt)->role));

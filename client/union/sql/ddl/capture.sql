@@ -116,6 +116,7 @@ $$;
 create or replace function regent.replay_of(statement jsonb) returns jsonb language plpgsql as $$
 declare
     created regclass := (statement ->> 'created')::oid;
+    code text := case when statement ->> 'tag' not in ('CREATE FUNCTION', 'CREATE PROCEDURE') then regexp_replace(statement ->> 'text', '''[^'']*''', '', 'g') end;
     target regclass := (statement -> 'targets' ->> 0)::oid;
 begin
     if statement -> 'is_nested' = 'true' then
@@ -124,8 +125,12 @@ begin
         return jsonb_build_object('statement', regent.creation_of(created));
     elsif statement ->> 'tag' in ('EXPLAIN', 'EXECUTE') then
         perform regent.refuse_statement(format('DDL inside %s', statement ->> 'tag'), 'Run it directly.');
-    elsif statement -> 'uses_temporary' = 'true' and statement ->> 'tag' in ('CREATE TABLE', 'DROP TABLE', 'DROP VIEW', 'DROP SEQUENCE', 'GRANT', 'REVOKE') then
+    elsif statement -> 'uses_temporary' = 'true' and statement ->> 'tag' in ('CREATE TABLE', 'DROP TABLE', 'DROP VIEW', 'DROP SEQUENCE', 'GRANT', 'REVOKE')
+        or pg_my_temp_schema() <> 0 and code ~* '\mpg_temp(_\d+)?"?\.'
+    then
         perform regent.refuse_statement('a statement on both permanent and temporary objects', 'Handle the temporary ones in a statement of their own.');
+    elsif code ~* '\m(to|from|by|role|user|authorization)\s+session_user\M' then
+        perform regent.refuse_statement('SESSION_USER as the name of a role', 'Use its name, or CURRENT_USER.');
     elsif statement ->> 'tag' = 'CREATE INDEX' and statement -> 'is_concurrent' = 'true' then
         -- Names may have changed during the build.
         return jsonb_build_object('statement', pg_get_indexdef(created), 'index', regent.full_name(created));

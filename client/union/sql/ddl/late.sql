@@ -128,10 +128,7 @@ declare
 begin
     for late in select * from regent.late_write order by batch loop
         begin
-            if regent.answer_late_write(late) then
-                delete from regent.late_write where id = late.id;
-                exit when clock_timestamp() > deadline;
-            end if;
+            if regent.answer_late_write(late) then delete from regent.late_write where id = late.id; end if;
         exception
             when lock_not_available or deadlock_detected then null;
             when others then
@@ -140,6 +137,7 @@ begin
                 from regent.shared where number = late.table_number;
                 delete from regent.late_write where id = late.id;
         end;
+        exit when clock_timestamp() > deadline;
     end loop;
 end $$;
 

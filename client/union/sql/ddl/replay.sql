@@ -85,16 +85,21 @@ begin
         update pg_constraint set convalidated = true
         where contype = 'f' and conrelid = any (regent.relations((change -> 'validated' ->> 'table')::regclass)) and change -> 'validated' -> 'names' ? conname;
     end if;
-    if change ? 'role' then perform regent.run_with_lifting(change); end if;
+    if change ? 'role' and (select (change -> 'version')::int <> all (skipped) from regent.schema_state) then perform regent.run_with_lifting(change); end if;
     if change ? 'password_of' then execute format('alter role %I password %L', change ->> 'password_of', change ->> 'verifier'); end if;
     perform regent.set_missing_values(regent.relation_of(key::int), value -> 'missing') from jsonb_each(change -> 'changed') where value -> 'missing' <> '{}';
     perform regent.lock_table(value ->> 'name') from jsonb_each(change -> 'begun');
     perform regent.record_local_rows(key::int, value ->> 'name') from jsonb_each(change -> 'begun') where value -> 'was_local' = 'true';
     perform regent.discard_rows(value ->> 'name') from jsonb_each(change -> 'begun');
+    if exists (select from jsonb_each(change -> 'changed') where value <> 'null'
+        and array(select jsonb_object_keys(value -> 'definition' -> 'columns') collate "C" order by 1) <> regent.stored_columns(regent.relation_of(key::int)))
+    then
+        raise exception 'the table has other columns here than at home: correct it with session_replication_role = replica';
+    end if;
     perform regent.follow_change(change);
 end $$;
 
--- The detail of an error is the statement.
+-- The hint of an error is the version. Its detail is the statement, without options, which may hold a password.
 create or replace function regent.replay(change jsonb, origin text) returns void language plpgsql set enable_seqscan = on set client_min_messages = error as $$
 begin
     if (change -> 'version')::int <> regent.schema_version() + 1
@@ -112,7 +117,7 @@ begin
         perform regent.replay_statement(change);
     end if;
 exception when others then
-    raise using errcode = sqlstate, message = sqlerrm, detail = change ->> 'statement';
+    raise using errcode = sqlstate, message = sqlerrm, hint = change ->> 'version', detail = regexp_replace(change ->> 'statement', '\m(options\s*\().*', '\1...)', 'i');
 end $$;
 
 create or replace function regent.changes_schema(origin text, batch_number bigint) returns boolean language plpgsql stable as $$
@@ -132,11 +137,20 @@ end $$;
 create or replace function regent.try_schema_batch(origin text, batch_number bigint, neighbor smallint) returns void language plpgsql as $$
 declare
     statement text;
+    hint text;
 begin
     perform regent.apply_batch(origin, batch_number, neighbor);
     update regent.schema_state set failure = null where failure is not null;
 exception when others then
-    get stacked diagnostics statement = pg_exception_detail;
-    update regent.schema_state set failure = jsonb_build_object('statement', statement, 'error', sqlerrm,
+    get stacked diagnostics statement = pg_exception_detail, hint = pg_exception_hint;
+    update regent.schema_state set failure = jsonb_build_object('version', substring(hint from '^\d+$'), 'statement', statement, 'error', sqlerrm,
         'since', coalesce(failure -> 'since', to_jsonb(now())), 'retry_at', clock_timestamp() + least(2 * (clock_timestamp() - now()) + interval '0.2 s', '1 min'));
+end $$;
+
+-- For an administrator, if the failing statement is not needed in this region. Returns that statement.
+create or replace function regent.skip_statement(out statement text) language plpgsql as $$
+begin
+    update regent.schema_state set skipped = skipped || (failure ->> 'version')::int, failure = failure - 'retry_at' where failure ->> 'version' is not null
+    returning failure ->> 'statement' into statement;
+    if not found then raise exception 'no statement fails in this region' using hint = '`regent union status` names the region.'; end if;
 end $$;

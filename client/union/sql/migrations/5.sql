@@ -47,8 +47,10 @@ create table regent.schema_state (
     home_writer text,
     -- Whether rows were applied here that home's checks have not covered.
     may_have_orphans boolean not null default false,
-    -- {"statement", "error", "since", "retry_at"} of a batch whose schema changes fail here.
-    failure jsonb
+    -- {"version", "statement", "error", "since", "retry_at"} of a batch whose schema changes fail here.
+    failure jsonb,
+    -- The versions whose statements this region does not run.
+    skipped int[] not null default '{}'
 );
 
 -- The triggers of shared tables keep pointing to it.
