@@ -20,6 +20,12 @@ extern void define_capture(void);
 /* Returns false, without any change, for an event that the trigger's own function has to record. */
 extern bool capture_event(TriggerData *event);
 
+/* Whether an update changes no column that regent.adjust_N looks at.  False in doubt. */
+extern bool needs_no_adjustment(TriggerData *event);
+
+/* Until AtEOXact_GUC() with the returned level. */
+extern int	use_safe_path(void);
+
 #pragma GCC visibility pop
 
 #endif

@@ -184,6 +184,7 @@ layout_of(Relation relation)
 {
 	Layout	   *layout;
 	bool		is_known;
+	int			level;
 
 	if (!layouts)
 	{
@@ -202,12 +203,14 @@ layout_of(Relation relation)
 		MemoryContextDelete(layout->memory);
 	*layout = (Layout) {.relation = relation->rd_id, .is_current = true};
 	layout->memory = AllocSetContextCreate(CacheMemoryContext, "regent layout", ALLOCSET_SMALL_SIZES);
+	level = use_safe_path();
 	SPI_connect();
 	/* The schema of an earlier release lacks it. */
 	SPI_execute("select where to_regproc('regent.capture_layout') is not null", false, 0);
 	if (SPI_processed > 0)
 		read_layout(layout, relation);
 	SPI_finish();
+	AtEOXact_GUC(false, level);
 	return layout;
 }
 
@@ -261,16 +264,6 @@ empty_object(void)
 	return JsonbPGetDatum(JsonbValueToJsonb(&object));
 }
 
-static Datum
-with_pair(Datum object, const char *key, JsonbValue value)
-{
-	JsonbParseState *state = NULL;
-
-	pushJsonbValue(&state, WJB_BEGIN_OBJECT, NULL);
-	push_pair(&state, key, value);
-	return DirectFunctionCall2(jsonb_concat, object, finish(&state, WJB_END_OBJECT));
-}
-
 /* The table's owner can write its shadow, so nothing in there is trusted. */
 static void
 expect_of_shadow(bool condition)
@@ -286,6 +279,22 @@ object_in(Datum datum)
 
 	expect_of_shadow(JB_ROOT_IS_OBJECT(json));
 	return &json->root;
+}
+
+/* Of two equal keys, jsonb keeps the later one. */
+static Datum
+with_pair(Datum object, const char *key, JsonbValue value)
+{
+	JsonbIterator *pairs = JsonbIteratorInit(object_in(object));
+	JsonbParseState *state = NULL;
+	JsonbIteratorToken token;
+	JsonbValue	item;
+
+	pushJsonbValue(&state, JsonbIteratorNext(&pairs, &item, true), NULL);
+	while ((token = JsonbIteratorNext(&pairs, &item, true)) != WJB_END_OBJECT)
+		push(&state, token, item);
+	push_pair(&state, key, value);
+	return finish(&state, WJB_END_OBJECT);
 }
 
 static Datum
@@ -345,9 +354,9 @@ written_counter(Write *write, Column *column, Datum counter, int64 event)
 	const char *writer = write->layout->writer;
 	Datum		total = DirectFunctionCall3(numeric_in, CStringGetDatum(text_of(write, column)), ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1));
 	JsonbIterator *entries = JsonbIteratorInit(object_in(counter));
-	JsonbParseState *state = NULL;
 	JsonbValue	key;
 	JsonbValue	entry;
+	JsonbValue	own[2] = {json_number(event), {.type = jbvNumeric}};
 
 	JsonbIteratorNext(&entries, &key, true);
 	while (JsonbIteratorNext(&entries, &key, true) == WJB_KEY)
@@ -357,10 +366,8 @@ written_counter(Write *write, Column *column, Datum counter, int64 event)
 		if (key.val.string.len != strlen(writer) || memcmp(key.val.string.val, writer, key.val.string.len) != 0)
 			total = DirectFunctionCall2(numeric_sub, total, numeric_of(getIthJsonbValueFromContainer(entry.val.binary.data, 1)));
 	}
-	pushJsonbValue(&state, WJB_BEGIN_ARRAY, NULL);
-	push(&state, WJB_ELEM, json_number(event));
-	push(&state, WJB_ELEM, (JsonbValue) {.type = jbvNumeric, .val.numeric = DatumGetNumeric(total)});
-	return with_pair(counter, writer, json_container(finish(&state, WJB_END_ARRAY)));
+	own[1].val.numeric = DatumGetNumeric(total);
+	return with_pair(counter, writer, (JsonbValue) {.type = jbvArray, .val.array = {lengthof(own), own, false}});
 }
 
 /* regent.overwrite and regent.stamp. */
@@ -445,6 +452,38 @@ add_event(Write *write)
 
 /* ---------- one event ---------- */
 
+static bool
+differs(TupleTableSlot *row, TupleTableSlot *former, Column *column)
+{
+	Form_pg_attribute attribute = TupleDescAttr(row->tts_tupleDescriptor, column->index);
+	bool		is_null;
+	bool		was_null;
+	Datum		value = slot_getattr(row, column->index + 1, &is_null);
+	Datum		former_value = slot_getattr(former, column->index + 1, &was_null);
+
+	return is_null != was_null || (!is_null && !datum_image_eq(value, former_value, attribute->attbyval, attribute->attlen));
+}
+
+/* It runs with the client's rights, and so cannot read a layout that is not cached. */
+bool
+needs_no_adjustment(TriggerData *event)
+{
+	Layout	   *layout = layouts && fast_capture ? hash_search(layouts, &event->tg_relation->rd_id, HASH_FIND, NULL) : NULL;
+
+	if (!layout || !layout->is_current || layout->column_count == 0 ||
+		!TRIGGER_FIRED_FOR_ROW(event->tg_event) || !TRIGGER_FIRED_BY_UPDATE(event->tg_event))
+		return false;
+	for (Column *column = layout->columns; column < layout->columns + layout->column_count; column++)
+	{
+		bool		is_adjusted = column->merging == EXTREME || column->merging == COLLECTION ||
+			(column->merging == COUNTER && TupleDescAttr(event->tg_relation->rd_att, column->index)->atttypid == NUMERICOID);
+
+		if (is_adjusted && differs(event->tg_newslot, event->tg_trigslot, column))
+			return false;
+	}
+	return true;
+}
+
 /* Notes the changed columns.  Returns whether this file can record such a change. */
 static bool
 compare_columns(Write *write)
@@ -457,11 +496,8 @@ compare_columns(Write *write)
 		Column	   *column = &write->layout->columns[place];
 		Form_pg_attribute attribute = TupleDescAttr(write->row->tts_tupleDescriptor, column->index);
 		bool		is_null;
-		bool		was_null = false;
 		Datum		value = slot_getattr(write->row, column->index + 1, &is_null);
-		Datum		former = write->former ? slot_getattr(write->former, column->index + 1, &was_null) : 0;
-		bool		is_changed = !write->former || is_null != was_null ||
-			(!is_null && !datum_image_eq(value, former, attribute->attbyval, attribute->attlen));
+		bool		is_changed = !write->former || differs(write->row, write->former, column);
 
 		if (is_changed && (column->merging == COLLECTION || (column->merging == KEY && write->former)))
 			return false;
@@ -515,9 +551,22 @@ begin_generation(Write *write)
 static bool
 begin_first_shadow(Write *write, TriggerData *event)
 {
-	if (TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(event->tg_trigtuple->t_data)) || event->tg_relation->rd_rel->relispartition)
+	int			level;
+
+	if (TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(event->tg_trigtuple->t_data)))
 		return false;
+	if (write->layout->record_count == 0)
+	{
+		set_field(write, GENERATION, Int32GetDatum(1));
+		set_field(write, VECTOR, with_pair(empty_object(), "0.0", json_number(1)));
+		set_field(write, OVERWRITES, empty_object());
+		return true;
+	}
+	if (event->tg_relation->rd_rel->relispartition)
+		return false;
+	level = use_safe_path();
 	ExecStoreHeapTupleDatum(FunctionCall1(&write->layout->first_shadow, ExecFetchSlotHeapTupleDatum(write->former)), write->shadow);
+	AtEOXact_GUC(false, level);
 	return true;
 }
 
@@ -645,6 +694,12 @@ define_capture(void)
 
 bool
 capture_event(TriggerData *event)
+{
+	return false;
+}
+
+bool
+needs_no_adjustment(TriggerData *event)
 {
 	return false;
 }

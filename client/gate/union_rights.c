@@ -24,6 +24,7 @@
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
+#include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
@@ -36,16 +37,30 @@ static needs_fmgr_hook_type prev_needs_hook = NULL;
 static fmgr_hook_type prev_hook = NULL;
 static PGFunction plpgsql_handler = NULL;
 
+/* The latest wrappers, by the lowest bits of their functions.  Each statement asks for those of its triggers. */
+static struct
+{
+	Oid			function;
+	PGFunction	wrapper;
+}			recent[64];
+
+int
+use_safe_path(void)
+{
+	int			level = NewGUCNestLevel();
+
+	if (strcmp(namespace_search_path, SAFE_PATH) != 0)
+		set_config_option("search_path", SAFE_PATH, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+	return level;
+}
+
 /* After an error, the end of the transaction or subtransaction restores role and settings. */
 static Datum
 call_with_safe_path(PG_FUNCTION_ARGS)
 {
-	int			level = NewGUCNestLevel();
-	Datum		result;
+	int			level = use_safe_path();
+	Datum		result = plpgsql_handler(fcinfo);
 
-	if (strcmp(namespace_search_path, SAFE_PATH) != 0)
-		set_config_option("search_path", SAFE_PATH, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
-	result = plpgsql_handler(fcinfo);
 	AtEOXact_GUC(false, level);
 	return result;
 }
@@ -110,22 +125,20 @@ call_as_owner(PG_FUNCTION_ARGS)
 	return result;
 }
 
-static bool
-is_captured(FunctionCallInfo fcinfo)
+static Datum
+capture(PG_FUNCTION_ARGS)
 {
-	return CALLED_AS_TRIGGER(fcinfo) && capture_event((TriggerData *) fcinfo->context);
+	if (CALLED_AS_TRIGGER(fcinfo) && capture_event((TriggerData *) fcinfo->context))
+		return PointerGetDatum(NULL);
+	return plpgsql_handler(fcinfo);
 }
 
 static Datum
-capture_as_owner(PG_FUNCTION_ARGS)
+adjust(PG_FUNCTION_ARGS)
 {
-	return is_captured(fcinfo) ? PointerGetDatum(NULL) : call_as_owner(fcinfo);
-}
-
-static Datum
-capture_as_definer(PG_FUNCTION_ARGS)
-{
-	return is_captured(fcinfo) ? PointerGetDatum(NULL) : plpgsql_handler(fcinfo);
+	if (CALLED_AS_TRIGGER(fcinfo) && needs_no_adjustment((TriggerData *) fcinfo->context))
+		return PointerGetDatum(((TriggerData *) fcinfo->context)->tg_newtuple);
+	return plpgsql_handler(fcinfo);
 }
 
 static bool
@@ -154,7 +167,7 @@ belongs_to_union(Form_pg_proc function)
 
 /* What to call in place of a function, or NULL. */
 static PGFunction
-wrapper_of(Oid oid)
+choose_wrapper(Oid oid)
 {
 	HeapTuple	tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(oid));
 	Form_pg_proc function;
@@ -168,18 +181,40 @@ wrapper_of(Oid oid)
 		if (function->prorettype != TRIGGEROID)
 			wrapper = has_owner_clause(tuple) ? call_as_owner : call_as_caller;
 		else if (strncmp(NameStr(function->proname), "capture_", strlen("capture_")) == 0)
-			wrapper = has_owner_clause(tuple) ? capture_as_owner : capture_as_definer;
+			wrapper = capture;
+		else if (strncmp(NameStr(function->proname), "adjust_", strlen("adjust_")) == 0)
+			wrapper = adjust;
 	}
 	ReleaseSysCache(tuple);
 	return wrapper;
+}
+
+static void
+forget_wrappers(Datum argument, int cache, uint32 hash)
+{
+	memset(recent, 0, sizeof(recent));
+}
+
+static PGFunction
+wrapper_of(Oid function)
+{
+	int			place = function % lengthof(recent);
+
+	if (recent[place].function != function || !recent[place].wrapper)
+	{
+		recent[place].wrapper = choose_wrapper(function);
+		recent[place].function = function;
+	}
+	return recent[place].wrapper;
 }
 
 /* A function with a SET clause reaches the hook without this. */
 static bool
 needs_hook(Oid function)
 {
-	return (prev_needs_hook && prev_needs_hook(function)) ||
-		(function >= FirstNormalObjectId && IsNormalProcessingMode() && wrapper_of(function) && !superuser());
+	PGFunction	wrapper = function >= FirstNormalObjectId ? wrapper_of(function) : NULL;
+
+	return (prev_needs_hook && prev_needs_hook(function)) || wrapper == adjust || (wrapper && !superuser());
 }
 
 static void
@@ -203,6 +238,7 @@ void
 union_hooks(void)
 {
 	define_capture();
+	CacheRegisterSyscacheCallback(PROCOID, forget_wrappers, 0);
 	prev_needs_hook = needs_fmgr_hook;
 	needs_fmgr_hook = needs_hook;
 	prev_hook = fmgr_hook;

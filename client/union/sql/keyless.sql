@@ -62,14 +62,12 @@ begin
     perform regent.send_{{n}}(regent.store_{{n}}(texts, shadow), writer);
 end {{quote}};
 
-create or replace function regent.capture_{{n}}() returns trigger language plpgsql security definer {{as_owner}}
-set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off{{settings}} as {{quote}}
+create or replace function regent.handle_{{n}}(operation text, old {{table}}, new {{table}}, written_by xid, place tid) returns void language plpgsql {{as_owner}}
+set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as {{quote}}
 begin
-    if {{is_owned}} or tg_relid <> {{table_name}}::regclass then perform regent.admit_write(tg_relid, {{table_name}}, {{is_owned}}); end if;
-    if tg_op = 'UPDATE' and record_image_eq(old, new) then return null; end if;
-    if tg_op <> 'INSERT' then perform regent.write_{{n}}(regent.to_texts_{{n}}(old), -1); end if;
-    if tg_op <> 'DELETE' then perform regent.write_{{n}}(regent.to_texts_{{n}}(new), 1); end if;
-    return null;
+    if operation = 'UPDATE' and record_image_eq(old, new) then return; end if;
+    if operation <> 'INSERT' then perform regent.write_{{n}}(regent.to_texts_{{n}}(old), -1); end if;
+    if operation <> 'DELETE' then perform regent.write_{{n}}(regent.to_texts_{{n}}(new), 1); end if;
 end {{quote}};
 
 -- Locks some copies of a row. Without an index on one of its plain columns, this reads the table.

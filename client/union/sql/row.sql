@@ -14,6 +14,17 @@ begin
     return {{texts}};
 end {{quote}};
 
+-- The gate records most writes in place of this body, and a search path would take a tenth of their time. So it names
+-- the schema of every type and operator.
+create or replace function regent.capture_{{n}}() returns trigger language plpgsql security definer{{settings}} as {{quote}}
+begin
+    if {{is_owned}} or tg_relid operator(pg_catalog.<>) {{table_name}}::pg_catalog.regclass then
+        perform regent.admit_write(tg_relid, {{table_name}}, {{is_owned}});
+    end if;
+    perform regent.handle_{{n}}(tg_op, old, new, old.xmin, new.ctid);
+    return null;
+end {{quote}};
+
 -- Only through these two does the table's owner reach what all tables have in common.
 create or replace function regent.send_{{n}}(state jsonb, writer text) returns void language plpgsql {{for_owner}} as {{quote}}
 begin

@@ -133,22 +133,20 @@ begin
     if not has_row then perform regent.write_{{n}}(present, present, 'delete', successor); end if;
 end {{quote}};
 
-create or replace function regent.capture_{{n}}() returns trigger language plpgsql security definer {{as_owner}}
-set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off{{settings}} as {{quote}}
+create or replace function regent.handle_{{n}}(operation text, old {{table}}, new {{table}}, written_by xid, place tid) returns void language plpgsql {{as_owner}}
+set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as {{quote}}
 begin
-    if {{is_owned}} or tg_relid <> {{table_name}}::regclass then perform regent.admit_write(tg_relid, {{table_name}}, {{is_owned}}); end if;
-    if tg_op = 'INSERT' then
-        perform regent.record_{{n}}('insert', new, null, new.ctid, null);
-    elsif tg_op = 'DELETE' then
+    if operation = 'INSERT' then
+        perform regent.record_{{n}}('insert', new, null, place, null);
+    elsif operation = 'DELETE' then
         -- A row that moves to another partition fires this too.
-        perform regent.record_{{n}}('delete', old, old.xmin, null, case when pg_partition_root(tg_relid) is null then jsonb 'false' end);
+        perform regent.record_{{n}}('delete', old, written_by, null, case when pg_partition_root({{table_name}}) is null then jsonb 'false' end);
     elsif {{key_has_changed}} then
         perform regent.record_{{n}}('delete', old, null, null, regent.to_texts_{{n}}(new));
-        perform regent.record_{{n}}('insert', new, null, new.ctid, null);
+        perform regent.record_{{n}}('insert', new, null, place, null);
     else
-        perform regent.record_{{n}}('update', old, old.xmin, new.ctid, null);
+        perform regent.record_{{n}}('update', old, written_by, place, null);
     end if;
-    return null;
 end {{quote}};
 
 -- Makes a local write look as it will in the other regions.

@@ -39,8 +39,8 @@ begin
         from taken left join checked on number = table_number and kind = 'state' and not is_copy and version = coalesce((content -> 's')::int, 0)
     ), final as (
         -- Home must not accept a row as it was in the middle of a transaction.
-        (select distinct on (segment, table_number, (content -> 'row') - merged_columns, content -> 'g') * from segmented where merged_columns is not null
-        order by segment, table_number, (content -> 'row') - merged_columns, content -> 'g', place desc)
+        (select distinct on (segment, table_number, ((content -> 'row') - merged_columns)::text collate "C", (content -> 'g')::int) * from segmented where merged_columns is not null
+        order by segment, table_number, ((content -> 'row') - merged_columns)::text collate "C", (content -> 'g')::int, place desc)
         union all
         select * from segmented where merged_columns is null
     ), sized as (

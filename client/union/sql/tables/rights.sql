@@ -77,7 +77,8 @@ begin
 end $$;
 
 -- Every role can name a capture function in a trigger of its own table.
-create or replace function regent.admit_write(written oid, table_name text, is_owned boolean) returns void language plpgsql stable as $$
+create or replace function regent.admit_write(written oid, table_name text, is_owned boolean) returns void language plpgsql stable
+set search_path = pg_catalog, pg_temp as $$
 begin
     if coalesce(pg_partition_root(written), written) <> table_name::regclass then
         raise exception 'this function captures only table %', table_name using errcode = 'insufficient_privilege';

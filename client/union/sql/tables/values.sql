@@ -7,7 +7,8 @@ begin
     return (
         select case bool_and(type in ('date', 'timestamp without time zone', 'timestamp with time zone'))
                 when true then ' set datestyle = iso'
-                when false then ' set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set lc_monetary = ''C''' end
+                when false then ' set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set lc_monetary = ''C'''
+                    ' set search_path = pg_catalog, pg_temp' end
             -- The states of one row are recognized by the text of its key.
             || case when bool_or(rule = 'key') then ' set timezone = ''UTC'' set bytea_output = hex' else '' end
         from unnest(fields), rtrim(base_type, '[]') as type
