@@ -297,9 +297,12 @@ const MUTANTS: [(&str, Mutant, &str); 32] = [
 
 #[tokio::test]
 async fn each_wrong_rule_is_noticed() {
+    notice_all(&MUTANTS).await;
+}
+
+pub async fn notice_all(mutants: &[(&str, Mutant, &str)]) {
     let Some(server) = Server::start().await else { return };
-    let mutants = MUTANTS.iter().chain(crate::members::MUTANTS).copied();
-    for (what, mutant, name) in mutants.filter(|(_, _, name)| is_selected(name)) {
+    for &(what, mutant, name) in mutants.iter().filter(|(_, _, name)| is_selected(name)) {
         let (_, case) = cases().find(|(other, _)| *other == name).unwrap();
         assert!(play(&server, case, Some(mutant)).await.is_err(), "not noticed: {what}");
     }

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use tokio_postgres::Client;
 
 /// What each does wrong, and the case that has to notice it.
-pub const MUTANTS: &[(&str, Mutant, &str)] = &[
+const MUTANTS: &[(&str, Mutant, &str)] = &[
     (
         "a route may lead through its own region",
         ["routes", "not route -> 'path' @> to_jsonb(regent.region())", "origin::int <> regent.region()"],
@@ -165,6 +165,12 @@ impl Regions<'_> {
         }
         format!("{text}unsettled {}", result["unsettled"])
     }
+}
+
+#[tokio::test]
+#[ignore = "takes half a minute"]
+async fn each_wrong_rule_is_noticed() {
+    crate::cases::notice_all(MUTANTS).await;
 }
 
 #[tokio::test]
