@@ -7,7 +7,7 @@ create or replace function regent.referrers(parent regclass) returns setof pg_co
 $$;
 
 create or replace function regent.is_shared(relation regclass) returns boolean language sql stable as $$
-    select regent.full_name(coalesce(pg_partition_root(relation), relation)) in (select name from regent.shared)
+    select (select regent.full_name(coalesce(pg_partition_root(relation), relation))) in (select name from regent.shared)
 $$;
 
 -- An action runs the checks and index expressions of the child as superuser. Only the owner of a shared table is trusted with that.
@@ -16,16 +16,19 @@ create or replace function regent.may_act_on(child regclass, shared regclass) re
 $$;
 
 -- A foreign key covers partitions, but no tables that inherit.
-create or replace function regent.rows_of(relation regclass) returns text language sql stable as $$
-    select case when relkind = 'p' then '' else 'only ' end || regent.full_name(relation) from pg_class where oid = relation
-$$;
+create or replace function regent.rows_of(relation regclass) returns text language plpgsql stable as $$
+begin
+    return (select case when relkind = 'p' then '' else 'only ' end || regent.full_name(relation) from pg_class where oid = relation);
+end $$;
 
 -- The condition that one row refers to another one.
-create or replace function regent.refers(reference pg_constraint, child text, parent text) returns text language sql stable as $$
-    select string_agg(format('%s.%I %s %s.%I', parent, regent.column_name(reference.confrelid, parent_column), regent.operator(equals),
-        child, regent.column_name(reference.conrelid, child_column)), ' and ')
-    from unnest(reference.conkey, reference.confkey, reference.conpfeqop) as part (child_column, parent_column, equals)
-$$;
+create or replace function regent.refers(reference pg_constraint, child text, parent text) returns text language plpgsql stable as $$
+begin
+    return (
+        select string_agg(format('%s.%I %s %s.%I', parent, regent.column_name(reference.confrelid, parent_column), regent.operator(equals),
+            child, regent.column_name(reference.conrelid, child_column)), ' and ')
+        from unnest(reference.conkey, reference.confkey, reference.conpfeqop) as part (child_column, parent_column, equals));
+end $$;
 
 -- Runs the actions for a row of `parent` that was `former` and is `changed` now, or deleted if that is null. Both are
 -- the texts of whole rows. Raises foreign_key_violation if a child would be left without its parent.

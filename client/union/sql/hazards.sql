@@ -31,7 +31,7 @@ begin
         select regent.home_hazards(relation, checked) where checked <> '{}'
         union all
         select format('sequence %s of column %I gives the same numbers in all regions: use bigint with INCREMENT BY 1', serials.name, column_name)
-        from regent.shared, regent.serials(relation) where shared.name = regent.full_name(relation) and not sequences ? serials.name
+        from regent.shared, regent.serials(relation) where shared.name = (select regent.full_name(relation)) and not sequences ? serials.name
         order by 1);
 end $$;
 

@@ -108,7 +108,7 @@ declare
 begin
     -- The retry needs a turn too: a state that is sent again may already wait here. The agent has other work, so it does not queue.
     if not pg_try_advisory_xact_lock('regent.waiting'::regclass::oid::int, 0) then return false; end if;
-    perform regent.settle_misfits();
+    perform regent.retry_misfits();
     if exists (select from regent.waiting) then perform regent.record_unshared(); end if;
     for attempt in
         select * from regent.waiting

@@ -1,24 +1,30 @@
 -- Reads from the catalog what coordinator/core/src/union/shape.rs describes.
+-- Each schema change calls the small functions often, and only PL/pgSQL keeps their plans.
 
-create or replace function regent.operator(operator oid) returns text language sql stable as $$
-    select format('operator(%s.%s)', oprnamespace::regnamespace, oprname) from pg_operator where oid = operator
-$$;
+create or replace function regent.operator(operator oid) returns text language plpgsql stable as $$
+begin
+    return (select format('operator(%s.%s)', oprnamespace::regnamespace, oprname) from pg_operator where oid = operator);
+end $$;
 
-create or replace function regent.full_name(relation regclass) returns text language sql stable set quote_all_identifiers = off as $$
-    select format('%I.%I', nspname, relname) from pg_class c join pg_namespace n on n.oid = relnamespace where c.oid = relation
-$$;
+create or replace function regent.full_name(relation regclass) returns text language plpgsql stable set quote_all_identifiers = off as $$
+begin
+    return (select format('%I.%I', nspname, relname) from pg_class c join pg_namespace n on n.oid = relnamespace where c.oid = relation);
+end $$;
 
-create or replace function regent.column_name(relation oid, number int) returns text language sql stable as $$
-    select attname::text from pg_attribute where attrelid = relation and attnum = number
-$$;
+create or replace function regent.column_name(relation oid, number int) returns text language plpgsql stable as $$
+begin
+    return (select attname::text from pg_attribute where attrelid = relation and attnum = number);
+end $$;
 
 -- A table and its partitions.
-create or replace function regent.relations(relation regclass) returns regclass[] language sql stable as $$
-    with recursive family (member) as (
-        select relation::oid union select inhrelid from pg_inherits join family on inhparent = member
-    )
-    select array_agg(member::regclass) from family
-$$;
+create or replace function regent.relations(relation regclass) returns regclass[] language plpgsql stable as $$
+begin
+    return (
+        with recursive family (member) as (
+            select relation::oid union select inhrelid from pg_inherits join family on inhparent = member
+        )
+        select array_agg(member::regclass) from family);
+end $$;
 
 -- Without `has_texts` it leaves out expressions, which another version of PostgreSQL may write differently, and the
 -- invalid indexes that a refused or failed statement has left.
@@ -86,11 +92,13 @@ begin
 end $$;
 
 -- The values of the enums among its columns.
-create or replace function regent.labels(relation regclass) returns text[] language sql stable as $$
-    select array(
-        select distinct attname || ': ' || enumlabel from pg_attribute join pg_type t on t.oid = atttypid
-        join pg_enum on enumtypid in (atttypid, typelem, typbasetype) where attrelid = relation and not attisdropped order by 1)
-$$;
+create or replace function regent.labels(relation regclass) returns text[] language plpgsql stable as $$
+begin
+    return (
+        select array(
+            select distinct attname || ': ' || enumlabel from pg_attribute join pg_type t on t.oid = atttypid
+            join pg_enum on enumtypid in (atttypid, typelem, typbasetype) where attrelid = relation and not attisdropped order by 1));
+end $$;
 
 -- The shape with its expressions as they are after a dump and a restore. Parsing the text of an expression can give
 -- another tree: nested ANDs become flat, and the cast of an array moves into its elements.

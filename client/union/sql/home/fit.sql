@@ -76,7 +76,10 @@ begin
             perform regent.check_keys((entries[place] -> 0)::int, entries[place] -> 1, entries[place] ->> 3);
         exception
             when restrict_violation then offenders := offenders || place;
-            when foreign_key_violation then orphans := orphans || place;
+            when foreign_key_violation then
+                orphans := orphans || place;
+                -- So that its descendants fail in this pass, and not one level in each.
+                if entries[place] ->> 3 is null then execute format('select regent.lift_%s($1)', entries[place] -> 0) using entries[place] -> 1; end if;
         end;
     end loop;
     -- A parent that stays may be what the orphans lack.
@@ -117,4 +120,18 @@ exception
     when lock_not_available or deadlock_detected then null;
     -- This must not stop other batches. The retry sorts the states again, and the status shows those that keep failing.
     when others then update regent.waiting set reason = 'error', error = sqlerrm where reason = 'misfit';
+end $$;
+
+-- For the agent's retry. While home is away, many misfits get at most a tenth of its time.
+create or replace function regent.retry_misfits() returns void language plpgsql as $$
+declare
+    began bigint := regent.clock();
+begin
+    if began < nullif(current_setting('regent_union.misfits_due', true), '')::bigint
+        and exists (select from regent.waiting where reason = 'misfit' offset 200) and not regent.is_home()
+    then
+        return;
+    end if;
+    perform regent.settle_misfits();
+    perform set_config('regent_union.misfits_due', (began + 10 * (regent.clock() - began))::text, false);
 end $$;

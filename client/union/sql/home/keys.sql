@@ -18,14 +18,15 @@ create or replace function regent.root(relation regclass) returns regclass langu
     select coalesce(pg_partition_root(relation), relation)
 $$;
 
-create or replace function regent.fields(variable text, relation oid, columns smallint[]) returns text language sql stable as $$
-    select string_agg(format('%s.%I', variable, regent.column_name(relation, number)), ', ') from unnest(columns) as number
-$$;
+create or replace function regent.fields(variable text, relation oid, columns smallint[]) returns text language plpgsql stable as $$
+begin
+    return (select string_agg(format('%s.%I', variable, regent.column_name(relation, number)), ', ') from unnest(columns) as number);
+end $$;
 
 -- Statements that set FOUND by a query about the row `variable`. A table of another owner is read by a function that runs as that owner.
 create or replace function regent.probe(shared regent.shared, target regclass, variable text, query text) returns text language plpgsql as $$
 declare
-    clause text := (select regent.owner_clause(s) from regent.shared s where name = regent.full_name(regent.root(target)));
+    clause text := (select regent.owner_clause(s) from regent.shared s where s.name = (select regent.full_name(regent.root(target))));
     name text := format('regent.probe_%s_%s', to_hex(hashtextextended(clause || query collate "C", 0)), shared.number);
 begin
     if clause is null or regent.owner_of(target) = regent.owner_of(shared.name::regclass) then return format('perform %s;', query); end if;
@@ -137,15 +138,17 @@ begin
 end $$;
 
 -- Why home cannot check a table together with these.
-create or replace function regent.home_hazards(relation regclass, checked regclass[]) returns setof text language sql stable as $$
-    select format('foreign key %I connects %s and %s: share them together with --all, or keep both local', conname, conrelid::regclass, confrelid::regclass)
-    from pg_constraint, regent.relations(relation) as family, lateral (select array[regent.root(conrelid), regent.root(confrelid)]) as pair (ends)
-    where contype = 'f' and conparentid = 0 and case when conrelid = any (family) or confrelid = any (family) then ends && checked and not ends <@ checked end
-    union all
-    select format('its owner %s applies the rows of other regions, and lacks the privilege %s: grant that, or give the table another owner', owner, privilege)
-    from regent.owner_of(relation) as owner, unnest('{SELECT, INSERT, UPDATE, DELETE}'::text[]) as privilege
-    where relation = any (checked) and not has_table_privilege(owner, relation, privilege)
-    union all
-    select format('its owner %s applies the rows of other regions, and may not use schema %s: grant USAGE', relowner::regrole, relnamespace::regnamespace)
-    from pg_class where oid = relation and relation = any (checked) and not has_schema_privilege(relowner, relnamespace, 'usage')
-$$;
+create or replace function regent.home_hazards(relation regclass, checked regclass[]) returns setof text language plpgsql stable as $$
+begin
+    return query
+        select format('foreign key %I connects %s and %s: share them together with --all, or keep both local', conname, conrelid::regclass, confrelid::regclass)
+        from pg_constraint, regent.relations(relation) as family, lateral (select array[regent.root(conrelid), regent.root(confrelid)]) as pair (ends)
+        where contype = 'f' and conparentid = 0 and case when conrelid = any (family) or confrelid = any (family) then ends && checked and not ends <@ checked end
+        union all
+        select format('its owner %s applies the rows of other regions, and lacks the privilege %s: grant that, or give the table another owner', owner, privilege)
+        from regent.owner_of(relation) as owner, unnest('{SELECT, INSERT, UPDATE, DELETE}'::text[]) as privilege
+        where relation = any (checked) and not has_table_privilege(owner, relation, privilege)
+        union all
+        select format('its owner %s applies the rows of other regions, and may not use schema %s: grant USAGE', relowner::regrole, relnamespace::regnamespace)
+        from pg_class where oid = relation and relation = any (checked) and not has_schema_privilege(relowner, relnamespace, 'usage');
+end $$;

@@ -26,9 +26,10 @@ create or replace function regent.has_rows(relation regclass, condition text def
     select regent.as_owner(relation, format('select to_jsonb(exists (select from %s t where %s))', regent.full_name(relation), condition))::boolean
 $$;
 
-create or replace function regent.owner_of(relation regclass) returns regrole language sql stable as $$
-    select relowner from pg_class where oid = relation
-$$;
+create or replace function regent.owner_of(relation regclass) returns regrole language plpgsql stable as $$
+begin
+    return (select relowner from pg_class where oid = relation);
+end $$;
 
 -- The clause that lets a function run as the owner of this table.
 create or replace function regent.owner_clause(shared regent.shared) returns text language sql stable as $$

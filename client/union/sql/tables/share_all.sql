@@ -124,7 +124,8 @@ begin
             entry -> 'source' = to_jsonb(regent.region()) or not entry -> 'holders' @> to_jsonb(regent.region()) and regent.has_rows(relation));
     end loop;
     -- Only now do both ends of each foreign key have their policy.
-    perform regent.protect(shared) from regent.shared;
+    perform regent.protect(shared) from regent.shared
+    where hazards <> '{}' or regent.owner_of(name::regclass) <> any (select regent.owner_of(regent.related_tables(name::regclass)));
     if plan -> 'is_all' = 'false' then return; end if;
     update regent.membership set default_policy = coalesce(default_policy, plan -> 'policy'), local_tables = array(select jsonb_array_elements_text(plan -> 'local'));
     perform regent.share_sequences(plan -> 'sequences');

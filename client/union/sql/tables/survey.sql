@@ -66,7 +66,7 @@ $$;
 
 create or replace function regent.survey_table(relation regclass, mode text, rules jsonb, checked regclass[]) returns jsonb language plpgsql as $$
 declare
-    shared regent.shared := (select s from regent.shared s where name = regent.full_name(relation));
+    shared regent.shared := (select s from regent.shared s where name = (select regent.full_name(relation)));
     entry jsonb := jsonb_build_object('name', regent.full_name(relation), 'mode', mode, 'is_new', shared.number is null, 'key', regent.key_columns(relation, shared.key_columns),
         'rows', (select sum(greatest(reltuples, 0)::bigint) from pg_class where oid = any (regent.relations(relation)) and relkind = 'r'));
     refusals text[] := '{}';
