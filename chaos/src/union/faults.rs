@@ -30,7 +30,7 @@ pub enum Fault {
     FailoverAlone,
     /// It hands over to its standby
     Switchover,
-    /// The stamps of a region are an hour ahead or behind from now on
+    /// The stamps of a region are an hour ahead or behind: all for a while, and some from then on
     Clock,
     /// The slots of a region are dropped
     Slots,
@@ -121,6 +121,10 @@ impl Fault {
                      $$ select (date_part('epoch', clock_timestamp()) * 1000000)::bigint - 1577836800000000 {micros} $$"
                 );
                 until("the clock is wrong", async || stage.as_superuser(region, &wrong).await).await?;
+                // The gate reads the real clock.
+                alter_system(stage, region, "set regent.fast_capture = off").await?;
+                sleep(outage).await;
+                alter_system(stage, region, "reset regent.fast_capture").await?;
             }
             Fault::Slots => {
                 let drop =
@@ -157,4 +161,12 @@ impl Fault {
             _ => stage.start_machine(old),
         }
     }
+}
+
+async fn alter_system(stage: &Stage, region: usize, change: &str) -> anyhow::Result<()> {
+    until("the setting changes", async || {
+        stage.as_superuser(region, &format!("alter system {change}")).await?;
+        stage.as_superuser(region, "select pg_reload_conf()").await.map(drop)
+    })
+    .await
 }

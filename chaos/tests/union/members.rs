@@ -32,7 +32,7 @@ async fn life(stage: &mut Stage) -> anyhow::Result<()> {
     stage.cluster.kill_region(0)?;
     load.stop_writer(0).await?;
     stage.members.retain(|member| *member != 0);
-    stage.insist("union remove shop us-east --home us-west --yes --wait 2m").await?;
+    stage.insist("union remove shop us-east --home us-west --force --yes --wait 2m").await?;
     load.announce("us-west is home");
     load.until_migrated(2).await?;
     let mut account = load.stop().await?;
