@@ -107,7 +107,7 @@ begin
         if holders <> '{}' then own := own || regent.hash_rows(name::regclass); end if;
         if regent.has_rows(name::regclass) then holders := regent.region()::int || holders; end if;
         refusals := array(
-            select format('its rows differ (%s): bring all rows into one region, and empty it in the others', string_agg(format('%s in %s', entry -> 'rows', label), ', '))
+            select format('its rows differ (%s): bring all rows into one region, and empty it in the others', string_agg(format('%s in %s', entry -> 'rows', label), ', ' order by label))
             from (select 'the home region' as label, own as entry union all select label, entry from regent.elsewhere(others, name)) as regions
             having count(distinct entry ->> 'hash') > 1);
         own := own || jsonb_build_object('holders', holders, 'source', (select holders[1] from jsonb_object_keys(others) having count(*) >= cardinality(holders)));
