@@ -20,6 +20,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed(".regent.v1.AgentMessage.message.report")
         .boxed(".regent.v1.AgentMessage.message.union")
         .boxed(".regent.v1.WitnessMessage.message.union")
+        .boxed(".regent.v1.Union.layout")
         .compile_fds(descriptors)?;
     Ok(())
 }

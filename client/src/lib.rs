@@ -93,5 +93,5 @@ pub use regent_proto::api::{
     Restart, RestartOrder, RestartPlan, SharedTable, Sharing, Status, Switching, Switchover, SwitchoverOrder,
     SwitchoverPlan, TableOfUnion, Union, UnionStatus, WithRemarks,
 };
-pub use regent_proto::api::{Failover, FailoverPlan};
+pub use regent_proto::api::{Failover, FailoverPlan, UnionRoute, UnionRoutes};
 pub use regent_proto::transport::{Tls, TlsError, TlsFiles, TlsMode};

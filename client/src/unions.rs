@@ -5,7 +5,11 @@ use crate::leadership::Client;
 use crate::wire;
 use regent_core::ids::UnionName;
 use regent_core::union::comparison::Comparison;
-use regent_proto::api::{NewUnion, SharedTable, Sharing, TableOfUnion, Union, UnionStatus, WithRemarks};
+use regent_core::union::layout::LayoutChange;
+use regent_proto::api::{
+    NewUnion, SharedTable, Sharing, TableOfUnion, Union, UnionOperation, UnionOverview, UnionRoutes,
+    UnionStatus, WithRemarks,
+};
 
 impl Client {
     /// Makes a union. Returns when it is in the log. Its links follow within seconds.
@@ -59,7 +63,31 @@ impl Client {
     /// # Errors
     /// [`Error::Unavailable`].
     pub async fn unions(&self) -> Result<Vec<UnionStatus>, Error> {
+        Ok(self.union_overviews().await?.into_iter().map(|overview| overview.status).collect())
+    }
+
+    /// The groups to which clients of a union can connect, and its home. It is cheap enough to ask each second.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] names the unions that exist.
+    pub async fn union_routes(&self, union: &UnionName) -> Result<UnionRoutes, Error> {
+        self.connection.read(|attempt| wire::union_routes(attempt, union.clone())).await
+    }
+
+    /// For `regent union`, like the next two.
+    #[doc(hidden)]
+    pub async fn union_overviews(&self) -> Result<Vec<UnionOverview>, Error> {
         self.connection.read(wire::unions).await
+    }
+
+    #[doc(hidden)]
+    pub async fn change_union(&self, union: &UnionName, change: LayoutChange) -> Result<Union, Error> {
+        self.connection.write(|attempt| wire::change_union(attempt, (union.clone(), change.clone()))).await
+    }
+
+    #[doc(hidden)]
+    pub async fn operate_union(&self, operation: UnionOperation) -> Result<String, Error> {
+        self.connection.write(|attempt| wire::operate_union(attempt, operation.clone())).await
     }
 
     /// Compares a shared table in all regions. Each primary reads the whole table for that.

@@ -5,10 +5,11 @@ use futures::{Stream, StreamExt};
 use regent_core::ids::{GroupName, NodeId, RegionName, UnionName};
 use regent_core::log::{repair, state};
 use regent_core::union::comparison::Comparison;
+use regent_core::union::layout::LayoutChange;
 use regent_proto::api::{
     Assignment, Drain, Group, GroupStatus, Halt, History, NewElectorate, NewGroup, NewMode, NewParameters,
     NewPause, NewTerms, NewUnion, NodeStatus, Overview, PrimaryQuery, Removal, RestartOrder, RestartPlan,
-    Sharing, SwitchoverOrder, SwitchoverPlan, TableOfUnion, Told, Union, UnionStatus, WatchQuery,
+    Sharing, SwitchoverOrder, SwitchoverPlan, TableOfUnion, Told, Union, UnionOverview, WatchQuery,
     WithRemarks,
 };
 use regent_proto::convert::{ConvertError, regions};
@@ -115,6 +116,7 @@ calls! {
     admin.set_electorate(NewElectorate) -> Group;
     admin.set_mode(NewMode) -> Group;
     unions.create_union(NewUnion) -> Union;
+    unions.change_union((UnionName, LayoutChange)) -> Union;
     unions.share_table(Sharing) -> WithRemarks<(String, regent_core::union::SharedTable)>;
 }
 
@@ -205,7 +207,7 @@ pub(crate) async fn unshare_table(attempt: Attempt, table: TableOfUnion) -> Resu
     Ok(attempt.unions().unshare_table(request).await?.into_inner().try_into()?)
 }
 
-pub(crate) async fn unions(attempt: Attempt) -> Result<Vec<UnionStatus>, Fault> {
+pub(crate) async fn unions(attempt: Attempt) -> Result<Vec<UnionOverview>, Fault> {
     let unions = attempt.unions().get_unions(attempt.request(GetUnionsRequest {})).await?.into_inner().unions;
     Ok(unions.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?)
 }
@@ -213,4 +215,13 @@ pub(crate) async fn unions(attempt: Attempt) -> Result<Vec<UnionStatus>, Fault> 
 pub(crate) async fn compare_table(attempt: Attempt, table: TableOfUnion) -> Result<Comparison, Fault> {
     let request = attempt.request(CompareTableRequest { union: table.union.into(), table: table.table });
     Ok(attempt.unions().compare_table(request).await?.into_inner().try_into()?)
+}
+
+pub(crate) async fn operate_union(attempt: Attempt, operation: api::UnionOperation) -> Result<String, Fault> {
+    Ok(attempt.unions().operate_union(attempt.request(operation.into())).await?.into_inner().result)
+}
+
+pub(crate) async fn union_routes(attempt: Attempt, union: UnionName) -> Result<api::UnionRoutes, Fault> {
+    let request = attempt.request(v1::GetUnionRoutesRequest { union: union.into() });
+    Ok(attempt.unions().get_union_routes(request).await?.into_inner().try_into()?)
 }

@@ -130,7 +130,7 @@ impl UnionAgents {
     fn order(&self, state: &State) {
         for union in state.unions.values() {
             let mut agents = self.agents.locked();
-            for group in union.members.keys() {
+            for group in union.groups() {
                 let readable_format = readable_format(state, group, |instance| {
                     Some(agents.get(group)?.values().rfind(|agent| agent.instance == *instance)?.level)
                 });

@@ -36,7 +36,7 @@ const ADMINS: Rights = [Right::No, Right::No, Right::No, Right::No, Right::All];
 ///
 /// A node has no right to the calls of persons. It passes them on in the name of the caller, and the rights of that
 /// caller count.
-pub const TABLE: [(&str, Rights); 49] = [
+pub const TABLE: [(&str, Rights); 52] = [
     ("regent.v1.Leadership/GetPrimary", READERS),
     ("regent.v1.Leadership/Watch", READERS),
     ("regent.v1.Witness/Attend", AGENTS),
@@ -74,6 +74,9 @@ pub const TABLE: [(&str, Rights); 49] = [
     ("regent.v1.Unions/DeleteUnion", ADMINS),
     ("regent.v1.Unions/ShareTable", ADMINS),
     ("regent.v1.Unions/UnshareTable", ADMINS),
+    ("regent.v1.Unions/ChangeUnion", ADMINS),
+    ("regent.v1.Unions/OperateUnion", ADMINS),
+    ("regent.v1.Unions/GetUnionRoutes", PERSONS),
     ("regent.v1.Repairs/GetRepairs", PERSONS),
     ("regent.v1.Repairs/Repair", ADMINS),
     ("regent.v1.Repairs/ReportRepair", [Right::No, Right::Own, Right::No, Right::No, Right::All]),

@@ -3,6 +3,7 @@
 use prost::Message;
 use regent_core::log::state::Group;
 use regent_core::message::{Standing, ToAgent, ToNode};
+use regent_core::union::layout::LayoutChange;
 use regent_core::union::orders::Orders;
 use regent_core::union::report::Report;
 use regent_proto::convert::{
@@ -46,7 +47,10 @@ pub fn messages(bytes: &[u8]) {
     returns::<v1::NodeMessage, FromNode>(bytes);
     returns::<v1::Standing, Standing>(bytes);
     returns::<v1::Group, Group>(bytes);
-    converted::<v1::UnionStatus, api::UnionStatus>(bytes);
+    converted::<v1::UnionStatus, api::UnionOverview>(bytes);
+    returns::<v1::UnionRoutes, api::UnionRoutes>(bytes);
+    returns::<v1::OperateUnionRequest, api::UnionOperation>(bytes);
+    returns::<v1::ChangeUnionRequest, (regent_core::ids::UnionName, LayoutChange)>(bytes);
     returns::<v1::UnionOrders, Orders>(bytes);
     converted::<v1::UnionReport, Report>(bytes);
     returns::<v1::ShareTableRequest, api::Sharing>(bytes);

@@ -70,6 +70,12 @@ impl PlannedChange<'_, '_> {
         Ok(exit)
     }
 
+    /// Sets parameters as a step of another command, with the restarts that they need.
+    pub async fn enforce(mut self, group: &GroupName, changes: Changes) -> Outcome {
+        let mut status = self.patient.set_parameters(NewParameters { group: group.clone(), changes }).await?;
+        self.restart_waiting(&mut status).await
+    }
+
     /// Restarts the instances that wait for it. Ends at the first that cannot be restarted, or whose restart would
     /// move the primary a second time.
     async fn restart_waiting(&mut self, status: &mut GroupStatus) -> Outcome {

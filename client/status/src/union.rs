@@ -7,15 +7,20 @@ use crate::view::ProblemView;
 use crate::words::{bytes, clean, list, span};
 use regent_core::status::{Degree, Problem};
 use regent_core::union::comparison::{Comparison, Verdict};
+use regent_core::union::layout::Layout;
 use regent_core::union::question::PARTS;
 use regent_core::union::report::{LinkReport, TableReport, WaitReason};
-use regent_proto::api::{SharedTable, Union, UnionStatus};
+use regent_proto::api::{SharedTable, Union, UnionOverview, UnionStatus};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// In a union with more tables, one without conflicts or pending rows gets a single line.
 const FEW_TABLES: usize = 5;
+/// With more tables than this, only the busiest are shown, unless all are asked for.
+const MANY_TABLES: usize = 10;
+/// How many problems, and how many notes, are shown then.
+const FEW_PROBLEMS: usize = 6;
 
 #[derive(Debug, Serialize)]
 pub struct UnionView {
@@ -26,6 +31,25 @@ pub struct UnionView {
     links: Vec<LinkView>,
     tables: Vec<TableView>,
     problems: Vec<ProblemView>,
+    #[serde(flatten)]
+    layout: Option<LayoutView>,
+}
+
+#[derive(Debug, Serialize)]
+struct LayoutView {
+    home: String,
+    /// `None` in a mesh.
+    hub: Option<String>,
+    direct: Vec<[String; 2]>,
+    keep_bytes: u64,
+    shares_all: bool,
+    /// For each region: `active`, `copying`, `catching_up` or `leaving`.
+    states: BTreeMap<String, &'static str>,
+    /// How many schema changes each region has.
+    schema_versions: BTreeMap<String, u64>,
+    open_cases: u64,
+    /// The removed groups that can still be salvaged.
+    removed: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -45,6 +69,8 @@ pub struct TableView {
     /// Of the columns that have another rule than `lww`.
     rules: BTreeMap<String, String>,
     first_claims: Vec<String>,
+    deletes_win: bool,
+    owned: bool,
     /// The regions in which it is shared, as far as they report.
     regions: BTreeMap<String, CountsView>,
 }
@@ -79,7 +105,17 @@ impl From<&UnionStatus> for UnionView {
             let regions = union.members.iter().filter_map(|(group, member)| {
                 Some((member.region.to_string(), status.reports.get(group)?.table(table.number)?.into()))
             });
-            tables.push(TableView { regions: regions.collect(), ..TableView::new(name, table) });
+            let policy = status
+                .reports
+                .values()
+                .find_map(|report| report.table(table.number)?.policy)
+                .unwrap_or_default();
+            tables.push(TableView {
+                deletes_win: policy.deletes_win,
+                owned: policy.is_owned,
+                regions: regions.collect(),
+                ..TableView::new(name, table)
+            });
         }
         UnionView {
             name: union.name.to_string(),
@@ -92,8 +128,66 @@ impl From<&UnionStatus> for UnionView {
             links: links(status),
             tables,
             problems: status.problems.iter().map(Into::into).collect(),
+            layout: None,
         }
     }
+}
+
+impl From<&UnionOverview> for UnionView {
+    fn from(UnionOverview { status, layout }: &UnionOverview) -> UnionView {
+        UnionView { layout: Some(LayoutView::new(status, layout)), ..status.into() }
+    }
+}
+
+impl LayoutView {
+    fn new(status: &UnionStatus, layout: &Layout) -> LayoutView {
+        let union = &status.union;
+        let versions = union.members.iter().filter_map(|(group, member)| {
+            Some((member.region.to_string(), status.reports.get(group)?.database.schema_version))
+        });
+        LayoutView {
+            home: union.region(layout.home()),
+            hub: layout.topology.hub.map(|hub| union.region(hub)),
+            direct: layout.topology.direct.iter().map(|pair| pair.map(|end| union.region(end))).collect(),
+            keep_bytes: layout.keep_bytes(),
+            shares_all: layout.shares_all,
+            states: union
+                .members
+                .values()
+                .map(|member| (member.region.to_string(), layout.state(member)))
+                .collect(),
+            schema_versions: versions.collect(),
+            open_cases: status.reports.values().map(|report| report.database.open_cases).max().unwrap_or(0),
+            removed: layout
+                .removed
+                .values()
+                .filter_map(|removed| Some(removed.group.as_ref()?.to_string()))
+                .collect(),
+        }
+    }
+}
+
+/// The home, the topology and how far the schema is.
+pub fn layout_lines(overview: &UnionOverview) -> String {
+    let view = LayoutView::new(&overview.status, &overview.layout);
+    let mut topology = view.hub.map_or_else(|| "mesh".to_owned(), |hub| format!("hub {hub}"));
+    topology.extend(view.direct.iter().map(|[one, other]| format!(", direct {one} to {other}")));
+    let mut text = format!(
+        "Home: {}. Topology: {topology}. Kept for an absent region: {}\n",
+        view.home,
+        bytes(view.keep_bytes)
+    );
+    if view.shares_all {
+        let newest = view.schema_versions.values().max().unwrap_or(&0);
+        text += &format!("Tables and migrations are shared. Schema version: {newest}");
+        let behind = view.schema_versions.iter().filter(|(_, version)| *version < newest);
+        text.extend(behind.map(|(region, version)| format!(", but {version} in {region}")));
+        text += "\n";
+    }
+    if !view.removed.is_empty() {
+        text += &format!("Removed: {}\n", list(&view.removed));
+    }
+    text
 }
 
 fn links(status: &UnionStatus) -> Vec<LinkView> {
@@ -129,8 +223,25 @@ impl TableView {
             name: name.to_owned(),
             rules: rules.columns.iter().map(|(column, rule)| (column.clone(), rule.to_string())).collect(),
             first_claims: rules.first_claims.iter().cloned().collect(),
+            deletes_win: false,
+            owned: false,
             regions: BTreeMap::new(),
         }
+    }
+
+    /// The sums of all regions, with the most urgent first.
+    fn totals(&self) -> [u64; 6] {
+        self.regions.values().fold([0_u64; 6], |sums, counts| {
+            let counts = [
+                counts.stuck,
+                counts.waiting,
+                counts.unsent_rows,
+                counts.lost_values,
+                counts.conflicts,
+                counts.joined,
+            ];
+            std::array::from_fn(|place| sums[place].saturating_add(counts[place]))
+        })
     }
 
     fn is_quiet(&self, regions: usize) -> bool {
@@ -147,7 +258,8 @@ impl TableView {
         let rules: Vec<String> =
             columns.chain(self.first_claims.iter().map(|name| format!("{name}=first"))).collect();
         let others = if rules.is_empty() { "lww for all columns" } else { ", and lww for the other columns" };
-        clean(&(rules.join(", ") + others)).into_owned()
+        let owned = if self.owned { "; only home writes it" } else { "" };
+        clean(&(rules.join(", ") + others + owned)).into_owned()
     }
 }
 
@@ -168,14 +280,33 @@ impl From<&TableReport> for CountsView {
 }
 
 /// First what is wrong, then the links, then the tables.
-pub fn page(status: &UnionStatus, terminal: Terminal) -> String {
+pub fn page(overview: &UnionOverview, terminal: Terminal, is_whole: bool) -> String {
+    let status = &overview.status;
     let view = UnionView::from(status);
+    let is_brief = !is_whole && view.tables.len() > MANY_TABLES;
     let [problems, notes] = [Degree::Problem, Degree::Note].map(|degree| {
-        status.problems.iter().filter(|problem| problem.degree == degree).map(Problem::with_group).collect()
+        let mut lines: Vec<String> = status
+            .problems
+            .iter()
+            .filter(|problem| problem.degree == degree)
+            .map(Problem::with_group)
+            .collect();
+        if is_brief && lines.len() > FEW_PROBLEMS {
+            let more = lines.split_off(FEW_PROBLEMS).len();
+            lines.push(format!("and {more} more, which --tables shows"));
+        }
+        lines
     });
     let mut page = problems_and_notes(problems, notes, terminal);
-    page += &format!("{}\n\n", title(&status.union));
+    page += &format!("{}\n{}\n", title(&status.union), layout_lines(overview));
     page += &link_table(&view.links).render(terminal.width, terminal.colour);
+    if is_brief {
+        page += &format!(
+            "\nThe busiest of {} tables, summed over the regions (--tables shows all):\n",
+            view.tables.len()
+        );
+        return page + &busiest_table(&view.tables).render(terminal.width, terminal.colour);
+    }
     let (quiet, detailed): (Vec<&TableView>, Vec<&TableView>) = view
         .tables
         .iter()
@@ -191,7 +322,7 @@ pub fn page(status: &UnionStatus, terminal: Terminal) -> String {
         let joined: u128 = table.regions.values().map(|counts| u128::from(counts.joined)).sum();
         page += &format!("Table {}: {}; {joined} joined\n", clean(&table.name), table.rules());
     }
-    if view.tables.is_empty() {
+    if view.tables.is_empty() && !overview.layout.shares_all {
         page += &format!("\nIt shares no table yet: `regent union share {} TABLE`\n", view.name);
     }
     page
@@ -225,6 +356,21 @@ fn link_table(links: &[LinkView]) -> Table {
             (lag, Tone::Plain),
             (link.kept_bytes.map_or_else(|| "-".to_owned(), bytes), Tone::Plain),
         ]);
+    }
+    table
+}
+
+fn busiest_table(views: &[TableView]) -> Table {
+    let mut columns = vec![Column::left("TABLE", 0)];
+    columns.extend(
+        ["JOINED", "CONFLICTS", "LOST", "UNSENT", "WAITING", "STUCK"].map(|head| Column::right(head, 0)),
+    );
+    let mut table = Table::new(&columns);
+    let mut views = Vec::from_iter(views);
+    views.sort_by_cached_key(|view| std::cmp::Reverse(view.totals()));
+    for view in views.into_iter().take(FEW_TABLES) {
+        let counts = view.totals().into_iter().rev().map(|count| (count.to_string(), Tone::Plain));
+        table.row(std::iter::once((clean(&view.name).into_owned(), Tone::Plain)).chain(counts));
     }
     table
 }

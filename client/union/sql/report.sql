@@ -24,6 +24,31 @@ begin
     )), 200);
 end $$;
 
+create or replace function regent.database_report() returns jsonb language plpgsql as $$
+declare
+    standing jsonb := regent.standing();
+    changes jsonb := regent.schema_status();
+begin
+    return jsonb_strip_nulls(jsonb_build_object(
+        'union_id', union_id,
+        'region', regent.region(),
+        'has_batches', regent.has_batches(),
+        'home', home,
+        'shares_all', default_policy is not null,
+        'schema_version', changes -> 'version',
+        -- A replay often has to try for its locks a few times.
+        'stuck_change', case when changes #> '{stuck,age_ms}' >= '3000'
+            then format('`%s`: %s', left(changes #>> '{stuck,statement}', 300), left(changes #>> '{stuck,error}', 300)) end,
+        'awaited_regions', changes -> 'awaited_regions',
+        'building', changes #>> '{building,0}',
+        'open_cases', (select count(distinct case_id) from regent.rejection where resolution is null),
+        'standing', standing -> 'state',
+        'left', standing -> 'left',
+        'is_over_limit', standing -> 'is_over_limit',
+        'at_unix_ms', regent.millis(clock_timestamp() - timestamptz 'epoch')))
+    from regent.membership;
+end $$;
+
 create or replace function regent.report() returns jsonb language sql as $$
     with conflicts as (
         select table_number, kind, count from regent.conflict_count
@@ -32,6 +57,7 @@ create or replace function regent.report() returns jsonb language sql as $$
         select table_number, reason, count(*), min(id) as oldest from regent.waiting group by 1, 2
     )
     select jsonb_build_object(
+        'database', regent.database_report(),
         'links', array(
             select jsonb_build_object(
                 'region', region,
@@ -53,6 +79,9 @@ create or replace function regent.report() returns jsonb language sql as $$
         'tables', array(
             select jsonb_build_object(
                 'number', number,
+                'name', case when is_unlisted then name end,
+                'rules', coalesce(case when is_unlisted then rules end, '{}'),
+                'policy', policy,
                 'joined', coalesce(pg_sequence_last_value(format('regent.joined_%s', number)::regclass), 0),
                 'conflicts', coalesce(pg_sequence_last_value(format('regent.conflicts_%s', number)::regclass), 0),
                 'lost_values', (select coalesce(sum(count), 0) from conflicts where table_number = number and kind <> 'row_returned'),
@@ -63,5 +92,51 @@ create or replace function regent.report() returns jsonb language sql as $$
                     select jsonb_build_object('reason', replace(waiting.reason, 'misfit', 'claim'), 'count', count,
                         'oldest_ms', regent.millis(greatest(clock_timestamp(), since) - since), 'detail', regent.describe(first))
                     from waiting join regent.waiting first on id = oldest where waiting.table_number = number order by waiting.reason))
-            from regent.shared order by number))
+            from regent.shared, lateral (select policy is not null or default_policy is not null from regent.membership) as log (is_unlisted)
+            order by number))
 $$;
+
+-- The open case whose id begins like this.
+create or replace function regent.find_case(beginning text) returns uuid language plpgsql as $$
+declare
+    cases uuid[] := array(select distinct case_id from regent.rejection where resolution is null and starts_with(case_id::text, lower(nullif(beginning, ''))) limit 2);
+begin
+    if cardinality(cases) = 0 then raise exception 'there is no open case %', beginning using hint = '`regent union rejected` lists them'; end if;
+    if cardinality(cases) > 1 then raise exception 'several cases begin with %', beginning using hint = 'Give more of its id'; end if;
+    return cases[1];
+end $$;
+
+-- The first write of the newest open cases, or with {"case"} the writes of one. The limits keep it within one message.
+create or replace function regent.list_cases(arguments jsonb) returns jsonb language plpgsql as $$
+declare
+    wanted uuid := case when arguments ->> 'case' is not null then regent.find_case(arguments ->> 'case') end;
+begin
+    return (
+        with open as (
+            select *, count(*) over (partition by case_id) as case_rows, row_number() over (partition by case_id order by id <> case_id, rejected_at, id) as place
+            from regent.rejection where resolution is null and (wanted is null or case_id = wanted)
+        ), listed as (
+            select row_number() over (order by place, rejected_at desc, id) as line, jsonb_build_object(
+                'case', case_id, 'rejected_at', to_char(rejected_at at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS"Z"'), 'table', table_name, 'key', key,
+                'operation', operation, 'region', region, 'reason', reason, 'rows', case_rows,
+                'row', case when wanted is not null then rejected_row end) as entry
+            from open where wanted is not null or place = 1
+        )
+        select jsonb_build_object('total', count(*), 'writes', coalesce(jsonb_agg(entry order by line) filter (where bytes < 400000), '[]'))
+        from (select *, sum(octet_length(entry::text)) over (order by line) as bytes from listed) as sized);
+end $$;
+
+-- Takes {"case", "set": {column: value}, "into_winner"}. This and the next return the number of rows.
+create or replace function regent.restore_case(arguments jsonb) returns bigint language plpgsql as $$
+begin
+    return regent.restore(regent.find_case(arguments ->> 'case'), arguments -> 'set', arguments -> 'into_winner' = 'true');
+end $$;
+
+-- Takes {"case"} or {"all": true}.
+create or replace function regent.dismiss_cases(arguments jsonb) returns bigint language plpgsql as $$
+begin
+    if arguments -> 'all' = 'true' then
+        return coalesce(sum(regent.dismiss(case_id)), 0) from (select distinct case_id from regent.rejection where resolution is null) as open;
+    end if;
+    return regent.dismiss(regent.find_case(arguments ->> 'case'));
+end $$;

@@ -31,6 +31,27 @@ impl Database {
         self.is_true("select regent.apply_batches()").await
     }
 
+    /// Seals and exchanges for a second.
+    pub async fn keep_sending(&self) -> Result<(), Error> {
+        Ok(self.client.batch_execute("call regent.keep_sending()").await?)
+    }
+
+    /// Applies batches for a second, or until a longer one ends.
+    pub async fn keep_applying(&self) -> Result<(), Error> {
+        Ok(self.client.batch_execute("call regent.keep_applying()").await?)
+    }
+
+    /// Runs the schema changes that wait for a session outside a transaction. They may take hours.
+    pub async fn run_statements(&self) -> Result<(), Error> {
+        const NEXT: &str = "select regent.next_statement()";
+        while let Some(statement) = self.client.query_one(NEXT, &[]).await?.try_get::<_, Option<String>>(0)? {
+            let error =
+                self.client.batch_execute(&statement).await.err().map(|error| Error::from(error).to_string());
+            self.client.execute("select regent.statement_ended($1)", &[&error]).await?;
+        }
+        Ok(())
+    }
+
     /// Takes one round trip, where a statement with parameters takes three.
     async fn is_true(&self, query: &str) -> Result<bool, Error> {
         for message in self.client.simple_query(query).await? {

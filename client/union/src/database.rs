@@ -63,12 +63,10 @@ impl Database {
 
     /// Drops the schema. All tables are ordinary ones afterwards.
     pub async fn remove(&self) -> Result<(), Error> {
-        let rows = self.client.query("select region from regent.sent", &[]).await?;
-        let mut drops = String::new();
-        for row in rows {
-            let publication = Database::publication(row.try_get::<_, i16>(0)? as RegionNumber);
-            drops += &format!("drop publication if exists {publication};");
-        }
+        let query =
+            "select concat(string_agg(format('drop publication %I;', pubname), '')) from pg_publication
+            where pubname ~ '^regent_to_[0-9]+$'";
+        let drops: String = self.client.query_one(query, &[]).await?.try_get(0)?;
         Ok(self.client.batch_execute(&(drops + "drop schema regent cascade")).await?)
     }
 
@@ -146,6 +144,9 @@ impl Database {
     /// Removes what all regions have had for this long, and the states of tables that are no longer shared.
     pub async fn prune(&self, kept: Duration, union: &Union) -> Result<(), Error> {
         self.client.execute("select regent.prune(make_interval(secs => $1))", &[&kept.as_secs_f64()]).await?;
+        if union.layout.shares_all {
+            return Ok(());
+        }
         let shared: Vec<i32> = union.tables.values().map(|table| table.number as i32).collect();
         let delete =
             "delete from regent.waiting where table_number between 1 and $1 and table_number <> all ($2)";

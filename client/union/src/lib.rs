@@ -6,6 +6,8 @@
 mod batches;
 mod database;
 mod digest;
+mod members;
+mod operations;
 mod schema;
 mod sharing;
 mod text;
@@ -13,6 +15,7 @@ mod text;
 use tokio_postgres::error::SqlState;
 
 pub use database::Database;
+pub use members::Contents;
 pub use schema::{REVISION, Upgrade};
 pub use sharing::Shared;
 pub use text::{identifier, literal};
@@ -40,7 +43,9 @@ fn words(error: &tokio_postgres::Error) -> String {
         Some(answer) if *answer.code() == SqlState::LOCK_NOT_AVAILABLE => {
             "an open transaction has a lock that is needed. End it; pg_stat_activity shows it".to_owned()
         }
-        Some(answer) => answer.message().to_owned(),
+        Some(answer) => {
+            [Some(answer.message()), answer.hint()].into_iter().flatten().collect::<Vec<_>>().join(". ")
+        }
         None => error.to_string(),
     }
 }

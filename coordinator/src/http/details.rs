@@ -28,6 +28,7 @@ pub struct Details {
     problems: BTreeSet<[String; 5]>,
     lags: Vec<([String; 2], f64)>,
     union_lags: Vec<([String; 2], f64)>,
+    union_cases: Vec<([String; 1], f64)>,
     failovers: Vec<([String; 3], f64)>,
     pauses: Vec<([String; 1], f64)>,
 }
@@ -58,6 +59,8 @@ impl Details {
         scrape.gauges("regent_node_replication_lag_seconds", help, ["group", "about"], self.lags);
         let help = "How late the writes of another region of its union reach a group.";
         scrape.gauges("regent_node_union_lag_seconds", help, ["group", "about_region"], self.union_lags);
+        let help = "Cases of rejected writes in a group's union that are neither restored nor dismissed.";
+        scrape.gauges("regent_node_union_rejected_writes", help, ["group"], self.union_cases);
         let help = "Time since the last failover of a group, for an hour.";
         scrape.gauges("regent_node_failover_age_seconds", help, ["group", "from", "to"], self.failovers);
         scrape.gauges(
@@ -124,6 +127,9 @@ impl Details {
         }
         for (region, lag) in knowledge.union_lags(state, group, now) {
             self.union_lags.push(([name, region.as_str()].map(String::from), lag.as_secs_f64()));
+        }
+        if let Some(report) = knowledge.union_report(group, now) {
+            self.union_cases.push(([name.to_owned()], report.database.open_cases as f64));
         }
         if let Some(change) = knowledge.last_change(group, |reason| reason != Reason::Switchover)
             && seconds_since(change.at_unix_ms) < FAILOVER_SHOWN_SECONDS

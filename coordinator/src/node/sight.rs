@@ -119,7 +119,7 @@ impl Knowledge {
         problems
     }
 
-    pub(super) fn union_report(&self, group: &Group, now: Time) -> Option<Arc<Report>> {
+    pub fn union_report(&self, group: &Group, now: Time) -> Option<Arc<Report>> {
         let (_, primary) = self.view.group(&group.name).current(group);
         self.union_agents.report(&group.name, primary?, now)
     }
@@ -132,6 +132,7 @@ impl Knowledge {
             status.problems.extend(union_problems(union, &group.name, report.as_deref()));
             status.reports.extend(report.map(|report| (group.name.clone(), Arc::unwrap_or_clone(report))));
         }
+        status.union = union.clone().with_reported_tables(status.reports.values()).into();
         status
     }
 

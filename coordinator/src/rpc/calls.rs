@@ -152,6 +152,7 @@ fn changes(rpc: &str) -> bool {
         "PlanRestart",
         "PlanFailover",
         "GetUnions",
+        "GetUnionRoutes",
         "GetRepairs",
         "CompareTable",
     ];

@@ -4,7 +4,7 @@
 //! names are kept.
 
 use regent_proto::v1;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use std::sync::{Arc, OnceLock};
 
 /// The longest content that is kept as it is, in bytes. Of a longer one, as many characters are kept.
@@ -76,6 +76,39 @@ without_secrets! {
     DeleteUnionRequest { union }
     ShareTableRequest { union, table, columns, first_claims, dry_run }
     UnshareTableRequest { union, table }
+    ChangeUnionRequest { union, action, group, database, source, home, hub, direct, keep_bytes }
+}
+
+/// Without the values and keys of rows, which are the users' data.
+impl Auditable for v1::OperateUnionRequest {
+    fn kept(&self) -> Value {
+        let v1::OperateUnionRequest { group, database, operation } = self;
+        let v1::UnionOperation { name, arguments } = operation.clone().unwrap_or_default();
+        let mut arguments: Map<String, Value> = serde_json::from_str(&arguments).unwrap_or_default();
+        let choices = [
+            "table",
+            "tables",
+            "rules",
+            "columns",
+            "owned",
+            "local",
+            "mode",
+            "deletes_win",
+            "merge",
+            "merges",
+            "case",
+            "all",
+            "set",
+            "into_winner",
+            "region",
+            "repair",
+        ];
+        arguments.retain(|name, _| choices.contains(&name.as_str()));
+        if let Some(set) = arguments.get_mut("set") {
+            *set = set.as_object().into_iter().flat_map(|values| values.keys().cloned()).collect();
+        }
+        json!({"group": group, "database": database, "operation": name, "arguments": arguments})
+    }
 }
 
 impl Auditable for v1::SetParametersRequest {
@@ -98,6 +131,14 @@ mod tests {
         let request = v1::SetParametersRequest { group: "orders".into(), set, unset: vec!["jit".into()] };
         let expected = json!({"group": "orders", "set": ["archive_command", "work_mem"], "unset": ["jit"]});
         assert_eq!(request.kept(), expected);
+    }
+
+    #[test]
+    fn the_values_of_rows_are_not_kept() {
+        let arguments = json!({"case": "7", "set": {"token": "s3cret"}, "keys": [{"id": "1"}]}).to_string();
+        let operation = Some(v1::UnionOperation { name: "restore".into(), arguments });
+        let request = v1::OperateUnionRequest { operation, ..Default::default() };
+        assert_eq!(request.kept()["arguments"], json!({"case": "7", "set": ["token"]}));
     }
 
     #[test]

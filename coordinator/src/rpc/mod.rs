@@ -63,6 +63,8 @@ use tower::layer::util::{Identity, Stack};
 
 /// The largest request from a client, in bytes.
 const MAX_REQUEST: usize = 256 << 10;
+/// An operation can carry the results of all regions of a union. Agents accept 4 MiB.
+const MAX_UNION_REQUEST: usize = 3 << 20;
 /// The most calls and streams on one connection.
 const MAX_STREAMS: u32 = 4_096;
 /// The time limit of a call that has no deadline.
@@ -133,11 +135,20 @@ pub async fn mount(parts: Parts) -> Result<(Services, HealthReporter), MountErro
         union_agents: union_agents.clone(),
         stop: stop.clone(),
     };
-    let leadership =
-        leadership::Service { node: node.clone(), reads, raft: raft.clone(), hub: hub.clone(), stop };
+    let leadership = leadership::Service {
+        node: node.clone(),
+        reads,
+        raft: raft.clone(),
+        hub: hub.clone(),
+        stop: stop.clone(),
+    };
     let raft_service = raft.service();
     let revocations = revocations::Service(peers.dialer().tls().cloned());
     let admin = admin::Service { config, node, raft, hub, peers, union_agents };
+    regent_runtime::task::auxiliary(
+        "union milestones",
+        stop.run_until_cancelled_owned(Box::pin(admin.clone().record_milestones())),
+    );
     let (health, health_service) = tonic_health::server::health_reporter();
     let health_service = health_service.max_decoding_message_size(MAX_REQUEST);
     health.set_serving::<WitnessServer<witness::Service>>().await;
@@ -152,7 +163,7 @@ pub async fn mount(parts: Parts) -> Result<(Services, HealthReporter), MountErro
     let witness = WitnessServer::new(witness).max_decoding_message_size(MAX_MESSAGE);
     let repairs = RepairsServer::new(admin.clone()).max_decoding_message_size(MAX_REQUEST);
     let leadership = LeadershipServer::new(leadership).max_decoding_message_size(MAX_REQUEST);
-    let unions = UnionsServer::new(admin.clone()).max_decoding_message_size(MAX_REQUEST);
+    let unions = UnionsServer::new(admin.clone()).max_decoding_message_size(MAX_UNION_REQUEST);
     let admin = AdminServer::new(admin).max_decoding_message_size(MAX_REQUEST);
     let revocations = RevocationsServer::new(revocations).max_decoding_message_size(MAX_REQUEST);
     let route = |server: Server| {

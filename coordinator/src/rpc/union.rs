@@ -1,8 +1,10 @@
 //! The calls about unions. A change is checked by the primary of every region first, so a refusal changes nothing.
 
 use super::admin::{Service, Turn};
+use super::content::Content;
 use super::peers::Peers;
-use super::{Reply, patience, reply, stopping};
+use super::{PATIENCE, Reply, patience, reply, stopping};
+use crate::clock;
 use crate::node::Knowledge;
 use futures::future::join_all;
 use regent_core::ids::{GroupName, UnionName};
@@ -12,14 +14,19 @@ use regent_core::log::state::Rejected;
 use regent_core::time::Time;
 use regent_core::union::admission::{difference, respell, source};
 use regent_core::union::comparison::{Comparison, Verdict};
+use regent_core::union::layout::LayoutChange;
 use regent_core::union::question::{Answer, Question, TableFacts, Topic};
+use regent_core::union::report::Report;
 use regent_core::union::rule::Rules;
 use regent_core::union::{Member, SharedTable, TableTerms, Union, UnionChange};
-use regent_proto::api::{NewUnion, Sharing, TableOfUnion, UnionStatus, WithRemarks};
+use regent_proto::api::{
+    NewUnion, Sharing, TableOfUnion, UnionOperation, UnionOverview, UnionRoutes, WithRemarks,
+};
 use regent_proto::convert::{name, outdated, rejection};
 use regent_proto::v1;
 use regent_proto::v1::unions_server::Unions;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Request, Status};
@@ -27,6 +34,8 @@ use tonic::{Request, Status};
 /// How often a primary is asked before its region counts as unreachable.
 const ATTEMPTS: u32 = 8;
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(500);
+/// The time between two looks for what the databases have reached.
+const MILESTONES: Duration = Duration::from_millis(250);
 
 #[tonic::async_trait]
 impl Unions for Service {
@@ -44,7 +53,13 @@ impl Unions for Service {
         {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.delete_union(request).await),
             Turn::Here(union, deadline) => {
-                self.change_union(&union, UnionChange::Delete, deadline).await?;
+                let known = self.with_all_tables(&union)?;
+                if known.layout.shares_all || known.tables.len() > self.union(&union)?.tables.len() {
+                    return Err(Status::failed_precondition(format!(
+                        "union {union} still shares tables: stop the writes, wait for `regent union status {union} --wait 1h`, and add --force"
+                    )));
+                }
+                self.record(&union, UnionChange::Delete, deadline).await?;
                 reply(v1::DeleteUnionResponse {})
             }
         }
@@ -64,7 +79,7 @@ impl Unions for Service {
         {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.unshare_table(request).await),
             Turn::Here(TableOfUnion { union, table }, deadline) => {
-                self.change_union(&union, UnionChange::Unshare { table }, deadline).await?;
+                self.record(&union, UnionChange::Unshare { table }, deadline).await?;
                 reply(self.union(&union)?)
             }
         }
@@ -79,15 +94,104 @@ impl Unions for Service {
         let deadline = Instant::now() + patience(&request);
         let request = request.into_inner();
         let TableOfUnion { union, table } = TableOfUnion::read(request.union, request.table)?;
-        let union = self.union(&union)?;
+        let mut union = self.with_all_tables(&union)?;
+        union.members.retain(|_, member| union.layout.is_active(member));
         let Some(table) = union.full_name(&table) else {
             return Err(rejection(&Rejected::NotShared { union: union.name.clone(), table }));
         };
         reply(self.compare(&union, table, &union.tables[table].terms.rules, deadline).await?)
     }
+
+    async fn change_union(&self, request: Request<v1::ChangeUnionRequest>) -> Reply<v1::Union> {
+        match self.turn_to(request, <(UnionName, LayoutChange)>::try_from, Peers::unions).await? {
+            Turn::Pass(mut leader, request) => self.heard_newer(leader.change_union(request).await),
+            Turn::Here((union, change), deadline) => {
+                let change = UnionChange::Layout(change);
+                let changed = self.try_change(&union, &change).await?;
+                self.write(Command::ChangeUnion { union: union.clone(), change }, deadline).await?;
+                reply(self.union(&union).unwrap_or(changed))
+            }
+        }
+    }
+
+    async fn operate_union(
+        &self,
+        request: Request<v1::OperateUnionRequest>,
+    ) -> Reply<v1::OperateUnionResponse> {
+        Content::take(&request);
+        let deadline = Instant::now() + patience(&request);
+        let UnionOperation { group, database, operation, arguments } = request.into_inner().try_into()?;
+        if operation.is_change() {
+            self.group(&group)?.check_running().map_err(|paused| rejection(&paused))?;
+        }
+        self.expect_agents(&group, Level::SEVENTH).await?;
+        let question = Question { database, topic: Topic::Operation { operation, arguments } };
+        match self.ask(&group, question, deadline).await {
+            Answer::Result(result) => reply(v1::OperateUnionResponse { result }),
+            Answer::Refused(reasons) => {
+                // The message travels in a header.
+                let reasons: Vec<String> = reasons.into_iter().take(4).collect();
+                Err(Status::failed_precondition(format!("{group}: {}", reasons.join("; "))))
+            }
+            _ => Err(Status::internal(format!("the agent of {group} has answered another question"))),
+        }
+    }
+
+    async fn get_union_routes(&self, request: Request<v1::GetUnionRoutesRequest>) -> Reply<v1::UnionRoutes> {
+        let state = self.state();
+        let union = state.union(&name("union", request.into_inner().union)?).map_err(|no| rejection(&no))?;
+        reply(
+            UnionRoutes::of(union, &state.drained)
+                .ok_or_else(|| Status::internal("the union has no home"))?,
+        )
+    }
 }
 
 impl Service {
+    /// While this node leads, writes into the log what the databases have reached. So a region finishes joining
+    /// without the command that has added it.
+    pub(super) async fn record_milestones(self) {
+        let mut log = self.raft.state();
+        while log.wait_for(|now| now.state.live_unions().next().is_some()).await.is_ok() {
+            if let Some(command) = self.next_milestone() {
+                // After a failure, the next look finds it again.
+                let _ = self.write(command, Instant::now() + PATIENCE).await;
+            }
+            sleep(MILESTONES).await;
+        }
+    }
+
+    fn next_milestone(&self) -> Option<Command> {
+        if !self.raft.leadership().borrow().ready {
+            return None;
+        }
+        self.state().live_unions().find_map(|union| {
+            let mut members = union.members.iter();
+            let milestone = members
+                .find_map(|(group, member)| union.milestone(member, self.union_report(group)?.as_ref()))?;
+            Some(Command::ChangeUnion { union: union.name.clone(), change: UnionChange::Reach(milestone) })
+        })
+    }
+
+    /// With those that only its databases list.
+    fn with_all_tables(&self, name: &UnionName) -> Result<Union, Status> {
+        let union = self.union(name)?;
+        let reports: Vec<_> = union.members.keys().filter_map(|group| self.union_report(group)).collect();
+        Ok(union.with_reported_tables(reports.iter().map(Arc::as_ref)))
+    }
+
+    fn union_report(&self, group: &GroupName) -> Option<Arc<Report>> {
+        self.union_agents.report(group, self.state().groups.get(group)?.primary.as_ref()?, clock::now())
+    }
+
+    async fn expect_agents(&self, group: &GroupName, level: Level) -> Result<(), Status> {
+        let group = self.group(group)?;
+        let agents = self.node.ask(move |knowledge: &Knowledge, now| {
+            check_agents(level, knowledge.view.group(&group.name).all_fresh(&group, now))
+        });
+        agents.await.map_err(stopping)?.map_err(|behind| outdated(&behind))
+    }
+
     fn union(&self, name: &UnionName) -> Result<Union, Status> {
         self.state().union(name).cloned().map_err(|unknown| rejection(&unknown))
     }
@@ -97,22 +201,13 @@ impl Service {
         let state = self.state();
         let changed = state.changed_union(name, change).map_err(|no| rejection(&no))?;
         for group in changed.members.keys() {
-            let group = self.group(group)?;
-            group.check_running().map_err(|paused| rejection(&paused))?;
-            let agents = self.node.ask(move |knowledge: &Knowledge, now| {
-                check_agents(Level::FIFTH, knowledge.view.group(&group.name).all_fresh(&group, now))
-            });
-            agents.await.map_err(stopping)?.map_err(|behind| outdated(&behind))?;
+            self.group(group)?.check_running().map_err(|paused| rejection(&paused))?;
+            self.expect_agents(group, change.level()).await?;
         }
         Ok(changed)
     }
 
-    async fn change_union(
-        &self,
-        union: &UnionName,
-        change: UnionChange,
-        deadline: Instant,
-    ) -> Result<(), Status> {
+    async fn record(&self, union: &UnionName, change: UnionChange, deadline: Instant) -> Result<(), Status> {
         self.try_change(union, &change).await?;
         self.write(Command::ChangeUnion { union: union.clone(), change }, deadline).await
     }
@@ -123,7 +218,7 @@ impl Service {
         let change = UnionChange::Create { database, groups };
         let union = self.try_change(&name, &change).await?;
         self.ask_all(&union, topic, &format!("union {name} cannot be made"), deadline).await?;
-        self.change_union(&name, change, deadline).await?;
+        self.record(&name, change, deadline).await?;
         self.union(&name)
     }
 
@@ -133,7 +228,8 @@ impl Service {
         deadline: Instant,
     ) -> Result<WithRemarks<(String, SharedTable)>, Status> {
         let Sharing { table: TableOfUnion { union: name, table }, rules, is_dry_run } = sharing;
-        let (union, refusal) = (self.union(&name)?, format!("table {table} cannot be shared"));
+        let union = self.state().listing_union(&name).map_err(|no| rejection(&no))?;
+        let refusal = format!("table {table} cannot be shared");
         let topic = Topic::Table { table, rules: rules.clone() };
         let mut regions: Vec<(&Member, TableFacts)> = Vec::new();
         for (member, answer) in self.ask_all(&union, topic, &refusal, deadline).await? {
@@ -165,7 +261,7 @@ impl Service {
             }
         }
         if !is_dry_run {
-            self.change_union(&name, change, deadline).await?;
+            self.record(&name, change, deadline).await?;
             changed = self.union(&name)?;
         }
         changed
@@ -235,7 +331,7 @@ impl Service {
         Answer::Refused(vec![reason])
     }
 
-    /// A question changes nothing, so it is repeated while the agent connects again or the group gets a new primary.
+    /// A question is repeated while the agent connects again or the group gets a new primary.
     async fn answer_of_primary(&self, group: &GroupName, question: Question) -> Option<Answer> {
         for _ in 0..ATTEMPTS {
             if let Some(primary) = self.group(group).ok()?.primary
@@ -249,9 +345,15 @@ impl Service {
     }
 }
 
-fn all_unions(knowledge: &Knowledge, now: Time) -> Vec<UnionStatus> {
+fn all_unions(knowledge: &Knowledge, now: Time) -> Vec<UnionOverview> {
     let state = knowledge.state();
-    state.live_unions().map(|union| knowledge.union_status(&state, union, now)).collect()
+    state
+        .live_unions()
+        .map(|union| UnionOverview {
+            status: knowledge.union_status(&state, union, now),
+            layout: union.layout.clone(),
+        })
+        .collect()
 }
 
 fn unexpected(member: &Member) -> Status {

@@ -20,5 +20,7 @@ pub use request::{
 pub use status::{
     Forecast, GroupStatus, InstanceStatus, NodeStatus, Protection, RoundTrip, Status, Switching,
 };
-pub use union::{NewUnion, Sharing, TableOfUnion, UnionStatus};
+pub use union::{
+    NewUnion, Sharing, TableOfUnion, UnionOperation, UnionOverview, UnionRoute, UnionRoutes, UnionStatus,
+};
 pub use view::{Change, Explanation, Group, Pause, SharedTable, Union};

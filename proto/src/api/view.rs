@@ -205,7 +205,7 @@ view! {
         last_table: TableNumber,
         /// A deleted union stays in the log, so that an agent that was away still removes its links.
         is_deleted: bool,
-    }
+    } without layout
 }
 
 view! {

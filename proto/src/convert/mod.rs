@@ -26,6 +26,7 @@ mod short_report;
 mod status;
 mod tail;
 mod union;
+mod union_layout;
 mod union_stream;
 mod view;
 mod vote;

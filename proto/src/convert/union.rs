@@ -6,12 +6,14 @@ use super::field::{
 use super::problem::wire_problems;
 use crate::api::{NewUnion, Sharing, TableOfUnion, UnionStatus, WithRemarks};
 use crate::v1;
+use prost::Message;
 use regent_core::ids::Revision;
 use regent_core::union::comparison::Comparison;
 use regent_core::union::report::{Difference, LinkReport, Report, TableReport, WaitReason, Waiting};
 use regent_core::union::rule::Rules;
 use regent_core::union::{
-    KEY_STEP, MAX_TABLES, MEMBERS, Member, RegionNumber, SharedTable, TableTerms, Union,
+    KEY_STEP, MAX_REPORTED_TABLES, MAX_TABLES, MEMBERS, Member, RegionNumber, SharedTable, TablePolicy,
+    TableTerms, Union,
 };
 use std::collections::HashMap;
 
@@ -19,10 +21,12 @@ use std::collections::HashMap;
 const MAX_RULES: usize = 4_096;
 /// The most reasons in a refusal, and the most failures in a report.
 pub(super) const MAX_REASONS: usize = 32;
+/// How many bytes the tables of a report may have. A longer message would end the stream that the lease needs.
+const MAX_TABLE_BYTES: usize = 384 << 10;
 /// The longest name in PostgreSQL, in bytes.
 const MAX_NAME: usize = 63;
 
-fn region_number(field: &str, got: u32) -> Result<RegionNumber, ConvertError> {
+pub(super) fn region_number(field: &str, got: u32) -> Result<RegionNumber, ConvertError> {
     let checked = number(field, got.into(), 1..=KEY_STEP.unsigned_abs() - 1)?;
     Ok(checked as RegionNumber)
 }
@@ -79,6 +83,18 @@ pub(super) fn wire_rules(name: String, rules: Rules) -> v1::SharedTable {
     }
 }
 
+impl From<TablePolicy> for v1::TablePolicy {
+    fn from(policy: TablePolicy) -> v1::TablePolicy {
+        v1::TablePolicy { deletes_win: policy.deletes_win, owned: policy.is_owned }
+    }
+}
+
+impl From<v1::TablePolicy> for TablePolicy {
+    fn from(policy: v1::TablePolicy) -> TablePolicy {
+        TablePolicy { deletes_win: policy.deletes_win, is_owned: policy.owned }
+    }
+}
+
 impl From<(String, SharedTable)> for v1::SharedTable {
     fn from((name, table): (String, SharedTable)) -> v1::SharedTable {
         let TableTerms { rules, fingerprint, parents, source } = table.terms;
@@ -131,6 +147,7 @@ impl From<Union> for v1::Union {
             tables: union.tables.into_iter().map(Into::into).collect(),
             last_table: union.last_table,
             deleted: union.is_deleted,
+            layout: (!union.layout.is_default()).then(|| Box::new(union.layout.into())),
         }
     }
 }
@@ -139,7 +156,7 @@ impl TryFrom<v1::Union> for Union {
     type Error = ConvertError;
     fn try_from(union: v1::Union) -> Result<Union, ConvertError> {
         at_most("members", union.members.len(), *MEMBERS.end())?;
-        at_most("tables", union.tables.len(), MAX_TABLES)?;
+        at_most("tables", union.tables.len(), MAX_REPORTED_TABLES)?;
         let members = union.members.into_iter().map(|member| {
             let (number, region) = (region_number("number", member.number)?, name("region", member.region)?);
             Ok((name("group", member.group)?, Member { number, region }))
@@ -153,6 +170,7 @@ impl TryFrom<v1::Union> for Union {
             tables: union.tables.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             last_table: union.last_table,
             is_deleted: union.deleted,
+            layout: (*union.layout.unwrap_or_default()).try_into()?,
         })
     }
 }
@@ -257,18 +275,30 @@ impl From<Report> for v1::UnionReport {
             differences: differences.collect(),
             hazards: report.hazards.into_iter().take(MAX_REASONS).map(fitting).collect(),
             links: links.collect(),
-            tables: report.tables.into_iter().map(Into::into).collect(),
+            tables: fitting_tables(report.tables),
+            database: Some(report.database.into()),
             failures: report.failures.into_iter().take(MAX_REASONS).map(fitting).collect(),
         }
     }
+}
+
+/// If not all fit, those with waiting states are kept.
+fn fitting_tables(mut tables: Vec<TableReport>) -> Vec<v1::TableReport> {
+    tables.sort_by_key(|table| table.waiting.is_empty());
+    let mut bytes = 0;
+    let tables =
+        tables.into_iter().take(MAX_REPORTED_TABLES).map(v1::TableReport::from).take_while(|table| {
+            bytes += table.encoded_len();
+            bytes <= MAX_TABLE_BYTES
+        });
+    tables.collect()
 }
 
 impl TryFrom<v1::UnionReport> for Report {
     type Error = ConvertError;
     fn try_from(report: v1::UnionReport) -> Result<Report, ConvertError> {
         at_most("links", report.links.len(), *MEMBERS.end())?;
-        // Tables that are no longer shared may wait for a lock.
-        at_most("tables", report.tables.len(), 2 * MAX_TABLES)?;
+        at_most("tables", report.tables.len(), MAX_REPORTED_TABLES)?;
         let links = report.links.into_iter().map(|link| {
             let v1::LinkReport { region, silent_ms, lag_ms, gap_ms, kept_bytes, room_bytes } = link;
             let region = region_number("region", region)?;
@@ -280,6 +310,7 @@ impl TryFrom<v1::UnionReport> for Report {
                 Ok(Difference::new(table, region_number("region", region)?, rows, text("key", key)?))
             });
         Ok(Report {
+            database: report.database.unwrap_or_default().try_into()?,
             differences: differences.collect::<Result<_, ConvertError>>()?,
             hazards: texts("hazards", report.hazards, MAX_REASONS)?,
             links: links.collect::<Result<_, ConvertError>>()?,
@@ -291,27 +322,62 @@ impl TryFrom<v1::UnionReport> for Report {
 
 impl From<TableReport> for v1::TableReport {
     fn from(table: TableReport) -> v1::TableReport {
-        let TableReport { number, joined, conflicts, lost_values, returned_rows, unsent_rows, waiting } =
-            table;
+        let TableReport {
+            number, joined, conflicts, lost_values, returned_rows, unsent_rows, waiting, ..
+        } = table;
+        let policy = table.policy.map(Into::into);
+        let definition = table.name.map(|name| wire_rules(name, table.rules));
         let waiting = waiting.into_iter().map(|Waiting { reason, count, oldest_ms, detail }| {
             v1::WaitingStates { reason: reason.word().to_owned(), count, oldest_ms, detail: fitting(detail) }
         });
         let waiting = waiting.collect();
-        v1::TableReport { number, joined, conflicts, lost_values, returned_rows, unsent_rows, waiting }
+        v1::TableReport {
+            number,
+            joined,
+            conflicts,
+            lost_values,
+            returned_rows,
+            unsent_rows,
+            waiting,
+            definition,
+            policy,
+        }
     }
 }
 
 impl TryFrom<v1::TableReport> for TableReport {
     type Error = ConvertError;
     fn try_from(table: v1::TableReport) -> Result<TableReport, ConvertError> {
-        let v1::TableReport { number, joined, conflicts, lost_values, returned_rows, unsent_rows, waiting } =
-            table;
+        let v1::TableReport {
+            number,
+            joined,
+            conflicts,
+            lost_values,
+            returned_rows,
+            unsent_rows,
+            waiting,
+            ..
+        } = table;
         at_most("waiting", waiting.len(), MAX_REASONS)?;
         let waiting = waiting.into_iter().map(|v1::WaitingStates { reason, count, oldest_ms, detail }| {
             let reason = WaitReason::named(&reason);
             Ok(Waiting { reason, count, oldest_ms, detail: text("detail", detail)? })
         });
         let waiting = waiting.collect::<Result<_, ConvertError>>()?;
-        Ok(TableReport { number, joined, conflicts, lost_values, returned_rows, unsent_rows, waiting })
+        let name =
+            table.definition.as_ref().map(|definition| table_name(definition.name.clone())).transpose()?;
+        let definition = table.definition.unwrap_or_default();
+        Ok(TableReport {
+            number,
+            joined,
+            conflicts,
+            lost_values,
+            returned_rows,
+            unsent_rows,
+            waiting,
+            name,
+            rules: rules(definition.columns, definition.first_claims)?,
+            policy: table.policy.map(Into::into),
+        })
     }
 }

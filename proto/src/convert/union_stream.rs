@@ -3,14 +3,15 @@
 
 use super::field::{ConvertError, address, at_most, fitting, name, real_epoch, required, texts};
 use super::union::{MAX_REASONS, database, rules, table_name, wire_rules};
+use super::union_layout::operation;
 use crate::v1;
 use crate::v1::from_union_agent::Message as OfAgent;
 use crate::v1::to_union_agent::Message as OfNode;
 use regent_core::union::orders::{Orders, Primary};
 use regent_core::union::question::{
-    Answer, Digest, FromUnionAgent, PARTS, Question, Spelling, TableFacts, ToUnionAgent, Topic,
+    Answer, Digest, FromUnionAgent, MAX_RESULT, PARTS, Question, Spelling, TableFacts, ToUnionAgent, Topic,
 };
-use regent_core::union::{FORMAT, MAX_TABLES, MEMBERS};
+use regent_core::union::{FORMAT, KEY_STEP, MAX_TABLES};
 
 /// The most lines about one table that fit into a message. Its fingerprint covers the others too.
 const MAX_LINES: usize = 300;
@@ -44,6 +45,9 @@ impl From<Topic> for OfNode {
         match topic {
             Topic::Server { regions } => OfNode::Regions(regions),
             Topic::Table { table, rules } => OfNode::Table(wire_rules(table, rules)),
+            Topic::Operation { operation, arguments } => {
+                OfNode::Operation(v1::UnionOperation { name: operation.word().to_owned(), arguments })
+            }
             Topic::Rows { table, rules } => OfNode::Rows(wire_rules(table, rules)),
         }
     }
@@ -55,6 +59,9 @@ fn read_node(message: v1::ToUnionAgent) -> Result<ToUnionAgent, ConvertError> {
         OfNode::Regions(regions) => Topic::Server { regions },
         OfNode::Table(table) => {
             Topic::Table { table: table_name(table.name)?, rules: rules(table.columns, table.first_claims)? }
+        }
+        OfNode::Operation(call) => {
+            Topic::Operation { operation: operation(&call.name)?, arguments: call.arguments }
         }
         OfNode::Rows(table) => {
             Topic::Rows { table: table_name(table.name)?, rules: rules(table.columns, table.first_claims)? }
@@ -80,7 +87,7 @@ impl From<Orders> for v1::UnionOrders {
 impl TryFrom<v1::UnionOrders> for Orders {
     type Error = ConvertError;
     fn try_from(orders: v1::UnionOrders) -> Result<Orders, ConvertError> {
-        at_most("primaries", orders.primaries.len(), *MEMBERS.end())?;
+        at_most("primaries", orders.primaries.len(), KEY_STEP as usize)?;
         let primaries = orders.primaries.into_iter().map(|(group, primary)| {
             let primary = Primary {
                 instance: name("instance", primary.instance)?,
@@ -112,6 +119,10 @@ impl From<FromUnionAgent> for v1::AgentMessage {
 impl From<Answer> for OfAgent {
     fn from(answer: Answer) -> OfAgent {
         match answer {
+            Answer::Result(result) if result.len() > MAX_RESULT => {
+                Answer::Refused(vec![format!("the answer has more than {MAX_RESULT} bytes")]).into()
+            }
+            Answer::Result(result) => OfAgent::Result(result),
             Answer::ServerIsReady => OfAgent::Refusals(v1::Refusals::default()),
             Answer::Refused(reasons) => OfAgent::Refusals(v1::Refusals {
                 reasons: reasons.into_iter().take(MAX_REASONS).map(fitting).collect(),
@@ -146,6 +157,7 @@ fn read_agent(message: v1::FromUnionAgent) -> Result<FromUnionAgent, ConvertErro
         OfAgent::Report(report) => return report.try_into().map(FromUnionAgent::Report),
         OfAgent::Refusals(refusals) if refusals.reasons.is_empty() => Answer::ServerIsReady,
         OfAgent::Refusals(refusals) => Answer::Refused(texts("reasons", refusals.reasons, MAX_REASONS)?),
+        OfAgent::Result(result) => Answer::Result(result),
         OfAgent::Table(table) => Answer::Table(TableFacts {
             name: table_name(table.name)?,
             lines: texts("lines", table.lines, MAX_LINES)?,

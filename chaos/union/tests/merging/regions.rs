@@ -70,6 +70,7 @@ impl<'a> Regions<'a> {
             members: members.into(),
             tables: BTreeMap::new(),
             last_table: 0,
+            layout: Default::default(),
             is_deleted: false,
         };
         let mut regions = Regions {

@@ -7,17 +7,13 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::failures::Failures;
 
-/// The pause after a look that has found no work.
-const POLL: Duration = Duration::from_millis(10);
-/// The pause after a batch was sealed. Larger batches cost less for each row.
-const GATHER: Duration = Duration::from_millis(20);
-/// The time between two looks at requests.
-const EXCHANGE: Duration = Duration::from_millis(50);
+/// The time between two looks for an index to build.
+const POLL: Duration = Duration::from_secs(1);
 /// The pause after an error.
 const AGAIN: Duration = Duration::from_millis(200);
 
@@ -25,6 +21,8 @@ const AGAIN: Duration = Duration::from_millis(200);
 pub(super) enum Job {
     Send,
     Apply,
+    /// Runs the schema changes that cannot be in a transaction.
+    Build,
 }
 
 /// Dropping it ends its task. A statement that has begun still runs to its end.
@@ -51,6 +49,7 @@ impl Worker {
         let task = match self.job {
             Job::Send => "writes cannot be sent to the other regions",
             Job::Apply => "writes of the other regions cannot be applied",
+            Job::Build => "indexes cannot be built concurrently",
         };
         let outcome = match self.task.is_finished() {
             true => Err("its task has crashed: restart the agent".to_owned()),
@@ -67,25 +66,19 @@ async fn work(
     outcomes: &watch::Sender<Result<(), String>>,
 ) -> Result<Infallible, Error> {
     let database = server.union_database(name).await?;
-    database.prepare_for_batches().await?;
-    let mut exchange_at = Instant::now();
+    match job {
+        Job::Send | Job::Apply => database.prepare_for_batches().await?,
+        Job::Build => database.client().batch_execute("set lock_timeout = 0").await?,
+    }
     loop {
-        let pause = match job {
-            Job::Send => send(&database, &mut exchange_at).await?,
-            Job::Apply if database.apply_batches().await? => Duration::ZERO,
-            Job::Apply => POLL,
-        };
+        match job {
+            Job::Send => database.keep_sending().await?,
+            Job::Apply => database.keep_applying().await?,
+            Job::Build => {
+                database.run_statements().await?;
+                sleep(POLL).await;
+            }
+        }
         let _ = outcomes.send(Ok(()));
-        sleep(pause).await;
     }
-}
-
-/// Returns the pause until the next call.
-async fn send(database: &Database, exchange_at: &mut Instant) -> Result<Duration, Error> {
-    let has_sealed = database.seal().await?;
-    if Instant::now() >= *exchange_at {
-        database.exchange().await?;
-        *exchange_at = Instant::now() + EXCHANGE;
-    }
-    Ok(if has_sealed { GATHER } else { POLL })
 }

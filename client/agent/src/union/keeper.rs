@@ -2,9 +2,12 @@
 
 use super::batches::{Job, Worker};
 use super::failures::Failures;
+use super::joining::Joining;
 use super::links::{LinkKeeper, Site};
 use crate::Config;
-use crate::postgres::{Links, Secret, Server};
+use crate::postgres::{Links, Remote, Secret, Server};
+use regent_core::ids::GroupName;
+use regent_core::union::layout::Stage;
 use regent_core::union::orders::{Duty, Orders, Peer};
 use regent_core::union::report::{Report, WaitReason};
 use regent_core::union::{RegionNumber, Union};
@@ -28,15 +31,20 @@ const BATCH: (i32, u64) = (1_000, 4 << 20);
 const TABLE_AGAIN: Duration = Duration::from_secs(2);
 /// A failure is forgotten if its task was not tried for this long.
 const STALE: Duration = Duration::from_secs(15);
+/// A leaving region accepts writes for this long, so that proxies can move their sessions first.
+const FAREWELL: Duration = Duration::from_secs(3);
 
 pub(super) struct Keeper {
     server: Arc<Server>,
     configs: watch::Receiver<Arc<Config>>,
     failures: Failures,
-    /// The id of the last union that was removed from this server.
-    removed: Option<u64>,
+    /// The union and the version of the last orders that have left nothing to do.
+    removed: Option<(u64, u64)>,
+    joining: Option<Joining>,
+    /// Since when the orders say that this region leaves.
+    leaving_since: Option<Instant>,
     /// They run while the database is a primary's and has batches, whatever else fails.
-    workers: Option<(u64, [Worker; 2])>,
+    workers: Option<(u64, [Worker; 3])>,
 }
 
 /// What lasts as long as one connection to a primary.
@@ -58,7 +66,15 @@ struct Look {
 
 impl Keeper {
     pub fn new(server: Arc<Server>, configs: watch::Receiver<Arc<Config>>) -> Keeper {
-        Keeper { server, configs, failures: Failures::default(), removed: None, workers: None }
+        Keeper {
+            server,
+            configs,
+            failures: Failures::default(),
+            removed: None,
+            joining: None,
+            leaving_since: None,
+            workers: None,
+        }
     }
 
     pub async fn run(
@@ -73,8 +89,9 @@ impl Keeper {
             let mut look = Look::default();
             if !*is_primary.borrow_and_update() {
                 (session, self.removed, self.workers) = (None, None, None);
+                self.joining = None;
                 self.server.drop_link_slots_of_standby().await;
-            } else if self.removed != Some(present.union.id) {
+            } else if self.removed != Some((present.union.id, present.version)) {
                 let result = Box::pin(self.look(&present, &mut session)).await;
                 look = self
                     .failures
@@ -84,6 +101,7 @@ impl Keeper {
             for worker in self.workers.iter().flat_map(|(_, workers)| workers) {
                 worker.report(&mut self.failures);
             }
+            Joining::note(self.joining.as_ref(), &mut self.failures);
             let failures = self.failures.texts(STALE);
             let has_news = look.report.is_some() || !failures.is_empty();
             if has_news && reported_at.is_none_or(|last| last.elapsed() >= SOON.1) {
@@ -114,7 +132,9 @@ impl Keeper {
         let mut session = match former {
             Some(session) => session,
             None => {
-                let database = self.server.union_database(&union.database).await?;
+                let Some(database) = self.server.existing_database(&union.database).await? else {
+                    return self.look_without_database(orders, &config);
+                };
                 Session { database, union_id: union.id, links: LinkKeeper::default(), role: None, beat: None }
             }
         };
@@ -126,10 +146,22 @@ impl Keeper {
         let duty = orders.duty(&config.group, &config.instance, membership);
         let has_batches = membership.is_some_and(|membership| membership.format > 1);
         self.keep_workers(union, has_batches && matches!(duty, Duty::Continue | Duty::Follow(..)));
+        if !matches!(duty, Duty::Copy(..)) {
+            self.joining = None;
+        }
         match duty {
-            Duty::Nothing => {
-                self.removed = union.is_deleted.then_some(union.id);
-                return Ok(Look::default());
+            Duty::Nothing => return Ok(self.rest(orders, &config)),
+            Duty::Copy(region, source) => return self.join(orders, &config, region, &source),
+            Duty::Retire(_) => {
+                session.database.configure(union, None).await?;
+                session.database.follow(orders.version).await?;
+                Links(&session.database).remove_all().await?;
+                Links(&session.database).allow_salvage().await?;
+                tracing::warn!(
+                    "this region is removed from union {}, so its shared tables refuse writes",
+                    union.name
+                );
+                return Ok(self.rest(orders, &config));
             }
             Duty::Refuse(reason) => return Err(Error::Refused(vec![reason.to_owned()])),
             Duty::Remove => {
@@ -172,11 +204,64 @@ impl Keeper {
         Ok(Look { report: Some(report), ..look })
     }
 
+    fn look_without_database(&mut self, orders: &Orders, config: &Config) -> Result<Look, Error> {
+        self.workers = None;
+        match orders.duty(&config.group, &config.instance, None) {
+            Duty::Copy(region, source) => self.join(orders, config, region, &source),
+            Duty::Nothing => Ok(self.rest(orders, config)),
+            _ => Err(Error::Refused(vec![format!("database {} does not exist", orders.union.database)])),
+        }
+    }
+
+    /// A group that has left its union stays out of the database, so that it can be dropped.
+    fn rest(&mut self, orders: &Orders, config: &Config) -> Look {
+        let has_left = orders.union.is_deleted || !orders.union.members.contains_key(&config.group);
+        self.removed = has_left.then_some((orders.union.id, orders.version));
+        self.joining = None;
+        self.failures = Failures::default();
+        Look::default()
+    }
+
+    fn join(
+        &mut self,
+        orders: &Orders,
+        config: &Config,
+        region: RegionNumber,
+        source: &GroupName,
+    ) -> Result<Look, Error> {
+        let source = Remote::of(&self.server, config, orders, source)
+            .map_err(|error| Error::Refused(vec![error.to_string()]))?;
+        self.joining.take_if(|joining| joining.source != source || joining.region != region);
+        let joining = self.joining.get_or_insert_with(|| Joining::start(self.server.clone(), source, region));
+        Ok(Look { report: Some(joining.report()), is_pressing: false })
+    }
+
+    /// Tells the database of the regions, the topology and the wanted home.
+    async fn configure(
+        &mut self,
+        database: &Database,
+        union: &Union,
+        region: RegionNumber,
+    ) -> Result<(), Error> {
+        let layout = &union.layout;
+        let is_leaving = layout.stages.get(&region) == Some(&Stage::Leaving);
+        self.leaving_since = is_leaving.then(|| self.leaving_since.unwrap_or_else(Instant::now));
+        let is_lingering = self.leaving_since.is_some_and(|since| since.elapsed() < FAREWELL);
+        database.configure(union, is_lingering.then_some(region)).await?;
+        let is_source = layout.stages.values().any(|stage| match stage {
+            Stage::Copying { source } => *source == region,
+            Stage::CatchingUp => layout.home() == region,
+            Stage::Leaving => false,
+        });
+        Links(database).allow_copies(is_source).await?;
+        database.keep_home(union, region).await
+    }
+
     fn keep_workers(&mut self, union: &Union, are_needed: bool) {
         if !are_needed {
             self.workers = None;
         } else if self.workers.as_ref().is_none_or(|(union_id, _)| *union_id != union.id) {
-            let workers = [Job::Send, Job::Apply]
+            let workers = [Job::Send, Job::Apply, Job::Build]
                 .map(|job| Worker::start(job, self.server.clone(), union.database.clone()));
             self.workers = Some((union.id, workers));
         }
@@ -236,9 +321,13 @@ impl Keeper {
             self.server.keep_link_role(&session.database, &union.database).await?;
             session.role = Some(password);
         }
+        let is_upgraded = session.database.revision().await? >= REVISION;
+        if is_upgraded {
+            let configured = self.configure(&session.database, union, region).await;
+            self.failures.note("the regions or the home of the union cannot be changed", configured);
+        }
         let site = Site { server: &self.server, database: &session.database, config, union, region };
         let progress = session.links.keep(&site, peers, &mut self.failures).await?;
-        let is_upgraded = session.database.revision().await? >= REVISION;
         // A new slot gets its beat at once: that sends what was written before the slot was there.
         if session
             .beat
@@ -257,7 +346,9 @@ impl Keeper {
             }
         }
         let is_beat_near = session.beat.as_ref().is_some_and(|(due, _)| *due <= Instant::now() + SOON.1);
-        Ok((is_upgraded && self.keep_tables(&mut session.database, union, region).await?)
+        Ok((is_upgraded
+            && !union.layout.shares_all
+            && self.keep_tables(&mut session.database, union, region).await?)
             || progress.is_changing
             || is_beat_near)
     }

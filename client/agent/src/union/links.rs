@@ -105,6 +105,12 @@ impl LinkKeeper {
         failures: &mut Failures,
     ) -> Result<bool, Error> {
         let subscriptions = Links(site.database).subscriptions().await?;
+        for region in subscriptions.keys().filter(|region| site.union.layout.removed.contains_key(region)) {
+            failures.note(
+                "the link from a removed region cannot be dropped",
+                Links(site.database).unsubscribe(*region).await,
+            );
+        }
         let mut is_changing = false;
         for peer in peers {
             let region = site.union.region(peer.region);

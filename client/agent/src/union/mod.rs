@@ -3,19 +3,23 @@
 //! - `keeper` follows the orders on a primary, writes its beats, and reports.
 //! - `links` keeps the slots and subscriptions for it, and `failures` what has not worked.
 //! - `batches` seals and applies batches.
-//! - `answers` answers the questions of nodes.
+//! - `answers` answers the questions of nodes, and `operations` those that `regent union` asks.
+//! - `joining` copies the database of another region.
 //!
 //! No lease and no promotion waits for any of this. A group without a union gets no orders, and nothing here runs.
 
 mod answers;
 mod batches;
 mod failures;
+mod joining;
 mod keeper;
 mod links;
+mod operations;
 
 use crate::Config;
 use crate::observe::monitor::Monitor;
 use crate::postgres::Server;
+use answers::Asked;
 use keeper::Keeper;
 use regent_core::ids::NodeId;
 use regent_core::union::orders::Orders;
@@ -45,10 +49,9 @@ pub(crate) fn start(
     let (inbox, mut messages) = mpsc::unbounded_channel::<FromNode>();
     let (newest, orders) = watch::channel(None::<Arc<Orders>>);
     let (reporter, mut reports) = mpsc::channel(1);
-    let group = configs.borrow().group.clone();
     task::auxiliary(
         "union upkeep",
-        Box::pin(Keeper::new(server.clone(), configs).run(orders, monitor.primary(), reporter)),
+        Box::pin(Keeper::new(server.clone(), configs.clone()).run(orders, monitor.primary(), reporter)),
     );
     task::auxiliary("union messages", async move {
         let (mut nodes, questions) = (BTreeMap::new(), Arc::new(Semaphore::new(QUESTIONS)));
@@ -65,10 +68,11 @@ pub(crate) fn start(
                         }
                     }
                     ToUnionAgent::Question(number, question) => {
-                        let (server, group, turn) = (server.clone(), group.clone(), questions.clone().try_acquire_owned());
+                        let asked = Asked { server: server.clone(), config: configs.borrow().clone(), orders: newest.borrow().clone() };
+                        let turn = questions.clone().try_acquire_owned();
                         tokio::spawn(async move {
                             let answer = match turn {
-                                Ok(_turn) => Box::pin(answers::answer(&server, &group, question)).await,
+                                Ok(_turn) => Box::pin(answers::answer(&asked, question)).await,
                                 Err(_) => Answer::Refused(vec!["its primary is busy with other checks: try again later".to_owned()]),
                             };
                             send(&back, FromUnionAgent::Answer(number, answer));
@@ -80,6 +84,11 @@ pub(crate) fn start(
         }
     });
     inbox
+}
+
+/// An error of the database has the server's message in its own text already.
+fn reason(error: &anyhow::Error) -> String {
+    if error.is::<regent_union::Error>() { error.to_string() } else { format!("{error:#}") }
 }
 
 /// A node whose stream does not drain gets the next report, or asks again.

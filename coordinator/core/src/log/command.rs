@@ -315,7 +315,7 @@ impl Command {
             Command::Recover { .. } | Command::Rejoin { .. } => Level::SIXTH,
             Command::Repair { .. } => Level::SIXTH,
             Command::SetLife { .. } => Level::FOURTH,
-            Command::ChangeUnion { .. } => Level::FIFTH,
+            Command::ChangeUnion { change, .. } => change.level(),
             Command::SetNode { .. }
             | Command::RemoveNode { .. }
             | Command::Register { .. }

@@ -31,7 +31,7 @@ impl Level {
     pub const FIFTH: Level = Level(4);
     /// An operator can force a failover, and groups can have the two-region layout.
     pub const SIXTH: Level = Level(5);
-    /// Agents move the writes of a union in numbered batches.
+    /// Agents move the writes of a union in numbered batches, and its regions can change.
     pub const SEVENTH: Level = Level(6);
     /// This release.
     pub const PRESENT: Level = Level::SEVENTH;

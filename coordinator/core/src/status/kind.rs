@@ -168,6 +168,12 @@ kinds! {
     UnionStateWaits = "union_state_waits",
     UnionDiverged = "union_diverged",
     UnionHazard = "union_hazard",
+    UnionChanging = "union_changing",
+    UnionHomeWaits = "union_home_waits",
+    UnionSchemaStuck = "union_schema_stuck",
+    UnionStranded = "union_stranded",
+    UnionKeepLimit = "union_keep_limit",
+    UnionRejectedWrites = "union_rejected_writes",
 }
 
 impl From<&str> for ProblemKind {

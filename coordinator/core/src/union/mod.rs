@@ -1,6 +1,7 @@
 //! A union: groups in several regions that all write the same tables. `docs/internals/protocol/union.md` has the rules.
 //!
 //! The log has the members of a union and its shared tables. Everything else follows from that and from the primaries:
+//! - [`layout`]: regions that join and leave, the home region, and the topology.
 //! - [`orders`]: the links that one group needs.
 //! - [`admission`]: whether groups can form a union, and where the first rows of a table come from.
 //! - [`shape`] and [`refusal`]: what a table is made of, and whether merging could break it.
@@ -11,6 +12,7 @@
 
 pub mod admission;
 pub mod comparison;
+pub mod layout;
 pub mod orders;
 pub mod problems;
 pub mod question;
@@ -20,6 +22,8 @@ pub mod rule;
 pub mod shape;
 
 use crate::ids::{GroupName, RegionName, Revision, UnionName};
+use crate::log::level::Level;
+use layout::{Layout, LayoutChange, Milestone};
 use rule::Rules;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +33,8 @@ use std::ops::RangeInclusive;
 pub const MEMBERS: RangeInclusive<usize> = 2..=8;
 /// How many tables a union may share. The orders for an agent have all of them, in one message.
 pub const MAX_TABLES: usize = 500;
+/// How many tables fit into a report. The databases can share more than the log lists.
+pub const MAX_REPORTED_TABLES: usize = 2_000;
 /// Regions take serial keys this far apart. A stamp has room for as many region numbers.
 pub const KEY_STEP: i64 = 64;
 
@@ -57,6 +63,8 @@ pub struct Union {
     pub last_table: TableNumber,
     /// A deleted union stays in the log, so that an agent that was away still removes its links.
     pub is_deleted: bool,
+    #[serde(default, skip_serializing_if = "Layout::is_default")]
+    pub layout: Layout,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -72,7 +80,7 @@ pub struct SharedTable {
 }
 
 /// What all regions have agreed on before a table became shared.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct TableTerms {
     pub rules: Rules,
     /// That of its [`shape::Shape`].
@@ -81,6 +89,16 @@ pub struct TableTerms {
     pub parents: BTreeSet<String>,
     /// The only region that may have had rows. It sends them to the others. `None` if all regions had the same rows.
     pub source: Option<RegionNumber>,
+}
+
+/// The choices for a table whose constraints the home region decides.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TablePolicy {
+    /// Whether a delete wins over a concurrent update.
+    pub deletes_win: bool,
+    /// Whether only home may write the table.
+    pub is_owned: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -99,6 +117,21 @@ pub enum UnionChange {
     Unshare {
         table: String,
     },
+    Layout(LayoutChange),
+    Reach(Milestone),
+}
+
+impl UnionChange {
+    /// What the nodes, and the agents of the union, have to know for it.
+    pub fn level(&self) -> Level {
+        match self {
+            UnionChange::Layout(_) | UnionChange::Reach(_) => Level::SEVENTH,
+            UnionChange::Create { .. }
+            | UnionChange::Delete
+            | UnionChange::Share { .. }
+            | UnionChange::Unshare { .. } => Level::FIFTH,
+        }
+    }
 }
 
 impl Union {

@@ -4,6 +4,7 @@
 //! is a new link with a new slot, so no position of one server is ever used on another one. Beats close the gap
 //! between two links. Rule "A link belongs to two primaries" in `docs/internals/protocol/union.md`.
 
+use super::layout::Stage;
 use super::{FORMAT, RegionNumber, Union};
 use crate::ids::{Epoch, GroupName, InstanceName};
 use crate::log::level::Level;
@@ -60,6 +61,10 @@ pub enum Duty {
     Nothing,
     /// Make the schema, for this region.
     Install(RegionNumber),
+    /// Copy the database of this group.
+    Copy(RegionNumber, GroupName),
+    /// The region is removed: refuse writes, drop the links, and keep the rows.
+    Retire(RegionNumber),
     /// Have exactly these links, and the tables of the union.
     Follow(RegionNumber, Vec<Peer>),
     /// The orders are older than the database or than its promotion. Join what waits, and change no link and no table.
@@ -73,7 +78,7 @@ pub enum Duty {
 impl Orders {
     pub fn of(state: &State, union: &Union) -> Orders {
         let mut primaries = BTreeMap::new();
-        for group in union.members.keys().filter_map(|name| state.groups.get(name)) {
+        for group in union.groups().filter_map(|name| state.groups.get(name)) {
             if let Some((name, instance)) =
                 group.primary.as_ref().and_then(|name| group.instances.get_key_value(name))
             {
@@ -91,15 +96,21 @@ impl Orders {
     }
 
     fn rank(&self) -> (u64, bool, u64, i16) {
-        (self.union.id, self.union.is_deleted, self.version, self.readable_format)
+        (self.union.rank(), self.union.is_deleted, self.version, self.readable_format)
     }
 
     /// What the agent of a PostgreSQL that is primary has to do. `membership` is what its database says.
     pub fn duty(&self, group: &GroupName, instance: &InstanceName, membership: Option<Membership>) -> Duty {
         let (union, peers) = (&self.union, self.wanted(group, instance));
-        let Some(region) = union.members.get(group).map(|member| member.number) else { return Duty::Nothing };
+        let Some(region) = union.members.get(group).map(|member| member.number) else {
+            return self.duty_of_removed(group, membership);
+        };
         let Some(membership) = membership else {
-            return if peers.is_some() && !union.is_deleted { Duty::Install(region) } else { Duty::Nothing };
+            return if peers.is_some() && !union.is_deleted {
+                self.first_duty(region)
+            } else {
+                Duty::Nothing
+            };
         };
         if membership.format > FORMAT {
             Duty::Refuse("a later release has prepared it: upgrade this agent")
@@ -111,6 +122,32 @@ impl Orders {
             Duty::Continue
         } else {
             peers.map_or(Duty::Continue, |peers| Duty::Follow(region, peers))
+        }
+    }
+
+    /// For a member whose database has no schema `regent`.
+    fn first_duty(&self, region: RegionNumber) -> Duty {
+        let layout = &self.union.layout;
+        let source = match layout.stages.get(&region) {
+            Some(Stage::Copying { source }) => *source,
+            // A failover has lost the copy.
+            Some(Stage::CatchingUp) => layout.home(),
+            _ if layout.shares_all => {
+                return Duty::Refuse("its schema regent is gone: remove this region, and add it again");
+            }
+            _ => return Duty::Install(region),
+        };
+        self.union.group(source).map_or(Duty::Nothing, |group| Duty::Copy(region, group.clone()))
+    }
+
+    fn duty_of_removed(&self, group: &GroupName, membership: Option<Membership>) -> Duty {
+        let Some(Membership { union_id, region, .. }) = membership else { return Duty::Nothing };
+        if union_id != self.union.id || self.union.layout.former_number(group) != Some(region) {
+            Duty::Nothing
+        } else if self.union.is_deleted {
+            Duty::Remove
+        } else {
+            Duty::Retire(region)
         }
     }
 
@@ -128,7 +165,8 @@ impl Orders {
                     incoming_slot: slot_name((region, primary), home),
                 }
             });
-        Some(peers.collect())
+        let layout = &self.union.layout;
+        Some(peers.filter(|peer| !layout.is_copying(home.0) && !layout.is_copying(peer.region)).collect())
     }
 
     fn end(&self, group: &GroupName) -> Option<End<'_>> {
@@ -138,8 +176,8 @@ impl Orders {
 
 /// That of the orders of a union. No group of a union can be deleted, so it never falls.
 pub fn version(state: &State, union: &Union) -> u64 {
-    let groups = union.members.keys().filter_map(|name| state.groups.get(name));
-    union.revision.0 + groups.map(|group| group.revision.0).sum::<u64>()
+    let groups = union.groups().filter_map(|name| state.groups.get(name));
+    union.revision.0 + union.layout.former_revisions + groups.map(|group| group.revision.0).sum::<u64>()
 }
 
 /// A standby whose agent lacks a format would stop the union when it takes over. `level_of` is `None` for an agent that

@@ -1,7 +1,8 @@
 //! What is wrong with one group of a union.
 
-use super::Union;
-use super::report::{Difference, LinkReport, Report, WaitReason, Waiting};
+use super::layout::Stage;
+use super::report::{DatabaseReport, Difference, LinkReport, Report, Standing, WaitReason, Waiting};
+use super::{TableNumber, Union};
 use crate::ids::GroupName;
 use crate::status::{Degree, Problem, ProblemKind};
 use crate::time::in_words;
@@ -20,21 +21,33 @@ const CLOCK_MS: i64 = 1_000;
 pub fn problems(union: &Union, group: &GroupName, report: Option<&Report>) -> Vec<Problem> {
     let mut found = Vec::new();
     if let Some(report) = report {
+        let stage = union.members.get(group).and_then(|member| union.layout.stages.get(&member.number));
+        let is_active = stage.is_none();
+        found.extend(stage.map(|stage| of_stage(*stage, &report.database)));
+        of_database(union, group, &report.database, &mut found);
         found.extend(report.failures.iter().map(|text| Problem::new(ProblemKind::UnionTaskFailed, text)));
-        found.extend(report.differences.iter().filter_map(|difference| of_difference(union, difference)));
+        found.extend(
+            report.differences.iter().filter_map(|difference| of_difference(union, report, difference)),
+        );
         found.extend(report.hazards.iter().map(|text| note(ProblemKind::UnionHazard, text.clone())));
         for link in &report.links {
-            of_link(&union.region(link.region), link, &mut found);
+            if is_active
+                && !union.layout.stages.contains_key(&link.region)
+                && union.group(link.region).is_some()
+            {
+                of_link(&union.region(link.region), link, &mut found);
+            }
+        }
+        for table in report.tables.iter().filter(|table| !table.waiting.is_empty()) {
+            let Some(name) = table_name(union, report, table.number) else { continue };
+            found.extend(table.waiting.iter().filter_map(|waiting| of_waiting(name, waiting)));
         }
         for (name, table) in &union.tables {
-            match report.table(table.number) {
-                Some(table) => {
-                    found.extend(table.waiting.iter().filter_map(|waiting| of_waiting(name, waiting)))
-                }
-                None => found.push(note(
+            if is_active && report.table(table.number).is_none() {
+                found.push(note(
                     ProblemKind::UnionTableMissing,
                     format!("table {name} is not shared here yet"),
-                )),
+                ));
             }
         }
     } else {
@@ -48,14 +61,79 @@ pub fn problems(union: &Union, group: &GroupName, report: Option<&Report>) -> Ve
     found
 }
 
-fn of_difference(union: &Union, difference: &Difference) -> Option<Problem> {
+fn of_stage(stage: Stage, database: &DatabaseReport) -> Problem {
+    let text = match stage {
+        Stage::Copying { .. } => {
+            format!("joining: {}", database.copy_progress.as_deref().unwrap_or("copying"))
+        }
+        Stage::CatchingUp => "joining: catching up".to_owned(),
+        Stage::Leaving => "leaving: sending its last writes".to_owned(),
+    };
+    note(ProblemKind::UnionChanging, text)
+}
+
+fn of_database(union: &Union, group: &GroupName, database: &DatabaseReport, found: &mut Vec<Problem>) {
+    let name = &union.name;
+    if let Some(change) = &database.stuck_change {
+        let text = format!(
+            "a schema change fails here, and the writes of other regions wait behind it: {change}. Remove the cause; it is \
+             tried again"
+        );
+        found.push(Problem::new(ProblemKind::UnionSchemaStuck, text));
+    }
+    // Every region has the same cases.
+    if database.open_cases > 0 && database.home == database.region {
+        let text = format!(
+            "open cases of rejected writes: {}. List them with `regent union rejected {name}`, and restore or dismiss each",
+            database.open_cases
+        );
+        found.push(Problem::new(ProblemKind::UnionRejectedWrites, text));
+    }
+    if database.home != 0 && database.home != database.region && database.region == union.layout.home() {
+        let text = "this region is not home yet. It waits for the former home, or for all regions if that was removed";
+        found.push(Problem::new(ProblemKind::UnionHomeWaits, text));
+    }
+    for region in &database.awaited_regions {
+        let text = format!(
+            "home makes no schema change and decides no constraint until {} has answered. If that region is lost, remove it",
+            union.region(*region)
+        );
+        found.push(Problem::new(ProblemKind::UnionHomeWaits, text));
+    }
+    if let Some(index) = &database.building {
+        found.push(note(ProblemKind::UnionChanging, format!("index {index} is being built")));
+    }
+    if database.is_over_limit {
+        let text = format!(
+            "more batches are stored than are kept for an absent region, so it may have to join again. Repair its links, \
+             or raise the limit with `regent union set {name} --keep SIZE`"
+        );
+        found.push(Problem::new(ProblemKind::UnionKeepLimit, text));
+    }
+    let cause = match database.standing {
+        Standing::CopyFailed => "its source has failed over during the copy",
+        Standing::Stranded => "it has missed writes that no region keeps any more",
+        Standing::Member | Standing::Drained | Standing::Changing => return,
+    };
+    let text = format!(
+        "this region cannot catch up, because {cause}. Run `regent union remove {name} {group} --force`, salvage it, and add it again"
+    );
+    found.push(Problem::new(ProblemKind::UnionStranded, text));
+}
+
+fn table_name<'a>(union: &'a Union, report: &'a Report, number: TableNumber) -> Option<&'a String> {
+    union.table(number).map(|(name, _)| name).or_else(|| report.table(number)?.name.as_ref())
+}
+
+fn of_difference(union: &Union, report: &Report, difference: &Difference) -> Option<Problem> {
     let Difference { table, region, rows, key } = difference;
-    let (table, _) = union.table(*table)?;
+    let table = table_name(union, report, *table)?;
     let noun = if *rows == 1 { "row" } else { "rows" };
     let text = format!(
-        "table {table} has diverged from {} in at least {rows} {noun}, such as key {key}. The view regent.differences \
-         lists them, and docs/union.md says how to make the regions equal",
-        union.region(*region)
+        "table {table} has diverged from {} in at least {rows} {noun}, such as key {key}. `regent union check {}` \
+         lists them, and makes the regions equal with --repair",
+        union.region(*region),
+        union.name
     );
     Some(Problem::new(ProblemKind::UnionDiverged, text))
 }

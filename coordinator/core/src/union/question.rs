@@ -1,4 +1,4 @@
-//! What a node asks the agent of a primary. No question changes anything, so none passes through the log.
+//! What a node asks the agent of a primary. No question passes through the log, and each may be repeated.
 
 use super::rule::Rules;
 use std::collections::BTreeSet;
@@ -17,6 +17,58 @@ pub enum Topic {
     Table { table: String, rules: Rules },
     /// What the rows of a table are.
     Rows { table: String, rules: Rules },
+    /// The arguments are a JSON object, which nodes only pass on.
+    Operation { operation: Operation, arguments: String },
+}
+
+/// The longest result of an operation, in bytes. A longer message would end the stream that the lease needs.
+pub const MAX_RESULT: usize = 480 << 10;
+
+/// What an admin can have a primary do in the database of a union.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Operation {
+    /// What keeps a server from founding or joining a union.
+    Admission,
+    /// What sharing all tables would do.
+    PlanSharing,
+    ShareAll,
+    SetRule,
+    ListRejected,
+    Restore,
+    Dismiss,
+    /// Records what a removed region had not sent.
+    Salvage,
+    /// One round of finding and repairing the rows that differ: the answer of one region, and what all answers show.
+    Inspect,
+    Compare,
+}
+
+impl Operation {
+    const WORDS: [(Operation, &str); 10] = [
+        (Operation::Admission, "admission"),
+        (Operation::PlanSharing, "plan_sharing"),
+        (Operation::ShareAll, "share_all"),
+        (Operation::SetRule, "set_rule"),
+        (Operation::ListRejected, "list_rejected"),
+        (Operation::Restore, "restore"),
+        (Operation::Dismiss, "dismiss"),
+        (Operation::Salvage, "salvage"),
+        (Operation::Inspect, "inspect"),
+        (Operation::Compare, "compare"),
+    ];
+
+    pub fn word(self) -> &'static str {
+        Operation::WORDS.iter().find(|(operation, _)| *operation == self).map_or("", |(_, word)| word)
+    }
+
+    pub fn named(name: &str) -> Option<Operation> {
+        Operation::WORDS.iter().find(|(_, word)| *word == name).map(|(operation, _)| *operation)
+    }
+
+    pub fn is_change(self) -> bool {
+        use Operation::{Dismiss, Restore, Salvage, SetRule, ShareAll};
+        matches!(self, ShareAll | SetRule | Restore | Dismiss | Salvage)
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,6 +78,8 @@ pub enum Answer {
     ServerIsReady,
     Table(TableFacts),
     Rows(Digest),
+    /// The result of an operation, as JSON.
+    Result(String),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

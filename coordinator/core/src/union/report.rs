@@ -1,6 +1,7 @@
 //! What the agent of a primary sees of its union. It tells every node each second.
 
-use super::{RegionNumber, TableNumber};
+use super::rule::Rules;
+use super::{RegionNumber, TableNumber, TablePolicy};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
@@ -17,6 +18,72 @@ pub struct Report {
     /// What would be refused today in tables that are shared already, for people.
     #[serde(default)]
     pub hazards: Vec<String>,
+    #[serde(default)]
+    pub database: DatabaseReport,
+}
+
+/// The database as a whole. All is 0 before it has the schema `regent` of this release.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct DatabaseReport {
+    pub union_id: u64,
+    pub region: RegionNumber,
+    pub has_batches: bool,
+    /// The region that it takes for home.
+    pub home: RegionNumber,
+    pub shares_all: bool,
+    /// Equal in all regions once every schema change has arrived.
+    pub schema_version: u64,
+    /// The schema change that keeps failing here, with its error, for people.
+    pub stuck_change: Option<String>,
+    /// The cases of rejected writes that are neither restored nor dismissed.
+    pub open_cases: u64,
+    pub standing: Standing,
+    /// The removed regions of which it has all that any member has.
+    pub left: Vec<RegionNumber>,
+    /// At home: the regions that must answer before it changes the schema or rejects a write.
+    pub awaited_regions: Vec<RegionNumber>,
+    /// An index that is being built concurrently.
+    pub building: Option<String>,
+    /// Whether it has more batches than it keeps for absent regions.
+    pub is_over_limit: bool,
+    /// Tells one report from the next.
+    pub at_unix_ms: u64,
+    /// What the agent of a joining region is doing, for people.
+    pub copy_progress: Option<String>,
+}
+
+/// How far a database has come in joining or leaving.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Standing {
+    Member,
+    /// It is leaving, and all others have its writes.
+    Drained,
+    /// Its source has failed over, and lost a part of what was copied.
+    CopyFailed,
+    /// What it lacks is pruned everywhere.
+    Stranded,
+    #[default]
+    #[serde(other)]
+    Changing,
+}
+
+impl Standing {
+    pub fn word(self) -> &'static str {
+        match self {
+            Standing::Member => "member",
+            Standing::Drained => "drained",
+            Standing::CopyFailed => "copy_failed",
+            Standing::Stranded => "stranded",
+            Standing::Changing => "changing",
+        }
+    }
+
+    pub fn named(word: &str) -> Standing {
+        let known = [Standing::Member, Standing::Drained, Standing::CopyFailed, Standing::Stranded];
+        known.into_iter().find(|standing| standing.word() == word).unwrap_or_default()
+    }
 }
 
 /// Rows of one table that another region has differently or not at all, although no write is on its way.
@@ -66,6 +133,11 @@ pub struct TableReport {
     /// Rows that this region still has to send, after the table became shared.
     pub unsent_rows: u64,
     pub waiting: Vec<Waiting>,
+    /// This and the next two are reported if the log does not list the table.
+    pub name: Option<String>,
+    #[serde(default)]
+    pub rules: Rules,
+    pub policy: Option<TablePolicy>,
 }
 
 /// The states of one table that wait for the same reason.

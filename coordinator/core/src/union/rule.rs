@@ -27,6 +27,7 @@ pub enum Rule {
 
 /// The choices for one table.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Rules {
     /// A column that is not here has [`Rule::Newest`].
     pub columns: BTreeMap<String, Rule>,

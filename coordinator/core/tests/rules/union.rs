@@ -49,10 +49,7 @@ fn create(groups: &[&str]) -> UnionChange {
 
 fn share(table: &str, parents: &[&str]) -> UnionChange {
     let parents = parents.iter().map(ToString::to_string).collect();
-    UnionChange::Share {
-        table: table.into(),
-        terms: TableTerms { rules: Default::default(), fingerprint: 0, parents, source: None },
-    }
+    UnionChange::Share { table: table.into(), terms: TableTerms { parents, ..TableTerms::default() } }
 }
 
 fn unshare(table: &str) -> UnionChange {

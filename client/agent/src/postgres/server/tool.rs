@@ -10,7 +10,8 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use nix::unistd::{Uid, User};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::process::Command;
+use tokio::process::{ChildStdin, ChildStdout, Command};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::tasks::program::Running;
 use crate::tasks::work;
@@ -38,6 +39,28 @@ pub(crate) struct Tool {
 pub(crate) struct Said {
     pub(crate) stdout: String,
     pub(crate) stderr: String,
+}
+
+/// A program whose input and output the caller handles. Dropping it kills the program.
+pub(crate) struct Piped {
+    pub(crate) stdin: ChildStdin,
+    pub(crate) stdout: tokio::io::BufReader<ChildStdout>,
+    tool: Tool,
+    running: Running,
+    stderr: AbortOnDropHandle<io::Result<String>>,
+}
+
+impl Piped {
+    /// Ends its input, and waits for its end. A status other than 0 is an error with the end of standard error.
+    pub(crate) async fn finish(mut self) -> Result<(), PostgresError> {
+        drop(self.stdin);
+        let status = self.running.wait_for_all().await.map_err(|source| self.tool.failed(source))?;
+        if status.success() {
+            return Ok(());
+        }
+        let output = tail(&self.stderr.await.ok().and_then(Result::ok).unwrap_or_default());
+        Err(PostgresError::Tool { program: self.tool.name, status: status.to_string(), output })
+    }
 }
 
 impl Tool {
@@ -200,6 +223,23 @@ impl Tool {
         }
         let output = if complained.is_empty() { said } else { complained };
         Err(PostgresError::Tool { program: self.name, status: status.to_string(), output })
+    }
+
+    pub(crate) fn piped(mut self) -> Result<Piped, PostgresError> {
+        self.input = Some(String::new());
+        let mut running = self.start()?;
+        let pipes = running.child.stdin.take().zip(running.child.stdout.take());
+        let (stdin, stdout) = pipes.ok_or_else(|| self.failed(io::ErrorKind::BrokenPipe.into()))?;
+        let stderr = running.child.stderr.take();
+        let stderr =
+            AbortOnDropHandle::new(tokio::spawn(async move { read_lines(stderr, &mut |_| ()).await }));
+        Ok(Piped {
+            stdin,
+            stdout: tokio::io::BufReader::with_capacity(1 << 16, stdout),
+            tool: self,
+            running,
+            stderr,
+        })
     }
 
     fn start(&mut self) -> Result<Running, PostgresError> {

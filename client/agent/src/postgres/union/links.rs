@@ -6,11 +6,12 @@ use regent_core::union::RegionNumber;
 use regent_core::union::orders::SLOT_PREFIX;
 use regent_union::{Database, Error, identifier, literal};
 
+use super::LINK_USER;
 use crate::postgres::columns::Columns;
 
 const SUBSCRIPTION_PREFIX: &str = "regent_from_";
 /// Owns the subscriptions in a database that is read-only by default. It has no password.
-const APPLY_USER: &str = "regent_apply";
+pub(super) const APPLY_USER: &str = "regent_apply";
 
 /// The subscriptions of another owner than `$2` whose workers may begin with read-only transactions.
 const READ_ONLY: &str = "
@@ -191,14 +192,43 @@ impl Links<'_> {
         Ok(())
     }
 
+    /// It needs no other region.
+    pub async fn unsubscribe(&self, from: RegionNumber) -> Result<(), Error> {
+        let name = identifier(&subscription(from));
+        let statements = format!(
+            "alter subscription {name} disable; alter subscription {name} set (slot_name = none); drop subscription {name}"
+        );
+        Ok(self.0.client().batch_execute(&statements).await?)
+    }
+
+    /// Lets other regions dump this database and its roles, or ends that. As a replication role, their login could read
+    /// all files of the server anyway.
+    pub async fn allow_copies(&self, is_allowed: bool) -> Result<(), Error> {
+        let differs = "select from pg_roles where rolname = $1::text and to_regproc('regent.begin_copy') is not null
+            and (rolbypassrls, has_function_privilege(oid, to_regproc('regent.begin_copy'), 'execute') and $2) <> ($2, $2)";
+        if self.0.client().execute(differs, &[&LINK_USER, &is_allowed]).await? == 0 {
+            return Ok(());
+        }
+        let (verb, to, rows) =
+            if is_allowed { ("grant", "to", "bypassrls") } else { ("revoke", "from", "nobypassrls") };
+        let statements = format!(
+            "alter role {LINK_USER} {rows}; {verb} pg_read_all_data {to} {LINK_USER};
+             {verb} execute on function regent.begin_copy {to} {LINK_USER}"
+        );
+        Ok(self.0.client().batch_execute(&statements).await?)
+    }
+
+    /// Lets home read what this removed region has not sent.
+    pub async fn allow_salvage(&self) -> Result<(), Error> {
+        let grant = format!("grant execute on function regent.unsent_writes to {LINK_USER}");
+        Ok(self.0.client().batch_execute(&grant).await?)
+    }
+
     /// Removes all slots and subscriptions. It needs no other region.
     pub async fn remove_all(&self) -> Result<(), Error> {
+        self.allow_copies(false).await?;
         for from in self.subscriptions().await?.into_keys() {
-            let name = identifier(&subscription(from));
-            let statements = format!(
-                "alter subscription {name} disable; alter subscription {name} set (slot_name = none); drop subscription {name}"
-            );
-            self.0.client().batch_execute(&statements).await?;
+            self.unsubscribe(from).await?;
         }
         for name in self.slots().await?.keys() {
             self.drop_slot(name).await?;

@@ -1,13 +1,17 @@
 //! What a union needs of the server beside the schema `regent`: a role, slots and subscriptions.
 
+mod copy;
 mod links;
+mod remote;
 mod role;
 
 use regent_core::union::admission;
 use regent_core::union::orders::SLOT_PREFIX;
 use regent_union::{Database, Error};
+use tokio_postgres::error::SqlState;
 
 pub(crate) use links::{Links, Slot};
+pub(crate) use remote::Remote;
 pub(crate) use role::LINK_USER;
 
 use super::columns::Columns;
@@ -34,6 +38,20 @@ impl Server {
         // The driver ends with its client.
         let (client, _driver) = login::dial(&settings).await?;
         Database::new(client).await
+    }
+
+    /// The same, or `None` if the server has no such database.
+    pub(crate) async fn existing_database(&self, name: &str) -> Result<Option<Database>, Error> {
+        match self.union_database(name).await {
+            Err(Error::Sql(error)) if error.code() == Some(&SqlState::INVALID_CATALOG_NAME) => Ok(None),
+            other => other.map(Some),
+        }
+    }
+
+    /// A new connection to the database that the agent always uses.
+    pub(crate) async fn own_database(&self) -> Result<Database, Error> {
+        let name = self.settings.database.clone();
+        self.union_database(&name).await
     }
 
     pub(crate) async fn facts_for_union(&self, database: &Database) -> Result<admission::Server, Error> {

@@ -62,6 +62,10 @@ impl Server {
 
     /// The connection string of a link. It has no password, because statements can reach PostgreSQL's log.
     pub(crate) fn link_conninfo(&self, primary: &Upstream, database: &str) -> String {
+        self.conninfo_with(SENDER, primary, database)
+    }
+
+    pub(super) fn conninfo_with(&self, settings: &str, primary: &Upstream, database: &str) -> String {
         let mut text = String::new();
         let port = primary.port.to_string();
         let basics =
@@ -73,7 +77,7 @@ impl Server {
             conninfo::pair(&mut text, name, value);
         }
         let options = parameters.get("options").map_or("", String::as_str);
-        conninfo::pair(&mut text, "options", format!("{SENDER} {options}").trim_end());
+        conninfo::pair(&mut text, "options", format!("{settings} {options}").trim_end());
         text
     }
 }

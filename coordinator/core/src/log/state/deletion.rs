@@ -23,9 +23,12 @@ pub struct Deleted {
 impl State {
     pub(super) fn delete(&mut self, name: &GroupName) -> Result<Applied, Rejected> {
         if let Some(union) = self.union_of(name).map(|union| &union.name) {
-            let reason = format!("group {name} is in union {union}: run `regent union delete {union}` first");
+            let reason = format!(
+                "group {name} is in union {union}: run `regent union remove {union} {name}` or `regent union delete {union}` first"
+            );
             return Err(Rejected::UnionRefuses(reason));
         }
+        self.forget_removal(name);
         let Some(mut last) = self.groups.remove(name) else { return Err(self.unknown(name)) };
         self.forget_deleted_union(name);
         last.deleted = true;

@@ -13,6 +13,7 @@ mod removal;
 mod repair;
 mod succession;
 mod union;
+mod union_layout;
 
 pub use deletion::Deleted;
 pub use group::{Change, Group};
@@ -317,7 +318,11 @@ impl State {
 
     fn desire(&mut self, name: &GroupName, electorate: &Electorate) -> Result<Applied, Rejected> {
         self.known_nodes(electorate)?;
-        if let Some(member) = self.union_of(name).and_then(|union| union.members.get(name)) {
+        // Earlier releases refuse other voters. Only a layout shows that none of them applies this log.
+        if let Some(union) = self.union_of(name)
+            && union.layout.is_default()
+            && let Some(member) = union.members.get(name)
+        {
             self.expect_within(name, electorate, &member.region)?;
         }
         let group = self.group_mut(name)?;

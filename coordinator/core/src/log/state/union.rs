@@ -3,6 +3,7 @@
 use super::{Applied, Rejected, State};
 use crate::ids::{GroupName, RegionName, Revision, UnionName};
 use crate::majority::quorum::Electorate;
+use crate::union::layout::Layout;
 use crate::union::{MAX_TABLES, MEMBERS, Member, SharedTable, TableTerms, Union, UnionChange};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +32,8 @@ impl State {
         let mut union = self.changed_union(name, change)?;
         union.revision = union.revision.next();
         union.members.keys().for_each(|group| self.forget_deleted_union(group));
-        self.unions.insert(union.id, union);
+        self.unions.insert(union.id, union.clone());
+        union.members.keys().for_each(|group| self.forget_removal(group));
         Ok(Applied::Union(name.clone()))
     }
 
@@ -40,9 +42,28 @@ impl State {
         match change {
             UnionChange::Create { database, groups } => self.new_union(name, database, groups),
             UnionChange::Delete => deleted(self.union(name)?.clone()),
-            UnionChange::Share { table, terms } => with_table(self.union(name)?.clone(), table, terms),
-            UnionChange::Unshare { table } => without_table(self.union(name)?.clone(), table),
+            UnionChange::Share { table, terms } => with_table(self.listing_union(name)?, table, terms),
+            UnionChange::Unshare { table } => without_table(self.listing_union(name)?, table),
+            UnionChange::Layout(change) => self.with_layout(name, change),
+            UnionChange::Reach(milestone) => Ok(self.union(name)?.clone().with_milestone(*milestone)),
         }
+    }
+
+    /// The union, if the log may change its list of tables.
+    pub fn listing_union(&self, name: &UnionName) -> Result<Union, Rejected> {
+        let union = self.union(name)?;
+        if union.layout.shares_all {
+            return refuse(format!(
+                "union {name} shares all tables: change one with `regent union rule {name} TABLE`"
+            ));
+        }
+        if let Some(region) = union.layout.stages.keys().next() {
+            return refuse(format!(
+                "{} is joining or leaving union {name}: wait for that",
+                union.region(*region)
+            ));
+        }
+        Ok(union.clone())
     }
 
     fn new_union(&self, name: &UnionName, database: &str, groups: &[GroupName]) -> Result<Union, Rejected> {
@@ -66,20 +87,44 @@ impl State {
             }
             members.insert(group.clone(), Member { number, region });
         }
-        Ok(Union {
+        Ok(self.union_with(name, database, members))
+    }
+
+    pub(super) fn highest_rank(&self) -> u64 {
+        self.unions.values().map(Union::rank).max().unwrap_or(0)
+    }
+
+    pub(super) fn union_with(
+        &self,
+        name: &UnionName,
+        database: &str,
+        members: BTreeMap<GroupName, Member>,
+    ) -> Union {
+        Union {
             name: name.clone(),
-            id: self.unions.keys().max().map_or(1, |highest| highest + 1),
+            id: self.highest_rank() + 1,
             revision: Revision(0),
             database: database.to_owned(),
             members,
             tables: BTreeMap::new(),
             last_table: 0,
             is_deleted: false,
-        })
+            layout: Layout::default(),
+        }
     }
 
     /// The region for which a group can join a union. It keeps its lease when that region is cut off.
     fn home_region(&self, name: &GroupName) -> Result<RegionName, Rejected> {
+        let region = self.joining_region(name)?;
+        let group = self.group(name)?;
+        for electorate in std::iter::once(&group.electorate).chain(&group.desired_electorate) {
+            self.expect_within(name, electorate, &region)?;
+        }
+        Ok(region)
+    }
+
+    /// The same, wherever its voting nodes are.
+    pub(super) fn joining_region(&self, name: &GroupName) -> Result<RegionName, Rejected> {
         let group = self.group(name)?;
         if let Some(union) = self.union_of(name) {
             return refuse(format!(
@@ -90,9 +135,6 @@ impl State {
         let Some(primary) = group.primary.as_ref().and_then(|primary| group.instances.get(primary)) else {
             return refuse(format!("group {name} has no primary yet: start its agents first"));
         };
-        for electorate in std::iter::once(&group.electorate).chain(&group.desired_electorate) {
-            self.expect_within(name, electorate, &primary.region)?;
-        }
         Ok(primary.region.clone())
     }
 
@@ -117,13 +159,13 @@ impl State {
         ))
     }
 
-    /// Takes a group out of a deleted union. The union with the highest id stays, so that no id is used twice.
+    /// Takes a group out of a deleted union. The union with the highest rank stays, so that no id is used twice.
     pub(super) fn forget_deleted_union(&mut self, group: &GroupName) {
-        let highest = self.unions.keys().max().copied();
+        let highest = self.highest_rank();
         let deleted: Vec<Union> = self.unions.values().filter(|union| union.is_deleted).cloned().collect();
         for mut union in deleted {
             union.members.remove(group);
-            if union.members.is_empty() && Some(union.id) != highest {
+            if union.members.is_empty() && union.rank() != highest {
                 self.unions.remove(&union.id);
             } else {
                 self.unions.insert(union.id, union);
@@ -132,7 +174,7 @@ impl State {
     }
 }
 
-fn refuse<T>(reason: String) -> Result<T, Rejected> {
+pub(super) fn refuse<T>(reason: String) -> Result<T, Rejected> {
     Err(Rejected::UnionRefuses(reason))
 }
 

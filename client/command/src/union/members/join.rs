@@ -1,0 +1,362 @@
+//! `regent union create` and `add`. Everything is checked first, so that a refusal changes nothing.
+
+use super::{Add, Create, Members, agrees_on_home, has_applied, in_active_regions, member};
+use crate::exit::Exit;
+use crate::planned_change::Confirmation;
+use crate::print::{Failure, Outcome};
+use crate::union::tables::{Choices, Plan};
+use crate::union::{Run, Wait, home};
+use regent_client::{Error, GroupName, NewUnion, RegionName, UnionName};
+use regent_core::union::layout::LayoutChange;
+use regent_core::union::question::Operation;
+use regent_core::union::{MEMBERS, Member};
+use regent_proto::api::Union;
+use regent_status::words::{bytes, clean, list};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+/// What the agent of a primary says of its server.
+#[derive(Deserialize)]
+struct Admission {
+    version: u32,
+    is_logical: bool,
+    refusals: Vec<String>,
+    /// `None` if the database does not exist.
+    contents: Option<Contents>,
+}
+
+#[derive(Deserialize)]
+struct Contents {
+    is_empty: bool,
+    has_schema: bool,
+    locale: String,
+    bytes: u64,
+}
+
+/// What a command is about to do.
+#[derive(Serialize)]
+struct Joining {
+    database: String,
+    source: GroupName,
+    bytes: u64,
+    /// The groups that will copy the source.
+    copies: Vec<GroupName>,
+    /// Those that lack `wal_level = logical`.
+    restarts: Vec<GroupName>,
+    sharing: Option<Plan>,
+    /// With the new ones.
+    #[serde(skip)]
+    members: Members,
+    #[serde(skip)]
+    refusals: Vec<String>,
+}
+
+impl Admission {
+    /// Why the source cannot be copied to this server.
+    fn obstacle(&self, source: &Admission, database: &str) -> Option<String> {
+        if self.version < source.version {
+            return Some(format!(
+                "it has PostgreSQL {}, and cannot copy a source with {}",
+                self.version, source.version
+            ));
+        }
+        let (here, there) = self.contents.as_ref().zip(source.contents.as_ref())?;
+        if here.has_schema {
+            Some(format!("database {database} is from a union: salvage its writes, then drop or rename it"))
+        } else if !here.is_empty {
+            Some(format!("database {database} is not empty: drop or rename it"))
+        } else if here.locale != there.locale {
+            Some(format!(
+                "the empty database {database} has {}, and the source {}: drop it",
+                here.locale, there.locale
+            ))
+        } else {
+            None
+        }
+    }
+}
+
+impl Joining {
+    fn text(&self) -> String {
+        let mut lines = Vec::from_iter(self.sharing.as_ref().map(Plan::summary));
+        if !self.restarts.is_empty() {
+            lines.push(format!(
+                "PostgreSQL restarts once, for wal_level = logical, in {}",
+                list(&self.restarts)
+            ));
+        }
+        lines.push(match self.copies.is_empty() {
+            true => "All these groups are in the union already".to_owned(),
+            false => format!(
+                "Roles and database {} ({}) are copied from {} to {}",
+                clean(&self.database),
+                bytes(self.bytes),
+                self.source,
+                list(&self.copies)
+            ),
+        });
+        lines.join("\n")
+    }
+}
+
+impl Run<'_, '_> {
+    pub(in crate::union) async fn create(&mut self, create: Create) -> Outcome {
+        let database = create.database.clone().unwrap_or_else(|| create.name.to_string());
+        let wait = create.wait();
+        let Some(source) = &create.from else {
+            if create.choices != Choices::default()
+                || create.topology.hub.is_some()
+                || create.confirmation.dry_run
+            {
+                return Err(Failure::Usage(
+                    "--dry-run, rules and a topology need --from. Or use `regent union share` and `set` afterwards".to_owned(),
+                ));
+            }
+            return self
+                .create_empty(NewUnion { union: create.name, database, groups: create.groups }, wait)
+                .await;
+        };
+        let name = &create.name;
+        let options = create.choices.for_all_tables()?;
+        let (present, is_shared) = self.begun(name, source, &database).await?;
+        let mut joining = self.examine(&present, source, &create.groups, &database).await?;
+        create.topology.among(&joining.members)?;
+        if is_shared {
+            self.session.remark(&format!("Union {name} exists, and its tables keep their rules"))?;
+        } else {
+            let mut plan: Plan = self.operate(source, &database, Operation::PlanSharing, &options).await?;
+            plan.refusals.append(&mut joining.refusals);
+            self.show_findings(&plan)?;
+            joining.sharing = Some(plan);
+        }
+        if !self.prepare(&joining, create.confirmation).await? {
+            return Ok(Exit::Ok);
+        }
+        if present.is_empty() {
+            self.client.change_union(name, LayoutChange::Found { database, group: source.clone() }).await?;
+        }
+        if !is_shared && !self.share_source(name, &options, wait).await? {
+            return Ok(Exit::Open);
+        }
+        let mut union = self.enlist(name, &joining).await?;
+        if create.topology.hub.is_some() {
+            let change = LayoutChange::Topology(create.topology.among(&union.members)?);
+            union = self.client.change_union(name, change).await?;
+        }
+        self.await_copies(&union, &create.groups, wait).await
+    }
+
+    pub(in crate::union) async fn add(&mut self, add: Add) -> Outcome {
+        let overview = self.union(&add.union).await?;
+        let union = &overview.status.union;
+        let source = match &add.from {
+            Some(region) => member(&union.members, region)?.0,
+            None => home(&overview)?,
+        };
+        if !in_active_regions(&overview, |database| database.has_batches) {
+            return Err(Failure::Refused(format!(
+                "every region must be reachable and upgraded before another one joins: see `regent union status {}`",
+                add.union
+            )));
+        }
+        let joining = self.examine(&union.members, source, &add.groups, &union.database).await?;
+        if !self.prepare(&joining, add.confirmation).await? {
+            return Ok(Exit::Ok);
+        }
+        let union = self.enlist(&add.union, &joining).await?;
+        self.await_copies(&union, &add.groups, Wait { limit: add.wait }).await
+    }
+
+    /// How far an interrupted `create --from` has come: the members, and whether the tables are shared.
+    async fn begun(
+        &self,
+        name: &UnionName,
+        source: &GroupName,
+        database: &str,
+    ) -> Result<(Members, bool), Failure> {
+        let overview = match self.union(name).await {
+            Err(Error::NotFound { .. }) => return Ok((Members::new(), false)),
+            other => other?,
+        };
+        let union = &overview.status.union;
+        let is_shared = overview.layout.shares_all;
+        if union.database == database && home(&overview)? == source && (is_shared || union.members.len() == 1)
+        {
+            return Ok((union.members.clone(), is_shared));
+        }
+        let message = format!("union {name} already exists: choose another name, or use `regent union add`");
+        Err(Error::AlreadyExists { message }.into())
+    }
+
+    async fn examine(
+        &mut self,
+        present: &Members,
+        source: &GroupName,
+        groups: &[GroupName],
+        database: &str,
+    ) -> Result<Joining, Failure> {
+        let members = self.with_groups(present, std::iter::once(source).chain(groups)).await?;
+        let mut servers = std::collections::BTreeMap::new();
+        for group in members.keys() {
+            // A member has its links to the other members already.
+            let linked = if present.contains_key(group) { present.len() - 1 } else { 0 };
+            let arguments = json!({"regions": members.len() - linked});
+            servers.insert(
+                group.clone(),
+                self.operate::<Admission>(group, database, Operation::Admission, &arguments).await?,
+            );
+        }
+        let original = &servers[source];
+        let Some(contents) = &original.contents else {
+            return Err(Failure::Refused(format!(
+                "{source} has no database {database}: name it with --database"
+            )));
+        };
+        if contents.has_schema && present.is_empty() {
+            return Err(Failure::Refused(format!(
+                "database {database} of {source} has a schema regent. That of a deleted union goes within seconds. If it came \
+                 with a dump, run DROP SCHEMA regent CASCADE"
+            )));
+        }
+        let mut copies: Vec<_> = members
+            .keys()
+            .filter(|group| *group != source && !present.contains_key(*group))
+            .cloned()
+            .collect();
+        copies.sort_by_key(|group| members[group].number);
+        let mut refusals = Vec::new();
+        for (group, server) in &servers {
+            let obstacle = if copies.contains(group) { server.obstacle(original, database) } else { None };
+            refusals
+                .extend(server.refusals.iter().chain(&obstacle).map(|reason| format!("{group}: {reason}")));
+        }
+        Ok(Joining {
+            database: database.to_owned(),
+            source: source.clone(),
+            bytes: contents.bytes,
+            copies,
+            restarts: servers
+                .iter()
+                .filter(|(_, server)| !server.is_logical)
+                .map(|(group, _)| group.clone())
+                .collect(),
+            sharing: None,
+            members,
+            refusals,
+        })
+    }
+
+    /// The members as they will be. The log checks the same, but only after the restarts.
+    async fn with_groups<'g>(
+        &mut self,
+        present: &Members,
+        groups: impl Iterator<Item = &'g GroupName>,
+    ) -> Result<Members, Failure> {
+        let mut members = present.clone();
+        let unions = self.client.unions().await?;
+        for name in groups {
+            if members.contains_key(name) {
+                continue;
+            }
+            if let Some(other) = unions.iter().find(|other| other.union.members.contains_key(name)) {
+                return Err(Failure::Refused(format!(
+                    "group {name} is in union {} already",
+                    other.union.name
+                )));
+            }
+            let region = self.region_of(name).await?;
+            if let Some((other, _)) = members.iter().find(|(_, member)| member.region == region) {
+                return Err(Failure::Refused(format!(
+                    "groups {other} and {name} are both in {region}: a union has one group in each region"
+                )));
+            }
+            if members.len() >= *MEMBERS.end() {
+                return Err(Failure::Refused(format!("a union has at most {} groups", MEMBERS.end())));
+            }
+            let number = members.values().map(|member| member.number).max().unwrap_or(0) + 1;
+            members.insert(name.clone(), Member { number, region });
+        }
+        Ok(members)
+    }
+
+    /// That of its primary. Warns if the group needs other regions for its lease.
+    async fn region_of(&mut self, name: &GroupName) -> Result<RegionName, Failure> {
+        let status = self.client.status(std::slice::from_ref(name)).await?;
+        let found = status
+            .groups
+            .first()
+            .and_then(|one| Some((&one.group, one.group.instances.get(one.primary.as_ref()?)?)));
+        let Some((group, primary)) = found else {
+            return Err(Failure::Refused(format!("group {name} has no primary yet: start its agents first")));
+        };
+        let region = &primary.region;
+        let local =
+            status.nodes.iter().filter(|node| node.region == *region && group.electorate.contains(&node.id));
+        if 2 * local.count() <= group.electorate.len() {
+            self.session.remark(&format!(
+                "regent: warning: {name} stops writing while {region} is cut off, because it needs voting nodes in other regions"
+            ))?;
+        }
+        Ok(region.clone())
+    }
+
+    /// Shows the plan, and carries out its restarts. Returns false after a dry run.
+    async fn prepare(&mut self, joining: &Joining, confirmation: Confirmation) -> Result<bool, Failure> {
+        self.refuse(&joining.refusals)?;
+        let confirmation =
+            Confirmation { yes: confirmation.yes || joining.restarts.is_empty(), ..confirmation };
+        if !self.planned_change().confirm(&joining.text(), joining, confirmation)? {
+            return Ok(false);
+        }
+        for group in &joining.restarts {
+            let changes = [("wal_level".to_owned(), Some("logical".to_owned()))].into();
+            let exit = Box::pin(self.planned_change().enforce(group, changes)).await?;
+            let server: Admission =
+                self.operate(group, &joining.database, Operation::Admission, &json!({"regions": 1})).await?;
+            if exit != Exit::Ok || !server.is_logical {
+                return Err(Failure::Refused(format!(
+                    "wal_level is not logical in all of {group}: see `regent config {group}`, and run this command again"
+                )));
+            }
+        }
+        Ok(true)
+    }
+
+    /// Shares all tables while the source is the only member, so that the copies have them shared. Returns false on a timeout.
+    async fn share_source(&mut self, name: &UnionName, options: &Value, wait: Wait) -> Result<bool, Failure> {
+        self.session.remark("Sharing the tables. All agents of the source must run for that")?;
+        let missing = "the source is not prepared, so run this command again later";
+        let prepared = self.until(name, wait, missing, |overview| {
+            in_active_regions(overview, |database| {
+                database.has_batches && database.union_id == overview.status.union.id
+            })
+        });
+        let Some(overview) = prepared.await? else { return Ok(false) };
+        let plan: Plan = self.at_home(&overview, Operation::ShareAll, options).await?;
+        self.refuse(&plan.refusals)?;
+        Ok(self.until(name, wait, missing, |overview| overview.layout.shares_all).await?.is_some())
+    }
+
+    async fn enlist(&self, name: &UnionName, joining: &Joining) -> Result<Union, Failure> {
+        let mut union = self.union(name).await?.status.union;
+        for group in &joining.copies {
+            let change = LayoutChange::Add { group: group.clone(), source: Some(joining.source.clone()) };
+            union = self.client.change_union(name, change).await?;
+        }
+        Ok(union)
+    }
+
+    async fn await_copies(&mut self, union: &Union, groups: &[GroupName], wait: Wait) -> Outcome {
+        let joined = self.until(&union.name, wait, "not all regions have joined", |overview| {
+            let mut new = groups.iter().filter_map(|group| union.members.get(group));
+            has_applied(overview, union)
+                && new.all(|member| overview.layout.is_active(member))
+                && agrees_on_home(overview)
+        });
+        let Some(overview) = joined.await? else { return Ok(Exit::Open) };
+        if let Some(group) = groups.iter().find(|group| !overview.status.union.members.contains_key(*group)) {
+            return Err(Failure::Refused(format!("{group} was removed from the union meanwhile")));
+        }
+        self.answer_layout(Some(overview))
+    }
+}
