@@ -35,7 +35,8 @@ pub async fn drain(
     for union in unions.iter().map(|status| &status.union) {
         for (group, _) in union.members.iter().filter(|(_, member)| member.region == *region) {
             session.remark(&format!(
-                "{group}: stays in {region}, because it is in union {}. Send its clients to another region",
+                "{group}: stays in {region}, because it is in union {}. Proxies for the union move their sessions; \
+                 send other clients to another region",
                 union.name
             ))?;
             staying.push(group);

@@ -23,7 +23,7 @@ use regent_proto::api::{UnionOperation, UnionOverview};
 use regent_status::union::{TableView, UnionView, page, title};
 use regent_status::words::{self, clean};
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -270,7 +270,7 @@ pub async fn run(
             } else {
                 client.delete_union(&union).await?;
             }
-            let view = serde_json::json!({"deleted": union.as_str()});
+            let view = json!({"deleted": union.as_str()});
             run.session.answer(&view, || {
                 format!("union {union} is deleted; its agents remove its links and the schema regent\n")
             })
@@ -351,22 +351,25 @@ impl<'b> Run<'_, 'b> {
 
     async fn unshare(&mut self, table: TableOfUnion, wait: Wait) -> Outcome {
         let name = clean(&table.table).into_owned();
-        let before = self.client.unions().await?.into_iter().map(|status| status.union);
-        let union = self.client.unshare_table(table).await?;
-        // Nothing else has the rules from now on, and a counter that is shared again without its rule loses increments.
-        for (name, table) in before.filter(|former| former.id == union.id).flat_map(|former| former.tables) {
-            if table.number <= union.last_table && !union.tables.contains_key(&name) {
-                let (rules, name) = (TableView::new(&name, &table).rules(), clean(&name));
-                self.session
-                    .remark(&format!("regent: to share {name} again, name its rules again: {rules}"))?;
+        let overview = self.union(&table.union).await?;
+        let union = &overview.status.union;
+        let shared = union.full_name(&table.table).and_then(|name| union.tables.get_key_value(name));
+        match shared {
+            // The log has never given out such a number.
+            Some((name, shared)) if shared.number > union.last_table && !overview.layout.shares_all => {
+                self.at_home::<Value>(&overview, Operation::Unshare, &json!({"table": name})).await?;
             }
+            _ => drop(self.client.unshare_table(table).await?),
+        }
+        // Nothing else has the rules from now on, and a counter that is shared again without its rule loses increments.
+        if let Some((name, table)) = shared {
+            let (rules, name) = (TableView::new(name, table).rules(), clean(name));
+            self.session.remark(&format!("regent: to share {name} again, name its rules again: {rules}"))?;
         }
         let is_followed = |overview: &UnionOverview| {
-            let status = &overview.status;
-            status.union.revision >= union.revision
-                && in_all_regions(overview, |report| {
-                    report.tables.iter().all(|table| status.union.table(table.number).is_some())
-                })
+            in_all_regions(overview, |report| {
+                shared.is_none_or(|(_, table)| report.table(table.number).is_none())
+            })
         };
         let Some(status) =
             self.until(&union.name, wait, "a region still shares the table", is_followed).await?

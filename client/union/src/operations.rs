@@ -5,6 +5,10 @@ use crate::{Database, Error};
 use serde_json::Value;
 
 impl Database {
+    pub async fn unshare_everywhere(&self, arguments: &Value) -> Result<Value, Error> {
+        self.call("unshare_everywhere", &arguments.to_string()).await
+    }
+
     pub async fn set_rule(&self, arguments: &Value) -> Result<Value, Error> {
         self.call("set_rule", &arguments.to_string()).await
     }

@@ -96,6 +96,8 @@ impl Auditable for v1::OperateUnionRequest {
             "deletes_win",
             "merge",
             "merges",
+            "first",
+            "first_claims",
             "case",
             "all",
             "set",

@@ -18,6 +18,7 @@ pub(super) async fn run(asked: &Asked, name: &str, operation: Operation, argumen
             asked.open(name).await?.share_all(&arguments).await?
         }
         Operation::ShareAll => member(asked, name).await?.share_all(&arguments).await?,
+        Operation::Unshare => member(asked, name).await?.unshare_everywhere(&arguments).await?,
         Operation::SetRule => member(asked, name).await?.set_rule(&arguments).await?,
         Operation::ListRejected => member(asked, name).await?.list_rejected(&arguments).await?,
         Operation::Restore => member(asked, name).await?.restore(&arguments).await?,

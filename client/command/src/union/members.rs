@@ -151,13 +151,7 @@ impl TopologyOptions {
 
 impl Create {
     pub(super) fn wait(&self) -> Wait {
-        Wait {
-            limit: self.wait.unwrap_or(Duration::from_secs(if self.from.is_some() {
-                3_600
-            } else {
-                60
-            })),
-        }
+        Wait { limit: self.wait.unwrap_or(Duration::from_secs(if self.from.is_some() { 3_600 } else { 60 })) }
     }
 }
 

@@ -122,20 +122,12 @@ impl Choices {
         }
         Ok(json!({
             "rules": rules,
-            "merge": self.merges()?,
+            "merge": self.rules.uniques(Rival::Merged),
+            "first": self.rules.uniques(Rival::Null),
             "owned": self.owned,
             "local": self.local,
             "deletes_win": !self.updates_win,
         }))
-    }
-
-    fn merges(&self) -> Result<Vec<String>, Failure> {
-        match self.rules.uniques(Rival::Null).first() {
-            None => Ok(self.rules.uniques(Rival::Merged).into_iter().collect()),
-            Some(name) => Err(Failure::Usage(format!(
-                "{name}=first is only for a plain `regent union share UNION TABLE`. Without it, home rejects the later row"
-            ))),
-        }
     }
 }
 
@@ -150,7 +142,8 @@ impl Share {
         Ok(json!({
             "tables": [table],
             "rules": {table: self.choices.rules.rules()?.columns},
-            "merge": self.choices.merges()?,
+            "merge": self.choices.rules.uniques(Rival::Merged),
+            "first": self.choices.rules.uniques(Rival::Null),
             "owned": Vec::from_iter(self.owned_by_home.then_some(table)),
             "deletes_win": self.deletes_win,
         }))

@@ -32,6 +32,8 @@ pub enum Operation {
     /// What sharing all tables would do.
     PlanSharing,
     ShareAll,
+    /// For a table that the log does not list.
+    Unshare,
     SetRule,
     ListRejected,
     Restore,
@@ -44,10 +46,11 @@ pub enum Operation {
 }
 
 impl Operation {
-    const WORDS: [(Operation, &str); 10] = [
+    const WORDS: [(Operation, &str); 11] = [
         (Operation::Admission, "admission"),
         (Operation::PlanSharing, "plan_sharing"),
         (Operation::ShareAll, "share_all"),
+        (Operation::Unshare, "unshare"),
         (Operation::SetRule, "set_rule"),
         (Operation::ListRejected, "list_rejected"),
         (Operation::Restore, "restore"),
@@ -66,8 +69,8 @@ impl Operation {
     }
 
     pub fn is_change(self) -> bool {
-        use Operation::{Dismiss, Restore, Salvage, SetRule, ShareAll};
-        matches!(self, ShareAll | SetRule | Restore | Dismiss | Salvage)
+        use Operation::{Dismiss, Restore, Salvage, SetRule, ShareAll, Unshare};
+        matches!(self, ShareAll | Unshare | SetRule | Restore | Dismiss | Salvage)
     }
 }
 

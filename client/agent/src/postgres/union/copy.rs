@@ -5,7 +5,7 @@
 
 use anyhow::{Result, bail, ensure};
 use regent_core::union::RegionNumber;
-use regent_union::Database;
+use regent_union::{DROP_PUBLICATIONS, Database};
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 use tokio::sync::watch;
@@ -56,11 +56,10 @@ impl Server {
         self.run_script(needed.collect()).await?;
 
         progress.send_replace("reading the schema".to_owned());
+        // The users' publications are a part of the schema, so only those of links are dropped below.
+        let options = permission.dump_options.iter().filter(|option| *option != "--no-publications");
         // A dump of large objects has a COMMIT.
-        let dump = source
-            .tool(self, "pg_dump")
-            .args(["--no-tablespaces", "--no-blobs"])
-            .args(permission.dump_options);
+        let dump = source.tool(self, "pg_dump").args(["--no-tablespaces", "--no-blobs"]).args(options);
         let mut dump = dump.piped()?;
         let mut restore = self.restorer(&source.database).piped()?;
         if let Err(error) = pass_on(&mut dump, &mut restore, progress).await {
@@ -71,7 +70,7 @@ impl Server {
         end_copy(guard).await?;
         progress.send_replace("building indexes".to_owned());
         let ending = format!(
-            "set search_path = pg_catalog; select regent.adopt_copy({argument});
+            "set search_path = pg_catalog; {DROP_PUBLICATIONS}; select regent.adopt_copy({argument});
              revoke execute on function regent.begin_copy from {LINK_USER}; commit;\n"
         );
         let written = restore.stdin.write_all(ending.as_bytes()).await;
