@@ -158,6 +158,24 @@ tests:
           - { labels: '{alertname="RegentPauseForgotten", kind="paused"}', value: 1 }
           - { labels: '{alertname="RegentPrimaryReplaced"}', value: 1 }
 
+  - name: rejected writes have their own alert, until their cases are closed
+    interval: 1m
+    input_series:
+      - *members
+      - *majority
+      - *primary
+      - { series: 'regent_node_problem_details{cluster="prod", kind="union_rejected_writes", group="shop-a"}', values: 1+0x10 stale }
+      - { series: 'regent_node_problem_details{cluster="prod", kind="union_schema_stuck", group="shop-b"}', values: 1+0x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="RegentUnionRejectedWrites", kind="union_rejected_writes", group="shop-a"}', value: 1 }
+          - &schema_stuck { labels: '{alertname="RegentUnionTrouble", kind="union_schema_stuck", group="shop-b"}', value: 1 }
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: [*schema_stuck]
+
   - name: proxies, DNS servers and purgers
     interval: 1m
     input_series:

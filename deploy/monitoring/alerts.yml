@@ -194,7 +194,7 @@ groups:
           runbook_url: 'https://{{ range printf "regent:runbook_node{cluster=%q}" $labels.cluster | query }}{{ .Labels.instance }}{{ end }}/#runbook/regentprocesstrouble'
 
       - alert: RegentUnionTrouble
-        expr: regent:separate_problems{kind=~"union_silent|union_task_failed|union_table_missing|union_link_down|union_link_behind|union_gap|union_clock|union_slot_near_limit|union_state_stuck|union_state_waits|union_diverged|union_hazard"}
+        expr: regent:separate_problems{kind=~"union_silent|union_task_failed|union_table_missing|union_link_down|union_link_behind|union_gap|union_clock|union_slot_near_limit|union_state_stuck|union_state_waits|union_diverged|union_hazard|union_changing|union_home_waits|union_schema_stuck|union_stranded|union_keep_limit"}
         for: 2m
         labels:
           severity: warning
@@ -202,6 +202,16 @@ groups:
           summary: "{{ $labels.cluster }}{{ with $labels.group }}/{{ . }}{{ end }} may differ from the other regions of its union: {{ $labels.kind }}"
           documentation: docs/alerts.md#regentuniontrouble
           runbook_url: 'https://{{ range printf "regent:runbook_node{cluster=%q}" $labels.cluster | query }}{{ .Labels.instance }}{{ end }}/#runbook/regentuniontrouble'
+
+      - alert: RegentUnionRejectedWrites
+        expr: regent:problem_details{kind=~"union_rejected_writes"}
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The union of {{ $labels.cluster }}{{ with $labels.group }}/{{ . }}{{ end }} has undone acknowledged writes that broke a constraint"
+          documentation: docs/alerts.md#regentunionrejectedwrites
+          runbook_url: 'https://{{ range printf "regent:runbook_node{cluster=%q}" $labels.cluster | query }}{{ .Labels.instance }}{{ end }}/#runbook/regentunionrejectedwrites'
 
       - alert: RegentCertificateExpires
         expr: regent:problem_details{kind=~"certificate_expires|postgres_certificate_expires"}

@@ -424,3 +424,49 @@ pub fn comparison_line(comparison: &Comparison) -> String {
     };
     format!("{}: {verdict}; rows: {counts}\n", clean(table))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use regent_core::ids::Revision;
+    use regent_core::union::report::Report;
+    use regent_core::union::{Member, Union};
+
+    #[test]
+    fn five_hundred_tables_fit_a_screen_with_the_busiest_first() {
+        let tables = (1..=500).map(|number| TableReport {
+            number,
+            name: Some(format!("public.t{number}")),
+            conflicts: number.into(),
+            ..TableReport::default()
+        });
+        let report = Report { tables: tables.collect(), ..Report::default() };
+        let members = ["a", "b", "c"]
+            .into_iter()
+            .zip(1..)
+            .map(|(name, number)| (name.parse().unwrap(), Member { number, region: name.parse().unwrap() }));
+        let layout = Layout { shares_all: true, ..Layout::default() };
+        let union = Union {
+            name: "shop".parse().unwrap(),
+            id: 1,
+            revision: Revision(1),
+            database: "shop".into(),
+            members: members.collect(),
+            tables: BTreeMap::new(),
+            last_table: 0,
+            is_deleted: false,
+            layout: layout.clone(),
+        };
+        let reports = union.members.keys().map(|group| (group.clone(), report.clone())).collect();
+        let status = UnionStatus {
+            union: union.with_reported_tables([&report]).into(),
+            reports,
+            problems: Vec::new(),
+        };
+        let overview = UnionOverview { status, layout };
+        let terminal = Terminal { width: Some(80), colour: false, interactive: false };
+        let brief = page(&overview, terminal, false);
+        assert!(brief.lines().count() <= 24 && brief.contains("public.t500"), "{brief}");
+        assert_eq!(page(&overview, terminal, true).matches("Table public.t").count(), 500);
+    }
+}

@@ -18,6 +18,11 @@ set timezone = 'UTC'; set bytea_output = hex; set quote_all_identifiers = off; s
 set idle_in_transaction_session_timeout = 0; set exit_on_error = off;
 select set_config(name, '0', false) from pg_settings where name = 'transaction_timeout'";
 
+/// Drops the publications of all links.
+pub const DROP_PUBLICATIONS: &str = "do $$ begin execute (
+    select concat(string_agg(format('drop publication %I;', pubname), '')) from pg_publication where pubname ~ '^regent_to_[0-9]+$'
+); end $$";
+
 /// The connection must be that of a superuser.
 pub struct Database {
     pub(crate) client: Client,
@@ -63,11 +68,7 @@ impl Database {
 
     /// Drops the schema. All tables are ordinary ones afterwards.
     pub async fn remove(&self) -> Result<(), Error> {
-        let query =
-            "select concat(string_agg(format('drop publication %I;', pubname), '')) from pg_publication
-            where pubname ~ '^regent_to_[0-9]+$'";
-        let drops: String = self.client.query_one(query, &[]).await?.try_get(0)?;
-        Ok(self.client.batch_execute(&(drops + "drop schema regent cascade")).await?)
+        Ok(self.client.batch_execute(&format!("{DROP_PUBLICATIONS}; drop schema regent cascade")).await?)
     }
 
     /// Lets this session join states. It must not be used for large queries afterwards.

@@ -14,7 +14,7 @@ mod text;
 
 use tokio_postgres::error::SqlState;
 
-pub use database::Database;
+pub use database::{DROP_PUBLICATIONS, Database};
 pub use members::Contents;
 pub use schema::{REVISION, Upgrade};
 pub use sharing::Shared;

@@ -226,9 +226,10 @@ impl Check<'_> {
             Layout::Union if !(2..=8).contains(&primaries.len()) => {
                 self.report("layout", format!("a union needs PostgreSQL in 2 to 8 regions, got {}", primaries.len()));
             }
-            Layout::Union => self.local_nodes(3),
+            // With nodes in three regions, a group can use those of the others.
+            Layout::Union if regions.len() < 3 => self.local_nodes(3),
             Layout::TwoRegions => self.local_nodes(1),
-            Layout::Standard => {}
+            Layout::Standard | Layout::Union => {}
         }
     }
 

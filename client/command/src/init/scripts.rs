@@ -38,6 +38,7 @@ pub fn create_groups(cluster: &Cluster) -> String {
         match cluster.layout {
             Layout::Standard => {}
             Layout::TwoRegions => script += " --two-regions",
+            Layout::Union if cluster.running_in(Program::Node, &host.region).count() < 3 => {}
             Layout::Union => {
                 let ids = cluster.running_in(Program::Node, &host.region).filter_map(|host| host.node);
                 script +=

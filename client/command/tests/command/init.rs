@@ -91,6 +91,15 @@ async fn own_settings_are_merged_into_the_generated_ones() {
 }
 
 #[tokio::test]
+async fn a_union_of_three_nodes_needs_them_in_three_regions() {
+    let dir = tempfile::tempdir().unwrap();
+    let union = FILE.replace("# option", "layout = 'union'");
+    let ran = init(dir.path(), &union.replace("region = \"eu\"", "name = 'b', region = 'east'")).await;
+    assert!(ran.exit == Exit::Usage && ran.err.contains("too few nodes"), "{}", ran.err);
+    init(dir.path(), &union).await.expect_message(Exit::Ok, "");
+}
+
+#[tokio::test]
 async fn a_mistake_is_named_by_line_before_anything_is_written() {
     for (from, to, line, part) in [
         ("\"shop\"", "\"../shop\"", 1, "cluster name"),
@@ -98,7 +107,6 @@ async fn a_mistake_is_named_by_line_before_anything_is_written() {
         ("/8", "/88", 4, "expected a network"),
         ("# option", "mode = 'sync 2'", 5, "more standbys"),
         ("# option", "mode = 'sync; id'", 5, "mode"),
-        ("# option", "layout = 'union'", 5, "too few nodes"),
         ("# option", "layout = 'two-regions'", 5, "got them in 3"),
         ("region = \"eu\"", "name = 'b', region = 'east'", 6, "add a node in a third"),
         ("10.1.0.10", "192.0.2.1", 7, "would reject"),

@@ -5,10 +5,11 @@ use regent_core::ids::UnionName;
 use regent_core::status::{Degree, ProblemKind};
 use regent_core::union::admission::{Server, source};
 use regent_core::union::comparison::{Comparison, Verdict};
+use regent_core::union::layout::{LayoutChange, Milestone, Topology};
 use regent_core::union::orders::{Duty, Membership, Orders};
 use regent_core::union::problems::problems;
 use regent_core::union::question::{Digest, PARTS, TableFacts};
-use regent_core::union::report::{LinkReport, Report as UnionReport};
+use regent_core::union::report::{DatabaseReport, LinkReport, Report as UnionReport, Standing};
 use regent_core::union::shape::{Column, Shape};
 use regent_core::union::{FORMAT, TableTerms, UnionChange};
 
@@ -269,4 +270,145 @@ fn a_difference_counts_unless_its_part_is_being_written() {
 fn a_fingerprint_never_changes() {
     let column = Column { name: "id".into(), full_type: "integer".into(), ..Column::default() };
     assert_eq!(Shape { columns: vec![column], ..Shape::default() }.fingerprint(), 0x245a_407b_749b_7e60);
+}
+
+fn found(group: &str) -> UnionChange {
+    UnionChange::Layout(LayoutChange::Found { database: "shop".into(), group: named(group) })
+}
+
+fn add(group: &str) -> UnionChange {
+    UnionChange::Layout(LayoutChange::Add { group: named(group), source: None })
+}
+
+fn leave(group: &str, home: Option<&str>) -> UnionChange {
+    UnionChange::Layout(LayoutChange::Leave { group: named(group), home: home.map(named) })
+}
+
+fn remove(group: &str, home: Option<&str>) -> UnionChange {
+    UnionChange::Layout(LayoutChange::Remove { group: named(group), home: home.map(named) })
+}
+
+fn hub(region: u8) -> UnionChange {
+    UnionChange::Layout(LayoutChange::Topology(Topology { hub: Some(region), ..Topology::default() }))
+}
+
+#[test]
+fn regions_join_and_leave_in_stages_and_the_orders_only_grow() {
+    use Milestone::{CaughtUp, Copied, Drained, SharesAll};
+    use UnionChange::Reach;
+    let mut state = regions();
+    change(&mut state, "shop", found("g1"));
+    assert_eq!(state.level, Level::SEVENTH);
+    for (step, expected) in [
+        (found("g2"), "already exists"),
+        (leave("g1", None), "is the home"),
+        (Reach(SharesAll), "[1 active]"),
+        (share("public.t", &[]), "shares all tables"),
+        (add("g2"), "[1 active, 2 copying]"),
+        (add("g2"), "is in union shop already"),
+        (Reach(CaughtUp(2)), "[1 active, 2 copying]"),
+        (remove("g1", Some("g2")), "is joining or leaving"),
+        (leave("g2", None), "[1 active]"),
+        (add("g2"), "[1 active, 3 copying]"),
+        (Reach(Copied(3)), "[1 active, 3 catching_up]"),
+        (Reach(CaughtUp(3)), "[1 active, 3 active]"),
+        (Reach(Copied(3)), "[1 active, 3 active]"),
+        (Reach(Drained(3)), "[1 active, 3 active]"),
+        (hub(2), "has no region 2"),
+        (hub(1), "[1 active, 3 active]"),
+        (add("g3"), "[1 active, 3 active, 4 copying]"),
+        (leave("g1", Some("g2")), "[1 leaving, 3 active, 4 copying]"),
+        (Reach(CaughtUp(1)), "[1 leaving, 3 active, 4 copying]"),
+        (Reach(Drained(1)), "[3 active, 4 copying]"),
+    ] {
+        let before = orders(&state);
+        let mut outcome = change(&mut state, "shop", step.clone());
+        assert_eq!(orders(&state).is_after(&before), outcome.is_empty(), "{step:?}");
+        let union = orders(&state).union;
+        if outcome.is_empty() {
+            let states =
+                union.members.values().map(|one| format!("{} {}", one.number, union.layout.state(one)));
+            outcome = format!("[{}]", Vec::from_iter(states).join(", "));
+        }
+        assert!(outcome.contains(expected), "{step:?}: {outcome}");
+    }
+    let last = orders(&state);
+    assert_eq!((last.union.layout.removed[&1].successor, last.union.layout.topology.hub), (3, None));
+    for (group, region, duty) in [
+        ("g1", Some(1), Duty::Retire(1)),
+        ("g1", None, Duty::Nothing),
+        ("g2", Some(3), Duty::Follow(3, Vec::new())),
+        ("g3", None, Duty::Copy(4, named("g2"))),
+    ] {
+        let membership = region.map(|region| Membership { union_id: 1, region, format: FORMAT, version: 0 });
+        assert_eq!(last.duty(&named(group), &instance("a"), membership), duty);
+    }
+    assert!(matches!(last.duty(&named("g2"), &instance("a"), None), Duty::Refuse(_)));
+    state
+        .apply(&Command::SetDesiredElectorate { group: named("g2"), electorate: ids(&[1, 2, 3]) })
+        .expect("any voters");
+    let last = orders(&state);
+    state.apply(&Command::DeleteGroup { group: named("g1") }).expect("it has left");
+    assert!(orders(&state).is_after(&last));
+    assert_eq!(
+        serde_json::from_str::<State>(&serde_json::to_string(&state).expect("text")).expect("a state"),
+        state
+    );
+}
+
+#[test]
+fn a_group_can_join_a_union_that_is_older_than_its_last_one() {
+    let mut state = regions();
+    change(&mut state, "older", found("g1"));
+    change(&mut state, "newer", found("g2"));
+    change(&mut state, "newer", UnionChange::Delete);
+    let deleted = orders(&state);
+    assert_eq!(change(&mut state, "older", add("g2")), "");
+    assert!(Orders::of(&state, state.union(&named("older")).expect("a union")).is_after(&deleted));
+}
+
+#[test]
+fn a_leaving_region_stays_until_it_is_drained_and_no_longer_home() {
+    let mut state = regions();
+    change(&mut state, "shop", create(&["g1", "g2"]));
+    assert!(
+        !serde_json::to_string(&state.unions).expect("text").contains("layout"),
+        "as earlier releases store it"
+    );
+    change(&mut state, "shop", leave("g1", Some("g2")));
+    let union = orders(&state).union;
+    for (union_id, home, standing, expected) in [
+        (1, 2, Standing::Drained, Some(Milestone::Drained(1))),
+        (1, 1, Standing::Drained, None),
+        (1, 2, Standing::Changing, None),
+        (0, 2, Standing::Drained, None),
+    ] {
+        let database = DatabaseReport { union_id, region: 1, home, standing, ..DatabaseReport::default() };
+        let report = UnionReport { database, ..UnionReport::default() };
+        assert_eq!(union.milestone(&union.members[&named::<GroupName>("g1")], &report), expected);
+    }
+}
+
+#[test]
+fn a_database_reports_its_problems_and_only_home_its_rejected_writes() {
+    let mut state = regions();
+    change(&mut state, "shop", create(&["g1", "g2"]));
+    let well = DatabaseReport { region: 1, home: 1, ..DatabaseReport::default() };
+    for (database, expected) in [
+        (well.clone(), None),
+        (DatabaseReport { open_cases: 1, ..well.clone() }, Some(ProblemKind::UnionRejectedWrites)),
+        (DatabaseReport { open_cases: 1, region: 2, ..well.clone() }, None),
+        (DatabaseReport { home: 2, ..well.clone() }, Some(ProblemKind::UnionHomeWaits)),
+        (DatabaseReport { awaited_regions: vec![2], ..well.clone() }, Some(ProblemKind::UnionHomeWaits)),
+        (
+            DatabaseReport { stuck_change: Some("x".into()), ..well.clone() },
+            Some(ProblemKind::UnionSchemaStuck),
+        ),
+        (DatabaseReport { standing: Standing::Stranded, ..well.clone() }, Some(ProblemKind::UnionStranded)),
+        (DatabaseReport { is_over_limit: true, ..well.clone() }, Some(ProblemKind::UnionKeepLimit)),
+    ] {
+        let report = UnionReport { database, ..UnionReport::default() };
+        let found = problems(&orders(&state).union, &named("g1"), Some(&report));
+        assert_eq!(Vec::from_iter(found.iter().map(|problem| problem.kind)), Vec::from_iter(expected));
+    }
 }
