@@ -142,16 +142,16 @@ impl Database {
         Ok(self.client.query_one("select regent.send_rows($1)", &[&most]).await?.try_get(0)?)
     }
 
-    /// Removes what all regions have had for this long, and the states of tables that are no longer shared.
+    /// Removes what all regions have had for this long, and records the states of tables that are no longer shared.
     pub async fn prune(&self, kept: Duration, union: &Union) -> Result<(), Error> {
         self.client.execute("select regent.prune(make_interval(secs => $1))", &[&kept.as_secs_f64()]).await?;
-        if union.layout.shares_all {
+        if union.layout.shares_all || self.revision().await? < crate::REVISION {
             return Ok(());
         }
         let shared: Vec<i32> = union.tables.values().map(|table| table.number as i32).collect();
-        let delete =
-            "delete from regent.waiting where table_number between 1 and $1 and table_number <> all ($2)";
-        self.client.execute(delete, &[&(union.last_table as i32), &shared]).await?;
+        self.client
+            .execute("select regent.record_unshared($1, $2)", &[&(union.last_table as i32), &shared])
+            .await?;
         Ok(())
     }
 

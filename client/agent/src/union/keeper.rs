@@ -362,7 +362,10 @@ impl Keeper {
     ) -> Result<bool, Error> {
         let present = database.tables().await?;
         let mut is_waiting = false;
-        for number in present.iter().filter(|number| union.table(**number).is_none()) {
+        // Tables with higher numbers are listed only by the databases.
+        for number in
+            present.iter().filter(|number| **number <= union.last_table && union.table(**number).is_none())
+        {
             let task = "a table cannot be unshared";
             if !self.failures.has_failed_within(task, TABLE_AGAIN) {
                 self.failures.note(task, database.unshare(*number).await);

@@ -15,7 +15,11 @@ pub(super) async fn run(asked: &Asked, name: &str, operation: Operation, argumen
         Operation::Admission => admission(asked, name, u32::deserialize(&arguments["regions"])?).await?,
         Operation::PlanSharing => {
             arguments["dry_run"] = true.into();
-            asked.open(name).await?.share_all(&arguments).await?
+            let mut database = asked.open(name).await?;
+            if database.contents().await?.has_schema {
+                database = member(asked, name).await?;
+            }
+            database.share_all(&arguments).await?
         }
         Operation::ShareAll => member(asked, name).await?.share_all(&arguments).await?,
         Operation::Unshare => member(asked, name).await?.unshare_everywhere(&arguments).await?,

@@ -4,7 +4,7 @@
 //! - [`layout`]: regions that join and leave, the home region, and the topology.
 //! - [`orders`]: the links that one group needs.
 //! - [`admission`]: whether groups can form a union, and where the first rows of a table come from.
-//! - [`shape`] and [`refusal`]: what a table is made of, and whether merging could break it.
+//! - [`shape`]: what a table is made of.
 //! - [`report`] and [`problems`]: what the agent of a primary sees, and what is wrong with that.
 //! - [`question`] and [`comparison`]: what a node asks such an agent, and what the answers show.
 //!
@@ -16,7 +16,6 @@ pub mod layout;
 pub mod orders;
 pub mod problems;
 pub mod question;
-pub mod refusal;
 pub mod report;
 pub mod rule;
 pub mod shape;

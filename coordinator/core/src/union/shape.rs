@@ -112,27 +112,12 @@ impl Shape {
         self.uniques.iter().find(|unique| unique.is_primary)
     }
 
-    /// The unique constraints beside the primary key.
-    pub fn further_uniques(&self) -> impl Iterator<Item = &Unique> {
-        self.uniques.iter().filter(|unique| !unique.is_primary)
-    }
-
     pub fn column(&self, name: &str) -> Option<&Column> {
         self.columns.iter().find(|column| column.name == name)
     }
 
     pub fn is_in_key(&self, column: &str) -> bool {
         self.key().is_some_and(|key| key.has(column))
-    }
-
-    /// Whether a unique constraint has all columns of the primary key. Then two rows never have the same value in it.
-    pub fn has_whole_key(&self, unique: &Unique) -> bool {
-        self.key().is_some_and(|key| key.parts.iter().all(|part| unique.has(&part.column)))
-    }
-
-    /// The column of a unique constraint that becomes null in the later of two claims.
-    pub fn yielding_column(&self, unique: &Unique) -> Option<&Column> {
-        unique.parts.iter().filter_map(|part| self.column(&part.column)).find(|column| column.is_nullable)
     }
 
     /// The other tables that it refers to.
@@ -173,14 +158,6 @@ impl Column {
             self.generated.as_ref().map(|text| format!(" generated as {text}")).unwrap_or_default();
         let not_null = if self.is_nullable { "" } else { " not null" };
         format!("column {} {}{collation}{generated}{not_null}", self.name, self.full_type)
-    }
-}
-
-impl Check {
-    /// A check passes if its result is null, so `length(email) < 100` allows a null. These words may not.
-    pub fn may_forbid_null(&self) -> bool {
-        let definition = self.definition.to_uppercase();
-        ["NULL", "COALESCE", "CASE", " IS "].iter().any(|word| definition.contains(word))
     }
 }
 
