@@ -2,7 +2,7 @@
 //! no outgoing one.
 
 use crate::postgres::Server;
-use regent_union::{Database, Error};
+use regent_union::Error;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;

@@ -47,7 +47,7 @@ impl Server {
             );
         }
         let argument = format!("'{{\"region\": {region}}}'");
-        let (guard, permission) = self.begin_copy(source, &argument).await?;
+        let (guard, permission) = self.hold_schema(source, &argument).await?;
         progress.send_replace("copying the roles".to_owned());
         self.copy_roles(source).await?;
         let script = source.script(self, "pg_dump", &ONLY_DATABASE).await?;
@@ -67,7 +67,7 @@ impl Server {
             return Err(error.into());
         }
         dump.finish().await?;
-        end_copy(guard).await?;
+        release_schema(guard).await?;
         progress.send_replace("building indexes".to_owned());
         let ending = format!(
             "set search_path = pg_catalog; {DROP_PUBLICATIONS}; select regent.adopt_copy({argument});
@@ -79,7 +79,7 @@ impl Server {
     }
 
     /// Schema changes wait at the source for as long as the returned session lives.
-    async fn begin_copy(&self, source: &Remote, argument: &str) -> Result<(Piped, Permission)> {
+    async fn hold_schema(&self, source: &Remote, argument: &str) -> Result<(Piped, Permission)> {
         let mut guard = source.psql(self).piped()?;
         // If psql has ended already, its status has the reason.
         let _ = guard.stdin.write_all(format!("select regent.begin_copy({argument});\n").as_bytes()).await;
@@ -147,7 +147,7 @@ impl Server {
 }
 
 /// Fails if the session was lost, because the schema may then have changed during the dump.
-async fn end_copy(mut guard: Piped) -> Result<()> {
+async fn release_schema(mut guard: Piped) -> Result<()> {
     let written = guard.stdin.write_all(b"select;\n").await;
     guard.finish().await?;
     Ok(written?)
