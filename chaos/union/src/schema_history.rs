@@ -1,147 +1,248 @@
-//! Every order of schema changes and failovers, within bounds. Unlike states, two histories of schema changes cannot be
-//! merged, so all regions must have prefixes of one. This models the rules; no product code has them yet.
+//! Every order of schema changes, failovers, moves of home and its removal, within bounds. Unlike states, two histories of
+//! schema changes cannot be merged, so all members must have prefixes of one. `client/union/sql/ddl/home.sql` has the rules.
 //!
-//! A primary of home *vouches* for its history. Whatever it has ever vouched for may arrive anywhere at any later time,
-//! which covers relays, stored batches, and a former primary that still sends its WAL. A failover may lose any suffix.
+//! Any change that was ever made may arrive anywhere at any time, and so may the last report of a former primary. A
+//! failover may lose any suffix of the history, and all knowledge of other primaries. It does not lose a removal, which
+//! is in the Raft log. The removed region never learns of it, and goes on.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
-const MOST_CHANGES: usize = 3;
-const MOST_WRITERS: usize = 3;
+const REGIONS: u8 = 3;
+/// The region that may be removed, and the one that then replaces it as home.
+const FIRST_HOME: u8 = 0;
+const SUCCESSOR: u8 = 1;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Rule {
-    /// A new primary of home changes nothing until every region has acknowledged it.
+    /// A new home changes nothing until every region has named its primary.
     HomeAsksAll,
-    /// It first applies all changes that those acknowledgements name.
+    /// It first applies all changes that their answers count.
     HomeCatchesUp,
-    /// After its acknowledgement, a region applies only what that primary or a later one vouches for.
+    /// Each answer must also take it for home.
+    AllAgreeOnHome,
+    /// A region that knows of a new primary no longer takes the word of an earlier one.
     RegionLeavesOldWriter,
-    /// A promoted standby may have lost that promise. It applies no change until a living primary of home has answered it.
+    /// A promoted standby may have lost that knowledge. It applies no change until home has named it.
     PromotedRegionAsksHome,
 }
 
-/// The writer of each schema change.
-type History = Vec<usize>;
-
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-struct Region {
-    history: History,
-    /// The lowest writer of home whose word it takes. `None` if it takes none.
-    trusted: Option<usize>,
-    /// The length of its history in its last acknowledgement to the present writer.
-    acknowledged: Option<usize>,
+#[derive(Clone, Copy)]
+struct Bounds {
+    changes: usize,
+    /// Failovers, moves and the removal together.
+    upheavals: usize,
+    broken: Option<Rule>,
 }
 
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+impl Bounds {
+    fn requires(self, rule: Rule, is_met: bool) -> bool {
+        is_met || self.broken == Some(rule)
+    }
+}
+
+/// A history is the set of its changes, with one bit for each place in `World::changes`.
+type History = u8;
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct Change {
+    follows: History,
+    region: u8,
+    timeline: u8,
+    /// Another one than `region` for a move.
+    home: u8,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+struct Primary {
+    region: u8,
+    history: History,
+    home: u8,
+    /// The newest that it knows of each region, and its own.
+    timelines: [u8; REGIONS as usize],
+    /// One bit for each region for which its barrier still waits.
+    awaited: u8,
+    knows_removal: bool,
+}
+
+impl Primary {
+    fn timeline_of(&self, region: u8) -> u8 {
+        self.timelines[usize::from(region)]
+    }
+
+    fn with_home(self, home: u8) -> Primary {
+        let home = if self.knows_removal && home == FIRST_HOME { SUCCESSOR } else { home };
+        Primary { home, awaited: ((1 << REGIONS) - 1) & !(1 << self.region), ..self }
+    }
+
+    fn with_change(self, place: usize, change: Change) -> Primary {
+        let next = Primary { history: self.history | 1 << place, ..self };
+        if change.home == change.region { next } else { next.with_home(change.home) }
+    }
+
+    fn acts_as_home(&self) -> bool {
+        self.home == self.region && self.awaited & !(u8::from(self.knows_removal) << FIRST_HOME) == 0
+    }
+
+    fn hears(&self, other: &Primary) -> bool {
+        other.region != self.region && !(self.knows_removal && other.region == FIRST_HOME)
+    }
+
+    fn knows(&self, other: &Primary) -> bool {
+        self.timeline_of(other.region) == other.timeline_of(other.region)
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct World {
-    /// By writer. The present one is the next number.
-    former_homes: Vec<History>,
-    home: History,
-    others: [Region; 2],
+    primaries: [Primary; REGIONS as usize],
+    former_primaries: Vec<Primary>,
+    changes: Vec<Change>,
 }
 
 impl World {
-    fn has_fork(&self) -> bool {
-        let histories = [&self.home, &self.others[0].history, &self.others[1].history];
-        histories
-            .iter()
-            .any(|one| histories.iter().any(|other| !one.starts_with(other) && !other.starts_with(one)))
+    fn has_removal(&self) -> bool {
+        self.primaries.iter().any(|primary| primary.knows_removal)
     }
 
-    fn with(&self, change: impl FnOnce(&mut World)) -> World {
+    fn upheavals(&self) -> usize {
+        let moves = self.changes.iter().filter(|change| change.home != change.region).count();
+        moves + self.former_primaries.len() + usize::from(self.has_removal())
+    }
+
+    fn has_fork(&self) -> bool {
+        let members = &self.primaries[usize::from(self.has_removal())..];
+        members.iter().any(|one| {
+            members.iter().any(|other| one.history & !other.history != 0 && other.history & !one.history != 0)
+        })
+    }
+
+    fn with(&self, primary: Primary) -> World {
         let mut next = self.clone();
-        change(&mut next);
+        next.primaries[usize::from(primary.region)] = primary;
         next
     }
 
-    fn steps_of_home(&self, broken: Option<Rule>) -> Vec<World> {
-        let writer = self.former_homes.len();
-        let mut steps = Vec::new();
-        let may_change = self.others.iter().all(|region| match region.acknowledged {
-            None => broken == Some(Rule::HomeAsksAll),
-            Some(length) => length <= self.home.len() || broken == Some(Rule::HomeCatchesUp),
-        });
-        if may_change && self.home.len() < MOST_CHANGES {
-            steps.push(self.with(|next| next.home.push(writer)));
+    fn reports_for(&self, own: Primary) -> impl Iterator<Item = &Primary> {
+        self.primaries.iter().chain(&self.former_primaries).filter(move |other| own.hears(other))
+    }
+
+    fn is_vouched_for(&self, own: Primary, place: usize, bounds: Bounds) -> bool {
+        let change = self.changes[place];
+        let mut answers = self.reports_for(own).filter(|other| own.knows(other) && other.knows(&own));
+        if own.home == own.region {
+            !own.acts_as_home() && answers.any(|answer| answer.history & 1 << place != 0)
+        } else if change.region == own.home
+            && bounds.requires(Rule::RegionLeavesOldWriter, change.timeline >= own.timeline_of(own.home))
+        {
+            bounds.requires(Rule::PromotedRegionAsksHome, own.timeline_of(own.region) == 0)
+                || answers.any(|answer| answer.region == own.home)
+        } else {
+            answers.any(|answer| answer.region == own.home && answer.history & 1 << place != 0)
         }
-        // Only from a region that has applied it. A stored batch may belong to a history that an earlier primary has given up.
-        for change in self.others.iter().filter_map(|region| next_change(&self.home, &region.history)) {
-            steps.push(self.with(|next| next.home.push(change)));
+    }
+
+    fn after_report(&self, mut own: Primary, other: &Primary, bounds: Bounds) -> World {
+        if other.timeline_of(other.region) > own.timeline_of(other.region) {
+            own.timelines[usize::from(other.region)] = other.timeline_of(other.region);
+        } else if own.home == own.region
+            && own.knows(other)
+            && bounds.requires(Rule::HomeAsksAll, other.knows(&own))
+            && bounds.requires(Rule::HomeCatchesUp, other.history.count_ones() <= own.history.count_ones())
+            && bounds.requires(Rule::AllAgreeOnHome, other.home == own.region)
+        {
+            own.awaited &= !(1 << other.region);
         }
-        if writer + 1 < MOST_WRITERS {
-            steps.extend((0..=self.home.len()).map(|kept| {
-                self.with(|next| {
-                    next.former_homes.push(self.home.clone());
-                    next.home.truncate(kept);
-                    next.others.iter_mut().for_each(|region| region.acknowledged = None);
-                })
+        self.with(own)
+    }
+
+    fn after_change(&self, own: Primary, home: u8) -> World {
+        let change =
+            Change { follows: own.history, region: own.region, timeline: own.timeline_of(own.region), home };
+        let mut next = self.with(own.with_change(self.changes.len(), change));
+        next.changes.push(change);
+        next
+    }
+
+    fn after_failover(&self, own: Primary, kept: u32) -> World {
+        let mut standby = Primary { history: 0, timelines: Default::default(), ..own }.with_home(FIRST_HOME);
+        standby.timelines[usize::from(own.region)] = own.timeline_of(own.region) + 1;
+        for place in (0..self.changes.len()).filter(|place| own.history & 1 << place != 0).take(kept as usize)
+        {
+            standby = standby.with_change(place, self.changes[place]);
+        }
+        let mut next = self.with(standby);
+        next.former_primaries.push(Primary { awaited: 0, ..own });
+        next
+    }
+
+    fn steps(&self, own: Primary, bounds: Bounds) -> Vec<World> {
+        let mut steps: Vec<World> =
+            self.reports_for(own).map(|other| self.after_report(own, other, bounds)).collect();
+        for (place, change) in self.changes.iter().enumerate() {
+            if change.follows == own.history && self.is_vouched_for(own, place, bounds) {
+                steps.push(self.with(own.with_change(place, *change)));
+            }
+        }
+        if own.acts_as_home() && self.changes.len() < bounds.changes {
+            steps.extend((0..REGIONS).map(|home| self.after_change(own, home)));
+        }
+        if self.upheavals() < bounds.upheavals {
+            steps.extend((0..=own.history.count_ones()).map(|kept| self.after_failover(own, kept)));
+        }
+        if own.region != FIRST_HOME {
+            let informed = Primary { knows_removal: true, ..own };
+            steps.push(self.with(if own.home == FIRST_HOME {
+                informed.with_home(SUCCESSOR)
+            } else {
+                informed
             }));
         }
+        steps.retain(|next| next != self && next.upheavals() <= bounds.upheavals);
         steps
     }
-
-    fn steps_of_region(&self, region: &Region, broken: Option<Rule>) -> Vec<Region> {
-        let trusted = if broken == Some(Rule::RegionLeavesOldWriter) { 0 } else { self.former_homes.len() };
-        let mut steps = vec![Region {
-            trusted: Some(trusted),
-            acknowledged: Some(region.history.len()),
-            ..region.clone()
-        }];
-        let vouched =
-            self.former_homes.iter().chain([&self.home]).skip(region.trusted.unwrap_or(MOST_WRITERS));
-        for change in vouched.filter_map(|history| next_change(&region.history, history)) {
-            steps.push(Region { history: [&region.history[..], &[change]].concat(), ..region.clone() });
-        }
-        steps.extend((0..=region.history.len()).map(|kept| Region {
-            history: region.history[..kept].to_vec(),
-            trusted: (broken == Some(Rule::PromotedRegionAsksHome)).then_some(0),
-            ..region.clone()
-        }));
-        steps
-    }
-}
-
-fn next_change(ours: &[usize], theirs: &[usize]) -> Option<usize> {
-    theirs.strip_prefix(ours)?.first().copied()
 }
 
 /// Returns all reachable worlds, or the first one with two histories.
-fn explore(broken: Option<Rule>) -> Result<BTreeSet<World>, Box<World>> {
-    let mut seen = BTreeSet::new();
-    let mut pending = vec![World::default()];
+fn explore(bounds: Bounds) -> Result<HashSet<World>, World> {
+    let primaries = [0, 1, 2].map(|region| Primary { region, ..Primary::default() });
+    let mut pending = vec![World { primaries, former_primaries: Vec::new(), changes: Vec::new() }];
+    let mut seen = HashSet::new();
     while let Some(world) = pending.pop() {
         if world.has_fork() {
-            return Err(Box::new(world));
+            return Err(world);
         }
-        let mut steps = world.steps_of_home(broken);
-        for (index, region) in world.others.iter().enumerate() {
-            let regions = world.steps_of_region(region, broken);
-            steps.extend(regions.into_iter().map(|region| world.with(|next| next.others[index] = region)));
-        }
-        for mut next in steps {
-            // The two regions are interchangeable.
-            next.others.sort();
+        for next in world.primaries.iter().flat_map(|primary| world.steps(*primary, bounds)) {
             if seen.insert(next.clone()) {
                 pending.push(next);
             }
         }
     }
+    println!("{} worlds", seen.len());
     Ok(seen)
 }
 
 #[test]
-fn all_regions_have_one_history_and_each_writer_can_extend_it() {
-    let worlds = explore(None).unwrap();
-    println!("{} worlds", worlds.len());
-    assert!(worlds.iter().any(|world| world.others.iter().all(|region| region.history == [0, 1, 2])));
+#[ignore = "slow"]
+fn each_region_and_each_primary_can_extend_that_history() {
+    let worlds = explore(Bounds { changes: 3, upheavals: 2, broken: None }).unwrap();
+    assert!(worlds.iter().any(|world| world.changes.iter().map(|change| change.region).eq(0..REGIONS)));
+    assert!(worlds.iter().any(|world| world.changes.iter().map(|change| change.timeline).eq(0..3)));
+}
+
+#[test]
+fn all_members_have_one_history() {
+    explore(Bounds { changes: 2, upheavals: 2, broken: None }).unwrap();
 }
 
 #[test]
 fn each_rule_is_needed() {
-    for rule in
-        [Rule::HomeAsksAll, Rule::HomeCatchesUp, Rule::RegionLeavesOldWriter, Rule::PromotedRegionAsksHome]
-    {
-        assert!(explore(Some(rule)).is_err(), "{rule:?}");
+    for rule in [
+        Rule::HomeAsksAll,
+        Rule::HomeCatchesUp,
+        Rule::AllAgreeOnHome,
+        Rule::RegionLeavesOldWriter,
+        Rule::PromotedRegionAsksHome,
+    ] {
+        assert!(explore(Bounds { changes: 2, upheavals: 2, broken: Some(rule) }).is_err(), "{rule:?}");
     }
 }

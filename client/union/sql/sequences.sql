@@ -17,6 +17,8 @@ returns table (name text, column_name text, increment bigint, most bigint, is_in
         select refobjid from pg_depend where (classid, objid, refclassid) = ('pg_type'::regclass, atttypid, 'pg_class'::regclass) and not atthasdef
         offset 0
     ) as used (sequence) join pg_sequence on seqrelid = sequence
+    -- Otherwise a caller's condition on the name is tested for every sequence of the database.
+    offset 0
 $$;
 
 create or replace function regent.highest_number(relation regclass, sequence text, column_name text, is_integer boolean) returns bigint

@@ -10,6 +10,7 @@ const CASES: &[&str] = &[
     include_str!("members.txt"),
     include_str!("storage.txt"),
     include_str!("home.txt"),
+    include_str!("schema.txt"),
 ];
 
 /// The name and the lines of each case.
@@ -75,6 +76,8 @@ async fn step(
         }
         ["slot", from, ">", to] => regions.new_slot(number(from), number(to)).await,
         ["lose", from, ">", to] => drop(regions.take(number(from), number(to)).await),
+        ["hold", from, ">", to] => regions.held = regions.take(number(from), number(to)).await,
+        ["release", to] => regions.deliver(number(to), &regions.held).await,
         ["silence", from, ">", to] => regions.silence(number(from), number(to)).await,
         ["switch"] => regions.switch().await,
         ["beat", region] => regions.tick(number(region)).await,

@@ -45,7 +45,7 @@ fn random_write(random: &mut StdRng, id: u32) -> String {
     }
 }
 
-async fn ids(regions: &Regions<'_>, region: u8, query: &str) -> BTreeSet<u32> {
+pub async fn ids(regions: &Regions<'_>, region: u8, query: &str) -> BTreeSet<u32> {
     regions.sql(region, query).await.split_terminator(", ").map(|id| id.parse().unwrap()).collect()
 }
 

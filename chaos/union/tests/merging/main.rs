@@ -13,6 +13,7 @@ mod home;
 mod locks;
 mod losses;
 mod members;
+mod migrations;
 mod model;
 mod refusals;
 mod regions;

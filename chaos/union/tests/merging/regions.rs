@@ -31,6 +31,8 @@ pub struct Regions<'a> {
     /// The regions that take part in rounds, and the links that carry nothing in them.
     pub members: Vec<u8>,
     pub cuts: Vec<(u8, u8)>,
+    /// Rows of a journal that a case delivers later.
+    pub held: Vec<String>,
     /// The last place in the sender's journal that each link has carried.
     carried: BTreeMap<(u8, u8), i64>,
     mutant: Option<Mutant>,
@@ -79,6 +81,7 @@ impl<'a> Regions<'a> {
             regions: BTreeMap::new(),
             members: ALL.into(),
             cuts: Vec::new(),
+            held: Vec::new(),
             carried: BTreeMap::new(),
             mutant,
         };
@@ -265,6 +268,7 @@ impl<'a> Regions<'a> {
         if agent.revision().await.unwrap() == REVISION {
             agent.pass_floors().await.unwrap();
             agent.client().batch_execute("update regent.told set told_at = null").await.unwrap();
+            self.run_statements(number).await;
         }
         let due = "update regent.waiting set tried_at = tried_at - interval '2 s'";
         // On a busy machine, the time of one call may suffice for only one state.
@@ -345,8 +349,11 @@ impl<'a> Regions<'a> {
         {
             let (number, name): (i32, &str) = (table.get(0), table.get(1));
             let rules: Rules = serde_json::from_str(table.get(2)).unwrap();
+            // The places of dropped columns are no longer joined.
             let query = format!(
-                "select md5(string_agg(state, '' order by state)) from regent.keys_{number}() as key, concat(regent.state_{number}(key) - 'row' #- '{{o,below}}') as state"
+                "select md5(string_agg(state, '' order by state)) from regent.shared s, regent.keys_{number}() as key, concat(case
+                 when to_jsonb(s) -> 'stamped_columns' @? 'strict $[*] ? (@.size() == 0)' then regent.fingerprint_{number}(key)
+                 else regent.state_{number}(key) - 'row' #- '{{o,below}}' end) as state where number = {number}"
             );
             // The applier would hide a mistake in this statement by falling back to single joins.
             let replace = format!("select regent.replace_{number}('[]', '', false)");

@@ -53,10 +53,13 @@ end $$;
 create or replace function regent.touched_tables(statement jsonb) returns int[] language plpgsql as $$
 declare
     tag text := statement ->> 'tag';
-    locked int[] := case when tag ~ '^(DROP|ALTER SEQUENCE|CREATE SCHEMA|CREATE RULE)' then regent.tables_of(array(
+    created oid := statement ->> 'created';
+    locked int[] := case when tag ~ '^(DROP|CREATE SCHEMA|CREATE RULE)' then regent.tables_of(array(
         select relation from pg_locks join pg_class on oid = relation where pid = pg_backend_pid() and relkind in ('r', 'p') and relnamespace <> 'regent'::regnamespace
-            and (mode = 'AccessExclusiveLock' or tag = 'ALTER SEQUENCE' and statement ->> 'text' ~* 'owned'))) end;
-    named int[] := locked || regent.texts_in(statement -> 'tables')::int[] || regent.tables_of(array[statement ->> 'created']::oid[]);
+            and mode = 'AccessExclusiveLock')) end;
+    named int[] := locked || regent.texts_in(statement -> 'tables')::int[] || regent.tables_of(created || array(
+        select refobjid from pg_depend where tag ~ 'SEQUENCE' and (classid, refclassid) = ('pg_class'::regclass, 'pg_class'::regclass)
+            and objid in (created, (statement -> 'targets' ->> 0)::oid)));
 begin
     return array(
         select number from regent.shared s where case

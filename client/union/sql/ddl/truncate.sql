@@ -16,7 +16,7 @@ end $$;
 create or replace function regent.capture_truncate() returns trigger language plpgsql security definer set search_path = pg_catalog, pg_temp
 set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set lc_monetary = 'C' set jit = off as $$
 declare
-    shared regent.shared := (select s from regent.shared s where name = regent.full_name(regent.root(tg_relid)));
+    shared regent.shared := (select s from regent.shared s where name = (select regent.full_name(regent.root(tg_relid))));
 begin
     if shared.number is null then
         return null;
