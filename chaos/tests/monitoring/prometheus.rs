@@ -18,12 +18,13 @@ use crate::ALERTS;
 
 const DASHBOARD: &str = include_str!("../../../deploy/monitoring/dashboard.json");
 /// This cluster has no archive, union, DNS server or purger, and its proxy has no clients.
-const ABSENT: [&str; 7] = [
+const ABSENT: [&str; 8] = [
     "regent_agent_archive",
     "regent_node_union",
     "regent_dns",
     "regent_purge",
     "regent_proxy_errors",
+    "regent_proxy_union",
     "regent_proxy_commit_outcomes",
     "regent_proxy_wait_seconds",
 ];

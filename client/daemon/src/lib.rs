@@ -8,7 +8,7 @@ mod program;
 pub mod tls;
 
 pub use keys::{Common, Node, duration, read_token};
-pub use nodes::Nodes;
+pub use nodes::{NoRoutes, Nodes, Unions, union_routes};
 pub use program::{Daemon, Finding, run};
 
 use std::sync::LazyLock;

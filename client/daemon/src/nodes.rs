@@ -2,17 +2,56 @@
 //! the others and knows nothing of a failover.
 
 use crate::{Common, Node, Task, now, spawn};
-use regent_client::{Client, Error, GroupName, NodeId, Options, Overview, Tls};
+use futures::stream::{FuturesUnordered, StreamExt};
+use regent_client::{Client, Error, GroupName, NodeId, Options, Overview, Tls, UnionName, UnionRoutes};
 use regent_config::Problems;
 use regent_proto::transport::{Dialer, Limits, follow_revocations, warn_rarely};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_millis(400);
+/// How long the other nodes may take after the first answer.
+const GRACE: Duration = Duration::from_millis(200);
 const LIMITS: Limits = Limits {
     connect: Duration::from_secs(2),
     ping: Duration::from_secs(10),
     silence: Duration::from_secs(5),
 };
+
+pub type Unions = BTreeMap<UnionName, UnionRoutes>;
+
+/// Why no node has named the members of a union.
+pub struct NoRoutes {
+    /// A node says that the union does not exist.
+    pub is_unknown: bool,
+    pub why: String,
+}
+
+/// The newest answer of these nodes, and of equally new ones the first.
+pub async fn union_routes(nodes: &[Client], union: &UnionName) -> Result<UnionRoutes, NoRoutes> {
+    let mut answers: FuturesUnordered<_> = nodes.iter().map(|node| node.union_routes(union)).collect();
+    let mut failure = NoRoutes { is_unknown: false, why: "no node is configured".to_owned() };
+    let mut newest = loop {
+        match answers.next().await {
+            Some(Ok(routes)) => break routes,
+            Some(Err(_)) if failure.is_unknown => {}
+            Some(Err(error)) => {
+                failure =
+                    NoRoutes { is_unknown: matches!(error, Error::NotFound { .. }), why: error.to_string() }
+            }
+            None => return Err(failure),
+        }
+    };
+    let deadline = tokio::time::Instant::now() + GRACE;
+    while let Ok(Some(answer)) = tokio::time::timeout_at(deadline, answers.next()).await {
+        if let Ok(routes) = answer
+            && (routes.id, routes.revision) > (newest.id, newest.revision)
+        {
+            newest = routes;
+        }
+    }
+    Ok(newest)
+}
 
 #[derive(Default)]
 pub struct Nodes {
@@ -70,16 +109,26 @@ impl Nodes {
         Ok(futures::future::select_ok(calls).await?.0)
     }
 
-    /// Passes on each answer with the time at which it was requested. Answers come in any order.
+    pub async fn ask_union(&self, union: &UnionName) -> Result<UnionRoutes, String> {
+        let clients: Vec<_> = self.sources.iter().map(|source| source.client.clone()).collect();
+        union_routes(&clients, union).await.map_err(|failure| failure.why)
+    }
+
+    /// Passes on each answer with the time at which it was requested. Answers come in any order, and include the
+    /// members of the unions.
     pub fn follow(
         &self,
         groups: &[GroupName],
-        observe: impl Fn(Overview, Duration) + Clone + Send + 'static,
+        unions: &[UnionName],
+        observe: impl Fn(Overview, Unions, Duration) + Clone + Send + 'static,
     ) -> Vec<Task> {
         let mut tasks = Vec::new();
         for source in &self.sources {
             tasks.extend(source.node.follow_revocations(self.tls.clone()));
-            tasks.push(spawn("status of a node", source.clone().follow(groups.to_vec(), observe.clone())));
+            tasks.push(spawn(
+                "status of a node",
+                source.clone().follow(groups.to_vec(), unions.to_vec(), observe.clone()),
+            ));
         }
         tasks
     }
@@ -102,11 +151,34 @@ impl Source {
         }
     }
 
-    async fn follow(self, groups: Vec<GroupName>, observe: impl Fn(Overview, Duration)) {
+    /// One deleted union must not hide the others.
+    async fn ask_unions(&self, names: &[UnionName]) -> Unions {
+        let mut unions = Unions::new();
+        for name in names {
+            match self.client.union_routes(name).await {
+                Ok(routes) => drop(unions.insert(name.clone(), routes)),
+                Err(error) => {
+                    warn_rarely(format!("cannot get union {name} from {}: {error}", self.node.address))
+                }
+            }
+        }
+        unions
+    }
+
+    async fn follow(
+        self,
+        groups: Vec<GroupName>,
+        unions: Vec<UnionName>,
+        observe: impl Fn(Overview, Unions, Duration),
+    ) {
         loop {
+            let unions = Box::pin(self.ask_unions(&unions)).await;
+            let members = unions.values().flat_map(|routes| &routes.members).map(|member| &member.group);
+            let groups: Vec<_> =
+                members.filter(|member| !groups.contains(member)).chain(&groups).cloned().collect();
             let asked = now();
             match Box::pin(self.ask(&groups)).await {
-                Ok(overview) => observe(overview, asked),
+                Ok(overview) => observe(overview, unions, asked),
                 Err(error) => {
                     warn_rarely(format!("cannot get the status from {}: {error}", self.node.address))
                 }

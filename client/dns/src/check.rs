@@ -24,6 +24,12 @@ pub(crate) async fn check(config: Config, nodes: &Nodes) -> Result<Vec<Finding>,
             let unknown =
                 config.groups.iter().filter(|name| !known.iter().any(|status| status.group.name == **name));
             findings.extend(unknown.map(|name| Err(format!("groups: the nodes do not know {name}"))));
+            for union in config.followed_unions() {
+                findings.push(match nodes.ask_union(&union).await {
+                    Ok(routes) => Ok(format!("union {union}: its home is {}", routes.home)),
+                    Err(why) => Err(format!("union {union}: {why}")),
+                });
+            }
         }
         Err(why) => findings.push(Ok(format!("warning: {why}"))),
     }

@@ -2,12 +2,12 @@
 
 use crate::decide::steering::{EntryPoint, Place, Region, Service};
 use crate::decide::zone::{Zone, domain};
-use regent_client::{GroupName, RegionName};
+use regent_client::{GroupName, RegionName, UnionName};
 use regent_config::{Document, Examples, Problem, Problems, variables};
 use regent_daemon::http::Url;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -40,6 +40,9 @@ regent_daemon::config! {
     /// Those whose primary is published.
     #[serde(default)]
     pub(crate) groups: Vec<GroupName>,
+    /// Those whose home region's primary is published.
+    #[serde(default)]
+    pub(crate) unions: Vec<UnionName>,
     #[serde(default)]
     regions: BTreeMap<String, Coordinates>,
     #[serde(default)]
@@ -59,6 +62,7 @@ struct Coordinates {
 pub(crate) struct NameConfig {
     name: String,
     answers: Option<u8>,
+    home_of: Option<UnionName>,
     check: Option<Url>,
     pub regions: Vec<RegionConfig>,
 }
@@ -84,14 +88,19 @@ impl Config {
             (config.listen.is_empty(), "listen", "name at least one address"),
             (config.name_servers.is_empty(), "name_servers", "name at least one server"),
             (
-                config.names.is_empty() && config.groups.is_empty(),
+                config.names.is_empty() && config.groups.is_empty() && config.unions.is_empty(),
                 "names",
-                "the zone is empty. Add [[names]] or groups",
+                "the zone is empty. Add [[names]], groups or unions",
             ),
             (
                 config.nodes.is_empty() && !config.groups.is_empty(),
                 "groups",
                 "set nodes too: they know the primaries",
+            ),
+            (
+                config.nodes.is_empty() && !config.followed_unions().is_empty(),
+                "nodes",
+                "missing. The nodes know the home region of a union",
             ),
             (config.ttl.is_some_and(|ttl| ttl.subsec_nanos() > 0), "ttl", "expected whole seconds"),
         ];
@@ -99,6 +108,11 @@ impl Config {
             rules.into_iter().filter(|rule| rule.0).map(|(_, key, what)| config.places.problem(key, what));
         let problems: Vec<_> = broken.chain(config.build_zone().err()).collect();
         if problems.is_empty() { Ok(config) } else { Err(Problems(problems)) }
+    }
+
+    pub(crate) fn followed_unions(&self) -> Vec<UnionName> {
+        let named = self.names.iter().filter_map(|name| name.home_of.as_ref());
+        named.chain(&self.unions).cloned().collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     pub(crate) fn check_timeout(&self) -> Duration {
@@ -143,6 +157,9 @@ impl Config {
         for group in &self.groups {
             zone.add_primary(group).map_err(|why| places.problem("groups", why))?;
         }
+        for union in &self.unions {
+            zone.add_home(union).map_err(|why| places.problem("unions", why))?;
+        }
         for (index, name) in self.names.iter().enumerate() {
             zone.add_service(self.service(index, name)?)
                 .map_err(|why| places.problem(&format!("names.{index}.name"), why))?;
@@ -167,7 +184,13 @@ impl Config {
                 .map_err(|why| self.places.problem(&key, format!("{} {why}", region.region)))
         });
         let answers = name.answers.unwrap_or(1).into();
-        Ok(Service { name: name.name.clone(), index, answers, regions: regions.collect::<Result<_, _>>()? })
+        Ok(Service {
+            name: name.name.clone(),
+            index,
+            answers,
+            home_of: name.home_of.clone(),
+            regions: regions.collect::<Result<_, _>>()?,
+        })
     }
 
     fn region(&self, name: &NameConfig, region: &RegionConfig) -> Result<Region, &'static str> {

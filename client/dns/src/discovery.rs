@@ -2,10 +2,10 @@
 
 use crate::Shared;
 use crate::config::Config;
-use crate::decide::cluster::{Authority, Report};
+use crate::decide::cluster::{Authority, Home, Report};
 use regent_client::{GroupName, GroupStatus, Status};
 use regent_config::Problem;
-use regent_daemon::now;
+use regent_daemon::{Unions, now};
 use regent_proto::transport::{Host, warn_rarely};
 use regent_runtime::high_water::HighWater;
 use regent_runtime::lock::Lock;
@@ -51,12 +51,21 @@ impl Shared {
             self.state.locked().cluster.observe_primary(&group, epoch, addresses);
         }
         if !is_outranked {
-            self.state.locked().cluster.observe_drains(report.drained, report.authority, now());
+            let cluster = &mut self.state.locked().cluster;
+            cluster.observe_drains(report.drained, report.authority, now());
+            report.homes.into_iter().for_each(|(union, home)| cluster.observe_home(union, home));
         }
     }
 }
 
-pub(crate) fn report(status: Status, published: &[GroupName]) -> Report {
+pub(crate) fn report(status: Status, unions: &Unions, groups: &[GroupName]) -> Report {
+    let members = unions.values().flat_map(|routes| &routes.members).map(|member| &member.group);
+    let published: Vec<_> = members.chain(groups).cloned().collect();
+    let homes = unions.iter().filter_map(|(name, routes)| {
+        let member = routes.members.iter().find(|member| member.group == routes.home)?;
+        let version = (routes.id, routes.revision.0);
+        Some((name.clone(), Home { version, group: member.group.clone(), region: member.region.clone() }))
+    });
     let primaries = status.groups.iter().map(|status| {
         let name = &status.group.name;
         (
@@ -67,7 +76,7 @@ pub(crate) fn report(status: Status, published: &[GroupName]) -> Report {
     });
     let is_leader = status.leader == Some(status.node);
     let authority = Authority { has_leader: status.leader.is_some(), term: status.term, is_leader };
-    Report { primaries: primaries.collect(), drained: status.drained, authority }
+    Report { primaries: primaries.collect(), homes: homes.collect(), drained: status.drained, authority }
 }
 
 /// The host names of all instances are resolved in the background, so the next primary's is known in advance.

@@ -72,6 +72,7 @@ impl Shared {
         services.all(|service| {
             service.regions.iter().flat_map(|region| &region.entry_points).any(|entry| entry.is_up)
         }) && state.settings.config.groups.iter().all(|group| !state.cluster.primary(group).is_empty())
+            && state.settings.config.unions.iter().all(|union| !state.cluster.home_primary(union).is_empty())
     }
 
     /// Name, region and address of each, and whether it is up.
@@ -93,6 +94,12 @@ impl Shared {
     fn status(&self) -> Value {
         let settings = self.settings();
         let cluster = self.state.locked().cluster.clone();
+        let homes: BTreeMap<_, _> = settings
+            .config
+            .unions
+            .iter()
+            .map(|union| (union.as_str(), cluster.home_primary(union)))
+            .collect();
         let primaries: BTreeMap<_, _> =
             settings.config.groups.iter().map(|group| (group.as_str(), cluster.primary(group))).collect();
         let entry_points = self.entry_points().into_iter().map(|([name, region, address], is_up)| {
@@ -110,6 +117,7 @@ impl Shared {
             "entry_points": entry_points.collect::<Vec<_>>(),
             "drained": cluster.drained,
             "primaries": primaries,
+            "homes": homes,
             "nodes_heard_ms_ago": cluster.heard.map(|heard| (now() - heard).as_millis() as u64),
             "problems": problems.into_iter().flatten().collect::<Vec<_>>(),
         })

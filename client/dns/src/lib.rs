@@ -173,10 +173,14 @@ impl NameServer {
     fn replace_tasks(&mut self, nodes: &Nodes) {
         let settings = self.shared.settings();
         let shared = self.shared.clone();
-        self.tasks = nodes.follow(&settings.config.groups, move |overview, _| {
-            let report = discovery::report(overview.status, &shared.settings().config.groups);
-            tokio::task::block_in_place(|| shared.observe(report));
-        });
+        self.tasks = nodes.follow(
+            &settings.config.groups,
+            &settings.config.followed_unions(),
+            move |overview, unions, _| {
+                let report = discovery::report(overview.status, &unions, &shared.settings().config.groups);
+                tokio::task::block_in_place(|| shared.observe(report));
+            },
+        );
         for target in self.shared.state.locked().health.keys() {
             let probe = Probe::new(target, &settings);
             self.tasks.push(spawn("health check", probe.repeat(target.clone(), self.shared.clone())));

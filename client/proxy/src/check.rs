@@ -14,24 +14,35 @@ pub async fn check(config: Config) -> Result<Vec<Result<String, String>>, Proble
     crate::generation::open(&config)?;
     let settings = Settings::load(config, tls.as_ref())?;
     let mut lines = Vec::new();
-    for group in &settings.config.groups {
-        let roster = match discovery::ask_all(&settings.nodes, &settings.config, &group.name).await {
+    let mut groups: Vec<_> = settings.config.groups.iter().map(|group| group.name.clone()).collect();
+    for union in &settings.config.unions {
+        match regent_daemon::union_routes(&settings.nodes, &union.name).await {
+            Ok(mut routes) => {
+                lines.extend(crate::union::check::check(&union.name, &routes, &settings).await);
+                routes.members.retain(|member| !groups.contains(&member.group));
+                groups.extend(routes.members.into_iter().map(|member| member.group));
+            }
+            Err(error) => lines.push(Err(format!("union {}: {}", union.name, error.why))),
+        }
+    }
+    for group in &groups {
+        let roster = match discovery::ask_all(&settings.nodes, &settings.config, group).await {
             Ok((roster, ..)) => roster,
             Err(error) => {
-                lines.push(Err(format!("group {}: {error}", group.name)));
+                lines.push(Err(format!("group {group}: {error}")));
                 continue;
             }
         };
-        if !roster.members.values().any(|member| member.is_local) {
+        let has_ports = settings.config.groups.iter().any(|own| own.name == *group);
+        if has_ports && !roster.members.values().any(|member| member.is_local) {
             let region = &settings.config.region;
             lines.push(Ok(format!(
-                "note: group {} has no instance in the region {region}, so no read is local",
-                group.name
+                "note: group {group} has no instance in the region {region}, so no read is local"
             )));
         }
         for (name, member) in &roster.members {
             let instance = Instance::new(name.clone(), member.address.clone());
-            let subject = format!("group {}, instance {name} at {}", group.name, member.address);
+            let subject = format!("group {group}, instance {name} at {}", member.address);
             lines.push(match timeout(PATIENCE, visit(&instance, &roster, &settings)).await {
                 Ok(Ok(finding)) => Ok(format!("{subject}: {finding}")),
                 Ok(Err(failure)) => Err(format!("{subject}: {}", explain(&failure))),

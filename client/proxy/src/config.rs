@@ -1,18 +1,20 @@
 //! The proxy's configuration: a TOML file, overridden by `REGENT_...` variables and flags.
 
 use ipnet::IpNet;
-use regent_client::{GroupName, RegionName};
+use regent_client::{GroupName, RegionName, UnionName};
 use regent_config::{Document, Examples, HttpListen, Places, Problem, Problems};
 pub(crate) use regent_daemon::tls::SslMode;
 use regent_daemon::tls::UpstreamParameters;
 use regent_daemon::{Node, duration};
 use regent_proto::transport::{TlsKeys, TlsMode, is_address};
 use regent_proxy_core::Tier;
+use regent_proxy_core::union::{Port, Timeouts};
 use regent_runtime::log;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -25,8 +27,16 @@ pub const EXAMPLES: Examples = &[
     ("groups.strong", "\":6432\""),
     ("groups.hold", "\"5s\""),
     ("groups.max_staleness", "\"10s\""),
+    ("unions", "[[unions]] with name = \"shop\" and local = \":6432\""),
+    ("unions.name", "\"shop\""),
+    ("unions.local", "\":6432\""),
+    ("unions.hold", "\"5s\""),
+    ("unions.region_timeout", "\"300ms\""),
 ];
 
+const DEFAULT_REGION_TIMEOUT: Duration = Duration::from_millis(300);
+/// Below this, one late heartbeat would move all sessions.
+const REGION_TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(3600);
 const DEFAULT_HOLD: Duration = Duration::from_secs(5);
 
 /// It has no `Debug`, because it has a password.
@@ -42,7 +52,10 @@ pub struct Config {
     #[serde(default)]
     pub(crate) password: String,
     pub(crate) nodes: Vec<Node>,
+    #[serde(default)]
     pub(crate) groups: Vec<GroupConfig>,
+    #[serde(default)]
+    pub(crate) unions: Vec<UnionConfig>,
     /// The addresses at which this proxy reaches instances, where they differ from the registered ones.
     #[serde(default, deserialize_with = "regent_config::addresses")]
     pub(crate) routes: BTreeMap<String, String>,
@@ -96,6 +109,18 @@ pub(crate) struct GroupConfig {
     pub uncommitted_statements: Uncommitted,
 }
 
+#[derive(Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct UnionConfig {
+    pub name: UnionName,
+    local: Listen,
+    home: Option<Listen>,
+    #[serde(default, deserialize_with = "duration")]
+    hold: Option<Duration>,
+    #[serde(default, deserialize_with = "duration")]
+    region_timeout: Option<Duration>,
+}
+
 /// What happens to a session whose acknowledged commit was lost in a failover.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -142,10 +167,38 @@ impl GroupConfig {
     }
 }
 
+impl UnionConfig {
+    pub fn timeouts(&self) -> Timeouts {
+        Timeouts {
+            hold: self.hold.unwrap_or(DEFAULT_HOLD),
+            region: self.region_timeout.unwrap_or(DEFAULT_REGION_TIMEOUT),
+        }
+    }
+
+    pub fn ports(&self) -> impl Iterator<Item = (Port, SocketAddr)> + use<> {
+        let ports = Port::BOTH.into_iter().zip([Some(self.local), self.home]);
+        ports.filter_map(|(port, listen)| Some((port, listen?.0)))
+    }
+
+    /// The settings of a member that has no entry of its own.
+    pub fn member(&self, name: GroupName) -> GroupConfig {
+        GroupConfig {
+            name,
+            strong: self.local,
+            causal: None,
+            eventual: None,
+            hold: self.hold,
+            max_staleness: None,
+            lost_commits: LostCommits::default(),
+            uncommitted_statements: Uncommitted::default(),
+        }
+    }
+}
+
 impl Config {
     pub fn read(document: &Document) -> Result<Config, Problems> {
         let config = Config { places: document.places(), ..document.read()? };
-        let problems = [config.problems(), config.group_problems()].concat();
+        let problems = [config.problems(), config.entry_problems(), config.port_problems()].concat();
         if problems.is_empty() { Ok(config) } else { Err(Problems(problems)) }
     }
 
@@ -153,7 +206,11 @@ impl Config {
         let upstream = &self.upstream_parameters;
         let rules = [
             (self.nodes.is_empty(), "nodes", "name at least one node"),
-            (self.groups.is_empty(), "groups", "name at least one group"),
+            (
+                self.groups.is_empty() && self.unions.is_empty(),
+                "groups",
+                "name at least one group in [[groups]], or a union in [[unions]]",
+            ),
             (
                 self.password.is_empty(),
                 "password",
@@ -186,31 +243,53 @@ impl Config {
         broken.map(|(_, key, what)| self.places.problem(key, what)).collect()
     }
 
-    fn group_problems(&self) -> Vec<Problem> {
+    fn entry_problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
-        let mut names = BTreeSet::new();
-        let mut addresses = BTreeSet::new();
         for (index, group) in self.groups.iter().enumerate() {
-            if !names.insert(&group.name) {
-                problems
-                    .push(self.places.problem(&format!("groups.{index}.name"), "this group is listed twice"));
+            if self.groups[..index].iter().any(|other| other.name == group.name) {
+                problems.push((format!("groups.{index}.name"), "this group is listed twice"));
             }
-            for (tier, address) in group.ports() {
-                let what = if address.port() != 0 && !addresses.insert(address) {
-                    "is used twice. Give each port its own address"
-                } else if address.ip().is_loopback() {
-                    continue;
-                } else if self.client_certificate().is_none() && !self.insecure {
-                    "is reachable from other machines, and TLS is not set up. Set tls_cert or client_tls_cert, listen \
-                     on 127.0.0.1, or set insecure = true"
-                } else {
-                    continue;
-                };
-                problems.push(
-                    self.places
-                        .problem(&format!("groups.{index}.{}", tier.name()), format!("{address} {what}")),
-                );
+        }
+        for (index, union) in self.unions.iter().enumerate() {
+            if self.unions[..index].iter().any(|other| other.name == union.name) {
+                problems.push((format!("unions.{index}.name"), "this union is listed twice"));
             }
+            if !REGION_TIMEOUTS.contains(&union.timeouts().region) {
+                problems.push((format!("unions.{index}.region_timeout"), "expected 200ms to 1h"));
+            }
+        }
+        problems.into_iter().map(|(key, what)| self.places.problem(&key, what)).collect()
+    }
+
+    /// The key and address of each port: first those of the groups, then those of the unions.
+    pub(crate) fn ports(&self) -> Vec<(String, SocketAddr)> {
+        let mut ports = Vec::new();
+        for (index, group) in self.groups.iter().enumerate() {
+            ports.extend(
+                group.ports().map(|(tier, address)| (format!("groups.{index}.{}", tier.name()), address)),
+            );
+        }
+        for (index, union) in self.unions.iter().enumerate() {
+            ports.extend(
+                union.ports().map(|(port, address)| (format!("unions.{index}.{}", port.name()), address)),
+            );
+        }
+        ports
+    }
+
+    fn port_problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let mut addresses = BTreeSet::new();
+        for (key, address) in self.ports() {
+            let what = if address.port() != 0 && !addresses.insert(address) {
+                "is used twice. Give each port its own address"
+            } else if !address.ip().is_loopback() && self.client_certificate().is_none() && !self.insecure {
+                "is reachable from other machines, and TLS is not set up. Set tls_cert or client_tls_cert, listen \
+                 on 127.0.0.1, or set insecure = true"
+            } else {
+                continue;
+            };
+            problems.push(self.places.problem(&key, format!("{address} {what}")));
         }
         problems
     }
@@ -242,7 +321,15 @@ impl Config {
                 .map(|group| (&group.name, group.ports().collect::<Vec<_>>()))
                 .collect::<Vec<_>>()
         });
+        let [unions, new_unions] = [self, new].map(|config| {
+            config
+                .unions
+                .iter()
+                .map(|union| (&union.name, union.ports().collect::<Vec<_>>()))
+                .collect::<Vec<_>>()
+        });
         let keys = [
+            ("unions", unions != new_unions),
             ("groups", ports != new_ports),
             ("region", self.region != new.region),
             ("state_dir", self.state_dir != new.state_dir),

@@ -77,11 +77,16 @@ impl Instance {
     }
 
     pub async fn open_control(&self, settings: &Settings) -> Result<Wire, Failure> {
+        self.open_database(settings, "postgres").await
+    }
+
+    /// Logs in with the proxy's own role.
+    pub async fn open_database(&self, settings: &Settings, database: &str) -> Result<Wire, Failure> {
         self.offers_tls.store(true, Relaxed);
         let mut wire = self.connect(settings).await?;
         let mut startup = Startup::default();
         startup.set("user", ROLE);
-        startup.set("database", "postgres");
+        startup.set("database", database);
         startup.set("application_name", "regent-proxy");
         startup.set("statement_timeout", "0");
         startup.set("default_transaction_read_only", "off");

@@ -11,18 +11,26 @@ use regent_proxy_core::topology::{Name, Roster, Topology};
 use regent_runtime::lock::Lock;
 use regent_runtime::version;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 /// How often silence is looked for.
-const TICK: Duration = Duration::from_millis(10);
+pub(crate) const TICK: Duration = Duration::from_millis(10);
 /// How many texts are remembered as needing the primary.
 const MOST_WRITES: usize = 4096;
 
 /// With the task of its control connection.
 type Watched = (Arc<Instance>, AbortOnDropHandle<()>);
+
+/// The entry of the configuration that a group has its settings from.
+#[derive(Clone, Copy)]
+pub(crate) enum Section {
+    Groups(usize),
+    Unions(usize),
+}
 
 pub(crate) struct Group {
     pub name: GroupName,
@@ -32,8 +40,8 @@ pub(crate) struct Group {
     pub doubts: Doubts,
     pub peers: Peers,
     pub statistics: Statistics,
-    /// Its place in the configuration.
-    index: usize,
+    pub is_in_union: AtomicBool,
+    section: Section,
     topology: Mutex<Topology>,
     instances: Mutex<BTreeMap<Name, Watched>>,
     /// Hashes of statements that look like reads, and that a standby has refused.
@@ -41,15 +49,16 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    pub fn new(shared: Arc<Shared>, index: usize) -> Group {
+    pub fn new(shared: Arc<Shared>, name: GroupName, section: Section) -> Group {
         Group {
-            name: shared.settings().config.groups[index].name.clone(),
+            name,
             shared,
             changes: watch::Sender::new(()),
             doubts: Doubts::default(),
             peers: Peers::default(),
             statistics: Statistics::new(),
-            index,
+            is_in_union: AtomicBool::new(false),
+            section,
             topology: Mutex::default(),
             instances: Mutex::default(),
             writes: Mutex::default(),
@@ -57,7 +66,19 @@ impl Group {
     }
 
     pub fn config(&self) -> GroupConfig {
-        self.shared.settings().config.groups[self.index].clone()
+        let config = &self.shared.settings().config;
+        match self.section {
+            Section::Groups(index) => config.groups[index].clone(),
+            Section::Unions(index) => config.unions[index].member(self.name.clone()),
+        }
+    }
+
+    /// Closes all its connections, unless it has ports of its own.
+    pub fn leave_union(&self) {
+        if let Section::Unions(_) = self.section {
+            self.update(|topology| topology.set_roster(Roster::default(), now()));
+            self.instances.locked().clear();
+        }
     }
 
     pub fn topology(&self) -> MutexGuard<'_, Topology> {

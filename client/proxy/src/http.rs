@@ -3,12 +3,14 @@
 use crate::check::role_name;
 use crate::group::Group;
 use crate::statistics::DESTINATIONS;
+use crate::union::Union;
 use crate::{Shared, now};
 use regent_proto::http::metrics::Scrape;
 use regent_proto::http::{Access, Answer, Request, Site, StatusCode, Tokens, document, verdict};
 use regent_proto::rights::Server;
 use regent_proto::transport::HttpPort;
 use regent_proxy_core::Tier;
+use regent_proxy_core::union::Port;
 use regent_runtime::lock::Lock;
 use regent_runtime::{log, version};
 use serde_json::{Value, json};
@@ -22,6 +24,7 @@ pub(crate) const MOST_CONNECTIONS: usize = 64;
 pub(crate) struct ProxySite {
     pub shared: Arc<Shared>,
     pub groups: Arc<[Arc<Group>]>,
+    pub unions: Vec<Arc<Union>>,
 }
 
 impl Site for ProxySite {
@@ -37,11 +40,17 @@ impl Site for ProxySite {
 }
 
 impl ProxySite {
+    /// With the members of the unions.
+    pub fn all_groups(&self) -> Vec<Arc<Group>> {
+        let members = self.unions.iter().flat_map(|union| union.groups());
+        let others = members.filter(|member| !self.groups.iter().any(|group| group.name == member.name));
+        self.groups.iter().cloned().chain(others).collect()
+    }
+
     /// Listens on the address of the first strong port, unless `http_listen` has one.
     pub async fn serve(self: Arc<Self>) {
         let config = self.shared.settings().config.clone();
-        let hosts: Vec<_> =
-            config.groups.iter().flat_map(|group| group.ports()).map(|(_, address)| address.ip()).collect();
+        let hosts: Vec<_> = config.ports().into_iter().map(|(_, address)| address.ip()).collect();
         let Some(&address) = config.http_listen.addresses(&hosts, USUAL_PORT).first() else { return };
         let access = Access { tls: self.shared.tls.clone(), tokens: Tokens::default() };
         if let Some(file) = config.http_token_file {
@@ -54,8 +63,9 @@ impl ProxySite {
 
     /// A failover leaves it healthy: a load balancer would otherwise end the sessions that are about to move.
     fn is_healthy(&self) -> bool {
+        let targets = self.unions.iter().filter_map(|union| union.target(Port::Local));
         !self.shared.is_draining()
-            && self.groups.iter().any(|group| {
+            && self.groups.iter().cloned().chain(targets).any(|group| {
                 let hold = group.config().hold();
                 let can_check_passwords = group.instances().iter().any(|instance| instance.is_connected());
                 let topology = group.topology();
@@ -68,7 +78,7 @@ impl ProxySite {
     pub fn status(&self) -> Value {
         let config = &self.shared.settings().config;
         let advice = self.shared.tls.as_ref().and_then(|tls| tls.advice());
-        let instances = self.groups.iter().flat_map(|group| group.instances());
+        let instances = self.all_groups().into_iter().flat_map(|group| group.instances());
         let problems = instances.filter_map(|instance| {
             let problem = instance.problem.locked().clone()?;
             Some(format!("instance {}: {problem}", instance.name))
@@ -81,7 +91,8 @@ impl ProxySite {
             "draining": self.shared.is_draining(),
             "nodes_heard_ms_ago": self.shared.nodes_heard.locked().map(|heard| (now() - heard).as_millis() as u64),
             "problems": problems.chain(advice).chain(log::problem()).collect::<Vec<_>>(),
-            "groups": self.groups.iter().map(|group| group_status(group)).collect::<Vec<_>>(),
+            "groups": self.all_groups().into_iter().map(|group| group_status(&group)).collect::<Vec<_>>(),
+            "unions": self.unions.iter().map(|union| union.status()).collect::<Vec<_>>(),
         })
     }
 
@@ -114,6 +125,9 @@ impl ProxySite {
         let help = "Commits that were in flight when their server was lost.";
         let series = self.by_key(|group| &group.statistics.outcomes);
         scrape.counters("regent_proxy_commit_outcomes_total", help, ["group", "outcome"], series);
+        let help = "Whether the local port of a union leads to the proxy's own region.";
+        let series = self.unions.iter().map(|union| ([union.name.to_string()], f64::from(union.is_local())));
+        scrape.gauges("regent_proxy_union_local", help, ["union"], series.collect::<Vec<_>>());
         self.add_routing(&mut scrape);
         scrape.answer()
     }
@@ -122,7 +136,7 @@ impl ProxySite {
         let mut sessions = Vec::new();
         let mut transactions = Vec::new();
         let mut staleness = Vec::new();
-        for group in self.groups.iter() {
+        for group in self.all_groups() {
             let name = group.name.as_str();
             for tier in Tier::ALL {
                 let count = group.statistics.sessions[tier as usize].load(Relaxed);
@@ -153,16 +167,13 @@ impl ProxySite {
     }
 
     fn each<T>(&self, value: impl Fn(&Group) -> T) -> Vec<([String; 1], T)> {
-        self.groups.iter().map(|group| ([group.name.to_string()], value(group))).collect()
+        self.all_groups().into_iter().map(|group| ([group.name.to_string()], value(&group))).collect()
     }
 
     fn by_key(&self, counts: fn(&Group) -> &Mutex<BTreeMap<String, u64>>) -> Vec<([String; 2], u64)> {
-        let series = self.groups.iter().flat_map(|group| {
-            counts(group)
-                .locked()
-                .clone()
-                .into_iter()
-                .map(|(key, count)| ([group.name.to_string(), key], count))
+        let series = self.all_groups().into_iter().flat_map(|group| {
+            let counts = counts(&group).locked().clone();
+            counts.into_iter().map(move |(key, count)| ([group.name.to_string(), key], count))
         });
         series.collect()
     }

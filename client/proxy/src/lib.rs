@@ -2,7 +2,7 @@
 //!
 //! This crate has the sockets and tasks; `regent-proxy-core` decides. `discovery` learns a group's instances from the
 //! nodes, and `control` asks the gate of each where the primary is. A client passes `login`, and then `relay` moves its
-//! bytes, while `router` finds the server for each transaction.
+//! bytes, while `router` finds the server for each transaction. In front of a `union`, it finds the region first.
 
 mod cancel;
 mod check;
@@ -21,13 +21,14 @@ mod samples;
 mod scram;
 mod statistics;
 mod tls;
+mod union;
 mod upstream;
 mod wire;
 
 pub use check::check;
 pub use config::{Config, EXAMPLES};
 
-use group::Group;
+use group::{Group, Section};
 use http::ProxySite;
 use login::{Login, Visitor};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -40,6 +41,7 @@ use regent_proto::transport::warn_rarely;
 use regent_proxy_core::notice::Notice;
 use regent_proxy_core::statements::Texts;
 use regent_proxy_core::topology::Roster;
+use regent_proxy_core::union::Membership;
 use regent_proxy_core::{Tier, Time};
 use regent_runtime::high_water::HighWater;
 use regent_runtime::lock::Lock;
@@ -56,6 +58,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::Instrument;
 use tracing::field::Empty;
+use union::{Seat, Union};
 
 /// The PostgreSQL role of the control connections.
 const ROLE: &str = "regent_proxy";
@@ -173,7 +176,9 @@ impl Shared {
         let descriptors = descriptor_limit();
         let logins = MOST_LOGINS.min(descriptors / 16);
         // Control connections, peers, nodes and HTTP keep theirs, however many clients come.
-        let reserved = logins + http::MOST_CONNECTIONS + 32 * (1 + settings.config.groups.len());
+        let reserved = logins
+            + http::MOST_CONNECTIONS
+            + 32 * (1 + settings.config.groups.len() + 2 * settings.config.unions.len());
         let help = "How long transactions waited for a server or for replay, unless their session stayed at the primary.";
         Shared {
             settings: Mutex::new(Arc::new(settings)),
@@ -283,33 +288,48 @@ impl Proxy {
         let tls = load_tls(&config)?;
         let settings = Settings::load(config.clone(), tls.as_ref())?;
         let mut ports = Vec::new();
-        for (index, group) in config.groups.iter().enumerate() {
-            for (tier, address) in group.ports() {
-                let port = listen(address).map_err(|error| {
-                    let what = format!(
-                        "cannot listen on {address}: {error}. Stop what uses it, or choose another address"
-                    );
-                    config.places.problem(&format!("groups.{index}.{}", tier.name()), what)
-                });
-                ports.push((index, tier, port?));
-            }
+        for (key, address) in config.ports() {
+            ports.push(listen(address).map_err(|error| {
+                let what = format!(
+                    "cannot listen on {address}: {error}. Stop what uses it, or choose another address"
+                );
+                config.places.problem(&key, what)
+            })?);
         }
         let generations = generation::open(&settings.config)?;
         let shared = Arc::new(Shared::new(settings, tls, limits, generations));
-        let groups: Arc<[_]> =
-            (0..config.groups.len()).map(|index| Arc::new(Group::new(shared.clone(), index))).collect();
+        let groups = config.groups.iter().enumerate();
+        let groups: Arc<[_]> = groups
+            .map(|(index, group)| {
+                Arc::new(Group::new(shared.clone(), group.name.clone(), Section::Groups(index)))
+            })
+            .collect();
+        let addresses = ports.iter().map(|(_, address)| *address).collect();
+        let mut ports = ports.into_iter();
         for group in groups.iter() {
             group.peers.configure(group, &config.peers);
             shared.spawn("failure detection", group.clone().tick());
             shared.spawn("log of changes", statistics::log_changes(group.clone()));
+            for ((tier, _), (listener, address)) in group.config().ports().zip(&mut ports) {
+                tracing::info!("group {}: the {} port is {address}", group.name, tier.name());
+                shared.spawn(
+                    "listener",
+                    accept(listener, Entrance::Group(group.clone(), tier), groups.clone()),
+                );
+            }
         }
-        let mut addresses = Vec::new();
-        for (index, tier, (listener, address)) in ports {
-            tracing::info!("group {}: the {} port is {address}", groups[index].name, tier.name());
-            addresses.push(address);
-            shared.spawn("listener", accept(listener, tier, groups[index].clone(), groups.clone()));
+        let mut unions = Vec::new();
+        for (index, entry) in config.unions.iter().enumerate() {
+            let union = Arc::new(Union::new(shared.clone(), index, groups.clone()));
+            shared.spawn("choice of region", union.clone().tick());
+            for ((port, _), (listener, address)) in entry.ports().zip(&mut ports) {
+                tracing::info!("union {}: the {} port is {address}", union.name, port.name());
+                let entrance = Entrance::Union(Seat::new(union.clone(), port));
+                shared.spawn("listener", accept(listener, entrance, groups.clone()));
+            }
+            unions.push(union);
         }
-        let site = Arc::new(ProxySite { shared: shared.clone(), groups });
+        let site = Arc::new(ProxySite { shared: shared.clone(), groups, unions });
         shared.spawn("HTTP", site.clone().serve());
         shared.spawn("latency samples", samples::send(shared.clone()));
         shared.spawn("certificates", shared.clone().follow_certificates());
@@ -321,16 +341,27 @@ impl Proxy {
         for group in self.site.groups.iter() {
             self.site.shared.spawn("discovery", discovery::follow(group.clone()));
         }
+        for union in &self.site.unions {
+            self.site.shared.spawn("discovery", union.clone().follow_nodes());
+        }
+    }
+
+    /// Sets the members of a union in place of the nodes.
+    pub fn set_membership(&self, union: &str, membership: Membership) {
+        if let Some(union) = self.site.unions.iter().find(|one| one.name.as_str() == union) {
+            union.set_membership(membership);
+        }
     }
 
     /// Sets the instances of a group in place of the nodes.
     pub fn set_roster(&self, group: &str, roster: Roster) {
-        if let Some(group) = self.site.groups.iter().find(|one| one.name.as_str() == group) {
+        if let Some(group) = self.site.all_groups().iter().find(|one| one.name.as_str() == group) {
             group.set_roster(roster);
         }
     }
 
-    /// For each group in turn: its strong, causal and eventual port, as far as it has them.
+    /// For each group in turn: its strong, causal and eventual port, as far as it has them. Then each union's local
+    /// and home port.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
@@ -362,7 +393,7 @@ impl Proxy {
         let shared = &self.site.shared;
         tracing::info!("shutting down; sessions left: {}", shared.sessions.len());
         shared.is_draining.store(true, Ordering::Relaxed);
-        self.site.groups.iter().for_each(|group| group.changes.send_replace(()));
+        self.site.all_groups().iter().for_each(|group| group.changes.send_replace(()));
         shared.sessions.close();
         if tokio::time::timeout(DRAIN_TIME, shared.sessions.wait()).await.is_err() {
             tracing::warn!("closing {} sessions that are still in a transaction", shared.sessions.len());
@@ -384,8 +415,13 @@ fn listen(address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
     Ok((socket.listen(MOST_LOGINS as u32)?, address))
 }
 
-async fn accept(listener: TcpListener, port: Tier, group: Arc<Group>, groups: Arc<[Arc<Group>]>) {
-    let shared = &group.shared;
+/// What a port leads to.
+enum Entrance {
+    Group(Arc<Group>, Tier),
+    Union(Seat),
+}
+
+async fn accept(listener: TcpListener, entrance: Entrance, groups: Arc<[Arc<Group>]>) {
     // Dropping the set ends the connections. A panic in one of them ends only that one.
     let mut connections = tokio::task::JoinSet::new();
     loop {
@@ -400,10 +436,15 @@ async fn accept(listener: TcpListener, port: Tier, group: Arc<Group>, groups: Ar
                 }
             },
         };
+        let (group, port, seat) = match &entrance {
+            Entrance::Group(group, tier) => (group.clone(), *tier, None),
+            Entrance::Union(seat) => (seat.entrance(), Tier::Strong, Some(seat.clone())),
+        };
+        let shared = &group.shared;
         samples::measure(shared, &stream, client.ip().to_canonical());
         let permit = shared.logins.clone().acquire_owned().await;
         let address = client.ip().to_canonical();
-        let login = Login { group: group.clone(), port, address, settings: shared.settings() };
+        let login = Login { group: group.clone(), seat, port, address, settings: shared.settings() };
         let span = tracing::error_span!("session", %client, user = Empty, database = Empty, application_name = Empty);
         let login = Box::pin(login.run(stream).instrument(span));
         let sessions = shared.sessions.clone();

@@ -8,6 +8,7 @@ use crate::router::{PAUSE, Router, Want};
 use crate::scram::{self, Secret};
 use crate::statistics::count;
 use crate::tls::{ALPN, Acceptor};
+use crate::union::Seat;
 use crate::upstream::{Account, Link, Method, NEEDS_SCRAM};
 use crate::wire::{Failure, Wire};
 use crate::{Settings, now, peers, shutting_down};
@@ -45,6 +46,8 @@ pub(crate) enum Visitor {
 
 pub(crate) struct Login {
     pub group: Arc<Group>,
+    /// On the port of a union.
+    pub seat: Option<Seat>,
     pub port: Tier,
     pub address: IpAddr,
     pub settings: Arc<Settings>,
@@ -52,7 +55,7 @@ pub(crate) struct Login {
 
 impl Login {
     /// `None` if the connection has been dealt with.
-    pub async fn run(self, stream: TcpStream) -> Option<Visitor> {
+    pub async fn run(mut self, stream: TcpStream) -> Option<Visitor> {
         let (mut client, greeting) = timeout(PATIENCE, self.greet(stream)).await.ok()?.ok()?;
         let failure = match greeting.and_then(|greeting| self.check(&client, greeting)) {
             Ok(Greeting::Cancel { key, is_forwarded }) => {
@@ -152,7 +155,7 @@ impl Login {
     }
 
     async fn start_session(
-        &self,
+        &mut self,
         client: &mut Wire,
         mut startup: Startup,
     ) -> Result<(Session, Router, Cancel), Failure> {
@@ -170,8 +173,11 @@ impl Login {
         if let Some(negotiation) = startup.negotiate() {
             client.send(&negotiation).await?;
         }
-        let hold = self.group.config().hold();
-        let verifier = timeout(hold, self.verifier(startup.get("user"))).await.map_err(|_| {
+        let hold = self.seat.as_ref().map_or_else(|| self.group.config().hold(), Seat::hold);
+        let verifier = timeout(hold, self.find_verifier(startup.get("user"))).await.map_err(|_| {
+            if let Some(seat) = &self.seat {
+                return seat.unreachable();
+            }
             let message =
                 format!("regent-proxy has no usable connection to any instance of group {}", self.group.name);
             Notice::error("57P03", message, "The proxy's log and `regent-proxy --check` say why.")
@@ -182,13 +188,16 @@ impl Login {
         };
         let mut session =
             Session::new(self.port, self.group.shared.texts.clone(), startup.mentions("regent.report"));
-        let mut router = Router::new(self.group.clone(), self.account(startup, secret));
+        let mut router = Router::new(self.group.clone(), self.seat.clone(), self.account(startup, secret));
         let demand = Demand { tier: self.port, after: None, hash: 0, is_failed: false };
         let want = Want { demand, settings: None, pin: None, bytes: 0, avoided: Vec::new() };
         let side = match router.account.secret {
             Some(_) => timeout(hold, router.find(want)).await.map_err(|_| router.timed_out(self.port))??,
             None => Box::pin(self.pass_through(client, &mut router, &want)).await?,
         };
+        if let Some(seat) = &self.seat {
+            seat.check_database(&router.account.startup)?;
+        }
         let link =
             router.link(Some(side)).ok_or_else(|| io::Error::other("the server connection is gone"))?;
         let cancel = Cancel::register(self.group.shared.clone(), link.welcome.key);
@@ -237,6 +246,19 @@ impl Login {
             .ready()
             .filter(|name| (self.port == Tier::Strong || !avoided.is_empty()) && !avoided.contains(name));
         primary.or_else(|| topology.nearest_server(avoided)).cloned()
+    }
+
+    /// In a union, asks whichever region the port leads to.
+    async fn find_verifier(&mut self, user: &[u8]) -> Option<Verifier> {
+        while let Some(seat) = &mut self.seat {
+            self.group = seat.follow().await;
+            let seat = seat.clone();
+            tokio::select! {
+                verifier = self.verifier(user) => return verifier,
+                () = seat.until_displaced() => {}
+            }
+        }
+        self.verifier(user).await
     }
 
     async fn verifier(&self, user: &[u8]) -> Option<Verifier> {

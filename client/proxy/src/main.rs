@@ -22,8 +22,11 @@ const EXIT_USAGE: u8 = 2;
 #[command(name = PROGRAM, version = version::FULL, arg_required_else_help = true)]
 struct Flags {
     /// The group to serve, without a configuration file.
-    #[arg(required_unless_present_any = ["config", "print_sql"], conflicts_with = "config", requires = "nodes")]
+    #[arg(required_unless_present_any = ["config", "print_sql", "union"], conflicts_with = "config", requires = "nodes")]
     group: Option<String>,
+    /// The union to serve instead of a group.
+    #[arg(long, conflicts_with_all = ["group", "config", "causal", "eventual"], requires = "nodes")]
+    union: Option<String>,
     /// The configuration, a TOML file.
     #[arg(long, value_name = "FILE", env = "REGENT_PROXY_CONFIG", conflicts_with_all = ["nodes", "listen", "causal", "eventual"])]
     config: Option<PathBuf>,
@@ -33,7 +36,7 @@ struct Flags {
     /// The nodes, as HOST:PORT with commas.
     #[arg(long, value_name = "ADDRESSES", value_delimiter = ',')]
     nodes: Vec<String>,
-    /// The strong port, which leads to the primary.
+    /// The strong port, which leads to the primary. In a union, to that of the nearest healthy region.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:6432")]
     listen: String,
     /// The causal port: reads come from a nearby standby and include earlier writes.
@@ -42,6 +45,9 @@ struct Flags {
     /// The eventual port: read-only, from the nearest standby.
     #[arg(long, value_name = "ADDRESS")]
     eventual: Option<String>,
+    /// A second port, which leads to the union's home region.
+    #[arg(long, value_name = "ADDRESS", requires = "union", conflicts_with_all = ["group", "config"])]
+    home: Option<String>,
     /// Where to serve /healthz, /status and /metrics, or "off" [default: port 6480].
     #[arg(long, value_name = "ADDRESS")]
     http_listen: Option<String>,
@@ -88,8 +94,15 @@ impl Flags {
     fn as_toml(&self) -> String {
         let mut lines: Vec<_> =
             self.nodes.iter().map(|node| format!("[[nodes]]\naddress = {}", json!(node))).collect();
-        lines.push(format!("[[groups]]\nstrong = {}", json!(self.listen)));
-        for (key, value) in [("name", &self.group), ("causal", &self.causal), ("eventual", &self.eventual)] {
+        let entry = if self.union.is_some() { "[[unions]]\nlocal" } else { "[[groups]]\nstrong" };
+        lines.push(format!("{entry} = {}", json!(self.listen)));
+        for (key, value) in [
+            ("name", &self.group),
+            ("name", &self.union),
+            ("home", &self.home),
+            ("causal", &self.causal),
+            ("eventual", &self.eventual),
+        ] {
             lines.extend(value.iter().map(|value| format!("{key} = {}", json!(value))));
         }
         lines.join("\n")
@@ -103,6 +116,9 @@ impl Flags {
                 ("groups.strong", "--listen"),
                 ("groups.name", "GROUP"),
                 ("groups.", "--"),
+                ("unions.local", "--listen"),
+                ("unions.name", "--union"),
+                ("unions.", "--"),
                 ("nodes.address", "--nodes"),
                 ("region", "--region"),
             ];

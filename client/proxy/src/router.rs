@@ -3,6 +3,7 @@
 use crate::group::Group;
 use crate::now;
 use crate::statistics::Counted;
+use crate::union::Seat;
 use crate::upstream::{Account, Link};
 use crate::wire::Failure;
 use regent_proxy_core::notice::{Notice, Severity};
@@ -25,6 +26,7 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 const FLUSH_TIME: Duration = Duration::from_millis(600);
 const FAIL_TRANSACTION: &str = "BEGIN; SHOW \"regent-proxy: this transaction was lost with its server\"";
 
+#[derive(Clone)]
 pub(crate) struct Want<'a> {
     pub demand: Demand,
     /// `None` at login, where the session takes those of its first server.
@@ -48,6 +50,8 @@ type Opening = AbortOnDropHandle<Result<Link, Failure>>;
 
 pub(crate) struct Router {
     pub group: Arc<Group>,
+    /// On the port of a union, where `group` changes.
+    pub seat: Option<Box<Seat>>,
     pub account: Arc<Account>,
     pub links: [Option<Link>; 2],
     /// A login at the likely next primary. It takes several round trips, and survives the promotion.
@@ -58,9 +62,10 @@ pub(crate) struct Router {
 }
 
 impl Router {
-    pub fn new(group: Arc<Group>, account: Account) -> Router {
+    pub fn new(group: Arc<Group>, seat: Option<Seat>, account: Account) -> Router {
         Router {
             group,
+            seat: seat.map(Box::new),
             account: Arc::new(account),
             links: [None, None],
             advance: None,
@@ -74,7 +79,33 @@ impl Router {
     }
 
     /// Does not give up by itself. When cancelled, it leaves no connection in the middle of an exchange.
-    pub async fn find(&mut self, mut want: Want<'_>) -> Result<Side, Notice> {
+    pub async fn find(&mut self, want: Want<'_>) -> Result<Side, Notice> {
+        if self.seat.is_some() {
+            Box::pin(self.find_region(want)).await
+        } else {
+            self.find_in_group(want).await
+        }
+    }
+
+    /// Closes the connections to any other group. Nothing may be in flight.
+    pub fn enter(&mut self, group: Arc<Group>) {
+        if Arc::ptr_eq(&group, &self.group) {
+            return;
+        }
+        for link in self.links.iter_mut().filter_map(Option::take) {
+            self.group.statistics.moved.fetch_add(1, Ordering::Relaxed);
+            link.close();
+        }
+        self.advance = None;
+        self.group = group;
+    }
+
+    /// How long a transaction waits for a server.
+    pub fn hold(&self) -> Duration {
+        self.seat.as_ref().map_or_else(|| self.group.config().hold(), |seat| seat.hold())
+    }
+
+    pub async fn find_in_group(&mut self, mut want: Want<'_>) -> Result<Side, Notice> {
         let group = self.group.clone();
         self.failure = None;
         self.check_after(want.demand.after).await?;
@@ -119,7 +150,7 @@ impl Router {
     /// The error for a transaction that has waited for `hold`.
     pub fn timed_out(&self, tier: Tier) -> Notice {
         let config = self.group.config();
-        let hold = humantime::format_duration(config.hold());
+        let hold = humantime::format_duration(self.hold());
         let server = if tier == Tier::Strong { "primary" } else { "server for this read" };
         let error = Notice::unavailable(format!("group {} has had no {server} for {hold}", config.name));
         match (&self.failure, config.max_staleness, self.group.topology().freshest(now())) {

@@ -2,6 +2,7 @@
 
 use crate::group::Group;
 use crate::now;
+use regent_proxy_core::Tier;
 use regent_proxy_core::topology::Name;
 use regent_runtime::lock::Lock;
 use std::collections::BTreeMap;
@@ -75,6 +76,22 @@ impl Counted<'_> {
 impl Drop for Counted<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Counts a session in a group until it is dropped.
+pub(crate) struct Presence(Arc<Group>, Tier);
+
+impl Presence {
+    pub fn new(group: Arc<Group>, port: Tier) -> Presence {
+        group.statistics.sessions[port as usize].fetch_add(1, Relaxed);
+        Presence(group, port)
+    }
+}
+
+impl Drop for Presence {
+    fn drop(&mut self) {
+        self.0.statistics.sessions[self.1 as usize].fetch_sub(1, Relaxed);
     }
 }
 

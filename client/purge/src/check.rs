@@ -6,15 +6,34 @@ use crate::database::Database;
 use crate::discovery;
 use crate::wire::{Purpose, Wire};
 use anyhow::{Context, Error};
+use regent_client::GroupName;
 use regent_config::Problems;
 use regent_daemon::{Finding, Nodes, now};
 
 pub(crate) async fn check(config: &Config, nodes: &Nodes) -> Result<Vec<Finding>, Problems> {
     let apis = Api::load_all(config)?;
-    let mut findings = match Box::pin(tables(config, nodes)).await {
-        Ok(findings) => findings,
-        Err(error) => return Ok(vec![Err(format!("group {}: {error:#}", config.group))]),
+    let groups = match &config.union {
+        Some(union) => match nodes.ask_union(union).await {
+            Ok(routes) => discovery::members(&routes),
+            Err(error) => return Ok(vec![Err(format!("union {union}: {error}"))]),
+        },
+        None => config.group.as_slice().to_vec(),
     };
+    let mut findings = Vec::new();
+    for group in &groups {
+        let problem = match Box::pin(tables(group, config, nodes)).await {
+            Ok(tables) if findings.is_empty() || tables == findings => {
+                findings = tables;
+                continue;
+            }
+            Ok(_) => format!(
+                "it publishes other tables than {}. Run the same --print-sql in every region",
+                groups[0]
+            ),
+            Err(error) => format!("{error:#}"),
+        };
+        return Ok(vec![Err(format!("group {group}: {problem}"))]);
+    }
     for mut api in apis {
         findings.push(match api.purge(&["regent-purge-check".to_owned()]).await {
             Ok(()) => Ok(format!("cache {}: accepts purges", api.name)),
@@ -24,12 +43,12 @@ pub(crate) async fn check(config: &Config, nodes: &Nodes) -> Result<Vec<Finding>
     Ok(findings)
 }
 
-async fn tables(config: &Config, nodes: &Nodes) -> anyhow::Result<Vec<Finding>> {
-    let overview = nodes.ask(std::slice::from_ref(&config.group)).await.map_err(Error::msg)?;
-    let view = discovery::view(&overview, now(), config).map_err(Error::msg)?;
+async fn tables(group: &GroupName, config: &Config, nodes: &Nodes) -> anyhow::Result<Vec<Finding>> {
+    let overview = nodes.ask(std::slice::from_ref(group)).await.map_err(Error::msg)?;
+    let view = discovery::view(&overview, group, now(), config).map_err(Error::msg)?;
     let primary = view.primary.context("it has no primary yet")?;
     let subject = format!("{} at {}", primary.name, primary.address);
-    let catalog = Database::open(&primary, config).await.context(subject.clone())?.catalog().await?;
+    let catalog = Database::open(group, &primary, config).await.context(subject.clone())?.catalog().await?;
     Wire::connect(&primary.address, config, Purpose::Replication).await.context(subject)?;
     let lines = catalog.iter().map(|(table, key)| match key.as_slice() {
         [] => format!("tags {table}, {table}:* (no primary key)"),

@@ -1,6 +1,6 @@
 //! The purger's configuration.
 
-use regent_client::GroupName;
+use regent_client::{GroupName, UnionName};
 use regent_config::{Document, Examples, Problem, Problems, variables};
 use regent_daemon::http::Url;
 use regent_daemon::tls::{SslMode, UpstreamParameters};
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 const EXAMPLES: Examples = &[
     ("group", "\"orders\""),
+    ("union", "\"shop\""),
     ("database", "\"shop\""),
     ("nodes.address", "\"10.1.0.10:7400\""),
     ("caches", "[[caches]] with kind, url and token_file"),
@@ -21,7 +22,8 @@ const EXAMPLES: Examples = &[
 const DEFAULT_SETTLE: Duration = Duration::from_secs(2);
 
 regent_daemon::config! {
-    pub(crate) group: GroupName,
+    pub(crate) group: Option<GroupName>,
+    pub(crate) union: Option<UnionName>,
     pub(crate) database: String,
     /// Of the role `regent_purge`.
     #[serde(default)]
@@ -71,6 +73,11 @@ impl Config {
         let upstream = &self.upstream_parameters;
         let lacks_roots = upstream.sslmode >= SslMode::VerifyCa && upstream.sslrootcert.is_none();
         let rules = [
+            (
+                self.group.is_some() == self.union.is_some(),
+                "group",
+                "set either group or union, like group = \"orders\"",
+            ),
             (
                 self.nodes.is_empty(),
                 "nodes",

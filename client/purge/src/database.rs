@@ -8,6 +8,7 @@ use crate::decide::view::Primary;
 use crate::wire::{Purpose, Wire};
 use anyhow::{Context, Result, ensure};
 use postgres_protocol::escape::escape_literal;
+use regent_client::GroupName;
 
 const SERVER: &str = "
 SELECT current_setting('wal_level'), pg_is_in_recovery(), current_setting('regent.position', true),
@@ -49,7 +50,7 @@ pub(crate) struct Database {
 }
 
 impl Database {
-    pub async fn open(primary: &Primary, config: &Config) -> Result<Database> {
+    pub async fn open(group: &GroupName, primary: &Primary, config: &Config) -> Result<Database> {
         let mut wire = Wire::connect(&primary.address, config, Purpose::Queries).await?;
         let [wal_level, in_recovery, gate, system, slot_name] = wire.row(SERVER).await?;
         ensure!(
@@ -60,8 +61,7 @@ impl Database {
         ensure!(in_recovery == "f", "it is still in recovery");
         ensure!(
             wal_level == "logical",
-            "wal_level is {wal_level}. Run `regent config {} set wal_level=logical --restart`",
-            config.group
+            "wal_level is {wal_level}. Run `regent config {group} set wal_level=logical --restart`"
         );
         Ok(Database { wire, slot_name })
     }

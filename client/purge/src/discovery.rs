@@ -3,10 +3,19 @@
 use crate::config::Config;
 use crate::decide::Time;
 use crate::decide::view::{Primary, Replay, View};
-use regent_client::{InstanceStatus, Overview};
+use regent_client::{GroupName, InstanceStatus, Overview, UnionRoutes};
 
-pub(crate) fn view(overview: &Overview, asked: Time, config: &Config) -> Result<View, String> {
-    let status = overview.status.groups.iter().find(|status| status.group.name == config.group);
+pub(crate) fn members(routes: &UnionRoutes) -> Vec<GroupName> {
+    routes.members.iter().map(|member| member.group.clone()).collect()
+}
+
+pub(crate) fn view(
+    overview: &Overview,
+    group: &GroupName,
+    asked: Time,
+    config: &Config,
+) -> Result<View, String> {
+    let status = overview.status.groups.iter().find(|status| status.group.name == *group);
     let status =
         status.ok_or("the nodes do not know this group. `regent group list` shows those that exist")?;
     let group = &status.group;

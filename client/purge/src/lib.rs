@@ -17,6 +17,7 @@ pub mod decide;
 mod discovery;
 mod http;
 mod session;
+mod source;
 mod wire;
 
 pub use config::Config;
@@ -25,18 +26,17 @@ pub use database::setup_sql;
 use api::Api;
 use cache::Cache;
 use decide::tags::Tags;
-use decide::view::View;
 use regent_client::Tls;
 use regent_config::Problems;
 use regent_daemon::tls::Connector;
-use regent_daemon::{Daemon, Finding, Nodes, Task, spawn};
+use regent_daemon::{Daemon, Finding, Nodes, Task, now, spawn};
 use regent_proto::transport::warn_rarely;
 use regent_runtime::lock::Lock;
+use source::Sources;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::watch;
 
 #[derive(Clone, Default, PartialEq, Eq)]
 enum Role {
@@ -69,17 +69,12 @@ impl Progress {
 pub struct Shared {
     config: Mutex<Arc<Config>>,
     tls: Option<Tls>,
-    view: watch::Sender<View>,
+    /// Locked before `caches`.
+    sources: Mutex<Sources>,
     caches: Mutex<BTreeMap<String, Arc<Cache>>>,
-    progress: Mutex<Progress>,
 }
 
 impl Shared {
-    /// Takes what a node says about the group.
-    pub fn observe(&self, view: View) {
-        self.view.send_modify(|known| known.update(view));
-    }
-
     fn config(&self) -> Arc<Config> {
         self.config.locked().clone()
     }
@@ -90,12 +85,14 @@ impl Shared {
 
     /// A cache that stays keeps its outbox. A new one may hold anything.
     fn deliver_to(&self, apis: Vec<Api>) -> Vec<Task> {
+        let mut everything = Tags::default();
+        self.sources().iter().for_each(|source| everything.merge(&source.progress.locked().everything));
         let mut caches = self.caches.locked();
         caches.retain(|name, _| apis.iter().any(|api| api.name == *name));
         let tasks = apis.into_iter().map(|api| {
             let cache = caches.entry(api.name.clone()).or_insert_with(|| {
                 let cache = Cache::default();
-                cache.purge(&self.progress.locked().everything);
+                cache.purge(&everything);
                 Arc::new(cache)
             });
             spawn("cache", cache.clone().deliver(api))
@@ -107,9 +104,14 @@ impl Shared {
 /// A running purger. Dropping it closes its connections.
 pub struct Purger {
     shared: Arc<Shared>,
-    /// A reload replaces these, and keeps the session.
+    /// A reload replaces these, and keeps the sessions.
     tasks: Vec<Task>,
-    _session: Task,
+}
+
+impl Drop for Purger {
+    fn drop(&mut self) {
+        *self.shared.sources.locked() = Sources::default();
+    }
 }
 
 impl Daemon for Purger {
@@ -133,12 +135,11 @@ impl Daemon for Purger {
         let shared = Arc::new(Shared {
             config: Mutex::new(Arc::new(config.clone())),
             tls: nodes.tls.clone(),
-            view: watch::Sender::default(),
+            sources: Mutex::default(),
             caches: Mutex::default(),
-            progress: Mutex::default(),
         });
-        let mut purger =
-            Purger { _session: spawn("session", session::follow(shared.clone())), shared, tasks: Vec::new() };
+        shared.observe_members(config.group.as_slice(), (0, 0), now());
+        let mut purger = Purger { shared, tasks: Vec::new() };
         purger.reload(config, nodes)?;
         Ok(purger)
     }
@@ -146,20 +147,33 @@ impl Daemon for Purger {
     fn reload(&mut self, config: Config, nodes: Nodes) -> Result<(), Problems> {
         let shared = self.shared.clone();
         let old = shared.config();
-        if (&old.group, &old.database, old.settle()) != (&config.group, &config.database, config.settle()) {
+        if (&old.group, &old.union, &old.database, old.settle())
+            != (&config.group, &config.union, &config.database, config.settle())
+        {
             return Err(config
                 .places
-                .problem("", "a change of group, database or settle needs a restart")
+                .problem("", "a change of group, union, database or settle needs a restart")
                 .into());
         }
         self.tasks = shared.deliver_to(Api::load_all(&config)?);
         *shared.config.locked() = Arc::new(config.clone());
-        self.tasks.extend(nodes.follow(std::slice::from_ref(&old.group), move |overview, asked| {
-            match discovery::view(&overview, asked, &config) {
-                Ok(view) => shared.observe(view),
-                Err(why) => warn_rarely(format!("group {}: {why}", config.group)),
-            }
-        }));
+        self.tasks.extend(nodes.follow(
+            old.group.as_slice(),
+            old.union.as_slice(),
+            move |overview, unions, asked| {
+                let mut groups = config.group.as_slice().to_vec();
+                if let Some(routes) = unions.values().next() {
+                    groups = discovery::members(routes);
+                    shared.observe_members(&groups, (routes.id, routes.revision.0), now());
+                }
+                for group in &groups {
+                    match discovery::view(&overview, group, asked, &config) {
+                        Ok(view) => shared.observe(group, view),
+                        Err(why) => warn_rarely(format!("group {group}: {why}")),
+                    }
+                }
+            },
+        ));
         Ok(())
     }
 

@@ -5,6 +5,7 @@ use crate::decide::changes::{Catalog, Decoder};
 use crate::decide::schedule::Schedule;
 use crate::decide::tags::Tags;
 use crate::decide::view::Primary;
+use crate::source::Source;
 use crate::wire::{Purpose, Wire};
 use crate::{Role, Shared};
 use anyhow::{Context, Result, bail, ensure};
@@ -28,43 +29,43 @@ const MOST_LAG_BYTES: u64 = 1 << 30;
 const LIMIT_IDLE_TIME: &str =
     "SELECT set_config(name, '5s', false) FROM pg_settings WHERE name = 'idle_session_timeout'";
 
-pub(crate) async fn follow(shared: Arc<Shared>) {
-    let mut views = shared.view.subscribe();
+pub(crate) async fn follow(shared: Arc<Shared>, source: Arc<Source>) {
+    let mut views = source.view.subscribe();
     loop {
         let primary = views.borrow().primary.clone();
         if let Some(primary) = primary {
             let problem = tokio::select! {
-                Err(error) = Box::pin(run(&shared, &primary)) => format!("{error:#}"),
+                Err(error) = Box::pin(run(&shared, &source, &primary)) => format!("{error:#}"),
                 _ = views.wait_for(|view| view.primary.as_ref() != Some(&primary)) => "the primary has changed".to_owned(),
             };
             let problem =
                 format!("not reading changes from {} at {}: {problem}", primary.name, primary.address);
             warn_rarely(problem.clone());
-            shared.progress.locked().role = Role::Disconnected(problem);
+            source.progress.locked().role = Role::Disconnected(problem);
         }
         sleep(POLL).await;
     }
 }
 
-async fn run(shared: &Shared, primary: &Primary) -> Result<Infallible> {
+async fn run(shared: &Shared, source: &Source, primary: &Primary) -> Result<Infallible> {
     let config = shared.config();
-    let mut database = Database::open(primary, &config).await?;
-    wait_as_spare(shared, &mut database).await?;
+    let mut database = Database::open(&source.group, primary, &config).await?;
+    wait_as_spare(shared, source, &mut database).await?;
     let catalog = database.catalog().await?;
     let mut wire = Wire::connect(&primary.address, &config, Purpose::Replication).await?;
     let [_, timeline] = wire.row("IDENTIFY_SYSTEM").await?;
     let [pid] = wire.row("SELECT pg_backend_pid()").await?;
     wire.rows::<0>(LIMIT_IDLE_TIME).await?;
-    let start = start_stream(shared, &mut database, &mut wire).await?;
+    let start = start_stream(shared, source, &mut database, &mut wire).await?;
     tracing::info!(
         "reading the changes of {} tables from {}, after a full purge",
         catalog.len(),
         primary.name
     );
     let everything = Tags::of_tables(catalog.keys());
-    shared.progress.locked().activate(everything.clone());
+    source.progress.locked().activate(everything.clone());
     let schedule = Mutex::new(Schedule::new(everything, start, config.settle()));
-    let session = Session { shared, catalog, schedule, timeline: timeline.parse()?, pid };
+    let session = Session { shared, source, catalog, schedule, timeline: timeline.parse()?, pid };
     tokio::select! {
         failure = session.read(wire, start) => failure,
         failure = session.inspect(database) => failure,
@@ -73,7 +74,7 @@ async fn run(shared: &Shared, primary: &Primary) -> Result<Infallible> {
 }
 
 /// The slot's name is the lock between purgers.
-async fn wait_as_spare(shared: &Shared, database: &mut Database) -> Result<()> {
+async fn wait_as_spare(shared: &Shared, source: &Source, database: &mut Database) -> Result<()> {
     let mut covered = now();
     loop {
         match database.slot().await? {
@@ -81,11 +82,11 @@ async fn wait_as_spare(shared: &Shared, database: &mut Database) -> Result<()> {
             Slot::Starting if now() < covered + BLIND_INTERVAL => {}
             // Its creator may be dead: a server process that waits for a lock does not notice.
             Slot::Starting => {
-                purge_blindly(shared, database).await?;
+                purge_blindly(shared, source, database).await?;
                 covered = now();
             }
             Slot::Streaming { .. } => {
-                if std::mem::replace(&mut shared.progress.locked().role, Role::Spare) != Role::Spare {
+                if std::mem::replace(&mut source.progress.locked().role, Role::Spare) != Role::Spare {
                     tracing::info!(
                         "another purger holds the slot {}; this one is a spare",
                         database.slot_name
@@ -97,26 +98,31 @@ async fn wait_as_spare(shared: &Shared, database: &mut Database) -> Result<()> {
     }
 }
 
-async fn purge_blindly(shared: &Shared, database: &mut Database) -> Result<()> {
+async fn purge_blindly(shared: &Shared, source: &Source, database: &mut Database) -> Result<()> {
     shared.purge(&Tags::of_tables(database.catalog().await?.keys()));
     let problem = "the new slot waits for long transactions to end, and everything is purged every 5 s meanwhile. \
                    Look for them in pg_stat_activity";
     warn_rarely(problem.to_owned());
-    let mut progress = shared.progress.locked();
+    let mut progress = source.progress.locked();
     progress.role = Role::Disconnected(problem.to_owned());
     progress.full_purges += 1;
     Ok(())
 }
 
 /// Returns the LSN after which the stream has every commit.
-async fn start_stream(shared: &Shared, database: &mut Database, wire: &mut Wire) -> Result<u64> {
+async fn start_stream(
+    shared: &Shared,
+    source: &Source,
+    database: &mut Database,
+    wire: &mut Wire,
+) -> Result<u64> {
     let slot = database.slot_name.clone();
     let create = format!("CREATE_REPLICATION_SLOT {slot} TEMPORARY LOGICAL pgoutput NOEXPORT_SNAPSHOT");
     let mut creation = Box::pin(wire.run(&create));
     let [_, start] = loop {
         match timeout(BLIND_INTERVAL, &mut creation).await {
             Ok(rows) => break rows?.pop().context("it created no slot")?,
-            Err(_) => purge_blindly(shared, database).await?,
+            Err(_) => purge_blindly(shared, source, database).await?,
         }
         ensure!(!matches!(database.slot().await?, Slot::Absent), "the slot is gone");
     };
@@ -129,6 +135,7 @@ async fn start_stream(shared: &Shared, database: &mut Database, wire: &mut Wire)
 
 struct Session<'a> {
     shared: &'a Shared,
+    source: &'a Source,
     catalog: Catalog,
     schedule: Mutex<Schedule>,
     timeline: u32,
@@ -162,7 +169,7 @@ impl Session<'_> {
             position = position.max(commit.lsn);
             if !commit.tags.is_empty() {
                 self.schedule.locked().commit(&commit);
-                self.shared.progress.locked().commits += 1;
+                self.source.progress.locked().commits += 1;
             }
         }
     }
@@ -178,7 +185,7 @@ impl Session<'_> {
                 match database.slot().await? {
                     Slot::Streaming { pid, lag_bytes } if pid == self.pid => {
                         ensure!(lag_bytes <= MOST_LAG_BYTES, "skipping more than 1 GB of unread WAL");
-                        self.shared.progress.locked().slot_lag_bytes = lag_bytes;
+                        self.source.progress.locked().slot_lag_bytes = lag_bytes;
                     }
                     _ => bail!("the slot is gone"),
                 }
@@ -208,8 +215,8 @@ impl Session<'_> {
 
     fn purge_due(&self) {
         let mut schedule = self.schedule.locked();
-        schedule.observe_standbys(self.shared.view.borrow().replayed_on(self.timeline), now());
+        schedule.observe_standbys(self.source.view.borrow().replayed_on(self.timeline), now());
         self.shared.purge(&schedule.due(now()));
-        self.shared.progress.locked().replay_wait = schedule.replay_wait(now());
+        self.source.progress.locked().replay_wait = schedule.replay_wait(now());
     }
 }

@@ -1,5 +1,7 @@
 -- Run this as a superuser in the application's database on the primary. Run it again to add tables.
 BEGIN;
+-- In a union, run it in every region. This keeps it from counting as a schema change.
+SET LOCAL session_replication_role = replica;
 SET LOCAL regent_purge.tables = :tables;
 DO $$
 DECLARE

@@ -132,7 +132,8 @@ ssl_key_file = "/etc/regent/{certificate}.key"
 
 fn proxy(cluster: &Cluster, host: &Host) -> String {
     let others = cluster.running_in(Program::Proxy, &host.region).filter(|other| other.name() != host.name());
-    format!(
+    let is_union = cluster.layout == Layout::Union;
+    let mut text = format!(
         r#"
 name = "{name}"
 password_file = "/etc/regent/proxy.password"
@@ -152,8 +153,14 @@ eventual = "{eventual}"
         peers = others.map(|other| other.endpoint(6432)).collect::<Vec<_>>(),
         nodes = node_list(cluster, Program::Proxy),
         group = cluster.group_of(host),
-        strong = host.listen(6432),
+        strong = host.listen(if is_union { 6436 } else { 6432 }),
         causal = host.listen(6433),
         eventual = host.listen(6434),
-    )
+    );
+    if is_union {
+        let [local, home] = [6432, 6435].map(|port| host.listen(port));
+        text +=
+            &format!("\n[[unions]]\nname = \"{}\"\nlocal = \"{local}\"\nhome = \"{home}\"\n", cluster.group);
+    }
+    text
 }

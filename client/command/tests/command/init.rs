@@ -44,6 +44,24 @@ fn config(dir: &Path, host: &str, program: &str) -> DocumentMut {
 }
 
 #[tokio::test]
+async fn the_proxies_of_a_union_serve_it_beside_their_own_group() {
+    let dir = tempfile::tempdir().unwrap();
+    let hosts = [1, 2, 3, 4, 5, 6].map(|id| {
+        let region = if id <= 3 { "east" } else { "west" };
+        format!("{{ name = 'h{id}', region = '{region}', address = '10.1.0.{id}', node = {id}, run = ['postgres', 'proxy'] }}")
+    });
+    let text =
+        format!("{}layout = 'union'\nhosts = [{}]", FILE.split_once("# option").unwrap().0, hosts.join(","));
+    init(dir.path(), &text).await.expect_message(Exit::Ok, "");
+    let proxy = config(dir.path(), "h4", "proxy");
+    let keys = [("unions", "name"), ("unions", "local"), ("groups", "name"), ("groups", "strong")];
+    assert_eq!(
+        keys.map(|(list, key)| proxy[list][0][key].as_str().unwrap()),
+        ["orders", "10.1.0.4:6432", "orders-west", "10.1.0.4:6436"]
+    );
+}
+
+#[tokio::test]
 async fn another_run_adds_hosts_and_replaces_no_key() {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path();

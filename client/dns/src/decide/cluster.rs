@@ -1,7 +1,7 @@
 //! Primaries and drained regions, from nodes that may each be behind or cut off.
 
 use super::Time;
-use regent_client::{Epoch, GroupName, RegionName};
+use regent_client::{Epoch, GroupName, RegionName, UnionName};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -17,10 +17,20 @@ pub struct Authority {
     pub is_leader: bool,
 }
 
+/// The home region of a union.
+#[derive(Clone)]
+pub struct Home {
+    /// The union's id and revision.
+    pub version: (u64, u64),
+    pub group: GroupName,
+    pub region: RegionName,
+}
+
 /// What one node says.
 #[derive(Default)]
 pub struct Report {
     pub primaries: Vec<(GroupName, Epoch, Vec<IpAddr>)>,
+    pub homes: Vec<(UnionName, Home)>,
     pub drained: Vec<RegionName>,
     pub authority: Authority,
 }
@@ -31,6 +41,7 @@ pub struct Cluster {
     pub heard: Option<Time>,
     authority: Authority,
     primaries: BTreeMap<GroupName, (Epoch, Vec<IpAddr>)>,
+    homes: BTreeMap<UnionName, Home>,
 }
 
 impl Cluster {
@@ -46,9 +57,30 @@ impl Cluster {
     }
 
     pub fn observe_primary(&mut self, group: &GroupName, epoch: Epoch, addresses: Vec<IpAddr>) {
-        if self.primaries.get(group).is_none_or(|(known, _)| epoch >= *known) {
+        // A node that does not know a group to be in a union reports it without addresses.
+        if self
+            .primaries
+            .get(group)
+            .is_none_or(|(known, _)| epoch > *known || epoch == *known && !addresses.is_empty())
+        {
             self.primaries.insert(group.clone(), (epoch, addresses));
         }
+    }
+
+    pub fn observe_home(&mut self, union: UnionName, home: Home) {
+        if self.homes.get(&union).is_none_or(|known| home.version >= known.version) {
+            self.homes.insert(union, home);
+        }
+    }
+
+    /// Empty if it is not known.
+    pub fn home_primary(&self, union: &UnionName) -> &[IpAddr] {
+        self.homes.get(union).map_or(&[], |home| self.primary(&home.group))
+    }
+
+    /// `None` if it is drained or not known.
+    pub fn home_region(&self, union: &UnionName) -> Option<&RegionName> {
+        self.homes.get(union).map(|home| &home.region).filter(|region| !self.drained.contains(region))
     }
 
     /// Empty if it is not known.

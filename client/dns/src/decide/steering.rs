@@ -2,7 +2,7 @@
 
 use super::latency::Latencies;
 use super::{Network, Time};
-use regent_client::RegionName;
+use regent_client::{RegionName, UnionName};
 use std::net::IpAddr;
 
 const EARTH_RADIUS_KM: f32 = 6371.0;
@@ -42,6 +42,8 @@ pub struct Service {
     pub index: usize,
     /// How many regions an answer has.
     pub answers: usize,
+    /// The union whose home region it prefers to the nearest one.
+    pub home_of: Option<UnionName>,
     pub regions: Vec<Region>,
 }
 
@@ -83,6 +85,13 @@ impl Region {
 }
 
 impl Service {
+    /// All regions but this one, if it has this one and it is up.
+    pub fn others_than(&self, preferred: &RegionName) -> Option<Vec<RegionName>> {
+        let region = self.regions.iter().find(|region| region.name == *preferred)?;
+        let others = self.regions.iter().map(|other| other.name.clone()).filter(|name| name != preferred);
+        region.entry_points.iter().any(|entry| entry.is_up).then(|| others.collect())
+    }
+
     /// Addresses of both families, nearest first. Regions of unknown distance follow in the configured order. The
     /// choice ignores the family: clients prefer IPv6, and a distant AAAA record would beat a near A record.
     pub fn steer(

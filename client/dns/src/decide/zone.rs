@@ -8,7 +8,7 @@ use super::steering::{Service, User};
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::rdata::{HINFO, NS, SOA};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
-use regent_client::GroupName;
+use regent_client::{GroupName, UnionName};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -19,6 +19,7 @@ enum Owner {
     Empty,
     Service(usize),
     Primary(GroupName),
+    Home(UnionName),
 }
 
 pub struct Zone {
@@ -50,6 +51,10 @@ impl Zone {
 
     pub fn add_primary(&mut self, group: &GroupName) -> Result<(), &'static str> {
         self.add(&format!("primary.{group}"), Owner::Primary(group.clone()))
+    }
+
+    pub fn add_home(&mut self, union: &UnionName) -> Result<(), &'static str> {
+        self.add(&format!("home.{union}"), Owner::Home(union.clone()))
     }
 
     fn add(&mut self, relative: &str, owner: Owner) -> Result<(), &'static str> {
@@ -87,14 +92,21 @@ impl Zone {
             (None, _) => Err(ResponseCode::Refused),
             (Some(Owner::Service(index)), RecordType::A | RecordType::AAAA) => {
                 is_tailored = true;
-                let addresses = self.services[*index].steer(user, latencies, &cluster.drained, now);
+                let service = &mut self.services[*index];
+                let others = service
+                    .home_of
+                    .as_ref()
+                    .and_then(|union| service.others_than(cluster.home_region(union)?));
+                let addresses =
+                    service.steer(user, latencies, others.as_ref().unwrap_or(&cluster.drained), now);
                 Ok(self.address_records(name, kind, &addresses))
             }
-            (Some(Owner::Primary(group)), RecordType::A | RecordType::AAAA) => match cluster.primary(group) {
-                // The resolver will try another name server.
-                [] => Err(ResponseCode::ServFail),
-                addresses => Ok(self.address_records(name, kind, addresses)),
-            },
+            (Some(Owner::Primary(group)), RecordType::A | RecordType::AAAA) => {
+                self.primary_records(name, kind, cluster.primary(group))
+            }
+            (Some(Owner::Home(union)), RecordType::A | RecordType::AAAA) => {
+                self.primary_records(name, kind, cluster.home_primary(union))
+            }
             (Some(Owner::Empty), _) if *name != self.origin => Ok(Vec::new()),
             (Some(_), _) => Ok(self.other_records(name, kind)),
         };
@@ -107,6 +119,19 @@ impl Zone {
         }
         if response.metadata.authoritative && response.answers.is_empty() {
             response.authorities.push(self.soa.clone());
+        }
+    }
+
+    fn primary_records(
+        &self,
+        name: &Name,
+        kind: RecordType,
+        addresses: &[IpAddr],
+    ) -> Result<Vec<Record>, ResponseCode> {
+        match addresses {
+            // The resolver will try another name server.
+            [] => Err(ResponseCode::ServFail),
+            addresses => Ok(self.address_records(name, kind, addresses)),
         }
     }
 

@@ -26,7 +26,8 @@ impl World {
             entry_points: vec![EntryPoint { address: [192, 0, 2, index].into(), is_up: true }],
             answered: 0,
         });
-        let service = Service { name: "api".into(), index: 0, answers: 1, regions: regions.collect() };
+        let service =
+            Service { name: "api".into(), index: 0, answers: 1, home_of: None, regions: regions.collect() };
         World { service, latencies: Latencies::default(), now: Duration::ZERO }
     }
 

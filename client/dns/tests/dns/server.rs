@@ -5,7 +5,7 @@ use regent_client::Epoch;
 use regent_daemon::http::{HttpClient, Trust};
 use regent_daemon::{Daemon, Nodes};
 use regent_dns::NameServer;
-use regent_dns::decide::cluster::Report;
+use regent_dns::decide::cluster::{Home, Report};
 use regent_dns::decide::message::Transport;
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -91,6 +91,28 @@ async fn the_primary_never_goes_back_even_after_a_restart() {
             assert_eq!(client.ask("primary.orders.geo.test A").await, expected);
         }
     }
+}
+
+#[tokio::test]
+async fn names_follow_the_home_of_a_union_while_it_is_up() {
+    let mut lab = Lab::new().await;
+    lab.text.insert_str(0, "unions = ['shop']\nnodes = [{ address = 'unused:1' }]\n");
+    lab.text = lab.text.replace("[[names]]\n", "[[names]]\nhome_of = 'shop'\n");
+    let (server, client) = lab.start();
+    assert_eq!(client.ask("home.shop.geo.test A").await, "ServFail");
+    // The last node is behind.
+    for (revision, region, host, entry_point) in [(1, "eu", 2, EU), (3, "us", 1, US), (2, "eu", 1, US)] {
+        let home =
+            Home { version: (1, revision), group: region.parse().unwrap(), region: region.parse().unwrap() };
+        let primaries = [("us", 1), ("eu", 2)]
+            .map(|(group, host)| (group.parse().unwrap(), Epoch(1), vec![[10, 0, 0, host].into()]));
+        let homes = vec![("shop".parse().unwrap(), home)];
+        server.site().observe(Report { primaries: primaries.into(), homes, ..Report::default() });
+        assert_eq!(client.ask("home.shop.geo.test A").await, format!("NoError aa 10.0.0.{host} 3s"));
+        client.until(FROM_PARIS, entry_point).await;
+    }
+    drop(lab.entry_points.remove(0));
+    client.until(FROM_PARIS, EU).await;
 }
 
 #[tokio::test]

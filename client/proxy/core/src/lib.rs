@@ -4,6 +4,7 @@
 //! - [`session`] follows one client's conversation with PostgreSQL. It knows what is in flight, and so what the client
 //!   must be told when the server is lost.
 //! - [`position`] compares WAL positions across timelines.
+//! - [`union`] chooses among the regions of a union, each of which has a topology.
 //!
 //! `docs/internals/proxy.md` has the rules and their safety arguments. Left out on purpose: an SQL parser (the gate
 //! reports what a statement did), pooling, and caching.
@@ -22,6 +23,7 @@ mod sql;
 pub mod startup;
 pub mod statements;
 pub mod topology;
+pub mod union;
 
 #[cfg(test)]
 mod tests;

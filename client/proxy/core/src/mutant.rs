@@ -22,6 +22,10 @@ pub(crate) enum Mutant {
     PeersIgnored,
     /// A proxy that has just started requires no position.
     StartRequiresNothing,
+    /// Nobody waits for a commit in a region that the port has already left.
+    LateCommitIgnored,
+    /// Sessions return to a region that has not caught up.
+    LaggingRegionChosen,
 }
 
 #[cfg(test)]

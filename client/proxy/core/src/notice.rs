@@ -114,6 +114,12 @@ impl Notice {
         Notice::error("57014", "canceling statement due to user request", "")
     }
 
+    pub fn commit_left_behind(from: &str, to: &str) -> Notice {
+        let message = format!("this session has moved to {to}, which may lack its last commit in {from}");
+        let hint = "Do not repeat it: it arrives when that region can send again. See `regent union status`.";
+        Notice { severity: Severity::Warning, ..Notice::error("RG001", message, hint) }
+    }
+
     pub fn lost_commit(position: Position) -> Notice {
         let message = format!("a commit of this session at {position} was lost in a failover");
         let hint = "`regent history GROUP` shows the lost WAL. The modes sync and quorum lose no acknowledged commit.";

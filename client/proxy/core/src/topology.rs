@@ -16,7 +16,7 @@ use std::time::Duration;
 /// Questions are pipelined, so answers arrive at this interval at any distance.
 pub const HEARTBEAT: Duration = Duration::from_millis(50);
 /// After this silence of the primary, new transactions wait.
-const SUSPECT: Duration = Duration::from_millis(150);
+pub(crate) const SUSPECT: Duration = Duration::from_millis(150);
 /// After this silence, the connections to a standby are given up.
 const STANDBY_SILENCE: Duration = Duration::from_secs(2);
 /// The same for a primary that nobody has replaced. Its sessions have nowhere else to go.
@@ -336,6 +336,10 @@ impl Topology {
 
     pub fn observation(&self, name: &str) -> Option<Observation> {
         self.servers.get(name)?.observation
+    }
+
+    pub(crate) fn answers(&self, name: &str, now: Time) -> bool {
+        self.servers.get(name).and_then(|server| server.heard).is_some_and(|heard| now <= heard + SUSPECT)
     }
 
     fn is_ready(&self, name: &str, now: Time) -> bool {

@@ -8,7 +8,7 @@ use crate::doubts::{Item, Verdict};
 use crate::group::Group;
 use crate::now;
 use crate::router::{PAUSE, Router, Want};
-use crate::statistics::{Counted, Destination, count};
+use crate::statistics::{Destination, Presence, count};
 use crate::wire::{Failure, Wire};
 use futures::StreamExt;
 use regent_proxy_core::notice::{Notice, Severity};
@@ -58,6 +58,7 @@ pub(crate) struct Relay {
     router: Router,
     cancel: Cancel,
     group: Arc<Group>,
+    presence: Presence,
     changes: WatchStream<()>,
     attempt: Attempt,
     may_repeat: bool,
@@ -73,6 +74,7 @@ impl Relay {
         let changes = WatchStream::new(group.changes.subscribe());
         let attempt = Attempt::default();
         Relay {
+            presence: Presence::new(group.clone(), router.account.port),
             client,
             session,
             router,
@@ -87,13 +89,11 @@ impl Relay {
     }
 
     pub async fn run(&mut self) {
-        let group = self.group.clone();
-        let _counted = Counted::new(&group.statistics.sessions[self.router.account.port as usize]);
         match self.serve().await {
             Ok(()) => {}
             Err(Failure::Io(error)) => tracing::debug!(parent: &self.span, "the client has left: {error}"),
             Err(Failure::Refused(error)) => {
-                if !group.shared.is_draining() {
+                if !self.group.shared.is_draining() {
                     tracing::info!(parent: &self.span, "session ended: {error}");
                 }
                 self.session.end(&error.fatal());
@@ -156,12 +156,21 @@ impl Relay {
         if is_draining && self.session.is_idle() && self.session.from_client.is_empty() {
             return Err(crate::shutting_down("57P01"));
         }
+        // Its locks exclude nobody in the port's new region, and it hears no notification from there.
+        if let Some(seat) = &self.router.seat
+            && self.session.is_idle()
+            && let Some(pins) = self.session.pins()
+            && seat.is_displaced()
+        {
+            return Err(Notice::pinned(pins));
+        }
         if self.session.from_client.is_empty() {
             return Ok(Next::Wait);
         }
         let link = self.router.link(self.session.side());
-        let admission =
+        let mut admission =
             link.map_or_else(Admission::default, |link| self.group.topology().admission(&link.instance.name));
+        admission.is_open &= self.router.seat.as_ref().is_none_or(|seat| seat.is_open());
         loop {
             let next = self.session.forward(admission)?;
             let Next::Route(demand) = next else { return Ok(next) };
@@ -207,6 +216,9 @@ impl Relay {
     fn publish(&mut self) {
         if let Some(position) = self.session.take_position() {
             self.group.topology().require(position);
+            if let Some(seat) = &mut self.router.seat {
+                seat.note_commit();
+            }
         }
         while let Some(code) = self.session.take_code() {
             count(&self.group.statistics.errors, code);
@@ -216,6 +228,10 @@ impl Relay {
     /// Follows a change of topology or configuration. Returns whether the current connection may still be used.
     fn review(&mut self) -> Result<bool, Notice> {
         self.may_repeat = self.group.config().uncommitted_statements == Uncommitted::Retry;
+        if self.session.side().is_some() && self.router.seat.as_ref().is_some_and(|seat| seat.is_abandoned())
+        {
+            return Ok(false);
+        }
         for side in Side::BOTH {
             let slot = &mut self.router.links[side as usize];
             if slot
@@ -263,7 +279,7 @@ impl Relay {
     async fn route(&mut self, mut demand: Demand) -> Result<(), Failure> {
         self.begin_attempt(demand);
         let began = now();
-        let mut deadline = began + self.group.config().hold();
+        let mut deadline = began + self.router.hold();
         if self.attempt.refusal.is_some() {
             deadline = *self.attempt.deadline.get_or_insert(deadline);
         }
@@ -292,6 +308,7 @@ impl Relay {
             () = sleep(deadline.saturating_sub(began)) => Err(self.router.timed_out(demand.tier)),
             error = until_gone(&mut self.client) => return Err(error.into()),
         };
+        self.follow_router(found.is_ok())?;
         self.group.shared.waits.observe(&[self.group.name.as_str(), demand.tier.name()], now() - began);
         self.check_verdict()?;
         self.check_commit()?;
@@ -304,6 +321,22 @@ impl Relay {
                 self.cancel.aim_at(self.router.link(self.session.side()).as_deref());
                 self.session.reject(&error)?;
             }
+        }
+        Ok(())
+    }
+
+    /// In a union, the router may have gone to another region.
+    fn follow_router(&mut self, has_server: bool) -> Result<(), Notice> {
+        let Some(seat) = &mut self.router.seat else { return Ok(()) };
+        if !Arc::ptr_eq(&self.group, &self.router.group) {
+            self.session.change_region()?;
+            self.group = self.router.group.clone();
+            self.presence = Presence::new(self.group.clone(), self.router.account.port);
+            self.changes = WatchStream::new(self.group.changes.subscribe());
+        }
+        if has_server && let Some(warning) = seat.check_commit() {
+            tracing::warn!("{warning}");
+            self.session.set_warning(warning);
         }
         Ok(())
     }

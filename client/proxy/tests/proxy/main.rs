@@ -14,3 +14,4 @@ mod samples;
 #[allow(dead_code)] // the gate's own tests use the rest
 #[path = "../../../gate/tests/gate/server.rs"]
 mod server;
+mod union;

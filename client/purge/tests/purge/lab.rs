@@ -67,7 +67,7 @@ pub fn config(server: &Server, settle: &str, caches: &[&Mock]) -> Config {
 
 pub fn start(config: Config, view: &View) -> Purger {
     let purger = Purger::start(config, Nodes::default()).unwrap();
-    purger.site().observe(view.clone());
+    purger.site().observe(&"g".parse().unwrap(), view.clone());
     purger
 }
 

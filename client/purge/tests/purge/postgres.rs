@@ -4,6 +4,7 @@ use regent_daemon::{Daemon, Nodes};
 use regent_purge::decide::view::Replay;
 use regent_purge::setup_sql;
 use regent_runtime::lock::Lock;
+use std::time::Duration;
 use tokio_postgres::Client;
 
 /// No purge is repeated during a test.
@@ -86,14 +87,14 @@ async fn a_late_standby_a_takeover_and_a_failover_each_cause_another_purge() {
 
     let lsn: i64 = client.query_one("SELECT (pg_current_wal_lsn() - '0/0')::int8", &[]).await.unwrap().get(0);
     before.standbys.insert("b".into(), Replay { timeline: 1, lsn: lsn as u64, ..Replay::default() });
-    first.site().observe(before.clone());
+    first.site().observe(&"g".parse().unwrap(), before.clone());
     client.batch_execute("INSERT INTO products VALUES ('', 7)").await.unwrap();
     cache.until_purged("products:7", 2).await;
     eventually("the repeats are over", async || first.site().status()["replay_wait_ms"].as_u64() > Some(700))
         .await;
     cache.take();
     before.standbys.get_mut("b").unwrap().lsn = u64::MAX;
-    first.site().observe(before);
+    first.site().observe(&"g".parse().unwrap(), before);
     cache.expect("products products:7").await;
     assert!(spare_cache.take().is_empty());
 
@@ -101,9 +102,31 @@ async fn a_late_standby_a_takeover_and_a_failover_each_cause_another_purge() {
     spare_cache.expect(EVERYTHING).await;
 
     // The old primary still runs.
-    spare.site().observe(view(&standby, 2).await);
+    spare.site().observe(&"g".parse().unwrap(), view(&standby, 2).await);
     until_status(&spare, "still in recovery").await;
     standby.connect().await.batch_execute("SELECT pg_promote()").await.unwrap();
     spare_cache.expect(EVERYTHING).await;
     until(&client, "count(*) = 0 FROM pg_replication_slots").await;
+}
+
+#[tokio::test]
+async fn a_union_is_purged_after_each_region_and_wholly_when_one_has_left() {
+    let regions = [primary().await, primary().await];
+    let groups = ["g", "h"].map(|name| name.parse().unwrap());
+    let cache = Mock::start("varnish").await;
+    let purger = start(config(&regions[0].0, NEVER, &[&cache]), &view(&regions[0].0, 1).await);
+    cache.expect(EVERYTHING).await;
+    purger.site().observe_members(&groups, (1, 2), Duration::ZERO);
+    purger.site().observe(&groups[1], view(&regions[1].0, 1).await);
+    cache.expect(EVERYTHING).await;
+    let later = Duration::from_secs(86_400);
+    purger.site().observe_members(&groups[..1], (1, 1), later);
+    for (_, client) in &regions {
+        let apply = "SET session_replication_role = replica; INSERT INTO products VALUES ('x', 7)";
+        client.batch_execute(apply).await.unwrap();
+        cache.expect("products products:7").await;
+    }
+    purger.site().observe_members(&groups[..1], (1, 3), later);
+    cache.expect(EVERYTHING).await;
+    until(&regions[1].1, "count(*) = 0 FROM pg_replication_slots").await;
 }

@@ -66,8 +66,7 @@ impl Session {
 
     /// Settles the work in flight. With a `veto`, the client gets that error for work that could run again.
     pub fn recover(&mut self, outcome: Outcome, veto: Option<Notice>) -> Result<(), Notice> {
-        let pins = if self.statements.can_move() { self.pins() } else { Some("large prepared statements") };
-        match (outcome, pins) {
+        match (outcome, self.obstacle()) {
             (Outcome::Absent, Some(pins)) => return Err(Notice::pinned(pins)),
             (Outcome::Committed(_), Some(pins)) if self.commits_atomically() => {
                 let detail = Notice::pinned(pins).detail;

@@ -179,6 +179,22 @@ impl Session {
         if self.reports.pins.is_empty() { self.own_pin } else { Some(&self.reports.pins) }
     }
 
+    /// Why it cannot go on at another server.
+    pub fn obstacle(&self) -> Option<&str> {
+        if self.statements.can_move() { self.pins() } else { Some("large prepared statements") }
+    }
+
+    /// It goes on in another region of a union, where its positions mean nothing. An error is fatal.
+    pub fn change_region(&mut self) -> Result<(), Notice> {
+        self.reports.last_commit = None;
+        self.obstacle().map_or(Ok(()), |pins| Err(Notice::pinned(pins)))
+    }
+
+    /// The next answer has this warning.
+    pub fn set_warning(&mut self, warning: Notice) {
+        self.warning = Some(warning);
+    }
+
     /// Whether it is between transactions.
     pub fn is_idle(&self) -> bool {
         self.flights.is_empty() && self.transaction == Transaction::Idle

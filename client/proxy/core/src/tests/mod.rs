@@ -3,12 +3,13 @@
 mod causal;
 mod sessions;
 mod topology;
+mod union;
 
 use crate::mutant::{ACTIVE, Mutant};
 
 #[test]
 fn each_mutant_is_caught() {
-    let tests: [(Mutant, fn()); 10] = [
+    let tests: [(Mutant, fn()); 12] = [
         (Mutant::ClosedGateUsed, topology::transactions_wait_until_the_next_gate_is_open),
         (Mutant::ConnectionsBelongToEpoch, topology::connections_belong_to_an_instance),
         (Mutant::CommitPresumedAborted, sessions::whatever_may_commit_is_in_doubt),
@@ -22,6 +23,8 @@ fn each_mutant_is_caught() {
         (Mutant::OldObservationCounts, causal::no_read_is_stale),
         (Mutant::PeersIgnored, causal::no_read_is_stale),
         (Mutant::StartRequiresNothing, causal::no_read_is_stale),
+        (Mutant::LateCommitIgnored, union::a_drain_waits_for_all_commits_even_those_after_the_move),
+        (Mutant::LaggingRegionChosen, union::sessions_return_once_their_region_is_steady_and_has_caught_up),
     ];
     let survivors = tests.into_iter().filter(|(mutant, test)| {
         ACTIVE.set(Some(*mutant));
