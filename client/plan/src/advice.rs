@@ -1,12 +1,13 @@
 //! What a plan says beside its numbers: the settings that the design needs, its limits, and the age of its data.
 
+use crate::clients::Route;
 use crate::course::Course;
 use crate::data::{Data, Used};
 use crate::design::{Damage, Design, Group, Layout, distinct};
 use crate::loss::Setting;
 use crate::network::Network;
 use crate::traffic::{Crossing, streams};
-use crate::union::{APPLIED, WAL_FACTOR};
+use crate::union::{APPLIED, Topology, WAL_FACTOR};
 use crate::units::{count, list, ms, size, span};
 use regent_config::nearest;
 use regent_core::log::command::Terms;
@@ -79,19 +80,31 @@ fn group_names(group: &Group) -> Vec<String> {
     group.regions().iter().map(|region| format!("{}-{region}", group.name)).collect()
 }
 
+fn union_settings(group: &Group, topology: &Topology, route: Route) -> Vec<String> {
+    let name = &group.name;
+    let groups = group_names(group);
+    let Some((first, others)) = groups.split_first() else { return Vec::new() };
+    let mut create =
+        format!("regent union create {name} --database NAME --from {first} --groups {}", others.join(","));
+    if let Topology::Hub { hub, direct } = topology {
+        create += &format!(" --hub {hub}");
+        create.extend(direct.iter().map(|(one, other)| format!(" --direct {one},{other}")));
+    }
+    let mut lines =
+        vec!["a group in each region, with only the local nodes in its electorate".to_owned(), create];
+    if route == Route::Proxy {
+        lines.push(format!("regent-proxy --union {name} in each region, with --home for migrations"));
+    }
+    lines
+}
+
 fn layout_settings(setting: &Setting) -> Vec<String> {
     let group = setting.group;
-    let mut lines =
-        match group.layout {
-            Layout::Automatic => Vec::new(),
-            Layout::Manual => vec![format!("regent group create {} --two-regions", group.name)],
-            Layout::Union(_) => {
-                vec![
-"a group in each region, with wal_level = logical and only the local nodes in its electorate".to_owned(),
-format!("regent union create {} --database NAME --groups {}", group.name, group_names(group).join(",")),
-]
-            }
-        };
+    let mut lines = match group.layout {
+        Layout::Automatic => Vec::new(),
+        Layout::Manual => vec![format!("regent group create {} --two-regions", group.name)],
+        Layout::Union(ref topology) => union_settings(group, topology, setting.design.clients.route),
+    };
     let streams = streams(setting.design, setting.network, group, &group.first_writers(), &Damage::default());
     for feed in streams.iter().filter(|stream| stream.crossing == Crossing::ToEdge) {
         lines.push(format!(
@@ -122,6 +135,8 @@ Layout::Manual => lines.extend([
 "after a restart, the primary's region accepts no writes until the other region or an operator confirms",
 ].map(str::to_owned)),
 Layout::Union(_) => {
+if !group.edges.is_empty() {
+lines.push("an edge of a union follows one region, and goes stale while that is lost; `regent init` cannot set it up".to_owned()); }
 if group.instances.len() < 2 * regions {
 lines.push("a union region with one instance has no failover: add a second instance to each".to_owned()); }
 let Some(each) = group.writes.map(|rate| rate / regions as f64) else { return lines };

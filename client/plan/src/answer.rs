@@ -19,7 +19,7 @@ use crate::odds::{Availability, Exposure, in_percent};
 use crate::traffic::{Stream, streams};
 use crate::units::{ms, rounded};
 use crate::zones::Part;
-use crate::{advice, mend, pending, reach, worse};
+use crate::{advice, mend, reach, worse};
 use regent_core::ids::{GroupName, RegionName};
 use serde::Serialize;
 
@@ -52,8 +52,6 @@ pub struct Plan {
     /// How applications find the primary.
     pub clients: &'static str,
     pub network: Vec<Load>,
-    /// What the design needs and this release cannot do.
-    pub unsupported: Vec<&'static str>,
     /// What was ignored of the user's files. `notes` ends with them.
     pub warnings: Vec<String>,
     pub sources: Vec<Source>,
@@ -245,7 +243,6 @@ pub fn plan(design: &Design, data: &Data, today: &str) -> Plan {
         limits: advice::limits(design, &courses),
         clients: design.clients.route.name(),
         network: assessment.loads.clone(),
-        unsupported: pending::unsupported(design),
         warnings,
         sources: sources(design, data, &[&distances[..], &bill.rows].concat()),
         notes,

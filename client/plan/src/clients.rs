@@ -3,10 +3,14 @@
 
 use crate::design::Member;
 use crate::loss::{Gap, Setting, State};
-use crate::pending;
 use regent_core::budget::{Stream, confirmation, proceeds_alone};
 use regent_core::ids::RegionName;
 use std::time::Duration;
+
+/// The proxy's default `region_timeout`.
+const REGION_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long it then waits for the last writes of the lost region.
+const TOKEN_WAIT: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -68,6 +72,13 @@ impl Route {
     }
 }
 
+/// The proxy needs no vote to leave a region of a union. A session that had a commit in flight must reconnect.
+fn move_between_regions(round_trip: Duration) -> Duration {
+    // The verifier, TCP, the startup packet, and two for SCRAM.
+    let login = round_trip * 5;
+    REGION_TIMEOUT + login.max(TOKEN_WAIT) + round_trip
+}
+
 impl Setting<'_> {
     /// The primary that applications in a region write to, and their round trip.
     fn nearest_writer(&self, region: &RegionName, state: &State) -> Option<(usize, Duration)> {
@@ -120,7 +131,10 @@ impl Setting<'_> {
         Some(if old == new {
             if is_union { Duration::ZERO } else { gap.most }
         } else if is_union && self.region(old) != self.region(new) {
-            gap.most.max(self.terms.suspicion) + pending::route_between_union_regions(route).delay(round_trip)
+            match route {
+                Route::Proxy => move_between_regions(round_trip),
+                _ => gap.most.max(self.terms.suspicion) + route.delay(round_trip),
+            }
         } else if route == Route::Proxy {
             gap.most + self.late_confirmation(before, after) + route.delay(round_trip)
         } else {

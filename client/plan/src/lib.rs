@@ -6,7 +6,6 @@
 //! | distances and prices | [`data`], `network`, `traffic`, `money` |
 //! | what happens to a group when regions are lost | `loss`, `course`, and the formulas in [`regent_core::budget`] |
 //! | zones, active-active, and what applications see | `zones`, `union`, `clients` |
-//! | what can be planned but not yet built | `pending` |
 //! | whether the aims are met, and what would meet them | `aims`, `reach`, [`odds`], `mend` |
 //! | the answer for programs, and for people | [`answer`], [`tables`], [`page`] |
 //!
@@ -26,7 +25,6 @@ mod money;
 mod network;
 pub mod odds;
 pub mod page;
-mod pending;
 mod reach;
 mod spelling;
 pub mod tables;

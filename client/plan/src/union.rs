@@ -60,7 +60,8 @@ impl Topology {
         }
     }
 
-    /// How the writes of one region reach the others: in the fewest hops, and of such ways by the quickest.
+    /// How the writes of one region reach the others: in the fewest hops, and of such ways by the quickest. Links outside
+    /// the topology serve only the regions that it no longer reaches.
     pub(crate) fn spread<'a>(
         &self,
         source: &'a RegionName,
@@ -68,8 +69,20 @@ impl Topology {
         network: &Network,
         damage: &Damage,
     ) -> Vec<Hop<'a>> {
-        let mut hops: Vec<Hop> = Vec::new();
+        let hops = self.extend(Vec::new(), source, regions, network, damage);
+        Topology::Mesh.extend(hops, source, regions, network, damage)
+    }
+
+    fn extend<'a>(
+        &self,
+        mut hops: Vec<Hop<'a>>,
+        source: &'a RegionName,
+        regions: &[&'a RegionName],
+        network: &Network,
+        damage: &Damage,
+    ) -> Vec<Hop<'a>> {
         let mut senders = vec![(source, Duration::ZERO)];
+        senders.extend(hops.iter().map(|hop| (hop.to, hop.lag)));
         while !senders.is_empty() {
             let waiting = regions.iter().filter(|to| **to != source && hops.iter().all(|hop| hop.to != **to));
             let next = waiting.filter_map(|to| {

@@ -144,9 +144,6 @@ pub fn cards(designs: &[Design], plans: &[Plan]) -> String {
         if !missed.is_empty() {
             remarks += &format!("<p class=\"bad\">Missed: {}</p>", escaped(&missed));
         }
-        if !plan.unsupported.is_empty() {
-            remarks += "<p class=\"close\">Has limits in this release: see below</p>";
-        }
         cards += &format!(
             "<div class=\"card\"><h3><a href=\"#design-{index}\">{}</a></h3><p class=\"note\">{}</p>{}<div>{}</div><div>{remarks}</div></div>",
             escaped(&plan.name),

@@ -66,9 +66,6 @@ pub fn compare(plans: &[Plan]) -> Section {
                 .map(|mend| format!("{} would meet {} with {}", plan.name, list(&mend.meets), mend.change)),
         );
     }
-    for plan in plans {
-        lines.extend(plan.unsupported.iter().map(|what| format!("{}: {what}", plan.name)));
-    }
     let warnings: BTreeSet<String> = plans.iter().flat_map(|plan| plan.warnings.clone()).collect();
     lines.extend(shortened(&Vec::from_iter(warnings)));
     let missing = distinct(plans.iter().flat_map(|plan| plan.missing.clone()));

@@ -155,12 +155,10 @@ pub fn sections(plan: &Plan, detail: Detail) -> Vec<Section> {
 
 /// What to know before trusting any figure.
 pub(crate) fn cautions(plan: &Plan, detail: Detail) -> Vec<Section> {
-    let unsupported: Vec<String> = plan.unsupported.iter().map(ToString::to_string).collect();
-    let sections = [
-        Section::text("Check your input", &plan.warnings),
-        Section::text("Not in this release", &unsupported),
-    ];
-    sections.into_iter().flatten().map(|section| section.shortened(detail)).collect()
+    Section::text("Check your input", &plan.warnings)
+        .into_iter()
+        .map(|section| section.shortened(detail))
+        .collect()
 }
 
 /// The aims, and what would mend them.

@@ -74,12 +74,27 @@ fn the_topology_of_a_union_decides_its_lag_and_what_the_loss_of_the_hub_does() {
             (loss.gap.recovery_ms, loss.lost_usual_ms, loss.lost_most_ms),
             (Some(0.0), Some(35.0), None)
         );
-        assert_eq!(loss.worse.iter().any(|worse| worse.kind == Kind::RegionsApart), needs_hub);
-        assert_eq!(plan.unsupported.concat().contains("only as a full mesh"), needs_hub);
+        assert_eq!(
+            loss.after.union.as_ref().unwrap().lag_ms,
+            Some(75.0),
+            "the spokes use their standby link"
+        );
+        assert_eq!(plan.settings.concat().contains("--hub us-east-1"), !keys.contains("mesh"));
         assert_eq!(cost(&plan, &format!("{links} rented links")), f64::from(links * 100));
         // A hub sends each spoke its own writes and those of the other spoke.
         assert_eq!(plan.network[0].usual.unwrap().round(), if needs_hub { 9.8e6 } else { 4.9e6 });
     }
+}
+
+#[test]
+fn spokes_diverge_without_a_hub_that_also_carries_their_network() {
+    let keys = "mode = 'union'\n[[link]]\nbetween = ['us-west-2', 'eu-west-1']\nvia = 'us-east-1'";
+    assert!(
+        after(&shop(&CORE, keys), "lose us-east-1")
+            .worse
+            .iter()
+            .any(|worse| worse.kind == Kind::RegionsApart)
+    );
 }
 
 #[test]
