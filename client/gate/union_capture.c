@@ -616,6 +616,16 @@ send_state(Layout *layout, EState *executor, Relation outbox, Datum state)
 	store(executor, outbox, NULL, ExecStoreVirtualTuple(entry));
 }
 
+/* Here they would run with the client's search path.  A region that is no member has one that refuses writes. */
+static bool
+has_triggers(Relation relation)
+{
+	for (int place = 0; relation->trigdesc && place < relation->trigdesc->numtriggers; place++)
+		if (relation->trigdesc->triggers[place].tgenabled != TRIGGER_DISABLED)
+			return true;
+	return false;
+}
+
 static bool
 record(Layout *layout, TriggerData *event, EState *executor, Relation shadows, Relation outbox)
 {
@@ -673,8 +683,8 @@ capture_event(TriggerData *event)
 	CommandCounterIncrement();
 	executor = CreateExecutorState();
 	executor->es_snapshot = GetActiveSnapshot();
-	is_recorded = outbox->rd_att->natts == OUTBOX_COLUMNS && !shadows->trigdesc && OidIsValid(RelationGetReplicaIndex(shadows)) &&
-		record(layout, event, executor, shadows, outbox);
+	is_recorded = outbox->rd_att->natts == OUTBOX_COLUMNS && !has_triggers(outbox) && !shadows->trigdesc &&
+		OidIsValid(RelationGetReplicaIndex(shadows)) && record(layout, event, executor, shadows, outbox);
 	ExecResetTupleTable(executor->es_tupleTable, false);
 	FreeExecutorState(executor);
 	table_close(outbox, NoLock);

@@ -135,6 +135,14 @@ capture(PG_FUNCTION_ARGS)
 }
 
 static Datum
+capture_as_owner(PG_FUNCTION_ARGS)
+{
+	if (CALLED_AS_TRIGGER(fcinfo) && capture_event((TriggerData *) fcinfo->context))
+		return PointerGetDatum(NULL);
+	return call_as_owner(fcinfo);
+}
+
+static Datum
 adjust(PG_FUNCTION_ARGS)
 {
 	if (CALLED_AS_TRIGGER(fcinfo) && needs_no_adjustment((TriggerData *) fcinfo->context))
@@ -182,7 +190,7 @@ choose_wrapper(Oid oid)
 		if (function->prorettype != TRIGGEROID)
 			wrapper = has_owner_clause(tuple) ? call_as_owner : call_as_caller;
 		else if (strncmp(NameStr(function->proname), "capture_", strlen("capture_")) == 0)
-			wrapper = capture;
+			wrapper = has_owner_clause(tuple) ? capture_as_owner : capture;
 		else if (strncmp(NameStr(function->proname), "adjust_", strlen("adjust_")) == 0)
 			wrapper = adjust;
 	}

@@ -16,7 +16,7 @@ end {{quote}};
 
 -- The gate records most writes in place of this body, and a search path would take a tenth of their time. So it names
 -- the schema of every type and operator.
-create or replace function regent.capture_{{n}}() returns trigger language plpgsql security definer{{settings}} as {{quote}}
+create or replace function regent.capture_{{n}}() returns trigger language plpgsql security definer {{partitions_as_owner}}{{settings}} as {{quote}}
 begin
     if {{is_owned}} or tg_relid operator(pg_catalog.<>) {{table_name}}::pg_catalog.regclass then
         perform regent.admit_write(tg_relid, {{table_name}}, {{is_owned}});
@@ -28,7 +28,9 @@ end {{quote}};
 -- Only through these two does the table's owner reach what all tables have in common.
 create or replace function regent.send_{{n}}(state jsonb, writer text) returns void language plpgsql {{for_owner}} as {{quote}}
 begin
-    if jsonb_typeof(state -> 'row') is distinct from 'object' then raise invalid_parameter_value using message = 'this is no state of a row'; end if;
+    if jsonb_typeof(state -> 'row') is distinct from 'object' or (state -> 'g')::int is null or coalesce((state -> 's')::int, 0) <> {{version}} then
+        raise invalid_parameter_value using message = 'this is no state of a row';
+    end if;
     insert into regent.outgoing (sender, kind, writer, table_number, content) values (regent.region(), 'state', writer, {{n}}, state);
 end {{quote}};
 

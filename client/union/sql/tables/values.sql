@@ -22,6 +22,8 @@ begin
         'n', shared.number, 'table', shared.name, 'table_name', quote_literal(shared.name), 'version', shared.version,
         'version_field', ', ''s'', ' || nullif(shared.version, 0),
         'as_owner', regent.owner_clause(shared),
+        -- An owner can define the cast from a partition's row to its table's.
+        'partitions_as_owner', case when pg_partition_root(shared.name::regclass) is not null then regent.owner_clause(shared) end,
         'for_owner', case when shared.policy is not null then 'security definer set search_path = pg_catalog, pg_temp' end,
         'immediate', (select 'set constraints ' || string_agg(distinct constraint_name, ', ') || ' immediate;' from regent.rechecks(shared.name::regclass)),
         'has_policy', shared.policy is not null,
