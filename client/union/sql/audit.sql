@@ -128,6 +128,7 @@ declare
     asks jsonb;
     answers jsonb := '[]';
 begin
+    if regent.lacks_gate() then return; end if;
     -- Before the inbox is read, which then has the beats that have ended the round.
     perform regent.end_round();
     for inbox in

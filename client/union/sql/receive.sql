@@ -106,6 +106,7 @@ declare
     attempts_left int := 2000;
     has_joined boolean := false;
 begin
+    if regent.lacks_gate() then return false; end if;
     -- The retry needs a turn too: a state that is sent again may already wait here. The agent has other work, so it does not queue.
     if not pg_try_advisory_xact_lock('regent.waiting'::regclass::oid::int, 0) then return false; end if;
     perform regent.retry_misfits();

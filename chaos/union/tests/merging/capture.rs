@@ -87,7 +87,7 @@ async fn the_gate_records_what_the_trigger_would() {
     const CALLS: &str = "pg_stat_get_xact_function_calls('regent.write_1'::regproc)";
     // Of a stamp, only its writer and whether it is new can be compared.
     const RESULT: &str = "select content - 't', array(select (stamp::int8 & 4095, stamp::int8 >> 12 >= current_setting('test.began')::int8)
-            from jsonb_array_elements(content -> 't') as stamp)::text from regent.outbox
+            from jsonb_array_elements_text(content -> 't') as stamp)::text from regent.outbox
         union all select to_jsonb(s) - 'stamps', null from regent.shadow_1 s order by 1";
     let Some(server) = Server::start().await else { return };
     let mut regions = Regions::new(&server, None).await;

@@ -16,7 +16,8 @@ alter table team add foreign key (boss) references person;
 create table booking (id int primary key, person int not null references person on delete cascade, span int4range, exclude using gist (span with &&) deferrable);
 create table visit (person int references person on delete cascade, seat int unique)";
 const IDS: &str = "select id from team union all select id from person union all select id from booking";
-const RECORDED: &str = "select key ->> 'id' from regent.rejected_writes where operation = 'insert'";
+const RECORDED: &str =
+    "select key ->> 'id' from regent.rejected_writes where operation = 'insert' and key ? 'id'";
 const ORPHANS: &str =
     "select (select count(*) from team where boss not in (select id from person) and boss is not null)
     + (select count(*) from person p where p.team not in (select code from team) and p.team is not null)

@@ -101,6 +101,9 @@ declare
     -- Clients may wait for the rows of the first batch until the last one is committed.
     deadline timestamptz := clock_timestamp() + interval '20 ms';
 begin
+    if regent.lacks_gate() then
+        raise exception 'rows cannot be applied with the rights of their owners without the current regent_gate: restart PostgreSQL with `regent restart`';
+    end if;
     -- A migration at home holds this lock.
     if not pg_try_advisory_xact_lock('regent.applied'::regclass::oid::int, 0) then return false; end if;
     progress := regent.progress();

@@ -1,8 +1,6 @@
 -- Tables whose constraints the home region decides. docs/internals/protocol/home.md explains them.
 
 alter table regent.membership add home smallint not null default 1,
-    -- The Raft log gives out the lower numbers.
-    add last_table int not null default 100000,
     -- The policy of new tables. Null until regent.share_all.
     add default_policy jsonb,
     add local_tables text[] not null default '{}';
@@ -51,6 +49,10 @@ create table regent.rejection (
 );
 create index on regent.rejection (case_id);
 create index on regent.rejection using gin (rejected_row jsonb_path_ops) where resolution is null or successor is not null;
+
+-- One row, which a migration may lock for long. The Raft log gives out the lower numbers.
+create table regent.numbering (last_table int primary key);
+insert into regent.numbering values (100000);
 
 create table regent.unshared (number int primary key, name text, key_columns text[]);
 

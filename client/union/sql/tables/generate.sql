@@ -2,7 +2,7 @@
 -- Their statements run as a replica, so they are neither guarded nor sent to other regions.
 
 create or replace function regent.next_table_number() returns int language sql as $$
-    update regent.membership set last_table = last_table + 1 returning last_table
+    update regent.numbering set last_table = last_table + 1 returning last_table
 $$;
 
 -- A trigger that exists is left alone: changing it would need a lock, and fails while deferred events are pending.
@@ -71,7 +71,7 @@ begin
     insert into regent.shared (number, name, key_columns, is_keyless, sequences, outline, must_send, revision, rules, policy)
     select table_number, regent.full_name(relation), coalesce(key, regent.stored_columns(relation)), key is null, limits, '{}', must_send, {{revision}}, rules, policy
     from regent.key_columns(relation) as key;
-    update regent.membership set last_table = table_number where last_table < table_number;
+    update regent.numbering set last_table = table_number where last_table < table_number;
     perform regent.generate(table_number), regent.list_tables();
     if policy is null then perform regent.hide(); end if;
     -- Their foreign keys may have waited for this table.
@@ -130,7 +130,7 @@ begin
         execute format('drop trigger %I on %s', object.tgname, object.tgrelid);
     end loop;
     perform regent.drop_functions(table_number);
-    execute format('drop table regent.shadow_%1$s; drop sequence regent.joined_%1$s, regent.conflicts_%1$s, regent.generation_%1$s', table_number);
+    execute format('drop table regent.shadow_%1$s; drop sequence if exists regent.joined_%1$s, regent.conflicts_%1$s, regent.generation_%1$s', table_number);
     delete from regent.unsent u where u.table_number = shared.number;
     delete from regent.missing_parent m where m.table_number = shared.number;
     delete from regent.replaced r where r.table_number = shared.number;

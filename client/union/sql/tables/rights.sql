@@ -1,5 +1,12 @@
 -- Code of a table's owner never runs with the rights of the agent. client/gate/union_rights.c changes the role.
 
+-- A promoted standby may not have been restarted since an upgrade. Its gate would leave owners' code to the superuser.
+create or replace function regent.lacks_gate() returns boolean language plpgsql stable as $$
+begin
+    if current_setting('regent.fast_capture', true) is not null then return false; end if;
+    return exists (select from regent.shared where policy is not null);
+end $$;
+
 create or replace function regent.run_as_owner(relation regclass, query text, argument jsonb) returns setof jsonb language plpgsql
 set regent_union.owner_of = '$1' as $$
 begin
