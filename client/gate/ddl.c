@@ -62,13 +62,14 @@ set_locally(const char *name, const char *value)
 
 /* Runs a query for one value as a superuser.  After an error, the rollback restores user and settings. */
 static char *
-call(const char *query, const char *statement, const char *outcome)
+call_as_replica(const char *query, const char *statement, const char *outcome)
 {
 	Oid			types[] = {TEXTOID, TEXTOID};
 	Datum		values[] = {CStringGetTextDatum(statement), CStringGetTextDatum(outcome)};
 	int			level = NewGUCNestLevel();
 	MemoryContext memory = CurrentMemoryContext;
 	char	   *result;
+	int			role = SessionReplicationRole;
 	Oid			user;
 	int			security;
 
@@ -82,7 +83,11 @@ call(const char *query, const char *statement, const char *outcome)
 	set_locally("regent_union.sealed_snapshot", "");
 	set_locally("regent_union.sealed_progress", "");
 
-	/* Through its setting, this would discard all cached plans twice for each call. */
+	/*
+	 * The query's own DDL must not be captured.  Changing the setting would discard
+	 * all cached plans twice for each call, so it is only saved, for a rollback.
+	 */
+	set_locally("session_replication_role", GetConfigOption("session_replication_role", false, false));
 	SessionReplicationRole = SESSION_REPLICATION_ROLE_REPLICA;
 	PushActiveSnapshot(GetTransactionSnapshot());
 	SPI_connect();
@@ -93,27 +98,9 @@ call(const char *query, const char *statement, const char *outcome)
 	SPI_finish();
 	PopActiveSnapshot();
 
+	SessionReplicationRole = role;
 	AtEOXact_GUC(false, level);
 	SetUserIdAndSecContext(user, security);
-	return result;
-}
-
-/* The statements of SQL that the gate calls are not captured themselves. */
-static char *
-call_as_replica(const char *query, const char *statement, const char *outcome)
-{
-	int			role = SessionReplicationRole;
-	char	   *volatile result;
-
-	PG_TRY();
-	{
-		result = call(query, statement, outcome);
-	}
-	PG_FINALLY();
-	{
-		SessionReplicationRole = role;
-	}
-	PG_END_TRY();
 	return result;
 }
 

@@ -29,7 +29,8 @@ begin
         perform regent.refuse_statement('REINDEX of an invalid index', 'Drop the index, and create it again.');
     elsif tag = 'ALTER TABLE' and statement -> 'is_concurrent' = 'true' then
         perform regent.refuse_statement('DETACH PARTITION CONCURRENTLY', 'Leave out CONCURRENTLY.');
-    elsif regent.is_home() then
+    elsif regent.is_home() and not (tag in ('DROP TABLE', 'DROP VIEW', 'DROP INDEX', 'DROP SEQUENCE') and targets = '{}') then
+        -- Applications run DROP TABLE IF EXISTS before they make a temporary table, which must not hold the applier up.
         perform regent.lock_schema();
     end if;
     -- Other statements are cheap, and may turn out to be temporary or to do nothing.

@@ -98,12 +98,17 @@ end $$;
 -- The state to join, or null if only home can deal with it.
 create or replace function regent.receive_late(part regent.batch, state jsonb) returns jsonb language plpgsql as $$
 declare
-    translated record := regent.translate_state(part.table_number, state);
+    translated record;
 begin
+    translated := regent.translate_state(part.table_number, state);
     insert into regent.late_write (table_number, writer, batch, is_copy, state, known_stamps)
     select part.table_number, part.writer, part.number, part.is_copy, state, regent.row_state(part.table_number, translated.state -> 'row') -> 't'
     where exists (select from unnest(regent.changes_since(part.table_number, state)) as change where regent.needs_answer(change));
     return case when translated.failed = '{}' then translated.state end;
+exception when data_exception or integrity_constraint_violation or plpgsql_error then
+    -- Home fails on it too, and records it.
+    insert into regent.late_write (table_number, writer, batch, is_copy, state) values (part.table_number, part.writer, part.number, part.is_copy, state);
+    return null;
 end $$;
 
 -- Every arriving state passes here. None is of a later version, because batches are applied in causal order.

@@ -133,7 +133,7 @@ begin
         rejection.table_number := misfit.table_number;
         rejection.key := misfit.key;
         rejection.region := misfit.region;
-        select regent.total(merged -> 'r' -> 0) - regent.total(coalesce(regent.row_state(number, misfit.key) -> 'r' -> 0, '{}')) into copies
+        select regent.total(case when is_keyless then merged -> 'r' -> 0 end) - regent.total(coalesce(regent.row_state(number, misfit.key) -> 'r' -> 0, '{}')) into copies
         from regent.shared where number = misfit.table_number and is_keyless;
         rejection := regent.undo(rejection, merged, has_row);
         for copy in 1 .. greatest(copies, 1) loop
