@@ -135,6 +135,32 @@ create or replace function regent.has_backlog() returns boolean language sql sta
         offset 12)
 $$;
 
+-- Makes a rejected write of the last state of each row in these batches, and removes them.
+create or replace function regent.reject_batches(origin text, first bigint, last bigint) returns void language plpgsql as $$
+declare
+    -- Table numbers and versions may then mean something else here, so such rows cannot be restored.
+    has_other_schema boolean := exists (select from regent.batch where writer = origin and number between first and last and content ->> 'kind' = 'schema');
+    lost record;
+begin
+    for lost in
+        with removed as (delete from regent.batch where writer = origin and number between first and last returning *, content ->> 'kind' as kind)
+        select distinct on (table_number, identity) table_number, kind, entry
+        from removed, jsonb_array_elements(content -> 'entries') with ordinality as listed (entry), regent.key_of(table_number, entry -> 'row') as key,
+            coalesce(case when key = jsonb_strip_nulls(key) and not entry -> 't' @> 'null' then key end, entry) as identity
+        where kind in ('state', 'rejection') and not is_copy order by table_number, identity, number desc, part desc, ordinality desc
+    loop
+        if lost.kind = 'rejection' then
+            -- What has resolved it is lost as well.
+            perform regent.keep_rejection(lost.entry - 'resolution' - 'successor');
+            perform regent.send_rejection(r) from regent.rejection r where id = (lost.entry ->> 'id')::uuid;
+        else
+            perform regent.record_lost(case when has_other_schema then 0 else lost.table_number end,
+                coalesce((select name from regent.shared where number = lost.table_number), 'an unknown table'),
+                lost.entry, regent.region_of(origin), 'a failover has lost what this write depends on');
+        end if;
+    end loop;
+end $$;
+
 -- Records and removes the batches that no region can apply, because failovers have lost what they depend on. A writer that
 -- still exists has applied its own batches, so this concerns only former primaries.
 create or replace function regent.reject_orphans(kept interval) returns void language plpgsql as $$
@@ -157,10 +183,6 @@ begin
         continue when regent.number_in(reachable, head.writer) >= head.number - 1 and regent.covers(reachable, head.seen)
             -- The schema changes of a former home count only if a region had applied them.
             and (regent.number_in(reachable, head.writer) >= head.number or not regent.changes_schema(head.writer, head.number));
-        with removed as (delete from regent.batch where writer = head.writer and number between head.number and head.number + 999 returning *)
-        insert into regent.conflict (table_number, kind, key, lost)
-        select table_number, 'cause_lost', coalesce(regent.key_of(table_number, state -> 'row'), '{}'), state -> 'row'
-        from (select distinct on (number, part) * from removed where content ->> 'kind' = 'state' and not is_copy) as parts,
-            jsonb_array_elements(content -> 'entries') as state;
+        perform regent.reject_batches(head.writer, head.number, head.number + 999);
     end loop;
 end $$;

@@ -113,12 +113,10 @@ begin
         if regent.covers(regent.progress(), own.awaited) and exists (select from regent.heard where accepted is not null) then
             perform regent.enter_state('member');
         end if;
-    elsif orders -> 'leaving' @> to_jsonb(regent.region()) then
+    elsif own.state = 'leaving' or orders -> 'leaving' @> to_jsonb(regent.region()) then
         perform regent.enter_state('leaving');
         -- A former primary seals nothing any more, and home still writes its decisions.
         update regent.membership set awaited = regent.horizon() where not awaited ? regent.writer() or regent.is_home();
-    else
-        perform regent.enter_state('member');
     end if;
 end $$;
 
