@@ -64,6 +64,7 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/batches/workers.sql"),
     include_str!("../sql/members/configure.sql"),
     include_str!("../sql/members/copy.sql"),
+    include_str!("../sql/members/dump.sql"),
     include_str!("../sql/storage/tombstones.sql"),
     include_str!("../sql/storage/prune.sql"),
     include_str!("../sql/home/fit.sql"),

@@ -92,7 +92,7 @@ pub use synchronous::{Synchronous, at_places, is_own, places, wanted};
 pub use tail::KeptTail;
 pub use takeover::Back;
 pub(crate) use timelines::history_name;
-pub(crate) use union::{Links, Remote, Slot as LinkSlot};
+pub(crate) use union::{DumpRequest, Links, Remote, Slot as LinkSlot};
 pub use upstream::UpstreamFacts;
 pub(crate) use upstream::hostaddr;
 pub(crate) use user::run_as;

@@ -5,7 +5,7 @@ use super::failures::Failures;
 use super::joining::Joining;
 use super::links::{LinkKeeper, Site};
 use crate::Config;
-use crate::postgres::{Links, Remote, Secret, Server};
+use crate::postgres::{DumpRequest, Links, Remote, Secret, Server};
 use regent_core::ids::GroupName;
 use regent_core::union::layout::Stage;
 use regent_core::union::orders::{Duty, Orders, Peer};
@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
 
 /// The time between two beats, and between two looks.
 const BEAT: Duration = Duration::from_secs(1);
@@ -41,6 +42,8 @@ pub(super) struct Keeper {
     /// The union and the version of the last orders that have left nothing to do.
     removed: Option<(u64, u64)>,
     joining: Option<Joining>,
+    /// The last dump for a region that joins.
+    dump: Option<AbortOnDropHandle<Result<(), Error>>>,
     /// Since when the orders say that this region leaves.
     leaving_since: Option<Instant>,
     /// They run while the database is a primary's and has batches, whatever else fails.
@@ -72,6 +75,7 @@ impl Keeper {
             failures: Failures::default(),
             removed: None,
             joining: None,
+            dump: None,
             leaving_since: None,
             workers: None,
         }
@@ -254,7 +258,22 @@ impl Keeper {
             Stage::Leaving => false,
         });
         Links(database).allow_copies(is_source).await?;
-        database.keep_home(union, region).await
+        database.keep_home(union, region).await?;
+        if is_source { self.keep_dumping(database, union).await } else { Ok(()) }
+    }
+
+    async fn keep_dumping(&mut self, database: &Database, union: &Union) -> Result<(), Error> {
+        if let Some(ended) = self.dump.take_if(|task| task.is_finished()) {
+            ended.await.unwrap_or(Ok(()))?;
+        }
+        if self.dump.is_none()
+            && let Some(request) = DumpRequest::next(database).await?
+        {
+            let (server, name) = (self.server.clone(), union.database.clone());
+            let task = tokio::spawn(async move { Box::pin(request.serve(&server, &name)).await });
+            self.dump = Some(AbortOnDropHandle::new(task));
+        }
+        Ok(())
     }
 
     fn keep_workers(&mut self, union: &Union, are_needed: bool) {

@@ -3,7 +3,22 @@
 -- The tables whose rows describe one region or one server.
 create or replace function regent.private_tables() returns text[] language sql immutable as $$
     select array(select 'regent.' || unnest(array['journal', 'beat', 'heard', 'neighbor', 'told', 'conflict', 'conflict_count', 'replaced',
-        'unsent', 'audit_inbox', 'audit_progress', 'suspect', 'sweep']))
+        'unsent', 'audit_inbox', 'audit_progress', 'suspect', 'sweep', 'dump', 'dump_text']))
+$$;
+
+create or replace function regent.dump_pattern(relation regclass) returns text language sql stable as $$
+    select regent.quoted(nspname) || '.' || regent.quoted(relname) from pg_class c join pg_namespace n on n.oid = relnamespace where c.oid = relation
+$$;
+
+-- A schema change that waits for the copy may hold a lock that pg_dump needs.
+create or replace function regent.dump_options() returns text[] language sql stable as $$
+    select array['--no-publications', '--no-subscriptions', '--lock-wait-timeout=10s'] || array(
+        select '--exclude-table-data=' || regent.dump_pattern(c.oid) from pg_class c join pg_namespace n on n.oid = relnamespace
+        where relkind = 'r' and nspname !~ '^(pg_|information_schema$)' and case
+            when nspname = 'regent' then c.oid = any (regent.private_tables()::regclass[])
+            else c.oid not in (select to_regclass(unnest(relations)) from regent.shared)
+                and not exists (select from pg_depend where (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e')) end
+        order by 1)
 $$;
 
 -- Default privileges may have granted more than the agent has.
@@ -27,15 +42,7 @@ begin
         raise exception 'the source is not a full member' using errcode = 'object_not_in_prerequisite_state', hint = 'Copy from another region.';
     end if;
     perform pg_advisory_lock_shared('regent.shared'::regclass::oid::int, 0);
-    -- A schema change that waits for this session may hold a lock that pg_dump needs.
-    return jsonb_build_object('dump_options', array['--no-publications', '--no-subscriptions', '--lock-wait-timeout=10s'] || array(
-        select format('--exclude-table-data="%s"."%s"', replace(nspname, '"', '""'), replace(relname, '"', '""'))
-        from pg_class c join pg_namespace n on n.oid = relnamespace
-        where relkind = 'r' and nspname !~ '^(pg_|information_schema$)' and case
-            when nspname = 'regent' then c.oid = any (regent.private_tables()::regclass[])
-            else c.oid not in (select to_regclass(unnest(relations)) from regent.shared)
-                and not exists (select from pg_depend where (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e')) end
-        order by 1));
+    return jsonb_build_object('dump_options', regent.dump_options());
 end $$;
 revoke all on function regent.begin_copy from public;
 

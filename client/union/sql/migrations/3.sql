@@ -88,6 +88,10 @@ alter table regent.membership add state text not null default 'member', add awai
 
 create table regent.removed (region smallint primary key, has_left boolean not null default false);
 
+-- What a new region has asked this one to dump, and the output of pg_dump.
+create unlogged table regent.dump (snapshot text primary key, region smallint not null, options text[] not null, has_ended boolean not null default false, error text);
+create unlogged table regent.dump_text (snapshot text, part int, place int, content text not null, primary key (snapshot, part, place));
+
 -- One row. An operator may change the three intervals.
 create table regent.retention (
     id boolean primary key default true check (id),

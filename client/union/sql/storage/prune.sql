@@ -119,7 +119,7 @@ begin
         if kept >= '1 min' and not retention.is_over_limit and (select max(id) % 10 <> 0 from regent.beat) then return; end if;
         perform regent.record_replaced();
         perform regent.prune_batches(kept), regent.prune_late_writes();
-        perform regent.prune_journal();
+        perform regent.prune_journal(), regent.prune_dumps();
     end if;
     perform regent.prune_beats(kept);
     perform regent.prune_conflicts(retention.conflicts);

@@ -5,8 +5,7 @@
 
 use anyhow::{Result, bail, ensure};
 use regent_core::union::RegionNumber;
-use regent_union::{DROP_PUBLICATIONS, Database};
-use serde::Deserialize;
+use regent_union::{DROP_PUBLICATIONS, Database, literal};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 
@@ -25,11 +24,6 @@ const RESTORER: &str = "-c session_replication_role=replica -c default_transacti
 const ONLY_DATABASE: [&str; 5] =
     ["--create", "--schema-only", "--no-tablespaces", "--schema=pg_catalog", "--exclude-schema=pg_catalog"];
 
-#[derive(Deserialize)]
-struct Permission {
-    dump_options: Vec<String>,
-}
-
 impl Server {
     /// `progress` gets texts for people.
     pub(crate) async fn copy_region(
@@ -47,7 +41,8 @@ impl Server {
             );
         }
         let argument = format!("'{{\"region\": {region}}}'");
-        let (guard, permission) = self.hold_schema(source, &argument).await?;
+        let (guard, snapshot) = self.hold_schema(source, &argument).await?;
+        let readers = self.request_dump(source, region, &snapshot).await?;
         progress.send_replace("copying the roles".to_owned());
         self.copy_roles(source).await?;
         let script = source.script(self, "pg_dump", &ONLY_DATABASE).await?;
@@ -56,39 +51,68 @@ impl Server {
         self.run_script(needed.collect()).await?;
 
         progress.send_replace("reading the schema".to_owned());
-        // The users' publications are a part of the schema, so only those of links are dropped below.
-        let options = permission.dump_options.iter().filter(|option| *option != "--no-publications");
-        // A dump of large objects has a COMMIT.
-        let dump = source.tool(self, "pg_dump").args(["--no-tablespaces", "--no-blobs"]).args(options);
-        let mut dump = dump.piped()?;
         let mut restore = self.restorer(&source.database).piped()?;
-        if let Err(error) = pass_on(&mut dump, &mut restore, progress).await {
-            restore.finish().await?;
-            return Err(error.into());
+        // If psql has ended already, the next write fails too.
+        let _ = restore.stdin.write_all(b"begin isolation level read committed;\n").await;
+        let mut total = 0;
+        for reader in readers {
+            let mut dump = reader.piped()?;
+            if let Err(error) = pass_on(&mut dump, &mut restore, &mut total, progress).await {
+                restore.finish().await?;
+                return Err(error.into());
+            }
+            dump.finish().await?;
         }
-        dump.finish().await?;
         release_schema(guard).await?;
         progress.send_replace("building indexes".to_owned());
         let ending = format!(
             "set search_path = pg_catalog; {DROP_PUBLICATIONS}; select regent.adopt_copy({argument});
-             revoke execute on function regent.begin_copy from {LINK_USER}; commit;\n"
+             revoke execute on function regent.begin_copy, regent.request_dump, regent.read_dump from {LINK_USER}; commit;\n"
         );
         let written = restore.stdin.write_all(ending.as_bytes()).await;
         restore.finish().await?;
         Ok(written?)
     }
 
-    /// Schema changes wait at the source for as long as the returned session lives.
-    async fn hold_schema(&self, source: &Remote, argument: &str) -> Result<(Piped, Permission)> {
+    /// For as long as the returned session lives, schema changes wait at the source, and the returned snapshot exists.
+    async fn hold_schema(&self, source: &Remote, argument: &str) -> Result<(Piped, String)> {
         let mut guard = source.psql(self).piped()?;
+        let statements = format!(
+            "do $$ begin perform regent.begin_copy({argument}); end $$;
+             begin isolation level repeatable read; select pg_export_snapshot();\n"
+        );
         // If psql has ended already, its status has the reason.
-        let _ = guard.stdin.write_all(format!("select regent.begin_copy({argument});\n").as_bytes()).await;
+        let _ = guard.stdin.write_all(statements.as_bytes()).await;
         let mut answer = String::new();
         if guard.stdout.read_line(&mut answer).await? == 0 {
             guard.finish().await?;
             bail!("the source has not answered");
         }
-        Ok((guard, serde_json::from_str(&answer)?))
+        Ok((guard, answer.trim().to_owned()))
+    }
+
+    /// Returns the programs whose outputs, one after the other, are the dump.
+    async fn request_dump(&self, source: &Remote, region: RegionNumber, snapshot: &str) -> Result<Vec<Tool>> {
+        let request = format!("--command=select regent.request_dump({region}, {})", literal(snapshot));
+        let answer = Box::pin(source.psql(self).arg(request).run()).await?;
+        let large_tables: Vec<String> = serde_json::from_str(&answer.stdout)?;
+        // The dump names its own encoding, so nothing may convert it.
+        let mut readers = Vec::from([1, 2].map(|part| {
+            source
+                .psql(self)
+                .env("PGCLIENTENCODING", "SQL_ASCII")
+                .args([
+                    "--set=FETCH_COUNT=16",
+                    "--command=set default_transaction_isolation = 'read committed'",
+                ])
+                .arg(format!("--command=select regent.read_dump({}, {part})", literal(snapshot)))
+        }));
+        if !large_tables.is_empty() {
+            let options =
+                ["--data-only", "--strict-names", "--lock-wait-timeout=10s", "--snapshot", snapshot];
+            readers.insert(1, source.tool(self, "pg_dump").args(options).args(large_tables));
+        }
+        Ok(readers)
     }
 
     /// Roles that exist here get the attributes and passwords of the source, except for those that the agent relies on.
@@ -132,17 +156,16 @@ impl Server {
     }
 
     fn restorer(&self, database: &str) -> Tool {
+        self.local_tool("psql", database).args(PSQL).arg("--output=/dev/null")
+    }
+
+    pub(super) fn local_tool(&self, binary: &'static str, database: &str) -> Tool {
         let mut target = String::new();
         conninfo::pair(&mut target, "host", &self.settings.socket_dir.to_string_lossy());
         conninfo::pair(&mut target, "port", &self.settings.port.to_string());
         conninfo::pair(&mut target, "user", &self.settings.superuser);
         conninfo::pair(&mut target, "dbname", database);
-        self.tool("psql").env("PGOPTIONS", RESTORER).args(PSQL).args([
-            "--no-password",
-            "--output=/dev/null",
-            "--dbname",
-            &target,
-        ])
+        self.tool(binary).env("PGOPTIONS", RESTORER).args(["--no-password", "--dbname", &target])
     }
 }
 
@@ -156,10 +179,9 @@ async fn release_schema(mut guard: Piped) -> Result<()> {
 async fn pass_on(
     dump: &mut Piped,
     restore: &mut Piped,
+    total: &mut u64,
     progress: &watch::Sender<String>,
 ) -> std::io::Result<()> {
-    restore.stdin.write_all(b"begin isolation level read committed;\n").await?;
-    let mut total = 0;
     loop {
         let bytes = dump.stdout.fill_buf().await?;
         let length = bytes.len();
@@ -168,8 +190,8 @@ async fn pass_on(
         }
         restore.stdin.write_all(bytes).await?;
         dump.stdout.consume(length);
-        total += length as u64;
-        progress.send_replace(format!("copying schema and rows, {} MiB so far", total >> 20));
+        *total += length as u64;
+        progress.send_replace(format!("copying schema and rows, {} MiB so far", *total >> 20));
     }
 }
 

@@ -213,7 +213,7 @@ impl Links<'_> {
             if is_allowed { ("grant", "to", "bypassrls") } else { ("revoke", "from", "nobypassrls") };
         let statements = format!(
             "alter role {LINK_USER} {rows}; {verb} pg_read_all_data {to} {LINK_USER};
-             {verb} execute on function regent.begin_copy {to} {LINK_USER}"
+             {verb} execute on function regent.begin_copy, regent.request_dump, regent.read_dump {to} {LINK_USER}"
         );
         Ok(self.0.client().batch_execute(&statements).await?)
     }

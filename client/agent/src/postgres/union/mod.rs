@@ -1,6 +1,7 @@
 //! What a union needs of the server beside the schema `regent`: a role, slots and subscriptions.
 
 mod copy;
+mod dump;
 mod links;
 mod remote;
 mod role;
@@ -10,6 +11,7 @@ use regent_core::union::orders::SLOT_PREFIX;
 use regent_union::{Database, Error};
 use tokio_postgres::error::SqlState;
 
+pub(crate) use dump::DumpRequest;
 pub(crate) use links::{Links, Slot};
 pub(crate) use remote::Remote;
 pub(crate) use role::LINK_USER;
