@@ -15,7 +15,7 @@ use clap::Subcommand;
 use regent_client::{Client, Error, NewUnion, Rule, Rules, Sharing, TableOfUnion, UnionName};
 use regent_core::ids::GroupName;
 use regent_core::log::state::Rejected;
-use regent_core::status::{Degree, ProblemKind};
+use regent_core::status::{Degree, Problem, ProblemKind};
 use regent_core::union::layout::LayoutChange;
 use regent_core::union::question::Operation;
 use regent_core::union::report::{LinkReport, Report};
@@ -445,6 +445,7 @@ impl<'b> Run<'_, 'b> {
         operation: Operation,
         arguments: &Value,
     ) -> Result<T, Failure> {
+        expect_upgraded(overview)?;
         self.operate(home(overview)?, &overview.status.union.database, operation, arguments).await
     }
 
@@ -474,6 +475,21 @@ impl<'b> Run<'_, 'b> {
         Ok(vec![unions.swap_remove(place)])
     }
 
+    fn show_progress(&mut self, problems: &[Problem], shown: &mut BTreeSet<String>) -> Result<(), Failure> {
+        let kinds = [
+            ProblemKind::UnionChanging,
+            ProblemKind::UnionTaskFailed,
+            ProblemKind::UnionSchemaStuck,
+            ProblemKind::UnionStranded,
+        ];
+        for step in problems.iter().filter(|problem| kinds.contains(&problem.kind)) {
+            if shown.insert(step.with_group()) {
+                self.session.remark(&clean(&step.with_group()))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Waits until the agents have followed a change. If they have not in time, it says what is `missing`, and why.
     async fn until(
         &mut self,
@@ -484,6 +500,8 @@ impl<'b> Run<'_, 'b> {
     ) -> Result<Option<UnionOverview>, Failure> {
         let (deadline, mut problems) = (Instant::now() + wait.limit, Vec::new());
         let mut shown = BTreeSet::new();
+        let began = Instant::now();
+        let mut progress_at = began;
         while Instant::now() < deadline {
             // The asked node may not have applied the change yet.
             match self.unions(Some(name)).await.ok().and_then(|mut unions| unions.pop()) {
@@ -491,12 +509,10 @@ impl<'b> Run<'_, 'b> {
                 Some(overview) => problems = overview.status.problems,
                 None => {}
             }
-            let kinds =
-                [ProblemKind::UnionChanging, ProblemKind::UnionTaskFailed, ProblemKind::UnionSchemaStuck];
-            for step in problems.iter().filter(|problem| kinds.contains(&problem.kind)) {
-                if shown.insert(step.with_group()) {
-                    self.session.remark(&clean(&step.with_group()))?;
-                }
+            // A copy of hours gets a line each minute.
+            if Instant::now() >= progress_at {
+                self.show_progress(&problems, &mut shown)?;
+                progress_at = Instant::now() + Duration::from_secs(60).min(began.elapsed() / 10);
             }
             sleep(LOOK).await;
         }
@@ -526,6 +542,21 @@ fn home(overview: &UnionOverview) -> Result<&GroupName, Failure> {
 fn in_all_regions(overview: &UnionOverview, holds: impl Fn(&Report) -> bool) -> bool {
     let status = &overview.status;
     status.union.members.keys().all(|group| status.reports.get(group).is_some_and(&holds))
+}
+
+/// Nodes and agents of earlier releases report nothing about the database, and know no operations.
+fn expect_upgraded(overview: &UnionOverview) -> Result<(), Failure> {
+    if overview
+        .status
+        .reports
+        .get(home(overview)?)
+        .is_some_and(|report| report.database.union_id == 0 && !report.links.is_empty())
+    {
+        return Err(Failure::Refused(
+            "this needs a newer release: first upgrade all nodes and agents".to_owned(),
+        ));
+    }
+    Ok(())
 }
 
 fn has_one_schema(overview: &UnionOverview) -> bool {

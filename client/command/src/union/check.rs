@@ -1,6 +1,6 @@
 //! `regent union check`. Any reader may compare hashes. Naming and repairing rows is for admins.
 
-use super::{Run, is_settled, unreadable};
+use super::{Run, expect_upgraded, is_settled, unreadable};
 use crate::exit::Exit;
 use crate::print::{Failure, Outcome};
 use futures::future::try_join_all;
@@ -155,6 +155,7 @@ impl Run<'_, '_> {
         let union = &overview.status.union;
         let members: Vec<_> =
             union.members.iter().filter(|(_, member)| overview.layout.is_active(member)).collect();
+        expect_upgraded(overview)?;
         let mut question = json!({"table": table, "repair": is_repair});
         loop {
             let asked = members.iter().map(|(group, _)| {

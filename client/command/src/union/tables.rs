@@ -1,6 +1,8 @@
 //! `regent union share --all` and `rule`: the tables that the databases list themselves.
 
-use super::{Rival, RuleOptions, Run, Share, Wait, has_one_schema, home, in_all_regions};
+use super::{
+    LOOK, Rival, RuleOptions, Run, Share, Wait, expect_upgraded, has_one_schema, home, in_all_regions,
+};
 use crate::exit::Exit;
 use crate::print::{Failure, Outcome};
 use regent_client::UnionName;
@@ -11,7 +13,11 @@ use regent_status::words::{clean, list};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// A new union needs some beats until it sends batches and its home may act.
+const STARTING: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default, PartialEq, clap::Args)]
 pub(super) struct Choices {
@@ -175,6 +181,7 @@ impl Run<'_, '_> {
                 union.region(*region)
             )));
         }
+        expect_upgraded(overview)?;
         let mut options = share.options()?;
         let mut others = serde_json::Map::new();
         let home = home(overview)?;
@@ -189,7 +196,15 @@ impl Run<'_, '_> {
     }
 
     pub(super) async fn share_in_database(&mut self, share: &Share) -> Outcome {
-        let overview = self.union(&share.union).await?;
+        let deadline = Instant::now() + STARTING.min(share.wait.limit);
+        let mut overview = self.union(&share.union).await?;
+        while !in_all_regions(&overview, |report| {
+            report.database.has_batches && report.database.awaited_regions.is_empty()
+        }) && Instant::now() < deadline
+        {
+            sleep(LOOK).await;
+            overview = self.union(&share.union).await?;
+        }
         let operation = if share.dry_run { Operation::PlanSharing } else { Operation::ShareAll };
         let plan = self.plan(&overview, share, operation).await?;
         self.show_findings(&plan)?;

@@ -174,10 +174,12 @@ impl Run<'_, '_> {
         source: &GroupName,
         database: &str,
     ) -> Result<(Members, bool), Failure> {
-        let overview = match self.union(name).await {
+        // Nodes of earlier releases refuse this call within seconds, and an operation only after minutes.
+        match self.client.union_routes(name).await {
             Err(Error::NotFound { .. }) => return Ok((Members::new(), false)),
             other => other?,
         };
+        let overview = self.union(name).await?;
         let union = &overview.status.union;
         let is_shared = overview.layout.shares_all;
         if union.database == database && home(&overview)? == source && (is_shared || union.members.len() == 1)
@@ -279,7 +281,7 @@ impl Run<'_, '_> {
         Ok(members)
     }
 
-    /// That of its primary. Warns if the group needs other regions for its lease.
+    /// That of its primary. Warns if the group reaches beyond that region.
     async fn region_of(&mut self, name: &GroupName) -> Result<RegionName, Failure> {
         let status = self.client.status(std::slice::from_ref(name)).await?;
         let found = status
@@ -295,6 +297,11 @@ impl Run<'_, '_> {
         if 2 * local.count() <= group.electorate.len() {
             self.session.remark(&format!(
                 "regent: warning: {name} stops writing while {region} is cut off, because it needs voting nodes in other regions"
+            ))?;
+        }
+        if group.instances.values().any(|instance| instance.region != *region) {
+            self.session.remark(&format!(
+                "regent: warning: {name} has instances outside {region}, but counts as {region} wherever its primary runs"
             ))?;
         }
         Ok(region.clone())
