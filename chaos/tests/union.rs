@@ -10,6 +10,14 @@ mod members;
 #[path = "union/upgrade.rs"]
 mod upgrade;
 
+use regent_chaos::cluster::topology::RoundTrips;
+
+/// Of the long tests.
+fn round_trips() -> RoundTrips {
+    std::env::var("REGENT_TEST_ROUND_TRIPS")
+        .map_or(RoundTrips::USUAL, |text| RoundTrips::parse(&text).unwrap())
+}
+
 mod on_stage {
     use anyhow::ensure;
     use regent_chaos::cluster::topology::{REGIONS, RoundTrips};

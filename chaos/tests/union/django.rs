@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 use regent_chaos::cluster::processes;
-use regent_chaos::cluster::topology::{REGIONS, RoundTrips};
+use regent_chaos::cluster::topology::REGIONS;
 use regent_chaos::cluster::ways::Ways;
 use regent_chaos::union::stage::{ALL, Layout, PATIENCE, Stage};
 use regent_chaos::union::verdict::{rejected_values, until_equal, until_healthy};
@@ -22,7 +22,7 @@ struct Visitors {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Django, which `deploy/test django` installs"]
 async fn a_site_becomes_a_union_and_migrates_through_a_cut_and_a_failover() {
-    Stage::run(Layout { has_logical_wal: false, ..Layout::new(RoundTrips::USUAL) }, life).await.unwrap();
+    Stage::run(Layout { has_logical_wal: false, ..Layout::new(super::round_trips()) }, life).await.unwrap();
 }
 
 async fn life(stage: &mut Stage) -> anyhow::Result<()> {
@@ -117,9 +117,10 @@ fn python(stage: &Stage, region: usize, script: &str) -> Command {
         servers.map(|server| (server.address.ip().to_string(), server.address.port().to_string())).unzip();
     let mut command = Command::new("python3");
     command
-        .args(["-Bu", &format!("{SCRIPTS}/{script}")])
+        .args(["-u", &format!("{SCRIPTS}/{script}")])
         .env("PGHOST", hosts.join(","))
         .env("PGPORT", ports.join(","));
+    command.env("PYTHONPYCACHEPREFIX", concat!(env!("CARGO_TARGET_TMPDIR"), "/pyc"));
     command.envs([
         ("PGUSER", "app"),
         ("PGPASSWORD", "app"),

@@ -1,7 +1,6 @@
 //! Regions come and go while clients write and home migrates.
 
 use anyhow::ensure;
-use regent_chaos::cluster::topology::RoundTrips;
 use regent_chaos::cluster::ways::Ways;
 use regent_chaos::union::load::Load;
 use regent_chaos::union::shop::Mix;
@@ -13,7 +12,7 @@ use tokio_postgres::error::SqlState;
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes; `deploy/test union` runs it"]
 async fn a_region_joins_and_a_lost_home_is_removed_and_salvaged() {
-    Stage::run(Layout { has_fourth_region: true, ..Layout::new(RoundTrips::USUAL) }, life).await.unwrap();
+    Stage::run(Layout { has_fourth_region: true, ..Layout::new(super::round_trips()) }, life).await.unwrap();
 }
 
 async fn life(stage: &mut Stage) -> anyhow::Result<()> {

@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use regent_chaos::cluster::Process;
 use regent_chaos::cluster::run_dir::Programs;
-use regent_chaos::cluster::topology::{REGIONS, RoundTrips};
+use regent_chaos::cluster::topology::REGIONS;
 use regent_chaos::union::load::Load;
 use regent_chaos::union::shop::{Mix, ROWS, SHARED, TABLES};
 use regent_chaos::union::stage::{ALL, Layout, Stage, until};
@@ -17,7 +17,7 @@ const STOCK: &str =
 async fn a_released_union_is_upgraded_under_load() {
     let released = std::env::var_os("REGENT_TEST_RELEASED").expect("REGENT_TEST_RELEASED names the programs");
     let older = Some(Programs::of_build(released.into()).unwrap());
-    Stage::run(Layout { older, ..Layout::new(RoundTrips::USUAL) }, life).await.unwrap();
+    Stage::run(Layout { older, ..Layout::new(super::round_trips()) }, life).await.unwrap();
 }
 
 async fn life(stage: &mut Stage) -> anyhow::Result<()> {
