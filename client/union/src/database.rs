@@ -76,10 +76,12 @@ impl Database {
         Ok(self.client.batch_execute("select regent.prepare_session(), regent.move_keys_on()").await?)
     }
 
-    /// Notes that orders of this version are followed, so that no agent follows older ones.
+    /// Notes that orders of this version are followed, so that no agent follows older ones. A long migration may
+    /// hold the row, and links must not wait for that. Then a later call notes it.
     pub async fn follow(&self, version: u64) -> Result<(), Error> {
         self.client
-            .execute("update regent.membership set version = $1 where version < $1", &[&(version as i64)])
+            .execute("update regent.membership set version = $1
+                 where exists (select from regent.membership where version < $1 for no key update skip locked)", &[&(version as i64)])
             .await?;
         Ok(())
     }

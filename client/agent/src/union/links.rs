@@ -89,7 +89,8 @@ impl LinkKeeper {
 
     async fn create_slot(&mut self, site: &Site<'_>, peer: &Peer, failures: &Failures) -> Result<(), Error> {
         let task = format!("there is no slot for {}", site.union.region(peer.region));
-        if self.may_begin(&task, failures) {
+        // A sender looks its publication up as of each change, so a slot that is older would fail forever.
+        if self.may_begin(&task, failures) && Links(site.database).has_publication(peer.region).await? {
             site.database.begin_run(peer.region).await?;
             let (connect, name) = (connection(site), peer.outgoing_slot.clone());
             self.begin(task, async move { Links(&connect.await?).create_slot(&name).await });

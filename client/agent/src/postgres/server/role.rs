@@ -147,8 +147,9 @@ impl Server {
     pub(crate) async fn change_role(&self, statements: &[String]) -> Result<(), PostgresError> {
         let changed = async {
             let (client, driver) = login::dial(&self.settings).await?;
-            // With this, a statement that fails is not logged either.
-            let silent = "set log_min_error_statement = panic; set synchronous_commit = local";
+            // With this, a statement that fails is not logged either, and a union does not replicate it.
+            let silent = "set log_min_error_statement = panic; set synchronous_commit = local; \
+                set session_replication_role = replica";
             let done = async {
                 client.batch_execute(silent).await?;
                 client.batch_execute(&format!("begin read write; {}; commit", statements.join("; "))).await

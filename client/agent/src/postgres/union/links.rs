@@ -82,6 +82,11 @@ impl Links<'_> {
             .map(i64::unsigned_abs))
     }
 
+    pub async fn has_publication(&self, to: RegionNumber) -> Result<bool, Error> {
+        let query = "select from pg_publication where pubname = $1::text";
+        Ok(self.0.client().execute(query, &[&Database::publication(to)]).await? > 0)
+    }
+
     /// Returns when all transactions have ended that have written so far.
     pub async fn create_slot(&self, name: &str) -> Result<(), Error> {
         self.0.client().batch_execute("set lock_timeout = 0").await?;
