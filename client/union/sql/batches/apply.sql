@@ -88,7 +88,7 @@ begin
     if exists (select from regent.waiting where reason = 'misfit'
         and ((writer, batch) = (origin, batch_number) or regent.region_of(origin) = (select home from regent.membership)))
     then
-        perform regent.settle_misfits();
+        perform regent.settle_batch(origin, batch_number);
     end if;
 end $$;
 

@@ -31,7 +31,7 @@ exception when integrity_constraint_violation then
 end $$;
 
 -- Tries each misfit alone, for as long as that helps. Returns whether some are left.
-create or replace function regent.fit_singly() returns boolean language plpgsql as $$
+create or replace function regent.fit_singly(first_id bigint default 0) returns boolean language plpgsql as $$
 declare
     misfit regent.waiting;
     has_progress boolean := true;
@@ -40,7 +40,7 @@ begin
     while has_progress loop
         has_progress := false;
         has_rest := false;
-        for misfit in select * from regent.waiting where reason = 'misfit' and table_number in (select number from regent.shared) order by id loop
+        for misfit in select * from regent.waiting where id >= first_id and reason = 'misfit' and table_number in (select number from regent.shared) order by id loop
             if (regent.try_to_fit(misfit.table_number, misfit.state)).error is null then
                 delete from regent.waiting where id = misfit.id;
                 has_progress := true;
@@ -122,13 +122,29 @@ exception
     when others then update regent.waiting set reason = 'error', error = sqlerrm where reason = 'misfit';
 end $$;
 
+-- After a partition, misfits pile up until home's answers arrive, and those come behind the whole backlog. A region that
+-- tried them all with each batch would never get there. So it tries only the new ones, and leaves the rest to the retry.
+create or replace function regent.settle_batch(origin text, batch_number bigint) returns void language plpgsql set lock_timeout = '50ms' as $$
+begin
+    if not exists (select from regent.waiting where reason = 'misfit' and (writer, batch) is distinct from (origin, batch_number) offset 5)
+        or regent.may_reject()
+    then
+        perform regent.settle_misfits();
+    elsif pg_try_advisory_xact_lock('regent.waiting'::regclass::oid::int, 0) then
+        perform regent.fit_singly(min(id)) from regent.waiting where reason = 'misfit' and (writer, batch) = (origin, batch_number);
+    end if;
+exception when others then
+    -- The retry meets the same error, and reports it.
+    null;
+end $$;
+
 -- For the agent's retry. While home is away, many misfits get at most a tenth of its time.
 create or replace function regent.retry_misfits() returns void language plpgsql as $$
 declare
     began bigint := regent.clock();
 begin
     if began < nullif(current_setting('regent_union.misfits_due', true), '')::bigint
-        and exists (select from regent.waiting where reason = 'misfit' offset 200) and not regent.is_home()
+        and exists (select from regent.waiting where reason = 'misfit' offset 200) and not regent.may_reject()
     then
         return;
     end if;
