@@ -82,7 +82,7 @@ begin
         sweep := regent.sweep_pages(sweep);
         exit when clock_timestamp() > deadline;
     end loop;
-    update regent.sweep set (table_number, page, highest) = (sweep.table_number, sweep.page, sweep.highest);
+    update regent.sweep as stored set (table_number, page, highest) = (sweep.table_number, sweep.page, sweep.highest);
 end $$;
 
 -- Takes the next step of the sweep. It must be the first write of its transaction.
