@@ -223,7 +223,9 @@ impl UnionCommand {
     /// How long a call may wait for the primaries.
     pub fn patience(&self) -> Duration {
         match self {
-            UnionCommand::Check { wait, .. } | UnionCommand::Share(Share { wait, .. }) => wait.limit,
+            UnionCommand::Check { wait, .. } | UnionCommand::Share(Share { wait, all: false, .. }) => {
+                wait.limit
+            }
             UnionCommand::Create(create) if create.from.is_none() => create.wait().limit,
             UnionCommand::Unshare { .. } | UnionCommand::Status { .. } | UnionCommand::Delete { .. } => {
                 Duration::ZERO

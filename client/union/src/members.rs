@@ -19,6 +19,8 @@ select jsonb_build_object(
     where id >= 16384 and not exists (select from pg_depend where (classid, objid) = (catalog, id) and deptype in ('e', 'i'))),
   'has_schema', to_regnamespace('regent') is not null,
   'locale', concat_ws(' ', pg_encoding_to_char(encoding), datcollate, datctype, to_jsonb(d) ->> 'daticulocale', to_jsonb(d) ->> 'datlocale'),
+  'tables', (select count(*) from pg_class where oid >= 16384 and relkind in ('r', 'p') and relnamespace is distinct from to_regnamespace('regent')),
+  'objects', (select count(*) from pg_class where oid >= 16384) + (select count(*) from pg_proc where oid >= 16384),
   'bytes', pg_database_size(oid))::text
 from pg_database d where datname = current_database()";
 
@@ -32,11 +34,21 @@ pub struct Contents {
     /// With the encoding.
     pub locale: String,
     pub bytes: u64,
+    /// Those of users.
+    pub tables: u64,
+    /// Relations and functions. A restore locks each.
+    pub objects: u64,
 }
 
 impl Database {
     pub async fn contents(&self) -> Result<Contents, Error> {
         json(&self.client, CONTENTS, &[]).await
+    }
+
+    /// `max_locks_per_transaction` and `max_connections`, whose product the server's lock table holds at least.
+    pub async fn lock_limits(&self) -> Result<[u64; 2], Error> {
+        let query = "select format('[%s, %s]', current_setting('max_locks_per_transaction'), current_setting('max_connections'))";
+        json(&self.client, query, &[]).await
     }
 
     /// `lingering` is a leaving region that should still accept writes.

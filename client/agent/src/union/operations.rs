@@ -48,13 +48,17 @@ async fn admission(asked: &Asked, name: &str, regions: u32) -> Result<Value> {
         Some(database) => Some(database.contents().await?),
         None => None,
     };
-    let mut server = asked.server.facts_for_union(&asked.server.own_database().await?).await?;
+    let database = asked.server.own_database().await?;
+    let [locks_per_connection, connections] = database.lock_limits().await?;
+    let mut server = asked.server.facts_for_union(&database).await?;
     let is_logical = std::mem::replace(&mut server.wal_level, "logical".to_owned()) == "logical";
     server.has_schema = false;
     Ok(json!({
         "version": server.version,
         "is_logical": is_logical,
         "refusals": server.refusals(&asked.config.group, regions),
+        "locks_per_connection": locks_per_connection,
+        "connections": connections,
         "contents": contents,
     }))
 }

@@ -1,6 +1,7 @@
 //! `regent union create` and `add`. Everything is checked first, so that a refusal changes nothing.
 
 use super::{Add, Create, Members, agrees_on_home, has_applied, in_active_regions, member};
+use crate::config::Changes;
 use crate::exit::Exit;
 use crate::planned_change::Confirmation;
 use crate::print::{Failure, Outcome};
@@ -14,12 +15,20 @@ use regent_proto::api::Union;
 use regent_status::words::{bytes, clean, list};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// About how many relations and functions the schema `regent` has: in common, and for each shared table.
+const OWN_OBJECTS: (u64, u64) = (600, 35);
+/// About how many locks it takes to share a table.
+const SHARING_LOCKS: u64 = 15;
 
 /// What the agent of a primary says of its server.
 #[derive(Deserialize)]
 struct Admission {
     version: u32,
     is_logical: bool,
+    locks_per_connection: u64,
+    connections: u64,
     refusals: Vec<String>,
     /// `None` if the database does not exist.
     contents: Option<Contents>,
@@ -30,6 +39,8 @@ struct Contents {
     is_empty: bool,
     has_schema: bool,
     locale: String,
+    tables: u64,
+    objects: u64,
     bytes: u64,
 }
 
@@ -41,8 +52,8 @@ struct Joining {
     bytes: u64,
     /// The groups that will copy the source.
     copies: Vec<GroupName>,
-    /// Those that lack `wal_level = logical`.
-    restarts: Vec<GroupName>,
+    /// The parameters for which groups have to restart.
+    restarts: BTreeMap<GroupName, Changes>,
     sharing: Option<Plan>,
     /// With the new ones.
     #[serde(skip)]
@@ -51,7 +62,30 @@ struct Joining {
     refusals: Vec<String>,
 }
 
+impl Contents {
+    /// With as much room again, for clients and further tables.
+    fn locks_of_copy(&self) -> u64 {
+        let missing = if self.has_schema { 0 } else { OWN_OBJECTS.0 + OWN_OBJECTS.1 * self.tables };
+        2 * (self.objects + missing)
+    }
+}
+
 impl Admission {
+    /// Sharing and restoring take one transaction each. A server with clients restarts only if it must.
+    fn missing_parameters(&self, source: &Contents, is_copy: bool) -> Changes {
+        let mut changes = Changes::new();
+        if !self.is_logical {
+            changes.insert("wal_level".to_owned(), Some("logical".to_owned()));
+        }
+        let capacity = self.locks_per_connection * self.connections;
+        let cannot_share = !source.has_schema && capacity < SHARING_LOCKS * source.tables;
+        if capacity < source.locks_of_copy() && (is_copy || cannot_share || !self.is_logical) {
+            let locks = source.locks_of_copy().div_ceil(self.connections.max(1)).next_power_of_two();
+            changes.insert("max_locks_per_transaction".to_owned(), Some(locks.to_string()));
+        }
+        changes
+    }
+
     /// Why the source cannot be copied to this server.
     fn obstacle(&self, source: &Admission, database: &str) -> Option<String> {
         if self.version < source.version {
@@ -78,12 +112,16 @@ impl Admission {
 
 impl Joining {
     fn text(&self) -> String {
-        let mut lines = Vec::from_iter(self.sharing.as_ref().map(Plan::summary));
-        if !self.restarts.is_empty() {
-            lines.push(format!(
-                "PostgreSQL restarts once, for wal_level = logical, in {}",
-                list(&self.restarts)
-            ));
+        let mut lines = Vec::from_iter(
+            self.sharing
+                .as_ref()
+                .map(|plan| format!("{}. Writes wait while they become shared", plan.summary())),
+        );
+        for (group, changes) in &self.restarts {
+            let values = changes
+                .iter()
+                .map(|(name, value)| format!("{name} = {}", value.as_deref().unwrap_or_default()));
+            lines.push(format!("PostgreSQL restarts once in {group}, for {}", list(values)));
         }
         lines.push(match self.copies.is_empty() {
             true => "All these groups are in the union already".to_owned(),
@@ -198,7 +236,7 @@ impl Run<'_, '_> {
         database: &str,
     ) -> Result<Joining, Failure> {
         let members = self.with_groups(present, std::iter::once(source).chain(groups)).await?;
-        let mut servers = std::collections::BTreeMap::new();
+        let mut servers = BTreeMap::new();
         for group in members.keys() {
             // A member has its links to the other members already.
             let linked = if present.contains_key(group) { present.len() - 1 } else { 0 };
@@ -226,22 +264,21 @@ impl Run<'_, '_> {
             .cloned()
             .collect();
         copies.sort_by_key(|group| members[group].number);
+        let mut restarts = BTreeMap::new();
         let mut refusals = Vec::new();
         for (group, server) in &servers {
+            restarts.insert(group.clone(), server.missing_parameters(contents, copies.contains(group)));
             let obstacle = if copies.contains(group) { server.obstacle(original, database) } else { None };
             refusals
                 .extend(server.refusals.iter().chain(&obstacle).map(|reason| format!("{group}: {reason}")));
         }
+        restarts.retain(|_, changes| !changes.is_empty());
         Ok(Joining {
             database: database.to_owned(),
             source: source.clone(),
             bytes: contents.bytes,
             copies,
-            restarts: servers
-                .iter()
-                .filter(|(_, server)| !server.is_logical)
-                .map(|(group, _)| group.clone())
-                .collect(),
+            restarts,
             sharing: None,
             members,
             refusals,
@@ -315,14 +352,13 @@ impl Run<'_, '_> {
         if !self.planned_change().confirm(&joining.text(), joining, confirmation)? {
             return Ok(false);
         }
-        for group in &joining.restarts {
-            let changes = [("wal_level".to_owned(), Some("logical".to_owned()))].into();
-            let exit = Box::pin(self.planned_change().enforce(group, changes)).await?;
+        for (group, changes) in &joining.restarts {
+            let exit = Box::pin(self.planned_change().enforce(group, changes.clone())).await?;
             let server: Admission =
                 self.operate(group, &joining.database, Operation::Admission, &json!({"regions": 1})).await?;
             if exit != Exit::Ok || !server.is_logical {
                 return Err(Failure::Refused(format!(
-                    "wal_level is not logical in all of {group}: see `regent config {group}`, and run this command again"
+                    "the parameters are not in effect in all of {group}: see `regent config {group}`, and run this command again"
                 )));
             }
         }
