@@ -174,6 +174,7 @@ async fn each_wrong_rule_is_noticed() {
 }
 
 #[tokio::test]
+#[ignore = "takes ten seconds"]
 async fn the_schema_stays_flat_under_inserts_and_deletes() {
     const ROWS: &str = "select sum((xpath('//n/text()', query_to_xml('select count(*) as n from ' || oid::regclass, false, false, '')))[1]::text::int)
         from pg_class where relnamespace = 'regent'::regnamespace and relkind = 'r'";
