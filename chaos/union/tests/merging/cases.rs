@@ -92,7 +92,7 @@ async fn step(
         ["audit", "without", from, ">", to] => regions.audit_all(Some((number(from), number(to)))).await,
         ["heal", "with", "gaps"] => regions.heal().await,
         ["heal"] => {
-            regions.heal().await;
+            regions.settle().await;
             let differences = regions.differences().await;
             if !differences.is_empty() {
                 return Err(differences.join("; "));
@@ -132,8 +132,9 @@ async fn play_all(cases: impl Iterator<Item = (&'static str, &'static str)>) -> 
     let mut failures = Vec::new();
     for (name, case) in cases.filter(|(name, _)| is_selected(name)) {
         let start = Instant::now();
-        failures.extend(play(&server, case, None).await.err().map(|why| format!("== {name}\n{why}")));
-        println!("{:.1?}: {name}", start.elapsed());
+        let result = play(&server, case, None).await;
+        println!("{:.1?}: {name}: {result:?}", start.elapsed());
+        failures.extend(result.err().map(|why| format!("== {name}\n{why}")));
     }
     failures
 }

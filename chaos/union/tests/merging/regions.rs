@@ -50,6 +50,12 @@ impl Region {
 
     pub async fn connect(server: &Server, name: String) -> Region {
         let agent = Database::new(server.connect(&name).await).await.unwrap();
+        // It also seals and applies, where planning would take most of the time.
+        agent
+            .client()
+            .batch_execute("set plan_cache_mode = force_generic_plan; set jit = off")
+            .await
+            .unwrap();
         let worker = server.connect(&name).await;
         worker.batch_execute("set session_replication_role = replica; set search_path = ''").await.unwrap();
         Region { agent, application: server.connect(&name).await, worker, name }
@@ -325,6 +331,24 @@ impl<'a> Regions<'a> {
     /// All links work for some beats.
     pub async fn heal(&mut self) {
         self.rounds(7).await;
+    }
+
+    /// The same, but it ends after the fourth round if no region has had work left in the last two.
+    pub async fn settle(&mut self) {
+        const IS_IDLE: &str = "select regent.has_batches() and not regent.is_busy() and not exists (select from regent.waiting)
+            and not exists (select from regent.missing_parent) and not exists (select from regent.outbox)
+            and not exists (select from regent.heads(regent.progress())) and regent.is_home() = regent.acts_as_home()";
+        self.rounds(2).await;
+        let mut is_idle = true;
+        for _ in 0..2 {
+            self.rounds(1).await;
+            for member in &self.members {
+                is_idle &= answer(self.region(*member).agent.client(), IS_IDLE).await == "t";
+            }
+        }
+        if !is_idle {
+            self.rounds(3).await;
+        }
     }
 
     pub async fn rounds(&mut self, count: u8) {
