@@ -71,7 +71,7 @@ declare
 begin
     if owner is null then return; end if;
     perform pg_advisory_xact_lock('regent.rejection'::regclass::oid::int, table_number);
-    if not has_table_privilege(owner, 'regent.shadow_' || table_number, 'update') then
+    if not has_function_privilege(owner, ('regent.join_' || table_number)::regproc, 'execute') or not has_function_privilege(owner, 'regent.total'::regproc, 'execute') then
         -- Default privileges may have closed what PostgreSQL opens to all.
         select string_agg(oid::regprocedure::text, ', ') into missing from pg_proc
         where pronamespace = 'regent'::regnamespace and proacl is not null and prokind = 'f' and not prosecdef and not has_function_privilege(owner, oid, 'execute');
@@ -81,7 +81,7 @@ begin
     from pg_class c where c.oid = any (regent.bookkeeping(table_number));
     perform regent.grant_only('execute', 'function ' || p.oid::regprocedure, coalesce(proacl, acldefault('f', proowner)), proowner, owner)
     from pg_proc p where pronamespace = 'regent'::regnamespace
-        and (proname in ('send_' || table_number, 'note_' || table_number) or proname like 'probe\_%' and proname like '%\_' || table_number);
+        and (proname = any (array['send_' || table_number, 'note_' || table_number]::name[]) or proname like 'probe\_%' and proname like '%\_' || table_number);
 end $$;
 
 -- Every role can name a capture function in a trigger of its own table.
