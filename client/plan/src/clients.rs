@@ -74,8 +74,8 @@ impl Route {
 
 /// The proxy needs no vote to leave a region of a union. A session that had a commit in flight must reconnect.
 fn move_between_regions(round_trip: Duration) -> Duration {
-    // The verifier, TCP, the startup packet, and two for SCRAM.
-    let login = round_trip * 5;
+    // The connection and the verifier are fetched during the timeout, which leaves SCRAM.
+    let login = round_trip * 2;
     REGION_TIMEOUT + login.max(TOKEN_WAIT) + round_trip
 }
 

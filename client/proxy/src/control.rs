@@ -4,6 +4,7 @@ use crate::config::SslMode;
 use crate::doubts::{self, Item};
 use crate::group::Group;
 use crate::scram::Secret;
+use crate::union::Reserve;
 use crate::upstream::{Proof, log_in};
 use crate::wire::{Failure, Reply, Wire};
 use crate::{ROLE, Settings, now};
@@ -46,6 +47,7 @@ pub(crate) struct Instance {
     pub wanted: Notify,
     /// Tells of each observation, and of the end of the control connection.
     pub observed: watch::Sender<()>,
+    pub reserve: Reserve,
     offers_tls: AtomicBool,
     requests: Mutex<Option<mpsc::Sender<Request>>>,
 }
@@ -60,6 +62,7 @@ impl Instance {
             problem: Mutex::default(),
             wanted: Notify::new(),
             observed: watch::Sender::new(()),
+            reserve: Reserve::default(),
             offers_tls: AtomicBool::new(true),
             requests: Mutex::default(),
         }

@@ -113,6 +113,11 @@ impl Group {
         self.instances.locked().get(name).map(|(instance, _)| instance.clone())
     }
 
+    pub fn ready_instance(&self) -> Option<Arc<Instance>> {
+        let name = self.topology().ready()?.clone();
+        self.instance(&name)
+    }
+
     pub fn instances(&self) -> Vec<Arc<Instance>> {
         self.instances.locked().values().map(|(instance, _)| instance.clone()).collect()
     }

@@ -220,7 +220,8 @@ impl Login {
                 .concat();
             startup.set("application_name", name);
         }
-        Account { startup, port: self.port, secret, expects_scram: false.into(), tier: Default::default() }
+        let expects_scram = self.reserved_verifier(startup.get("user")).is_some().into();
+        Account { startup, port: self.port, secret, expects_scram, tier: Default::default() }
     }
 
     fn welcome(&self, session: &mut Session, link: &mut Link, cancel: &Cancel) -> Vec<u8> {
@@ -253,6 +254,9 @@ impl Login {
         while let Some(seat) = &mut self.seat {
             self.group = seat.follow().await;
             let seat = seat.clone();
+            if let Some(verifier) = self.reserved_verifier(user) {
+                return Some(verifier);
+            }
             tokio::select! {
                 verifier = self.verifier(user) => return verifier,
                 () = seat.until_displaced() => {}
@@ -261,9 +265,12 @@ impl Login {
         self.verifier(user).await
     }
 
+    fn reserved_verifier(&self, user: &[u8]) -> Option<Verifier> {
+        self.seat.as_ref().and_then(|_| self.group.ready_instance())?.reserve.verifier(user)
+    }
+
     async fn verifier(&self, user: &[u8]) -> Option<Verifier> {
-        let hex: Vec<String> = cut(user, LONGEST_NAME).iter().map(|byte| format!("{byte:02x}")).collect();
-        let sql = format!("SELECT regent_proxy.verifier(pg_catalog.decode('{}', 'hex'))", hex.concat());
+        let sql = verifier_query(user);
         let mut avoided = Vec::new();
         loop {
             let source = self.verifier_source(&self.group.topology(), &avoided);
@@ -367,6 +374,11 @@ async fn encrypt(client: Wire, acceptor: &Acceptor, is_direct: bool) -> io::Resu
         return Err(io::Error::other("direct TLS without ALPN"));
     }
     Ok(Wire::encrypted(stream, acceptor.binding.clone()))
+}
+
+pub(crate) fn verifier_query(user: &[u8]) -> String {
+    let hex: Vec<String> = cut(user, LONGEST_NAME).iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("SELECT regent_proxy.verifier(pg_catalog.decode('{}', 'hex'))", hex.concat())
 }
 
 fn wrong_password(startup: &Startup) -> Notice {

@@ -170,6 +170,9 @@ impl Router {
     /// With the settings of a busy session, logs in at the likely next primary. Gives up a login that is not needed.
     pub fn anticipate(&mut self, settings: Option<&str>) {
         let phase = self.group.topology().phase().clone();
+        if settings.is_some() && !matches!(phase, Phase::Ready(_)) {
+            self.anticipate_move();
+        }
         let (Phase::Ready(name) | Phase::Waiting { candidate: Some(name) }) = &phase else { return };
         // A new primary may miss a renewal, and is still where the session will go.
         self.advance.take_if(|(server, _)| server != name && self.group.topology().primary() != Some(server));

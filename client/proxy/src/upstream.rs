@@ -174,7 +174,10 @@ impl Link {
         } else if side == Side::Reader {
             startup.set("default_transaction_read_only", "on");
         }
-        let mut wire = instance.connect(&group.shared.settings()).await?;
+        let mut wire = match instance.reserve.take_wire().await {
+            Some(wire) => wire,
+            None => instance.connect(&group.shared.settings()).await?,
+        };
         let proof = match (&account.secret, client) {
             (Some(secret), _) => {
                 Proof::Scram { secret, is_expected: account.expects_scram.swap(false, Relaxed) }

@@ -46,6 +46,7 @@ impl Relay {
         let had_work = self.session.has_work_in_flight();
         if side == Side::Primary && !self.session.is_idle() && self.session.pins().is_none() {
             self.router.anticipate(Some(&self.session.reports().settings));
+            self.router.anticipate_move();
         }
         let item = self.session.lose().map(|doubt| doubt.map(|doubt| Item::new(doubt, &link)));
         let instance = link.instance.clone();

@@ -3,11 +3,14 @@
 
 pub(crate) mod check;
 mod probe;
+mod reserve;
 mod seat;
 
+pub(crate) use reserve::Reserve;
 pub(crate) use seat::Seat;
 
 use crate::config::{Config, UnionConfig};
+use crate::control::Instance;
 use crate::group::{Group, Section, TICK};
 use crate::{Shared, discovery, now, statistics};
 use regent_client::{GroupName, UnionName, UnionRoutes};
@@ -82,6 +85,13 @@ impl Union {
         Some(members.get(self.regions().target(port)?)?.group.clone())
     }
 
+    /// The primary that the sessions of the local port would go to from this region.
+    fn fallback(&self, from: &Name) -> Option<Arc<Instance>> {
+        let name = self.regions().best(Some(from))?.clone();
+        let group = self.members.locked().get(&name)?.group.clone();
+        group.ready_instance()
+    }
+
     /// Changes what is known of the regions, and wakes the sessions if that concerns them.
     fn update(&self, change: impl FnOnce(&mut Regions)) {
         let timeouts = self.config().timeouts();
@@ -128,6 +138,10 @@ impl Union {
         loop {
             sleep(TICK).await;
             self.update(|_| {});
+            self.groups()
+                .iter()
+                .flat_map(|group| group.instances())
+                .for_each(|instance| instance.reserve.expire());
         }
     }
 

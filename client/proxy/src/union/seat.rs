@@ -1,6 +1,6 @@
 //! A session on a port of a union, and its way from one region to the next.
 
-use super::Union;
+use super::{Reserve, Union, reserve};
 use crate::group::Group;
 use crate::now;
 use crate::router::{Router, Want};
@@ -22,11 +22,13 @@ pub(crate) struct Seat {
     region: Name,
     /// Where and when it last committed.
     commit: Option<(Name, Time)>,
+    /// Until when a login is prepared for it in the next region.
+    reserved: Time,
 }
 
 impl Seat {
     pub fn new(union: Arc<Union>, port: Port) -> Seat {
-        Seat { union, port, region: Name::default(), commit: None }
+        Seat { union, port, region: Name::default(), commit: None, reserved: Time::ZERO }
     }
 
     pub fn hold(&self) -> Duration {
@@ -108,6 +110,19 @@ impl Seat {
 }
 
 impl Router {
+    /// For a busy session whose region may be lost.
+    pub fn anticipate_move(&mut self) {
+        if let Some(seat) = &mut self.seat
+            && seat.port == Port::Local
+            && now() >= seat.reserved
+            && self.group.shared.check_room(true).is_ok()
+            && let Some(instance) = seat.union.fallback(&seat.region)
+        {
+            seat.reserved = now() + reserve::LIFETIME;
+            Reserve::fill(instance, &self.account, self.group.shared.settings());
+        }
+    }
+
     /// [`Router::find`] for a session with a seat.
     pub async fn find_region(&mut self, mut want: Want<'_>) -> Result<Side, Notice> {
         // Positions mean nothing in another region, and its standbys may lack what its primary was found to have.

@@ -247,17 +247,23 @@ impl Regions {
         source == target || regions.is_none_or(|(origin, region)| region.keeps_up(source, origin))
     }
 
-    fn choose(&self, now: Time) -> Option<&Name> {
-        let members = &self.membership.members;
-        let former = self.target(Port::Local);
-        let current = former.filter(|name| members.contains_key(*name));
-        let usable = members.iter().filter(|(name, _)| self.is_usable(name));
-        let best = usable.min_by_key(|(name, listing)| {
-            let is_behind = former.is_some_and(|former| !self.keeps_up(former, name));
+    /// Where the local port would go if it had to choose now.
+    pub fn best(&self, except: Option<&Name>) -> Option<&Name> {
+        let usable =
+            self.membership.members.iter().filter(|(name, _)| Some(*name) != except && self.is_usable(name));
+        let (best, _) = usable.min_by_key(|(name, listing)| {
+            let is_behind = self.target(Port::Local).is_some_and(|current| !self.keeps_up(current, name));
             let is_behind = is_behind && !mutant::on(Mutant::LaggingRegionChosen);
             (listing.is_drained, is_behind, !listing.is_local, self.regions[*name].round_trip)
-        });
-        let Some((best, listing)) = best.filter(|_| !self.is_dissolved) else { return current };
+        })?;
+        (!self.is_dissolved).then_some(best)
+    }
+
+    fn choose(&self, now: Time) -> Option<&Name> {
+        let members = &self.membership.members;
+        let current = self.target(Port::Local).filter(|name| members.contains_key(*name));
+        let Some(best) = self.best(None) else { return current };
+        let listing = members[best];
         match current {
             Some(current) => Some(if self.is_worth_moving(current, best, now) { best } else { current }),
             None if listing.is_local && !listing.is_drained => Some(best),
