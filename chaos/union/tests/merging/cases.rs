@@ -121,7 +121,20 @@ async fn step(
 
 #[tokio::test]
 async fn each_case_ends_as_it_says() {
-    let (even, odd) = tokio::join!(play_all(cases().step_by(2)), play_all(cases().skip(1).step_by(2)));
+    play_on_two_servers(false).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn each_slow_case_ends_as_it_says() {
+    play_on_two_servers(true).await;
+}
+
+async fn play_on_two_servers(is_slow: bool) {
+    let [even, odd] = [0, 1].map(|first| {
+        cases().filter(move |(name, _)| name.ends_with("(slow)") == is_slow).skip(first).step_by(2)
+    });
+    let (even, odd) = tokio::join!(play_all(even), play_all(odd));
     let failures = [even, odd].concat();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

@@ -211,8 +211,8 @@ async fn fail_over_at(server: &Server, migration: &str, point: Point) {
 async fn a_failover_at_any_point_of_a_migration_leaves_one_history() {
     let Some(server) = Server::start().await else { return };
     let points = [
-        Point::Behind("begin; lock item in row exclusive mode"),
-        Point::Behind("begin isolation level repeatable read; table item"),
+        Point::Behind("begin; lock public.item in row exclusive mode"),
+        Point::Behind("begin isolation level repeatable read; table public.item"),
         Point::Behind("begin; lock regent.schema_change in share mode"),
         Point::Behind("begin; select pg_advisory_xact_lock('regent.outbox'::regclass::oid::int, 0)"),
         Point::OnStandby,
