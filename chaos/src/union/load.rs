@@ -276,6 +276,8 @@ impl Shared {
             let outcome = timeout(6 * ANSWER, attempt).await;
             if let Ok(Err(error)) = &outcome
                 && let Some(error) = error.downcast_ref::<Error>()
+                // A new home refuses until all regions have confirmed it.
+                && error.code() != Some(&SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE)
             {
                 // An attempt without an answer may have taken the number.
                 let is_repeated = error.as_db_error().is_some_and(|error| error.table() == Some("migration"));
