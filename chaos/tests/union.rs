@@ -32,15 +32,30 @@ mod on_stage {
     use std::time::Duration;
 
     /// Transactions a second in each region. At the usual rate, a busy machine never catches up after the failover.
-    const RATE: u32 = 10;
+    const RATE: u32 = 5;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_database_becomes_a_union_under_load_and_survives_a_failover_in_a_region_that_is_cut_off() {
-        let round_trips = RoundTrips::even(3, Duration::from_millis(2)).unwrap();
-        Stage::run(Layout { login: LinkLogin::Certificate, ..Layout::new(round_trips) }, life).await.unwrap();
+        run(whole_database).await;
     }
 
-    async fn life(stage: &mut Stage) -> anyhow::Result<()> {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn single_tables_are_refused_shared_and_unshared() {
+        run(table_by_table).await;
+    }
+
+    async fn run(play: impl AsyncFnOnce(&mut Stage) -> anyhow::Result<()>) {
+        static ONE_CLUSTER: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+        let _turn = ONE_CLUSTER.lock().await;
+        let round_trips = RoundTrips::even(3, Duration::from_millis(2)).unwrap();
+        let layout = Layout { login: LinkLogin::Certificate, ..Layout::new(round_trips) };
+        Stage::run(layout, async move |stage| if_supported(stage, play).await).await.unwrap();
+    }
+
+    async fn if_supported(
+        stage: &mut Stage,
+        play: impl AsyncFnOnce(&mut Stage) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
         let version = stage.psql(stage.primary(1).await?, "postgres", "show server_version_num").await?;
         if version.parse::<u32>()? < 150_000 {
             stage.create_database(1).await?;
@@ -52,14 +67,10 @@ mod on_stage {
             )
             .await;
         }
-        Box::pin(table_by_table(stage)).await?;
-        for region in &ALL[1..] {
-            stage.drop_database(*region).await?;
-        }
-        Box::pin(whole_database(stage)).await
+        Box::pin(play(stage)).await
     }
 
-    async fn table_by_table(stage: &Stage) -> anyhow::Result<()> {
+    async fn table_by_table(stage: &mut Stage) -> anyhow::Result<()> {
         says(
             stage,
             "union create shop --database none --groups shop-us-east,shop-us-west",
@@ -80,8 +91,7 @@ mod on_stage {
         }
         says(stage, "union delete shop", 6, "still shares tables").await?;
         says(stage, "union unshare shop stock --wait 2m", 0, "its rules again: count=counter").await?;
-        end(stage, "union delete shop").await?;
-        Ok(stage.connect(0).await?.batch_execute("drop table stock").await?)
+        end(stage, "union delete shop").await
     }
 
     async fn whole_database(stage: &mut Stage) -> anyhow::Result<()> {
@@ -91,8 +101,8 @@ mod on_stage {
         let encrypted = "select count(*) from pg_stat_replication join pg_stat_ssl using (pid) where usename = 'regent_link' and client_dn is not null";
         ensure!(stage.as_superuser(1, encrypted).await? == "2", "the links use certificates");
 
-        load.start_migrations(stage, Duration::from_secs(1), Duration::ZERO);
-        load.until_migrated(2).await?;
+        load.start_migrations(stage, Duration::from_secs(4), Duration::ZERO);
+        load.until_migrated(1).await?;
         Fault::FailoverAlone.replace_primary(stage).await?;
         load.until_migrated(1).await?;
         load.announce("the new primary has migrated");

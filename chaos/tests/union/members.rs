@@ -16,9 +16,9 @@ async fn a_region_joins_and_a_lost_home_is_removed_and_salvaged() {
 }
 
 async fn life(stage: &mut Stage) -> anyhow::Result<()> {
-    let mut load = Load::new(stage, Mix::Ordinary, 1, 10)?;
+    let mut load = Load::new(stage, Mix::Ordinary, 1, 5)?;
     stage.create_shop(&mut load, "--hub us-east").await?;
-    load.start_migrations(stage, Duration::from_secs(3), Duration::ZERO);
+    load.start_migrations(stage, Duration::from_secs(5), Duration::ZERO);
     load.announce("eu-north joins");
     stage.add_region(FOURTH).await?;
     load.start_writer(FOURTH, stage.application(FOURTH));

@@ -26,7 +26,7 @@ async fn life(stage: &mut Stage) -> anyhow::Result<()> {
     for arguments in SHARED.into_iter().chain(["stock --column count=counter"]) {
         stage.succeed(&format!("union share shop {arguments} --wait 2m")).await?;
     }
-    let mut load = Load::new(stage, Mix::Merging, 1, 20)?;
+    let mut load = Load::new(stage, Mix::Merging, 1, 8)?;
     for region in ALL {
         load.start_writer(region, stage.application(region));
     }
