@@ -141,7 +141,7 @@ fn options(text: &mut String, settings: &Settings, options: &str) {
 }
 
 /// Time limits of a connection to an upstream that is dead or unreachable, in every phase.
-type Limits = [(&'static str, &'static str); 5];
+pub(crate) type Limits = [(&'static str, &'static str); 5];
 
 pub(crate) const SECONDS: Limits = [
     ("connect_timeout", "2"),
@@ -150,7 +150,7 @@ pub(crate) const SECONDS: Limits = [
     ("keepalives_count", "3"),
     ("tcp_user_timeout", "5000"),
 ];
-const MINUTES: Limits = [
+pub(crate) const MINUTES: Limits = [
     ("connect_timeout", "10"),
     ("keepalives_idle", "30"),
     ("keepalives_interval", "10"),

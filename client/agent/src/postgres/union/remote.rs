@@ -12,7 +12,7 @@ use tokio::io::AsyncBufReadExt;
 
 use crate::Config;
 use crate::postgres::tool::Tool;
-use crate::postgres::{Server, Upstream};
+use crate::postgres::{Server, Upstream, conninfo};
 
 /// A reader may pause for long. But if it is lost, its locks must not keep migrations waiting for hours.
 const READER: &str = "-c tcp_user_timeout=5min -c tcp_keepalives_idle=10 -c tcp_keepalives_interval=10 \
@@ -48,7 +48,10 @@ impl Remote {
         let address = Upstream::at(route.unwrap_or(&primary.address))
             .with_context(|| format!("the address of the primary of {group} is not host:port"))?;
         let database = orders.union.database.clone();
-        Ok(Remote { conninfo: server.conninfo_with(READER, &address, &database), database })
+        Ok(Remote {
+            conninfo: server.conninfo_with(conninfo::MINUTES, READER, &address, &database),
+            database,
+        })
     }
 
     pub(super) fn tool(&self, server: &Server, binary: &'static str) -> Tool {

@@ -62,10 +62,16 @@ impl Server {
 
     /// The connection string of a link. It has no password, because statements can reach PostgreSQL's log.
     pub(crate) fn link_conninfo(&self, primary: &Upstream, database: &str) -> String {
-        self.conninfo_with(SENDER, primary, database)
+        self.conninfo_with(conninfo::SECONDS, SENDER, primary, database)
     }
 
-    pub(super) fn conninfo_with(&self, settings: &str, primary: &Upstream, database: &str) -> String {
+    pub(super) fn conninfo_with(
+        &self,
+        limits: conninfo::Limits,
+        settings: &str,
+        primary: &Upstream,
+        database: &str,
+    ) -> String {
         let mut text = String::new();
         let port = primary.port.to_string();
         let basics =
@@ -73,7 +79,7 @@ impl Server {
         let passfile = self.settings.link_password.as_ref().map(|_| ("passfile", PASSWORD_FILE));
         let parameters = &self.settings.link_parameters.0;
         let configured = parameters.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        for (name, value) in basics.into_iter().chain(conninfo::SECONDS).chain(passfile).chain(configured) {
+        for (name, value) in basics.into_iter().chain(limits).chain(passfile).chain(configured) {
             conninfo::pair(&mut text, name, value);
         }
         let options = parameters.get("options").map_or("", String::as_str);
