@@ -15,6 +15,8 @@ pub const WAL_FACTOR: f64 = 4.9;
 pub const APPLIED: f64 = 5_000.0 * 278.0;
 /// What decoding and applying added to the network latency there.
 const HOP: Duration = Duration::from_millis(5);
+/// A write waits up to this long for its batch to be sealed, and again for it to be applied.
+const POLL: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -81,7 +83,7 @@ impl Topology {
         network: &Network,
         damage: &Damage,
     ) -> Vec<Hop<'a>> {
-        let mut senders = vec![(source, Duration::ZERO)];
+        let mut senders = vec![(source, POLL)];
         senders.extend(hops.iter().map(|hop| (hop.to, hop.lag)));
         while !senders.is_empty() {
             let waiting = regions.iter().filter(|to| **to != source && hops.iter().all(|hop| hop.to != **to));
@@ -149,7 +151,7 @@ impl<'a> Setting<'a> {
         let trees: Vec<Vec<Hop>> =
             state.writers.iter().map(|writer| self.hops(state, *writer)).collect::<Option<_>>()?;
         let is_whole = trees.iter().all(|hops| hops.len() + 1 == state.writers.len());
-        let lag = trees.iter().flatten().map(|hop| hop.lag).max().unwrap_or_default();
+        let lag = trees.iter().flatten().map(|hop| hop.lag + POLL).max().unwrap_or_default();
         Some(UnionState {
             writers: state.writers.iter().map(|writer| self.region(*writer).clone()).collect(),
             lag_ms: is_whole.then(|| ms(lag)),

@@ -59,9 +59,9 @@ fn recovery_times_are_within_a_fifth_of_the_measured_ones() {
 #[test]
 fn the_topology_of_a_union_decides_its_lag_and_what_the_loss_of_the_hub_does() {
     let table = [
-        ("topology = 'mesh'", 75.0, 3, false),
-        ("topology = 'hub-and-spoke'", 80.0, 2, true),
-        ("topology = 'hybrid'\ndirect = [['Oregon', 'Ireland']]", 75.0, 3, false),
+        ("topology = 'mesh'", 95.0, 3, false),
+        ("topology = 'hub-and-spoke'", 100.0, 2, true),
+        ("topology = 'hybrid'\ndirect = [['Oregon', 'Ireland']]", 95.0, 3, false),
     ];
     for (keys, lag, links, needs_hub) in table {
         let plan = planned(&shop(
@@ -72,11 +72,11 @@ fn the_topology_of_a_union_decides_its_lag_and_what_the_loss_of_the_hub_does() {
         assert_eq!(times(&plan).now.union.as_ref().unwrap().lag_ms, Some(lag));
         assert_eq!(
             (loss.gap.recovery_ms, loss.lost_usual_ms, loss.lost_most_ms),
-            (Some(0.0), Some(35.0), None)
+            (Some(0.0), Some(45.0), None)
         );
         assert_eq!(
             loss.after.union.as_ref().unwrap().lag_ms,
-            Some(75.0),
+            Some(95.0),
             "the spokes use their standby link"
         );
         assert_eq!(plan.settings.concat().contains("--hub us-east-1"), !keys.contains("mesh"));
@@ -110,7 +110,8 @@ fn a_region_of_a_union_fails_over_by_itself_if_it_has_a_standby() {
         [2, 1].map(|copies| after(&shop(&CORE.repeat(copies), "mode = 'union'"), "lose Oregon/a"));
     assert_eq!([&with, &without].map(|loss| loss.after.union.as_ref().unwrap().writers.len()), [3, 2]);
     assert!((500.0..700.0).contains(&with.gap.recovery_ms.unwrap()), "{with:?}");
-    assert!(without.gap.recovery_ms > with.gap.recovery_ms);
+    let moved = after(&shop(&CORE, &format!("mode = 'union'\n{LINKS}")), "lose Ireland/a");
+    assert_eq!(moved.gap.recovery_ms, Some(300.0 + 200.0 + 80.0), "the timeout, the token and a round trip");
 }
 
 #[test]
