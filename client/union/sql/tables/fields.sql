@@ -77,10 +77,11 @@ end $$;
 
 -- For client/gate/union_capture.c: one row for each stored column of a table or partition, the key first.
 -- There is none if regent.capture_N has to record all its writes.
+-- During an upgrade it runs under an earlier trigger, which disables sequential scans but not JIT.
 create or replace function regent.capture_layout(relation oid) returns table (
     attribute smallint, place int, merging "char", number int, version int, stamp_count int, record_count int, omits_large boolean, writer text, mark int,
     trigger_function oid, first_shadow oid, shadow oid, generation oid, outbox oid
-) language sql stable as $$
+) language sql stable set jit = off as $$
     select attnum, f.place, case split_part(rule, ':', 1)
             when 'key' then 'k' when 'lww' then 's' when 'counter' then 'c' when 'max' then 'e' when 'min' then 'e' else 'o' end::"char",
         s.number, s.version, jsonb_array_length(stamped_columns), cardinality(recorded_columns), policy is null, regent.writer(), regent.mark(regent.timeline()),
