@@ -23,6 +23,9 @@ const NOT_SAFE: &str = "the WAL archive may lack timeline histories, and the age
 const MISSING: &str = "the WAL archive lacks timeline histories or WAL from before the last failover, or \
     restore_command cannot fetch them: a restore to the latest timeline ends too early. See archive_command and \
     restore_command in PostgreSQL's log";
+const FOREIGN: &str = "another server has written to the WAL archive under one of this primary's timeline numbers, \
+    so a restore cannot reach this primary's WAL. Set archive_command and restore_command to a new archive, and take \
+    a base backup";
 
 /// Fills the gaps of the archive whenever PostgreSQL has become primary, and keeps its archiver from getting
 /// stuck.
@@ -85,6 +88,7 @@ impl Gaps {
         match server.archive_histories(&mut self.seen).await {
             Ok(Histories::Archived) => (self.are_filled, self.warning) = (true, ""),
             Ok(Histories::NotSafe) => self.warning = NOT_SAFE,
+            Ok(Histories::Foreign) => self.warning = FOREIGN,
             Ok(Histories::Missing) => {
                 self.tries += 1;
                 if self.tries >= MANY {

@@ -301,3 +301,27 @@ async fn the_gate_is_told_how_much_wal_clients_write() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_wal_joins_the_timeline_of_another_server_in_the_archive() {
+    let bench = Bench::new();
+    let archive = archive_in(&bench);
+    let fetch = format!("cp {}/%f %p", archive.display());
+    let a = new_primary(archives(&bench, "a", &archive)).await;
+    let b = new_standby(with_parameters(archives(&bench, "b", &archive), &[("restore_command", &fetch)]), &a)
+        .await;
+    std::fs::write(archive.join("00000005.history"), "1\t0/F000000\tthe other side\n").unwrap();
+    promoted_with(&b, Histories::Foreign).await;
+
+    sql(&b, "insert into t values (1)").await;
+    let name: String = value(&b, "select pg_walfile_name(pg_switch_wal())").await;
+    // The archiver tries a file three times, and then chooses again.
+    until("the archiver has chosen again", || async {
+        b.free_stuck_archiver().await.unwrap();
+        sql(&b, "select pg_reload_conf()").await;
+        value(&b, "select failed_count > 4 and last_failed_wal = '00000005.history' from pg_stat_archiver")
+            .await
+    })
+    .await;
+    assert!(!archive.join(name).exists());
+}

@@ -58,6 +58,8 @@ pub enum Histories {
     Missing,
     /// The agent cannot find out what the archive has: `restore_command` has to be set.
     NotSafe,
+    /// The archive has another history under the number of one of this server's timelines.
+    Foreign,
 }
 
 /// The archive settings and statistics of the primary.

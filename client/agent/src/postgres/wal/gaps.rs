@@ -51,6 +51,9 @@ impl Server {
         archived: u32,
         seen: &mut ArchiveSeen,
     ) -> Result<Histories, PostgresError> {
+        if self.is_foreign(archive, archived).await? {
+            return Ok(Histories::Foreign);
+        }
         self.free_archiver(archive).await?;
         self.take_marks_back(archive, seen).await?;
         // The archiver has to do its other work first. That also shows whether the archive accepts anything.
@@ -96,6 +99,24 @@ impl Server {
             self.mark(missing).await?;
         }
         Ok(Histories::Missing)
+    }
+
+    /// Whether one of this server's timelines above `archived` begins elsewhere according to the archive. Both sides of
+    /// a forced failover can reach the same number, and their WAL must not be mixed.
+    async fn is_foreign(&self, archive: &Archive, archived: u32) -> Result<bool, PostgresError> {
+        let lineage = parse(archive.timeline, &self.local_history(archive.timeline).await?);
+        for own in lineage.windows(2).filter(|own| own[1].0 > archived) {
+            let timeline = own[1].0;
+            let is_fetched = self.runs(&archive.fetch, &history_name(timeline), LOOK).await?;
+            let history = tokio::fs::read_to_string(self.data_dir().join(LOOK)).await.unwrap_or_default();
+            self.remove_look().await?;
+            let theirs = parse(timeline, &history);
+            // A placeholder names no ancestor.
+            if is_fetched && theirs.len() > 1 && !theirs.ends_with(own) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Whether the archive returns a file that this primary has archived.
