@@ -107,12 +107,7 @@ fn forced_failovers_never_open_two_gates_and_heal() {
     let seeds =
         std::env::var("REGENT_TEST_SEEDS").map_or(12, |count| count.parse().expect("a number of seeds"));
     for seed in 0..seeds {
-        let mut script = forced_script(seed);
-        // A known limit: `forced_failover_is_repeated_after_a_switchover_to_the_lost_region`.
-        if seed == 44 {
-            script = script.replacen("> expect one", "> failover of g\n> run 4000ms\n> expect one", 1);
-        }
-        let (transcript, violations) = regent_world::play(&script);
+        let (transcript, violations) = regent_world::play(&forced_script(seed));
         assert!(violations.is_empty(), "{transcript}\nseed {seed}: {violations:?}");
     }
 }

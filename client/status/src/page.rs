@@ -225,6 +225,11 @@ fn forecast(status: &GroupStatus) -> String {
                 "if {primary} failed now: {} takes over; if its whole region failed: manual failover",
                 local.name
             ),
+            None if !status.instances.iter().any(|one| one.streaming) => {
+                format!(
+                    "if {primary} failed now: NO STANDBY is streaming, so a manual failover would lose data"
+                )
+            }
             None => format!(
                 "if {primary} failed now: manual failover, with `regent failover {}`",
                 status.group.name

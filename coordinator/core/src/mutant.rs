@@ -55,6 +55,7 @@ mutants! {
     FencedNodePromises: "A witness goes on promising after it has met a generation that went on without it.",
     RivalsMerge: "A node that was forced overlooks that the other side was forced too.",
     TwinFollows: "A returned instance follows the new primary on a timeline number that both sides have used.",
+    LeavingPrimaryKept: "A forced failover keeps a primary that is handing over to the lost region.",
     CrossesRegionsUnasked: "A two-region group fails over to the other region without a command.",
     MajorityStaysBehind: "The voting majority of a two-region group does not follow its primary.",
 

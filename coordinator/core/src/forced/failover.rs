@@ -7,7 +7,7 @@ use crate::log::level::{Level, check_agents};
 use crate::log::state::{Group, RecoveryStep, Rejected, State};
 use crate::log::tags::{never_promoted, priority};
 use crate::majority::quorum::is_majority;
-use crate::message::{Report, Role};
+use crate::message::{Report, Role, Step};
 use crate::mutant::{self, Mutant};
 use crate::status::ProblemKind;
 use crate::time::{Time, outlived};
@@ -53,7 +53,10 @@ impl<'a> Failover<'a> {
             )));
         };
         self.to.map(|to| self.group.instance(to)).transpose()?;
-        if self.group.recovery.seal.is_none() && self.has_survived(primary) {
+        let has_primary = self.group.recovery.seal.is_none()
+            && self.has_survived(primary)
+            && !self.hands_over_to_lost_region(primary);
+        if has_primary {
             let is_present = self.view.greeted(primary).is_some() || self.report(primary).is_some();
             if self.blames_region && is_present && self.to.is_none_or(|to| to == primary) {
                 return Ok(Course::Keep(primary.clone()));
@@ -68,8 +71,7 @@ impl<'a> Failover<'a> {
         }
         check_agents(Level::SIXTH, self.reports())
             .map_err(|outdated| Rejected::Recovery(outdated.to_string()))?;
-        let has_no_primary = self.group.recovery.seal.is_some() || !self.has_survived(primary);
-        let needs_repair = has_no_primary && self.to.is_none() && self.obstacle().is_some();
+        let needs_repair = !has_primary && self.to.is_none() && self.obstacle().is_some();
         if self.blames_region && (self.is_booting() || needs_repair) {
             return Ok(Course::Undecided);
         }
@@ -102,6 +104,15 @@ impl<'a> Failover<'a> {
 
     fn has_survived(&self, name: &InstanceName) -> bool {
         self.group.instances.get(name).is_some_and(|place| !self.state.lineage.lost.contains(&place.region))
+    }
+
+    /// Such a primary cannot be kept: the witnesses may still elect its successor, which nobody hears any more.
+    fn hands_over_to_lost_region(&self, primary: &InstanceName) -> bool {
+        let Some(Report { hand_over: Some(progress), claims, .. }) = self.report(primary) else {
+            return false;
+        };
+        let is_open = progress.step.under_way() || progress.step == Step::Released && claims.is_none();
+        is_open && !self.has_survived(&progress.to) && !mutant::on(Mutant::LeavingPrimaryKept)
     }
 
     fn report(&self, name: &InstanceName) -> Option<&'a Report> {
