@@ -151,6 +151,8 @@ impl<'a> Failover<'a> {
             Role::Stopped if has_lost_voters && self.was_primary(report) && report.troubles.is_empty() => {
                 Ok(report)
             }
+            // It has stopped for its switchover, and waits for the result.
+            Role::Stopped if self.was_primary(report) && self.hands_over_to_lost_region(name) => Ok(report),
             Role::Primary | Role::Stopped => Err("its PostgreSQL is down, which --to overrides"),
         }
     }
