@@ -270,7 +270,7 @@ impl Keeper {
             && let Some(request) = DumpRequest::next(database).await?
         {
             let (server, name) = (self.server.clone(), union.database.clone());
-            let task = tokio::spawn(async move { Box::pin(request.serve(&server, &name)).await });
+            let task = tokio::spawn(async move { Box::pin(request.answer(&server, &name)).await });
             self.dump = Some(AbortOnDropHandle::new(task));
         }
         Ok(())

@@ -70,7 +70,7 @@ fn each_use_ends_with_its_code() {
         (&["--example", "phase-b"], 0, "mode = \"union\""),
         (&["--example", "phase-d"], 2, "phase-a, phase-b, phase-c"),
         (&["--data", "sources"], 0, "public domain"),
-        (&["phase-b.toml", "--what-if", "mode union", "--all"], 1, "Not in this release"),
+        (&["phase-b.toml", "--what-if", "mode union", "--all"], 0, "regent union create orders"),
         (&["--data", "rtt"], 0, "aws,us-east-1,us-west-2,"),
         (&[], 2, "FILE"),
         (&["nowhere.toml"], 2, "cannot read nowhere.toml"),

@@ -26,7 +26,7 @@ impl DumpRequest {
     }
 
     /// The new region reports a failure of the dump. After an error here, the request is still open.
-    pub async fn serve(&self, server: &Server, name: &str) -> Result<(), Error> {
+    pub async fn answer(&self, server: &Server, name: &str) -> Result<(), Error> {
         let database = server.union_database(name).await?;
         let client = database.client();
         client.execute("delete from regent.dump_text where snapshot = $1", &[&self.snapshot]).await?;
