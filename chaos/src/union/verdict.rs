@@ -105,8 +105,9 @@ async fn equal_shadows(stage: &Stage) -> anyhow::Result<()> {
     let number = stage
         .as_superuser(stage.members[0], "select number from regent.shared where name = 'public.account'")
         .await?;
+    // `below` is no input of a merge. It marks when each region was upgraded from revision 1.
     let query = format!(
-        "select (regent.state_{number}(key) - 'row')::text || key from regent.keys_{number}() as key order by key"
+        "select (regent.state_{number}(key) - 'row' #- '{{o,below}}')::text || key from regent.keys_{number}() as key order by key"
     );
     let expected = stage.as_superuser(stage.members[0], &query).await?;
     for &region in &stage.members[1..] {
