@@ -142,8 +142,6 @@ pub struct Options {
     pub node_regions: &'static [&'static str],
     /// The region of each node beyond the one that every region has. They need TLS.
     pub further_nodes: Vec<usize>,
-    /// Raft's timers allow for at least this round trip, however close the regions are.
-    pub least_round_trip_ms: u64,
     /// Whether the servers archive their WAL.
     pub archives: bool,
     /// Whether `wal_level` is `logical`.
@@ -176,7 +174,6 @@ impl Options {
             adopted: false,
             node_regions: &REGIONS,
             further_nodes: Vec::new(),
-            least_round_trip_ms: 1,
             archives: false,
             has_logical_wal: false,
             http: true,
@@ -274,7 +271,8 @@ impl Cluster {
             serves_http: options.http,
             node_regions: options.node_regions,
             further_nodes: Vec::new(),
-            max_round_trip_ms: round_trips.longest_ms().max(options.least_round_trip_ms),
+            // With less, Raft elects a new leader whenever the load takes both processors.
+            max_round_trip_ms: round_trips.longest_ms().max(140),
             max_connections: options.max_connections,
             ports: Mutex::new(taken),
             services: Vec::new(),

@@ -89,8 +89,6 @@ impl Layout {
         Ok(Options {
             instances: 0,
             further_nodes: (1..self.nodes_in_region).flat_map(|_| ALL).collect(),
-            // With less, Raft elects a new leader whenever the load takes both processors.
-            least_round_trip_ms: 140,
             has_logical_wal: self.has_logical_wal,
             older: self.older.clone(),
             http: false,

@@ -52,6 +52,8 @@ pub struct Pace {
 impl Pace {
     /// Measures a write gap to about 10 ms.
     pub const FINE: Pace = Pace { rows: PACE, asking: ASKING };
+    /// Several rows in every lease, and no more than unoptimised programs can carry on two processors.
+    pub const STEADY: Pace = Pace { rows: Duration::from_millis(40), asking: Duration::from_millis(60) };
     /// Enough for limits of a second. It leaves processor time for clients with new connections.
     pub const COARSE: Pace = Pace { rows: Duration::from_millis(100), asking: Duration::from_millis(80) };
 }

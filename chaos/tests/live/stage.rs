@@ -19,7 +19,7 @@ use regent_chaos::invariants::one_writable_primary;
 use regent_chaos::readers::{self, Readers};
 use regent_chaos::timeline::{self, Event};
 use regent_chaos::wait::Wait;
-use regent_chaos::workload::{Account, Clients, Table, Workload};
+use regent_chaos::workload::{Account, Clients, Pace, Table, Workload};
 use regent_core::ids::Lsn;
 
 /// The region of the primary and the Raft leader when a test begins.
@@ -202,7 +202,7 @@ impl Stage {
 
     async fn start(&self, clients: Vec<Clients>) -> anyhow::Result<Workload> {
         let regions: Vec<&str> = clients.iter().map(|clients| clients.region).collect();
-        let writing = Workload::start(clients, &self.account, &self.history);
+        let writing = Workload::start_at(Pace::STEADY, clients, &self.account, &self.history);
         for region in regions {
             self.written("clients write", WARM, |write| write.client == region).await?;
         }
