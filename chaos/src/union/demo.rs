@@ -13,8 +13,8 @@ use std::time::Duration;
 use tokio_postgres::Config;
 
 const VICTIM: usize = 2;
-/// Transactions a second in each region, which two processors can carry with unoptimised programs.
-const RATE: u32 = 10;
+/// Transactions a second in each region, which two processors can carry beside all servers of four regions.
+const RATE: u32 = 5;
 
 /// With `stays`, the regions stay up afterwards, until Ctrl-C.
 pub async fn run(round_trips: RoundTrips, stays: bool) -> anyhow::Result<bool> {

@@ -92,14 +92,14 @@ begin
     end if;
 end $$;
 
--- Applies batches for a moment, the oldest first. Returns whether more are ready. Reading the acknowledgements costs as much
--- as a small batch, and is only delayed if a call leaves it out.
+-- Applies batches for a moment, the oldest first. Returns whether more may be ready. Reading the acknowledgements costs as
+-- much as a small batch, and is only delayed if a call leaves it out.
 create or replace function regent.apply_batches(reads_acknowledgements boolean default true) returns boolean language plpgsql as $$
 declare
     progress jsonb;
     head record;
-    -- Clients may wait for the rows of the first batch until the last one is committed.
-    deadline timestamptz := clock_timestamp() + interval '20 ms';
+    began timestamptz := clock_timestamp();
+    has_applied boolean := false;
 begin
     if regent.lacks_gate() then
         raise exception 'rows cannot be applied with the rights of their owners without the current regent_gate: restart PostgreSQL with `regent restart`';
@@ -114,18 +114,26 @@ begin
         select key, max(value::bigint) from regent.neighbor, jsonb_each(pruned) where value::bigint > regent.number_in(progress, key) group by key;
         if found then return true; end if;
     end if;
-    for attempt in 1..50 loop
-        select * into head from regent.heads(progress)
-        where number = regent.number_in(progress, writer) + 1 and regent.covers(progress, seen) and regent.may_apply(writer, number) order by stored_at limit 1;
-        if not found then return false; end if;
-        exit when attempt > 1 and clock_timestamp() > deadline;
+    -- Finding the heads costs as much as a small batch, so a backlog shares one search.
+    for head in
+        select b.*, count(*) over () > 1 as has_others from regent.heads(progress) h, lateral (
+            select writer, number, via, seen, stored_at from regent.batch
+            where writer = h.writer and number between h.number and h.number + 15 and part = 1 offset 0) as b
+        order by b.stored_at, b.number
+    loop
+        continue when head.number <> regent.number_in(progress, head.writer) + 1 or not regent.covers(progress, head.seen);
         if regent.changes_schema(head.writer, head.number) then
+            continue when not regent.may_apply(head.writer, head.number);
             -- It gets a transaction of its own, as at home.
-            if attempt = 1 then perform regent.try_schema_batch(head.writer, head.number, head.via); end if;
-            exit;
+            if not has_applied then perform regent.try_schema_batch(head.writer, head.number, head.via); end if;
+            return true;
         end if;
         perform regent.apply_batch(head.writer, head.number, head.via);
+        if not head.has_others then return false; end if;
+        has_applied := true;
         progress := progress || jsonb_build_object(head.writer, head.number);
+        -- Clients may wait for the rows of the first batch until the last one is committed. Fewer commits catch up sooner.
+        exit when clock_timestamp() - began > case when head.stored_at < began - interval '0.2 s' then interval '100 ms' else '20 ms' end;
     end loop;
-    return true;
+    return has_applied;
 end $$;
