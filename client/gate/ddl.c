@@ -179,7 +179,8 @@ ddl_ProcessUtility(PlannedStmt *pstmt, const char *source, bool readOnlyTree, Pr
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("cannot prepare a transaction that has changed the schema of a union"),
 				 errhint("Commit schema changes directly.")));
-	if (is_whole && !XactReadOnly && (IsA(stmt, ReindexStmt) || GetCommandLogLevel(stmt) == LOGSTMT_DDL) && is_tracked())
+	if (is_whole && !XactReadOnly && (IsA(stmt, ReindexStmt) || GetCommandLogLevel(stmt) == LOGSTMT_DDL) &&
+		(is_tracked() || (IsA(stmt, AlterTableStmt) && is_restoring_region())))
 	{
 		if (SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA)
 			pstmt = adapt_for_replay(pstmt, source);

@@ -38,6 +38,7 @@ extern char *describe_conversions(Node *stmt);
 
 extern bool run_replay_command(Node *stmt);
 extern PlannedStmt *adapt_for_replay(PlannedStmt *pstmt, const char *source);
+extern bool is_restoring_region(void);
 
 #pragma GCC visibility pop
 

@@ -14,6 +14,7 @@
 #include "catalog/heap.h"
 #include "catalog/namespace.h"
 #include "commands/tablecmds.h"
+#include "commands/trigger.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "parser/parse_utilcmd.h"
@@ -154,6 +155,15 @@ analyze_as_owner(IndexStmt *index, const char *source)
 	return (Node *) index;
 }
 
+/* Whether this session restores the dump of another region, which may have a child without its parent. */
+bool
+is_restoring_region(void)
+{
+	const char *setting = GetConfigOption("regent_union.is_restoring", true, false);
+
+	return SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA && setting && strcmp(setting, "on") == 0 && superuser();
+}
+
 /* For each DDL statement of a replica's session in a union. */
 PlannedStmt *
 adapt_for_replay(PlannedStmt *pstmt, const char *source)
@@ -162,7 +172,7 @@ adapt_for_replay(PlannedStmt *pstmt, const char *source)
 	bool		is_build = IsA(stmt, IndexStmt) && ((IndexStmt *) stmt)->concurrent && superuser();
 	ListCell   *cell;
 
-	if (!is_build && (replayed == NULL || strcmp(replayed, source) != 0))
+	if (!is_build && !is_restoring_region() && (replayed == NULL || strcmp(replayed, source) != 0))
 		return pstmt;
 	pstmt = copyObject(pstmt);
 	stmt = pstmt->utilityStmt;

@@ -14,9 +14,9 @@ create or replace function regent.version(generation int, vector jsonb, deleted 
         else jsonb_hash_extended(vector, generation) # jsonb_hash_extended(coalesce(deleted, '{}'), -1) # hash_array_extended(stamps, 1) end
 $$;
 
--- Whether this region may have to send states that its beats do not cover: whole tables, or its own lost writes.
+-- Whether this region may have to send or receive states that its beats do not cover: whole tables, or its own lost writes.
 create or replace function regent.is_busy() returns boolean language sql stable as $$
-    select exists (select from regent.shared where must_send or unsent_rows > 0) or exists (
+    select exists (select from regent.shared where must_send or unsent_rows > 0) or exists (select from regent.owed_copy) or exists (
         select from regent.sent left join regent.heard using (region) where gap_since is not null or accepted_by is distinct from regent.writer())
 $$;
 

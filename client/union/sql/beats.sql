@@ -101,6 +101,7 @@ begin
         select * into peer from regent.heard where region = link.region;
         entry := jsonb_build_object('accepted', peer.accepted, 'seen', jsonb_build_array(peer.writer, peer.number),
             'is_whole', coalesce(peer.gap_since is null and peer.accepted_by = own.writer, false));
+        entry := entry || jsonb_strip_nulls(jsonb_build_object('copied', regent.serve_copy(link)));
         if link.region = any (linked) and (pg_snapshot_xmin(own.snapshot) > link.horizon) is not true then
             is_delayed := true;
         elsif link.region = any (linked) then

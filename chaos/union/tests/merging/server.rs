@@ -103,7 +103,7 @@ impl Server {
         for (name, args) in steps {
             output(
                 program(name)
-                    .env("PGOPTIONS", "-c session_replication_role=replica")
+                    .env("PGOPTIONS", "-c session_replication_role=replica -c regent_union.is_restoring=on")
                     .args(["-U", "postgres", "-h"])
                     .arg(self.dir.path())
                     .arg("-f")

@@ -109,10 +109,7 @@ begin
     progress := regent.progress();
     if reads_acknowledgements then
         perform regent.follow_home();
-        -- Whole tables are on their way instead of these.
-        insert into regent.applied (writer, number)
-        select key, max(value::bigint) from regent.neighbor, jsonb_each(pruned) where value::bigint > regent.number_in(progress, key) group by key;
-        if found then return true; end if;
+        if regent.skip_pruned(progress) then return true; end if;
     end if;
     -- Finding the heads costs as much as a small batch, so a backlog shares one search.
     for head in

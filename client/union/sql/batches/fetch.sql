@@ -21,7 +21,7 @@ begin
 end $$;
 
 -- Sends what a region has asked for: {writer: [first, last or null]}. Of each writer it sends at most 1,000 batches or
--- about 4 MB as they are stored. Returns {writer: number} for batches that are pruned, and sends all rows in their place.
+-- about 4 MB as they are stored. Returns {writer: number} for batches that are pruned, and that all rows can replace.
 create or replace function regent.serve(region smallint, ranges jsonb, progress jsonb) returns jsonb language plpgsql as $$
 declare
     origin text;
@@ -39,11 +39,48 @@ begin
         elsif first > (select regent.number_in(gone, origin) from regent.retention) then
             pruned := coalesce(pruned, '{}')
                 || jsonb_build_object(origin, least(last, (select min(number) - 1 from regent.batch where writer = origin and number > first)));
-            update regent.shared set must_send = true where not must_send;
-            perform regent.send_rejection(r) from regent.rejection r;
         end if;
     end loop;
     return pruned;
+end $$;
+
+-- Skips the batches that a neighbor has pruned, and notes who owes rows in their place. Returns whether it has skipped any.
+create or replace function regent.skip_pruned(progress jsonb) returns boolean language plpgsql as $$
+declare
+    senders smallint[];
+    peer regent.neighbor;
+begin
+    if exists (select from regent.owed_copy) then
+        delete from regent.owed_copy o using regent.heard h where h.region = o.region and view ->> 'copied' = id::text;
+        -- After a removal or a failover of the sender, it is unknown who has those writes.
+        if exists (select from regent.owed_copy o left join regent.acknowledgements a using (region) where a.region is null or a.writer <> o.writer) then
+            delete from regent.owed_copy;
+            insert into regent.owed_copy select region, writer from regent.acknowledgements;
+        end if;
+    end if;
+    select * into peer from regent.neighbor where not regent.covers(progress, pruned) limit 1;
+    if not found then return false; end if;
+    insert into regent.applied (writer, number) select key, value::bigint from jsonb_each(peer.pruned) where value::bigint > regent.number_in(progress, key);
+    -- The neighbor may have skipped them too.
+    senders := peer.region || array(select jsonb_object_keys(peer.acknowledgement -> 'owed')::smallint except select regent.region());
+    insert into regent.owed_copy select region, writer from unnest(senders) as region left join regent.acknowledgements using (region)
+    on conflict (region) do update set id = excluded.id;
+    return true;
+end $$;
+
+-- Begins to send all rows if a region newly asks for them. Returns the id of its request once all are in the outbox.
+create or replace function regent.serve_copy(link regent.sent) returns uuid language plpgsql as $$
+declare
+    wanted uuid := (select acknowledgement -> 'owed' ->> regent.region()::text from regent.acknowledgements where region = link.region);
+begin
+    if wanted is null then return null; end if;
+    if wanted is distinct from link.copy_id then
+        update regent.shared set must_send = true;
+        update regent.sent set copy_id = wanted where region = link.region;
+        perform regent.send_copy(table_number, state) from regent.waiting order by id;
+        perform regent.send_rejection(r) from regent.rejection r;
+    end if;
+    return case when not exists (select from regent.shared where must_send or unsent_rows > 0) then wanted end;
 end $$;
 
 -- What to ask a region for, or null. A batch that has arrived from it since its acknowledgement shows more that it has.

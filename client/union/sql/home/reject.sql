@@ -5,7 +5,7 @@ select case_id, rejected_at, table_name, key, operation, rejected_row, columns, 
 
 -- A misfit may only lack a state that waits, or a row of a table that is being copied.
 create or replace function regent.may_reject() returns boolean language sql stable as $$
-    select regent.acts_as_home() and not exists (select from regent.waiting where reason in ('lock', 'unknown'))
+    select regent.acts_as_home() and not exists (select from regent.waiting where reason in ('lock', 'unknown')) and not exists (select from regent.owed_copy)
         and not exists (select from regent.acknowledgements where acknowledgement -> 'is_copying' = 'true')
         and not exists (
             select from regent.acknowledgements n join regent.batch b using (writer)

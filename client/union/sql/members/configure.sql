@@ -91,7 +91,10 @@ create or replace function regent.standing() returns jsonb language plpgsql as $
 declare
     own regent.membership := (select m from regent.membership m);
 begin
-    if own.state = 'leaving' and not exists (select from regent.acknowledgements where regent.covers(acknowledgement -> 'applied', own.awaited) is not true) then
+    if own.state = 'leaving' and not exists (
+        select from regent.acknowledgements where regent.covers(acknowledgement -> 'applied', own.awaited) is not true
+            or acknowledgement -> 'owed' ? regent.region()::text or acknowledgement ->> 'state' = 'joining')
+    then
         own.state := 'drained';
     elsif own.state = 'joining' and regent.has_copy_failed(own.awaited) then
         own.state := 'copy_failed';

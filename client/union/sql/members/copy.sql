@@ -3,7 +3,7 @@
 -- The tables whose rows describe one region or one server.
 create or replace function regent.private_tables() returns text[] language sql immutable as $$
     select array(select 'regent.' || unnest(array['journal', 'beat', 'heard', 'neighbor', 'told', 'conflict', 'conflict_count', 'replaced',
-        'unsent', 'audit_inbox', 'audit_progress', 'suspect', 'sweep', 'dump', 'dump_text']))
+        'unsent', 'audit_inbox', 'audit_progress', 'suspect', 'sweep', 'dump', 'dump_text', 'common_progress']))
 $$;
 
 create or replace function regent.dump_pattern(relation regclass) returns text language sql stable as $$
@@ -38,7 +38,7 @@ begin
         raise exception 'not all regions send batches yet' using errcode = 'object_not_in_prerequisite_state', hint = 'Upgrade all nodes and agents.';
     elsif not exists (select from regent.sent where region = (orders ->> 'region')::int) then
         raise exception 'the source does not know of region % yet', orders ->> 'region' using errcode = 'object_not_in_prerequisite_state';
-    elsif regent.standing() ->> 'state' <> 'member' then
+    elsif regent.standing() ->> 'state' not in ('member', 'leaving') then
         raise exception 'the source is not a full member' using errcode = 'object_not_in_prerequisite_state', hint = 'Copy from another region.';
     end if;
     perform pg_advisory_lock_shared('regent.shared'::regclass::oid::int, 0);
@@ -78,6 +78,9 @@ begin
     perform regent.add_member(other) from unnest(others) as other;
     update regent.audit set round_beat = 0, outgoing = null;
     update regent.shared set must_send = false, unsent_rows = 0, sent_after = null;
+    update regent.retention set pruned_early = null;
+    -- The restore has validated no foreign key.
+    update regent.schema_state set may_have_orphans = true;
     perform regent.enter_state('joining');
     update regent.membership set awaited = unsealed;
     perform regent.generate(number) from regent.shared order by number;

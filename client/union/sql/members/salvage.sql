@@ -27,15 +27,23 @@ create or replace function regent.is_tombstone(state jsonb, policy jsonb) return
     select (state -> 'x' = state -> 'v' or state -> 'x' <> 'null' and policy -> 'deletes_win' = 'true') is true
 $$;
 
--- The entries of this region beyond that progress. `place` is their order.
-create or replace function regent.entries_beyond(progress jsonb) returns table (place bigint[], kind text, table_number int, entry jsonb) language sql stable as $$
+-- The entries of this region beyond that progress. `place` is their order. If batches were pruned early, the kind 'row'
+-- has every row that they may have held. A tombstone does not say who has deleted it.
+create or replace function regent.entries_beyond(progress jsonb) returns table (place bigint[], kind text, table_number int, entry jsonb) language plpgsql stable as $$
+#variable_conflict use_column
+begin
+    return query
     select array[0, split_part(writer, '.', 2)::bigint, number, part, ordinality], kind, table_number, entry from (
         select *, content ->> 'kind' as kind from regent.batch
         where regent.region_of(writer) = regent.region() and number > regent.number_in(progress, writer) and not is_copy offset 0
     ) as parts, jsonb_array_elements(content -> 'entries') with ordinality as listed (entry)
     union all
-    select array[1, place], kind, table_number, content from regent.outbox where not is_copy
-$$;
+    select array[1, place], kind, table_number, content from regent.outbox where not is_copy;
+    if (select pruned_early is null from regent.retention) then return; end if;
+    return query select array[-1, number]::bigint[], 'row', number, state
+    from regent.shared, regent.table_keys(number) as key, regent.present_state(number, key) as state
+    where regent.has_unseen_write(state -> 'v', null) or state -> 'x' <> 'null';
+end $$;
 
 -- For the removed region, with the progress of home. Returns pages of about 250 kB for regent.salvage.
 create or replace function regent.unsent_writes(progress jsonb) returns setof jsonb language plpgsql strict security definer
@@ -57,7 +65,7 @@ begin
         select distinct on (table_number, identity) min(place) over (partition by table_number, identity) as first_place, kind, table_number, key, entry
         from regent.entries_beyond(progress), regent.key_of(table_number, entry -> 'row') as key,
             coalesce(case when key = jsonb_strip_nulls(key) then key end, entry) as identity
-        where kind in ('state', 'rejection', 'schema') order by table_number, identity, place desc
+        where kind in ('state', 'row', 'rejection', 'schema') order by table_number, identity, place desc
     ), items as materialized (
         -- A sent state may omit large values.
         select first_place, jsonb_build_object('kind', kind, 'table_number', table_number, 'key', coalesce(key, '{}'),
@@ -98,8 +106,16 @@ begin
         from jsonb_each(merged) as field (name, value) where value <> present -> 'row' -> name);
 end $$;
 
+-- Whether a state has a delete, or a write of that region, which the present one does not show.
+create or replace function regent.has_news(state jsonb, present jsonb, region int) returns boolean language sql stable as $$
+    select case when state -> 'g' = present -> 'g' then
+        state -> 'x' <> 'null' and regent.covers(nullif(present -> 'x', 'null'), nullif(state -> 'x', 'null')) is not true
+            or exists (select from jsonb_each(state -> 'v') where regent.region_of(key) = region and value::bigint > regent.number_in(present -> 'v', key))
+        else (state -> 'g' < present -> 'g' and state -> 'x' = state -> 'v') is not true end
+$$;
+
 -- The fields of the rejected write for a state, or null. One that does not convert whole is kept as it was written.
-create or replace function regent.salvaged_state(item jsonb) returns jsonb language plpgsql as $$
+create or replace function regent.salvaged_state(item jsonb, region int) returns jsonb language plpgsql as $$
 declare
     -- A former home may have made tables and versions whose numbers mean something else here.
     shared regent.shared := (
@@ -117,6 +133,7 @@ begin
             'operation', case when state -> 'x' = state -> 'v' then 'delete' else 'write' end);
     end if;
     item := item || jsonb_build_object('table_name', shared.name, 'key', regent.key_of(shared.number, state -> 'row'));
+    if item ->> 'kind' = 'row' and not regent.has_news(state, regent.present_state(shared.number, item -> 'key'), region) then return null; end if;
     return item || regent.effect_of(shared, item -> 'key', state);
 end $$;
 
@@ -129,6 +146,9 @@ declare
 begin
     if (page -> 'union')::bigint is distinct from (select union_id from regent.membership) then
         raise exception 'these writes belong to another union' using errcode = 'invalid_parameter_value';
+    elsif exists (select from regent.owed_copy) then
+        raise exception 'this region still waits for rows that other members are sending'
+            using errcode = 'object_not_in_prerequisite_state', hint = 'Try again when `regent union status` shows no unsent rows.';
     elsif not regent.has_left((page -> 'region')::int) then
         raise exception 'other regions may still have writes of region %', page -> 'region'
             using errcode = 'object_not_in_prerequisite_state', hint = 'Remove it first, and wait until all members have confirmed that.';
@@ -138,8 +158,8 @@ begin
             -- A former home's verdict on a write of another region has had no effect.
             continue when item -> 'entry' -> 'region' <> page -> 'region';
             rows := rows + regent.record_case(item, item -> 'entry')::int;
-        elsif item ->> 'kind' = 'state' then
-            fields := regent.salvaged_state(item);
+        elsif item ->> 'kind' in ('state', 'row') then
+            fields := regent.salvaged_state(item, (page -> 'region')::int);
             continue when fields is null;
             fields := fields || jsonb_build_object('region', page -> 'region', 'reason', 'its region was removed before it had sent this write');
             for copy in 1 .. coalesce((fields -> 'copies')::int, 1) loop

@@ -68,6 +68,14 @@ create table regent.neighbor (
     pruned jsonb
 );
 
+-- The regions that owe this one all their rows, in place of batches that it has skipped. Only the applier writes it.
+create table regent.owed_copy (region smallint primary key, writer text, id uuid not null default gen_random_uuid());
+-- The last such request of that region for which this one has begun to send.
+alter table regent.sent add copy_id uuid;
+
+-- What all regions had applied at these times.
+create table regent.common_progress (noted_at timestamptz primary key, progress jsonb not null);
+
 -- What this region has last told each other one. Only regent.exchange writes it.
 create table regent.told (
     region smallint primary key,
@@ -101,7 +109,9 @@ create table regent.retention (
     keep_bytes bigint not null default 10737418240,
     is_over_limit boolean not null default false,
     -- {writer: number}. Copies of all rows cannot stand in for the batches up to there.
-    gone jsonb not null default '{}'
+    gone jsonb not null default '{}',
+    -- {writer: number} of this region's batches that the limit has taken, until all members have joined their rows.
+    pruned_early jsonb
 );
 insert into regent.retention default values;
 

@@ -18,6 +18,8 @@ begin
     update regent.retention set gone = regent.join_vectors(gone, jsonb_build_object(origin, essential))
     from (select max(number) from dropped where is_essential) as newest (essential) where essential is not null;
     delete from regent.applied where writer = origin and number < last;
+    update regent.retention set pruned_early = regent.join_vectors(pruned_early, jsonb_build_object(origin, last))
+    where is_over_limit and regent.region_of(origin) = regent.region();
 end $$;
 
 -- The highest batch of a writer that all other regions have. Over the limit, a silent region counts only if no other one
@@ -39,8 +41,14 @@ declare
 begin
     update regent.retention set is_over_limit = is_over where is_over_limit <> is_over;
     if not regent.knows_all_members() then return; end if;
+    update regent.retention set pruned_early = null where pruned_early is not null and regent.is_stable(pruned_early);
+    insert into regent.common_progress
+    select now(), coalesce(jsonb_object_agg(writer, regent.acknowledged(writer, false)), '{}') from jsonb_object_keys(regent.progress()) as writer
+    on conflict do nothing;
+    delete from regent.common_progress where noted_at < (select max(noted_at) from regent.common_progress where noted_at <= now() - kept);
     for origin, newest in select * from jsonb_each_text(regent.progress()) loop
-        last := regent.acknowledged(origin, is_over);
+        last := case when is_over then regent.acknowledged(origin, true)
+            else (select min(regent.number_in(progress, origin)) from regent.common_progress having min(noted_at) <= now() - kept) end;
         -- Over the limit, the oldest tenth goes, whatever its age.
         perform regent.drop_batches(origin, max(number))
         from (select *, min(number) over () as first from (select * from regent.applied where writer = origin order by number limit 5000) as oldest) as ranked

@@ -19,7 +19,8 @@ use crate::postgres::{Server, conninfo};
 /// Undoes the settings of applications. Statements with password verifiers stay out of the log.
 const RESTORER: &str = "-c session_replication_role=replica -c default_transaction_read_only=off -c role=none \
     -c statement_timeout=0 -c idle_session_timeout=0 -c search_path=pg_catalog -c client_min_messages=error \
-    -c log_statement=none -c log_min_duration_statement=-1 -c log_min_error_statement=panic -c regent.gate_reads=off";
+    -c log_statement=none -c log_min_duration_statement=-1 -c log_min_error_statement=panic -c regent.gate_reads=off \
+    -c regent_union.is_restoring=on";
 /// Selects no object, which leaves the database itself with its owner, locale, privileges and settings.
 const ONLY_DATABASE: [&str; 5] =
     ["--create", "--schema-only", "--no-tablespaces", "--schema=pg_catalog", "--exclude-schema=pg_catalog"];
