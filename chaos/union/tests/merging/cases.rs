@@ -191,12 +191,12 @@ const MUTANTS: [(&str, Mutant, &str); 32] = [
     ),
     (
         "a batch is applied before its causes",
-        ["apply_batches", "regent.covers(progress, seen)", "true"],
+        ["apply_batches", "regent.covers(progress, head.seen)", "true"],
         "an answer waits for its question",
     ),
     (
         "a missing number is skipped",
-        ["apply_batches", "number = regent.number_in(progress, writer) + 1", "true"],
+        ["apply_batches", "head.number <> regent.number_in(progress, head.writer) + 1", "false"],
         "requests and their answers get lost",
     ),
     (
