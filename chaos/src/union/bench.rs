@@ -1,5 +1,6 @@
 //! `regent-chaos bench union`: what a shared table costs beside a plain one, in one run. `docs/benchmarks.md` has the method.
 
+use super::demo::RATE;
 use super::figures;
 use super::load::Load;
 use super::membership::HYBRID;
@@ -61,7 +62,7 @@ pub async fn run(args: Args) -> anyhow::Result<bool> {
 }
 
 async fn regions(stage: &mut Stage) -> anyhow::Result<()> {
-    let mut load = Load::new(stage, Mix::Payments, 1, 20)?;
+    let mut load = Load::new(stage, Mix::Payments, 1, RATE)?;
     stage.create_shop(&mut load, "").await?;
     for topology in ["--mesh", "--hub us-east"] {
         topology_lag(stage, topology).await?;
@@ -69,6 +70,8 @@ async fn regions(stage: &mut Stage) -> anyhow::Result<()> {
     for _ in 0..ROUNDS {
         println!("eu-west is destroyed: {}", figures::lost_writes(stage, &mut load, 2).await?);
     }
+    // A gap is only as exact as the time between two writes.
+    load.rate = 4 * RATE;
     for region in ALL {
         let proxy = stage.add_proxy(region).await?;
         load.stop_writer(region).await?;
@@ -76,6 +79,11 @@ async fn regions(stage: &mut Stage) -> anyhow::Result<()> {
     }
     for _ in 0..ROUNDS {
         println!("eu-west loses its database: {}", figures::write_gaps(stage, &load, 2).await?);
+    }
+    load.rate = RATE;
+    for region in ALL {
+        load.stop_writer(region).await?;
+        load.start_writer(region, stage.application(region));
     }
     stage.add_region(FOURTH).await?;
     load.start_writer(FOURTH, stage.application(FOURTH));

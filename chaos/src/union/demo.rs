@@ -14,7 +14,7 @@ use tokio_postgres::Config;
 
 const VICTIM: usize = 2;
 /// Transactions a second in each region, which two processors can carry beside all servers of four regions.
-const RATE: u32 = 5;
+pub(super) const RATE: u32 = 5;
 
 /// With `stays`, the regions stay up afterwards, until Ctrl-C.
 pub async fn run(round_trips: RoundTrips, stays: bool) -> anyhow::Result<bool> {
