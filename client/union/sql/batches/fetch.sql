@@ -84,10 +84,12 @@ begin
 end $$;
 
 -- What to ask a region for, or null. A batch that has arrived from it since its acknowledgement shows more that it has.
-create or replace function regent.wanted(peer regent.neighbor, progress jsonb, routes jsonb) returns jsonb language plpgsql stable as $$
+create or replace function regent.wanted(peer regent.neighbor, progress jsonb, routes jsonb, found_heads jsonb) returns jsonb language plpgsql stable as $$
 begin
     return (
-        with heads as materialized (select * from regent.heads(progress)), offers (vector) as (
+        with heads as materialized (
+            select * from jsonb_to_recordset(found_heads) as head (writer text, number bigint, via smallint, seen jsonb, stored_at timestamptz)
+        ), offers (vector) as (
             select peer.acknowledgement -> 'applied'
             union all
             select seen || jsonb_build_object(writer, number) from heads where via = peer.region and stored_at > coalesce(peer.arrived_at, '-infinity')
@@ -124,7 +126,7 @@ create or replace function regent.exchange() returns boolean language plpgsql as
 declare
     progress jsonb := regent.progress();
     chosen jsonb := regent.routes();
-    has_heads boolean := exists (select from regent.heads(progress));
+    heads jsonb := (select jsonb_agg(head) from regent.heads(progress) as head);
     link regent.told;
     peer regent.neighbor;
     pruned jsonb;
@@ -148,8 +150,8 @@ begin
         if link.request ->> 'id' = peer.acknowledgement ->> 'served' then
             update regent.told set request = null where region = link.region returning request into link.request;
         end if;
-        ranges := case when link.request is null and (has_heads or not regent.covers(progress, peer.acknowledgement -> 'applied'))
-            then regent.wanted(peer, progress, chosen) end;
+        ranges := case when link.request is null and (heads is not null or not regent.covers(progress, peer.acknowledgement -> 'applied'))
+            then regent.wanted(peer, progress, chosen, heads) end;
         if ranges is not null then
             link.request := jsonb_build_object('id', gen_random_uuid(), 'ranges', ranges);
             link.requested_at := now();

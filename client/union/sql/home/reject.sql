@@ -4,13 +4,15 @@ create or replace view regent.rejected_writes as
 select case_id, rejected_at, table_name, key, operation, rejected_row, columns, region, reason, resolution from regent.rejection;
 
 -- A misfit may only lack a state that waits, or a row of a table that is being copied.
-create or replace function regent.may_reject() returns boolean language sql stable as $$
-    select regent.acts_as_home() and not exists (select from regent.waiting where reason in ('lock', 'unknown')) and not exists (select from regent.owed_copy)
+create or replace function regent.may_reject() returns boolean language plpgsql stable as $$
+begin
+    if regent.acts_as_home() is not true then return false; end if;
+    return not exists (select from regent.waiting where reason in ('lock', 'unknown')) and not exists (select from regent.owed_copy)
         and not exists (select from regent.acknowledgements where acknowledgement -> 'is_copying' = 'true')
         and not exists (
             select from regent.acknowledgements n join regent.batch b using (writer)
-            where b.number > regent.number_in(regent.progress(), n.writer) and is_copy)
-$$;
+            where b.number > (select coalesce(max(number), 0) from regent.applied where writer = n.writer) and is_copy);
+end $$;
 
 create or replace function regent.send_copy(table_number int, state jsonb) returns void language sql as $$
     insert into regent.outgoing (sender, kind, writer, table_number, content, is_copy) values (regent.region(), 'state', regent.writer(), table_number, state, true)

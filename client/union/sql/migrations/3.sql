@@ -43,6 +43,8 @@ create table regent.batch (
     stored_at timestamptz not null default clock_timestamp(),
     primary key (writer, number, via, part)
 ) with (autovacuum_vacuum_scale_factor = 0.02, vacuum_truncate = false);
+-- Home looks for copies with each misfit, and must not read a whole backlog for that.
+create index on regent.batch (writer, number) where is_copy;
 
 -- The highest number of each writer is applied here, and so are all lower ones. Rows are never updated: beside a long
 -- transaction, each read would visit all their versions.
