@@ -105,11 +105,14 @@ declare
     failure text;
     attempts_left int := 2000;
     has_joined boolean := false;
+    is_at_limit boolean := false;
+    has_misfits boolean := exists (select from regent.waiting where reason = 'misfit');
+    deadline timestamptz;
 begin
-    if regent.lacks_gate() then return false; end if;
+    if regent.lacks_gate() or has_misfits and not regent.pause_applier() then return false; end if;
+    deadline := clock_timestamp() + interval '100 ms';
     -- The retry needs a turn too: a state that is sent again may already wait here. The agent has other work, so it does not queue.
     if not pg_try_advisory_xact_lock('regent.waiting'::regclass::oid::int, 0) then return false; end if;
-    perform regent.retry_misfits();
     if exists (select from regent.waiting) then perform regent.record_unshared(); end if;
     for attempt in
         select * from regent.waiting
@@ -125,7 +128,10 @@ begin
             update regent.waiting set reason = outcome, error = failure, tried_at = clock_timestamp() where id = attempt.id;
         end if;
         attempts_left := attempts_left - 1;
-        if attempts_left = 0 or clock_timestamp() > now() + interval '100 ms' then return has_joined; end if;
+        is_at_limit := attempts_left = 0 or clock_timestamp() > deadline;
+        exit when is_at_limit;
     end loop;
-    return false;
+    -- Last, because home rejects nothing while another state waits for a lock.
+    if has_misfits then perform regent.retry_misfits(); end if;
+    return is_at_limit and has_joined;
 end $$;

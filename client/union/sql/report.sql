@@ -13,7 +13,7 @@ create or replace function regent.millis(span interval) returns bigint language 
     select (date_part('epoch', span) * 1000)::bigint
 $$;
 
-create or replace function regent.describe(state regent.waiting) returns text language plpgsql as $$
+create or replace function regent.describe(state regent.waiting) returns text language plpgsql set lock_timeout = '5ms' as $$
 declare
     key jsonb := regent.key_of(state.table_number, state.state -> 'row');
     locker xid;
@@ -22,6 +22,8 @@ begin
     return left(concat('key ', left(key::text, 80), ', ' || state.error, (
         select format(', locked by process %s of user %s (%s)', pid, usename, application_name) from pg_stat_activity where backend_xid = locker limit 1
     )), 200);
+exception when lock_not_available then
+    return concat('key ', left(key::text, 80), ', whose table is locked');
 end $$;
 
 create or replace function regent.database_report() returns jsonb language plpgsql as $$

@@ -128,7 +128,7 @@ impl Keeper {
         }
     }
 
-    /// After an error the next look has a new connection.
+    /// After most errors the next look has a new connection.
     async fn look(&mut self, orders: &Orders, kept_session: &mut Option<Session>) -> Result<Look, Error> {
         let (union, config) = (&orders.union, self.configs.borrow().clone());
         let former = kept_session.take().filter(|session| session.union_id == union.id);
@@ -195,7 +195,14 @@ impl Keeper {
         let database = &session.database;
         let has_more = self.failures.note("waiting states cannot be tried", database.retry(BEAT).await);
         look.is_pressing |= has_more.unwrap_or(false);
-        let report = database.report().await?;
+        let report = match database.report().await {
+            Ok(report) => report,
+            Err(error) => {
+                // A migration that drops a table would block a new session too, and with it beats and links.
+                *kept_session = (!database.client().is_closed()).then_some(session);
+                return Err(error);
+            }
+        };
         let waiting = report.tables.iter().flat_map(|table| &table.waiting);
         look.is_pressing |= waiting.into_iter().any(|waiting| waiting.reason == WaitReason::Unknown);
         if report.tables.iter().any(|table| table.unsent_rows > 0) {

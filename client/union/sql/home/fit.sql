@@ -138,13 +138,23 @@ exception when others then
     null;
 end $$;
 
+-- Fitting locks rows. A batch that met those locks would leave states waiting, and they would keep home from rejecting.
+create or replace function regent.pause_applier() returns boolean language plpgsql set lock_timeout = '1s' as $$
+begin
+    perform pg_advisory_xact_lock('regent.applied'::regclass::oid::int, 0);
+    return true;
+exception when lock_not_available or deadlock_detected then
+    return false;
+end $$;
+
 -- For the agent's retry. While home is away, many misfits get at most a tenth of its time.
 create or replace function regent.retry_misfits() returns void language plpgsql as $$
 declare
     began bigint := regent.clock();
 begin
-    if began < nullif(current_setting('regent_union.misfits_due', true), '')::bigint
-        and exists (select from regent.waiting where reason = 'misfit' offset 200) and not regent.may_reject()
+    -- The upper bound is for a clock that is set back.
+    if nullif(current_setting('regent_union.misfits_due', true), '')::bigint - began between 0 and 600e6
+        and exists (select from regent.waiting where reason = 'misfit' offset 30) and not regent.may_reject()
     then
         return;
     end if;
