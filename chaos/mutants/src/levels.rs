@@ -14,6 +14,11 @@ pub trait Level {
     /// Looks for a violation while that rule is switched off. With `None` all rules are in force, and there
     /// must be no violation.
     fn catch(&self, mutant: Option<Mutant>) -> anyhow::Result<Option<Caught>>;
+
+    /// The same with only one test, which has to pass while all rules are in force.
+    fn catch_with(&self, _mutant: Mutant, _test: &str) -> anyhow::Result<Option<Caught>> {
+        Ok(None)
+    }
 }
 
 /// What a level noticed.
@@ -24,6 +29,14 @@ pub struct Caught {
     pub broke: Broke,
     /// The violation in words.
     pub seen: String,
+}
+
+impl Caught {
+    /// The name of the test or script that failed.
+    pub fn test(&self) -> Option<&str> {
+        let (test, _) = self.seen.split_once(": ")?;
+        matches!(self.broke, Broke::Rule | Broke::Script).then_some(test)
+    }
 }
 
 /// What a level found broken first.

@@ -10,6 +10,8 @@
 //! has. This is a program of its own, so that such a build contains the core and its worlds alone.
 
 #[cfg(feature = "mutants")]
+mod hints;
+#[cfg(feature = "mutants")]
 mod levels;
 #[cfg(feature = "mutants")]
 mod models;
@@ -36,6 +38,9 @@ struct Options {
     /// Print the violations that were seen
     #[arg(long)]
     seen: bool,
+    /// Note in chaos/mutants/hints.txt which test noticed each mutant, so that later runs try it first
+    #[arg(long)]
+    remember: bool,
 }
 
 fn main() -> ExitCode {
@@ -61,9 +66,9 @@ fn run(options: &Options) -> anyhow::Result<bool> {
 
 /// Explains how to get a build that can switch rules off.
 #[cfg(not(feature = "mutants"))]
-fn run(Options { names, every_level, seen }: &Options) -> anyhow::Result<bool> {
+fn run(Options { names, every_level, seen, remember }: &Options) -> anyhow::Result<bool> {
     let asked: Vec<&str> = names.iter().map(String::as_str).collect();
-    let flags = [(every_level, "--every-level"), (seen, "--seen")];
+    let flags = [(every_level, "--every-level"), (seen, "--seen"), (remember, "--remember")];
     let flags = flags.into_iter().filter(|(on, _)| **on).map(|(_, flag)| flag);
     let asked = asked.into_iter().chain(flags).collect::<Vec<_>>().join(" ");
     anyhow::bail!(

@@ -6,6 +6,7 @@ use anyhow::{Context, bail};
 use regent_core::mutant::Mutant;
 use regent_world::Theorem;
 
+use crate::hints::Hints;
 use crate::levels::{Broke, Caught, Level};
 use crate::{Options, worlds};
 
@@ -19,10 +20,14 @@ pub fn print(options: &Options, mutants: &[Mutant], levels: Vec<Box<dyn Level>>)
         "mutant", "level", "noticed by", "broken first"
     );
     let (mut missed, mut broken) = (Vec::new(), BTreeSet::new());
+    let mut hints = Hints::load()?;
     for mutant in mutants {
-        if !ask(*mutant, options, &mut asked, &mut broken)? {
+        if !ask(*mutant, options, &mut asked, &mut hints, &mut broken)? {
             missed.push(mutant.name());
         }
+    }
+    if options.remember {
+        hints.save()?;
     }
     let silent = if options.names.is_empty() { aim(options, &mut broken)? } else { Vec::new() };
     if options.every_level {
@@ -87,14 +92,23 @@ fn ask(
     mutant: Mutant,
     options: &Options,
     levels: &mut [Asked],
+    hints: &mut Hints,
     broken: &mut BTreeSet<Theorem>,
 ) -> anyhow::Result<bool> {
+    if !options.every_level
+        && let Some((level, test)) = hints.get(mutant)
+        && let Some(asked) = levels.iter().find(|asked| asked.level.name() == level)
+        && let Some(found) = asked.level.catch_with(mutant, test)?
+    {
+        show(mutant, level, &found, options);
+        return Ok(true);
+    }
     let mut caught = false;
     for asked in levels {
         let Some(found) = asked.catch(mutant)? else { continue };
-        row(mutant, asked.level.name(), &found.by, &found.broke.to_string());
-        if options.seen {
-            println!("{:<24} {}", "", found.seen);
+        show(mutant, asked.level.name(), &found, options);
+        if let Some(test) = found.test() {
+            hints.set(mutant, asked.level.name(), test);
         }
         match found.broke {
             Broke::Panic => continue,
@@ -120,13 +134,17 @@ fn aim(options: &Options, broken: &mut BTreeSet<Theorem>) -> anyhow::Result<Vec<
             continue;
         }
         let Some(found) = worlds::aimed(theorem, mutant, profile)? else { continue };
-        row(mutant, "world", &found.by, &found.broke.to_string());
-        if options.seen {
-            println!("{:<24} {}", "", found.seen);
-        }
+        show(mutant, "world", &found, options);
         broken.insert(theorem);
     }
     Ok(Theorem::ALL.into_iter().filter(|theorem| !broken.contains(theorem)).collect())
+}
+
+fn show(mutant: Mutant, level: &str, found: &Caught, options: &Options) {
+    row(mutant, level, &found.by, &found.broke.to_string());
+    if options.seen {
+        println!("{:<24} {}", "", found.seen);
+    }
 }
 
 fn row(mutant: Mutant, level: &str, by: &str, broke: &str) {

@@ -10,6 +10,9 @@ use regent_core::mutant::Mutant;
 
 use crate::levels::{Broke, Caught, Level};
 
+/// All scripts are one test of this program.
+const GOLDEN: &str = "golden";
+
 /// A test program of the core.
 pub struct Tests {
     name: &'static str,
@@ -18,7 +21,7 @@ pub struct Tests {
 
 /// The tests of the rules, and the golden scripts.
 pub fn all() -> [Tests; 2] {
-    ["rules", "golden"].map(|name| Tests { name, program: OnceCell::new() })
+    ["rules", GOLDEN].map(|name| Tests { name, program: OnceCell::new() })
 }
 
 fn build(name: &str) -> anyhow::Result<PathBuf> {
@@ -65,6 +68,26 @@ impl Tests {
         }
         self.program.get().map(PathBuf::as_path).context("it was built a moment ago")
     }
+
+    fn run(&self, mutant: Option<Mutant>, only: Option<&str>) -> anyhow::Result<Option<Caught>> {
+        let program = self.program()?;
+        let mut test = Command::new(program);
+        test.env_remove("MUTANT").env_remove("SCRIPT").env_remove("UPDATE_GOLDEN");
+        test.env("RUST_BACKTRACE", "0").current_dir(workspace().join("coordinator/core"));
+        if let Some(mutant) = mutant {
+            test.env("MUTANT", mutant.name());
+        }
+        if let Some(only) = only {
+            if self.name == GOLDEN {
+                test.env("SCRIPT", only);
+            } else {
+                test.args(["--exact", only]);
+            }
+        }
+        let ended = test.output().with_context(|| format!("running {}", program.display()))?;
+        let output = String::from_utf8_lossy(&ended.stdout);
+        Ok((!ended.status.success()).then(|| verdict(&output)))
+    }
 }
 
 impl Level for Tests {
@@ -73,16 +96,14 @@ impl Level for Tests {
     }
 
     fn catch(&self, mutant: Option<Mutant>) -> anyhow::Result<Option<Caught>> {
-        let program = self.program()?;
-        let mut test = Command::new(program);
-        test.env_remove("MUTANT").env_remove("SCRIPT").env_remove("UPDATE_GOLDEN");
-        test.env("RUST_BACKTRACE", "0").current_dir(workspace().join("coordinator/core"));
-        if let Some(mutant) = mutant {
-            test.env("MUTANT", mutant.name());
+        self.run(mutant, None)
+    }
+
+    fn catch_with(&self, mutant: Mutant, test: &str) -> anyhow::Result<Option<Caught>> {
+        if self.run(None, Some(test))?.is_some() {
+            return Ok(None);
         }
-        let ended = test.output().with_context(|| format!("running {}", program.display()))?;
-        let output = String::from_utf8_lossy(&ended.stdout);
-        Ok((!ended.status.success()).then(|| verdict(&output)))
+        self.run(Some(mutant), Some(test))
     }
 }
 
@@ -120,10 +141,12 @@ mod tests {
              test result: FAILED. 1 passed; 2 failed; 0 ignored; 0 measured\n";
         let caught = verdict(rules);
         assert_eq!((caught.by.as_str(), caught.seen.as_str()), ("2 of 3 tests", "one_rule: it is broken"));
+        assert_eq!(caught.test(), Some("one_rule"));
         let golden = "thread 'every_script' (77) panicked at coordinator/core/tests/golden.rs:9:5:\n\
              4 of 39 scripts: a_switchover: line 3: expected one thing\n\
              test result: FAILED. 0 passed; 1 failed; 0 ignored\n";
         let caught = verdict(golden);
+        assert_eq!(caught.test(), Some("a_switchover"));
         assert_eq!(caught.by, "4 of 39 scripts");
         assert_eq!(caught.seen, "a_switchover: line 3: expected one thing");
     }
