@@ -72,16 +72,22 @@ fn read(target: &Target, bytes: &[u8]) {
     }
 }
 
+fn feed(target: &Target) {
+    let (samples, mut chance) = (samples(target), StdRng::seed_from_u64(SEED));
+    samples.iter().for_each(|sample| read(target, sample));
+    read(target, b"");
+    let begun = Instant::now();
+    (0..INPUTS).for_each(|_| read(target, &damaged(&samples, &mut chance)));
+    println!("{}: {INPUTS} inputs in {:?}", target.name, begun.elapsed());
+}
+
 #[test]
 fn no_bytes_make_a_reader_panic() {
-    for target in &TARGETS {
-        let (samples, mut chance) = (samples(target), StdRng::seed_from_u64(SEED));
-        samples.iter().for_each(|sample| read(target, sample));
-        read(target, b"");
-        let begun = Instant::now();
-        (0..INPUTS).for_each(|_| read(target, &damaged(&samples, &mut chance)));
-        println!("{}: {INPUTS} inputs in {:?}", target.name, begun.elapsed());
-    }
+    std::thread::scope(|scope| {
+        for target in &TARGETS {
+            scope.spawn(move || feed(target));
+        }
+    });
 }
 
 /// Nothing else would show that a program for `cargo fuzz` is missing.
