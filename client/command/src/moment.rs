@@ -49,30 +49,3 @@ fn rfc3339(text: &str) -> Option<SystemTime> {
     let local = humantime::parse_rfc3339(&format!("{stem}Z")).ok()?;
     if east { local.checked_sub(offset) } else { local.checked_add(offset) }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn moments_in_all_spellings() {
-        let now = humantime::parse_rfc3339("2026-03-01T02:30:00Z").unwrap();
-        let table = [
-            ("03:00", "2026-03-01T03:00:00Z"),
-            ("02:30:01", "2026-03-01T02:30:01Z"),
-            ("02:30", "2026-03-02T02:30:00Z"),
-            ("2026-03-01T03:00:00Z", "2026-03-01T03:00:00Z"),
-            ("2026-03-01T04:00:00+01:00", "2026-03-01T03:00:00Z"),
-            ("2026-02-28T22:00:00-05:00", "2026-03-01T03:00:00Z"),
-        ];
-        for (text, utc) in table {
-            assert_eq!(parse(text, now).unwrap(), humantime::parse_rfc3339(utc).unwrap(), "{text}");
-        }
-        for bad in ["", "3:00", "24:00", "03:60", "tomorrow", "2026-03-01", "2026-03-01T03:00:00", "é03:00"]
-        {
-            let error = parse(bad, now).unwrap_err();
-            assert!(error.contains("HH:MM") && error.contains("UTC"), "{bad}: {error}");
-        }
-        assert!(parse("2026-03-01T02:00:00Z", now).unwrap_err().contains("is in the past"));
-    }
-}

@@ -16,6 +16,7 @@ mod fixture;
 mod groups;
 mod init;
 mod maintenance;
+mod moment;
 mod pki;
 mod plan;
 mod reading;
