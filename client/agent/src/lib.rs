@@ -57,7 +57,7 @@ use regent_core::agent::{Agent, Effect, Event, Identity, Leaving, Unanswered};
 use regent_core::ids::{GroupName, InstanceName, Life, NodeId};
 use regent_core::log::state::TTL_RANGE;
 use regent_core::log::tags::edges;
-use regent_core::message::ToWitness;
+use regent_core::message::{ToAgent, ToWitness};
 use regent_core::time::Time;
 use regent_gate::{CommitsFile, GateError, LeaseFile, boottime_ns};
 use regent_proto::transport::Tls;
@@ -417,16 +417,23 @@ impl Shell {
             let seen = Fence::seen_in(&event);
             self.place.watch(&mut self.lease);
             self.process.note_lease(&self.agent);
+            // Most events are answers to reports, which change neither the group nor PostgreSQL.
+            let is_answer =
+                matches!(event, Event::Heard(_, ToAgent::Promised { .. } | ToAgent::Heard { .. }));
             let effects = self.agent.step(event, now());
             // Before the effects, which may wait for the disk: an instance that has stepped down passes no check.
             self.readings.set_health(|gate_until| self.agent.health(gate_until, now()));
-            self.follow_lives();
-            self.addresses.set_group(self.agent.group());
-            self.parameter_source.hear_witness(self.agent.group());
+            if !is_answer {
+                self.follow_lives();
+                self.addresses.set_group(self.agent.group());
+                self.parameter_source.hear_witness(self.agent.group());
+            }
             let leaves = self.carry_out(effects).await?;
-            self.repairer.follow(&self.agent);
-            self.tasks.keep_connections(self.agent.spares());
-            self.describe_certificate();
+            if !is_answer {
+                self.repairer.follow(&self.agent);
+                self.tasks.keep_connections(self.agent.spares());
+                self.describe_certificate();
+            }
             if let Some(fence) = &mut self.fence {
                 fence.follow(seen, self.agent.leased_until());
                 self.agent.set_kernel_fence(fence.standing());
@@ -517,6 +524,7 @@ impl Shell {
     /// Carries out the effects in order: nothing after a `Persist` happens before it is on disk. Returns
     /// whether the agent has to end now.
     async fn carry_out(&mut self, effects: Vec<Effect>) -> Result<bool, AgentError> {
+        let mut warnings = None;
         for effect in effects {
             self.readings.note(&effect, now());
             match effect {
@@ -536,7 +544,9 @@ impl Shell {
                 Effect::Moving { until: None } => self.lease.moving_until(0),
                 Effect::Send(node, mut message) => {
                     if let ToWitness::Report(report) = &mut message {
-                        report.warnings.extend(self.process.warnings());
+                        report
+                            .warnings
+                            .extend_from_slice(warnings.get_or_insert_with(|| self.process.warnings()));
                     }
                     self.unanswered.sent(node, &message);
                     if let Some(link) = self.links.get(&node) {

@@ -16,6 +16,12 @@ pub(crate) fn read_text(path: &Path) -> io::Result<String> {
 }
 
 pub(crate) fn text(bytes: &[u8]) -> String {
+    // Configuration files are read every second. Characters from `FOREIGN` on begin with this byte.
+    if let Ok(text) = std::str::from_utf8(bytes)
+        && !bytes.contains(&0xf4)
+    {
+        return text.to_owned();
+    }
     let mut text = String::with_capacity(bytes.len());
     let foreign = |byte: &u8| char::from_u32(FOREIGN + u32::from(*byte));
     for chunk in bytes.utf8_chunks() {

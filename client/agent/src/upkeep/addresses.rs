@@ -47,10 +47,12 @@ impl AddressKeeper {
 
     pub fn set_group(&self, group: Option<&Group>) {
         let Some(group) = group else { return };
-        let present = group.instances.iter().map(|(name, instance)| (name.clone(), instance.address.clone()));
-        let present: Registered = present.collect();
-        if *self.registered.borrow() != present {
-            self.registered.send_replace(present);
+        let addresses = group.instances.iter().map(|(name, instance)| (name, &instance.address));
+        let is_known = addresses.eq(self.registered.borrow().iter());
+        if !is_known {
+            let present =
+                group.instances.iter().map(|(name, instance)| (name.clone(), instance.address.clone()));
+            self.registered.send_replace(present.collect());
         }
     }
 }
