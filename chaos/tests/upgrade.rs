@@ -7,6 +7,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test ends where it cannot go on")]
 
+#[path = "upgrade/raft.rs"]
+mod raft;
 #[path = "upgrade/samples.rs"]
 mod samples;
 #[path = "upgrade/stage.rs"]

@@ -233,7 +233,7 @@ impl Raft {
 
     /// Stops taking part. Returns when everything acknowledged is on disk and the directory is free again.
     pub async fn shutdown(&self) {
-        if let Err(e) = self.library.shutdown().await {
+        if let Err(e) = self.library.try_shutdown().await {
             tracing::warn!("Raft did not stop cleanly: {e}");
         }
         self.writer.close();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ClientWriteError, RaftError};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use tokio::time::Instant;
 
 use super::error::MembersError;
@@ -124,6 +124,10 @@ impl Raft {
             Ok(Err(RaftError::Fatal(e))) => Err(MembersError::Stopped(e.to_string())),
             Ok(Err(RaftError::APIError(e))) => Err(match e {
                 ClientWriteError::ForwardToLeader(f) => MembersError::NotLeader { leader: f.leader_id },
+                // A new leader has not committed its first entry yet, so the caller may try again.
+                ClientWriteError::ChangeMembershipError(ChangeMembershipError::UncommittedLeaderLog(_)) => {
+                    MembersError::NotLeader { leader: None }
+                }
                 ClientWriteError::LogEntryDiscarded(_) => unfinished,
                 other => MembersError::Refused(other.to_string()),
             }),

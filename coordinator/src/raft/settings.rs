@@ -139,7 +139,7 @@ impl Settings {
             max_payload_entries: SNAPSHOT_EVERY,
             // The time limit in milliseconds, for a whole snapshot over a slow connection.
             install_snapshot_timeout: 10_000,
-            backoff: "20ms 40ms 80ms ...200ms".to_owned(),
+            backoff: Some("20ms 40ms 80ms ...200ms".to_owned()),
             ..Config::default()
         }
         .validate()

@@ -44,7 +44,7 @@ impl Raft {
 
     /// After a failed transfer the old leader sends no heartbeats any more. So this waits only for a limited
     /// time. If no node leads by then, this node starts an election. If it still leads itself, the library
-    /// ignores that, and another voter elects itself when it misses the heartbeats.
+    /// ignores that, and some voter campaigns when its election timeout ends.
     async fn give_way(&self, heir: u64) -> Result<(), StepDownError> {
         let mut metrics = self.library.metrics();
         self.library.trigger().transfer_leader(heir).await.map_err(stopped)?;

@@ -6,6 +6,7 @@ mod cluster;
 mod damage;
 mod power;
 mod rebuilt;
+mod released;
 mod speed;
 mod suite;
 

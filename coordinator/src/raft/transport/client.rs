@@ -10,8 +10,8 @@ use bytes::Bytes;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use regent_core::ids::NodeId;
@@ -25,6 +25,7 @@ use serde::de::DeserializeOwned;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use super::wire::{AppendAnswer, Candidacy};
 use super::{Address, CHUNK, MAX_MESSAGE, open};
 use crate::peer_channel::PeerChannel;
 use crate::raft::generations::Generations;
@@ -339,7 +340,7 @@ impl RaftNetworkV2<Types> for Client {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         // The library passes the heartbeat interval as the deadline for both. That is right for a heartbeat.
         // The peer has to flush log entries first, so they get the time of a lease.
         let deadline = match self.entries_on {
@@ -348,6 +349,7 @@ impl RaftNetworkV2<Types> for Client {
         };
         self.call(&request, deadline, self.entries_on, |mut c, e| async move { c.append(e).await })
             .await
+            .and_then(|answer: AppendAnswer| answer.into_result(&request).map_err(CallError::Garbled))
             .map_err(|e| self.error(e, RPCTypes::AppendEntries))
     }
 
@@ -356,6 +358,7 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let request = Candidacy::from(request);
         self.call(&request, option.hard_ttl(), Lane::Beat, |mut c, e| async move { c.vote(e).await })
             .await
             .map_err(|e| self.error(e, RPCTypes::Vote))
@@ -367,6 +370,7 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let request = Candidacy::from(request);
         self.call(&request, option.hard_ttl(), Lane::Beat, |mut c, e| async move { c.pre_vote(e).await })
             .await
             .map_err(|e| self.error(e, RPCTypes::Vote))

@@ -8,6 +8,7 @@
 
 mod client;
 mod server;
+pub mod wire;
 
 pub use client::{Network, Unanswered, check_addr};
 pub use regent_proto::raft::raft_server::{Raft as RaftService, RaftServer};

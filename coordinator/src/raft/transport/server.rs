@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
+use openraft::raft::VoteRequest;
 use regent_core::forced::generation::Generation;
 use regent_core::ids::NodeId;
 use regent_core::log::level::Level;
@@ -16,6 +18,7 @@ use tokio_stream::StreamExt;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::client::SnapshotHeader;
+use super::wire::{AppendAnswer, Candidacy};
 use super::{Address, MAX_MESSAGE, MAX_SNAPSHOT, Misdirected, open};
 use crate::raft::peers::Peers;
 use crate::raft::recovery::Recovery;
@@ -71,6 +74,10 @@ impl Server {
             .map_err(|e| Status::invalid_argument(format!("message from node {}: {e}", envelope.from)))
     }
 
+    fn vote_request(&self, candidacy: Candidacy) -> VoteRequest<Types> {
+        candidacy.into_request(self.raft.metrics().borrow_watched().vote)
+    }
+
     fn answer(&self, to: &Envelope, answer: &impl Serialize) -> Result<Response<Envelope>, Status> {
         let envelope = self.me.envelope(to.from, to.incarnation, answer);
         let envelope = envelope.map_err(|e| Status::internal(e.to_string()))?;
@@ -106,18 +113,20 @@ impl Raft for Server {
     async fn append(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let (caller, envelope) = open_request(request);
         let answer = self.raft.append_entries(self.admit(&envelope, caller).await?).await.map_err(failed)?;
-        self.answer(&envelope, &answer)
+        self.answer(&envelope, &AppendAnswer::from(answer))
     }
 
     async fn vote(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let (caller, envelope) = open_request(request);
-        let answer = self.raft.vote(self.admit(&envelope, caller).await?).await.map_err(failed)?;
+        let request = self.vote_request(self.admit(&envelope, caller).await?);
+        let answer = self.raft.vote(request).await.map_err(failed)?;
         self.answer(&envelope, &answer)
     }
 
     async fn pre_vote(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let (caller, envelope) = open_request(request);
-        let answer = self.raft.pre_vote(self.admit(&envelope, caller).await?).await.map_err(failed)?;
+        let request = self.vote_request(self.admit(&envelope, caller).await?);
+        let answer = self.raft.pre_vote(request).await.map_err(failed)?;
         self.answer(&envelope, &answer)
     }
 
