@@ -84,6 +84,7 @@ create or replace function regent.report() returns jsonb language sql as $$
                 'name', case when is_unlisted then name end,
                 'rules', coalesce(case when is_unlisted then rules end, '{}'),
                 'policy', policy,
+                'merges', coalesce(nullif(rules -> 'merges', 'null'), '[]'),
                 'joined', coalesce(pg_sequence_last_value(format('regent.joined_%s', number)::regclass), 0),
                 'conflicts', coalesce(pg_sequence_last_value(format('regent.conflicts_%s', number)::regclass), 0),
                 'lost_values', (select coalesce(sum(count), 0) from conflicts where table_number = number and kind <> 'row_returned'),

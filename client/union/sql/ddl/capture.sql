@@ -41,6 +41,9 @@ begin
         perform regent.refuse_statement('a local table as a partition of a shared one', 'Share it first, with `regent union rule`.');
     end if;
     statement := statement || jsonb_build_object('tables', regent.tables_of(targets || attached), 'related', regent.tables_related_to(targets::regclass[]),
+        'indexes', (
+            select coalesce(jsonb_object_agg(indexrelid, relname), '{}') from pg_index join pg_class on oid = indexrelid
+            where indisunique and (indexrelid = any (targets) or indrelid = any (targets))),
         'local_partitions', array(select unnest(regent.relations(to_regclass(name)))::oid from regent.membership, unnest(local_tables) as name));
     -- The functions would prevent a drop, and the triggers an attachment. A role without the right fails before it locks anything.
     perform regent.lock_table(name), regent.drop_functions(number)
@@ -82,6 +85,7 @@ declare
     ended jsonb := '{}';
     changed jsonb := '{}';
     begun jsonb := '{}';
+    renamed jsonb := (select coalesce(jsonb_object_agg(value, relname), '{}') from jsonb_each_text(statement -> 'indexes') join pg_class on oid = key::oid where relname <> value);
 begin
     for shared in select * from regent.shared where number = any (touched) order by number loop
         relation := regent.relation_of(shared.number);
@@ -96,14 +100,14 @@ begin
             changed := changed || jsonb_build_object(shared.number, change);
         else
             ended := ended || regent.ending(shared, 'replaced');
-            begun := begun || regent.beginning(relation, regent.remaining_rules(shared.rules, relation), shared.policy, false);
+            begun := begun || regent.beginning(relation, regent.remaining_rules(shared.rules, relation, renamed), shared.policy, false);
         end if;
     end loop;
     for relation in select unnest(shareable) except select unnest(relations) except select to_regclass(name) from regent.shared where number <> all (touched) loop
         relations := relations || relation;
         begun := begun || regent.beginning(relation, '{}', (select default_policy from regent.membership), statement -> 'tables' = '[]');
     end loop;
-    return jsonb_build_object('ended', ended, 'changed', changed, 'begun', begun,
+    return jsonb_build_object('ended', ended, 'changed', changed, 'begun', begun, 'renamed_indexes', renamed,
         'related', regent.texts_in(statement -> 'related')::int[] || regent.tables_related_to(relations || regent.texts_in(statement -> 'targets')::oid[]::regclass[]
             || (statement ->> 'created')::oid::regclass));
 end $$;

@@ -150,10 +150,12 @@ begin
     end if;
 end $$;
 
--- The rules without those of the columns and indexes that are gone.
-create or replace function regent.remaining_rules(rules jsonb, relation regclass) returns jsonb language sql stable as $$
+-- The rules without those of the columns and indexes that are gone. `renamed` is {former name of an index: new name}.
+create or replace function regent.remaining_rules(rules jsonb, relation regclass, renamed jsonb) returns jsonb language sql stable as $$
     select coalesce(jsonb_object_agg(kind, case kind
         when 'columns' then (select coalesce(jsonb_object_agg(key, value), '{}') from jsonb_each(entries) where key = any (regent.stored_columns(relation)))
-        else to_jsonb(array(select relname from pg_index join pg_class on oid = indexrelid where indrelid = relation and entries ? relname order by 1)) end), '{}')
+        else to_jsonb(array(
+            select relname from pg_index join pg_class on oid = indexrelid where indrelid = any (regent.relations(relation))
+                and relname in (select coalesce(renamed ->> name, name) from unnest(regent.texts_in(nullif(entries, 'null'))) as name) order by 1)) end), '{}')
     from jsonb_each(rules) as rule (kind, entries)
 $$;

@@ -104,8 +104,11 @@ begin
     update regent.membership set local_tables = names from regent.texts_in(change -> 'local_tables') as names where local_tables <> names;
     perform regent.follow_names(s) from regent.shared s where changed ? number::text;
     perform regent.begin_version(s, changed -> number::text, (change -> 'version')::int, change -> 'seen') from regent.shared s where changed -> number::text <> 'null';
-    update regent.shared set rules = regent.remaining_rules(coalesce(change -> 'rules', rules), name::regclass), policy = coalesce(change -> 'policy', policy)
+    update regent.shared set rules = regent.remaining_rules(coalesce(change -> 'rules', rules), name::regclass, change -> 'renamed_indexes'),
+        policy = coalesce(change -> 'policy', policy)
     where changed ? number::text;
+    update regent.rejection set constraint_name = renamed.value from jsonb_each_text(change -> 'renamed_indexes') as renamed
+    where constraint_name = renamed.key and changed ? table_number::text;
     perform regent.share_table(key::int, (value ->> 'name')::regclass, value -> 'rules', nullif(value -> 'policy', 'null'), value -> 'highest')
     from jsonb_each(change -> 'begun');
     insert into regent.table_version (table_number, version, definition) select key::int, 0, regent.definition((value ->> 'name')::regclass) from jsonb_each(change -> 'begun');

@@ -32,7 +32,7 @@ begin
     perform regent.refuse_if_removed();
     if not regent.is_home() then
         raise exception 'only the home region of a union changes the schema' using errcode = 'read_only_sql_transaction',
-            hint = (select format('Run the migration in region %s. `regent union status %s` shows it.', home, union_name) from regent.membership);
+            hint = (select format('Run the migration at home, which is region %s. `regent union status %s` shows its name.', home, union_name) from regent.membership);
     elsif not regent.acts_as_home() then
         raise exception 'this primary has just become home, and cannot change the schema until all regions have confirmed that'
             using errcode = 'object_not_in_prerequisite_state', hint = 'Try again in a few seconds. `regent union status` shows which regions it waits for.';

@@ -22,8 +22,9 @@ $$;
 create or replace function regent.keep_rejection(entry jsonb) returns void language sql as $$
     insert into regent.rejection select * from jsonb_populate_record(null::regent.rejection, entry)
     on conflict (id) do update set resolution = greatest(rejection.resolution, excluded.resolution), successor = coalesce(rejection.successor, excluded.successor),
-        (rejected_at, rejected_row, version) = (
-            values (rejection.rejected_at, rejection.rejected_row, rejection.version), (excluded.rejected_at, excluded.rejected_row, excluded.version) order by 1 desc limit 1)
+        (rejected_at, rejected_row, kept_row, version) = (
+            values (rejection.rejected_at, rejection.rejected_row, rejection.kept_row, rejection.version),
+                (excluded.rejected_at, excluded.rejected_row, excluded.kept_row, excluded.version) order by 1 desc limit 1)
 $$;
 
 create or replace function regent.send_rejection(rejection regent.rejection) returns void language sql as $$
@@ -107,7 +108,8 @@ begin
     execute format('select regent.state_%s($1)', shared.number) into present using rejection.key;
     if rejection.operation = 'update' and merged -> 'g' = present -> 'g' then kept := regent.undo_update(shared, merged, present); end if;
     if kept is null then execute format('select regent.renew_%s($1, $2)', shared.number) using rejection.key, (merged -> 'g')::int; end if;
-    rejection.columns := array(select key from jsonb_each(merged -> 'row') where value <> coalesce(kept, present -> 'row') -> key order by key);
+    rejection.kept_row := coalesce(kept, present -> 'row');
+    rejection.columns := array(select key from jsonb_each(merged -> 'row') where value <> rejection.kept_row -> key order by key);
 end $$;
 
 create or replace function regent.reject_misfits() returns void language plpgsql as $$

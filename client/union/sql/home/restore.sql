@@ -4,7 +4,7 @@ create or replace function regent.require_home(action text) returns void languag
 begin
     perform regent.refuse_if_removed();
     if not regent.is_home() then
-        raise exception 'only the home region %', action using errcode = 'read_only_sql_transaction', hint = format('Connect to region %s.', regent.home_region());
+        raise exception 'only the home region %', action using errcode = 'read_only_sql_transaction', hint = format('Connect to home, which is region %s. `regent union status` shows its name.', regent.home_region());
     end if;
 end $$;
 
@@ -21,6 +21,9 @@ begin
     -- A value that does not convert must fail again, unless the restore sets another one.
     rejection.rejected_row := translated.texts || (select coalesce(jsonb_object_agg(name, translated.lost -> name), '{}') from unnest(translated.failed) as name);
     rejection.key := regent.key_of(rejection.table_number, rejection.rejected_row);
+    if rejection.kept_row is not null then
+        select texts - failed into rejection.kept_row from regent.translate_row(relation, rejection.kept_row, changes);
+    end if;
     if rejection.columns is null then return; end if;
     foreach change in array changes loop
         rejection.columns := array(select coalesce(change -> 'renamed' ->> name, name) from unnest(rejection.columns) as name where not change -> 'dropped' ? name);
@@ -94,18 +97,54 @@ declare
     texts jsonb := (
         select rejection.key || coalesce(jsonb_object_agg(key, value), '{}') from jsonb_each(rejection.rejected_row)
         where rejection.columns is null or key = any (rejection.columns));
-    unknown text;
+    unknown text := (select string_agg(name, ', ') from jsonb_object_keys(changes - shared.key_columns - shared.merged_columns) as name);
 begin
     if rejection.operation = 'delete' then
         raise exception 'a delete cannot be restored' using hint = 'Delete the row and its children again, and dismiss the case.';
-    elsif changes - (shared.merged_columns || case when shared.is_keyless then shared.key_columns end) <> '{}' then
-        raise exception 'only columns of % outside its key can be changed', shared.name using errcode = 'undefined_column';
+    elsif unknown is not null then
+        raise exception 'table % has no column % that can be set', shared.name, unknown using errcode = 'undefined_column';
+    elsif changes ?| shared.key_columns and not shared.is_keyless and (rejection.operation <> 'insert'
+        or exists (select from regent.rejection r where r.case_id = rejection.case_id and r.id <> rejection.id and r.resolution is null))
+    then
+        raise exception 'only an insert without children can get another key' using hint = 'Copy the rows from regent.rejected_writes, and dismiss the case.';
     end if;
     select string_agg(name, ', ') into unknown from jsonb_object_keys(texts - shared.key_columns - shared.merged_columns) as name;
     if unknown is not null then
         raise exception 'table % no longer has the column %', shared.name, unknown using hint = 'Copy the row from regent.rejected_writes, and dismiss the case.';
     end if;
-    return texts || changes;
+    texts := texts || changes;
+    -- Fails for a value that regent.to_row_N would cut.
+    perform regent.as_owner(shared.name::regclass, regent.assignment(key, value), texts) from jsonb_each(regent.definition(shared.name::regclass) -> 'columns') where texts ? key;
+    return texts;
+end $$;
+
+-- A row as this session writes it. The text of a time depends on the session that has recorded it.
+create or replace function regent.respelled(shared regent.shared, texts jsonb) returns jsonb language sql as $$
+    select regent.as_owner(shared.name::regclass, format('select regent.to_texts_%1$s(regent.to_row_%1$s($1))', shared.number), texts)
+$$;
+
+-- The values for a locked row, so that no other write is lost. A counter gets its difference from `kept`. Any other
+-- column must still be as in `kept`, or be in `changes`.
+create or replace function regent.rebased(shared regent.shared, texts jsonb, kept jsonb, changes jsonb) returns jsonb language plpgsql as $$
+declare
+    present jsonb := regent.row_state(shared.number, texts) -> 'row';
+    wanted jsonb := regent.respelled(shared, present || texts);
+    name text;
+    endangered text[];
+begin
+    for name in select key from jsonb_each(texts - shared.key_columns) where not changes ? key order by key loop
+        if regent.rule_of(shared.rules, name) = 'counter' and kept ->> name is not null then
+            texts := texts || jsonb_build_object(name, ((present ->> name)::numeric + (wanted ->> name)::numeric - (kept ->> name)::numeric)::text);
+        elsif present -> name <> wanted -> name then
+            continue when case when kept ? name then regent.respelled(shared, present || jsonb_build_object(name, kept -> name)) = present end;
+            endangered := endangered || name;
+        end if;
+    end loop;
+    if endangered is not null then
+        raise exception 'this could overwrite a newer value of % in row % of %', array_to_string(endangered, ', '), regent.key_of(shared.number, texts), shared.name
+            using hint = 'Compare the row with the case. Then choose each of these values with --set, or dismiss the case.';
+    end if;
+    return texts;
 end $$;
 
 -- Writes one row with deferred foreign keys, and returns the arguments for regent.check_keys.
@@ -117,19 +156,24 @@ declare
     moved jsonb := regent.redirections(shared, texts);
     key jsonb := regent.key_of(shared.number, texts || moved);
     former text := regent.lock_row(shared.number, key);
+    is_insert boolean := rejection.operation = 'insert' or rejection.operation = 'write' and former is null;
     index_name text;
+    detail text;
 begin
     execute format('select regent.rewrite_%s($1, $2)', shared.number)
-    using texts || moved, rejection.operation = 'insert' or rejection.operation = 'write' and former is null;
+    using case when is_insert or former is null or shared.is_keyless then texts || moved else regent.rebased(shared, texts || moved, rejection.kept_row, changes) end, is_insert;
     perform regent.resolve(rejection.id, 'restored', case when moved <> '{}' and rejection.operation = 'insert' then texts || moved end);
     return jsonb_build_array(shared.number, key, former);
 exception when unique_violation then
-    get stacked diagnostics index_name = constraint_name;
-    if moved = '{}' or regent.winner(shared, index_name, texts) is not null or not regent.merge_into_winner(rejection, index_name, texts || moved) then raise; end if;
+    get stacked diagnostics index_name = constraint_name, detail = pg_exception_detail;
+    if moved = '{}' or regent.winner(shared, index_name, texts) is not null or not regent.merge_into_winner(rejection, index_name, texts || moved) then
+        raise unique_violation using message = sqlerrm, detail = detail, constraint = index_name, hint = concat('Choose another value with --set COLUMN=VALUE',
+            case when rejection.operation = 'insert' and rejection.constraint_name = index_name then ', or give its children to the other row with --into-winner' end, '.');
+    end if;
     return null;
 end $$;
 
--- Writes all rows of a case again, or none, and returns their number. `changes` has other values for the row that has
+-- Writes all rows of a case again, or none, and returns how many. `changes` has other values for the row that has
 -- caused it. With `into_winner` that row stays away, and its children go to the row that has its unique value.
 create or replace function regent.restore(case_id uuid, changes jsonb default '{}', into_winner boolean default false) returns bigint language plpgsql strict
 set session_replication_role = replica set search_path = pg_catalog, pg_temp set regent_union.defers_keys = 'on' set timezone = 'UTC' set bytea_output = hex
@@ -152,7 +196,7 @@ begin
         end if;
     end loop;
     perform regent.check_keys((entry -> 0)::int, entry -> 1, entry ->> 2) from unnest(written) as entry where entry is not null;
-    return cardinality(written);
+    return cardinality(array_remove(written, null));
 end $$;
 
 -- For `--unique INDEX=merge`, and for children that arrive after their parent was merged. What does not fit stays open.
@@ -169,7 +213,7 @@ begin
     loop
         begin
             perform regent.restore(movable);
-        exception when integrity_constraint_violation or raise_exception then
+        exception when integrity_constraint_violation or data_exception or raise_exception then
             null;
         end;
     end loop;

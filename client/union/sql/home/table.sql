@@ -39,10 +39,13 @@ declare
     present {{table}};
     merged {{table}};
     incoming alias for merged;
+    new alias for merged;
+    old alias for present;
 begin
     {{immediate}}
     if is_insert then
         merged := regent.to_row_{{n}}(texts);
+        {{adjustments}}
         insert into {{table}} ({{columns}}) overriding system value values ({{merged_values}});
         perform regent.write_{{n}}(merged, merged, 'insert');
         return;
@@ -50,6 +53,7 @@ begin
     select t.* into present from {{table}} t where {{row_of_key}} for no key update;
     if not found then raise exception 'the updated row of % was deleted since', {{table_name}} using hint = 'Dismiss the case.'; end if;
     merged := regent.to_row_{{n}}(regent.to_texts_{{n}}(present) || texts);
+    {{adjustments}}
     {{update}}
     perform regent.write_{{n}}(merged, present, 'update');
 end {{quote}};

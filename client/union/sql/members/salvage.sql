@@ -79,8 +79,16 @@ begin
 end $$;
 revoke all on function regent.unsent_writes from public;
 
--- What a state would do to the row as it is here: {operation, rejected_row, columns, copies}, or null for nothing.
-create or replace function regent.effect_of(shared regent.shared, key jsonb, state jsonb) returns jsonb language plpgsql as $$
+-- The counters of `present` with the changes of one region. Two removed regions may have each other's, which must count once.
+create or replace function regent.counters_with(shared regent.shared, present jsonb, merged jsonb, region int) returns jsonb language sql stable as $$
+    select coalesce(jsonb_object_agg(name, ((merged -> 'row' ->> name)::numeric - regent.total(joined) + regent.total(present -> 'r' -> (place::int - 1) || own))::text), '{}')
+    from unnest(shared.recorded_columns) with ordinality as record (name, place), jsonb_array_element(merged -> 'r', place::int - 1) as joined,
+        lateral (select coalesce(jsonb_object_agg(key, value), '{}') from jsonb_each(joined) where starts_with(key, region || '.')) as written (own)
+    where regent.rule_of(shared.rules, name) = 'counter'
+$$;
+
+-- What a state would do to the row as it is here: {operation, rejected_row, kept_row, columns, copies}, or null for nothing.
+create or replace function regent.effect_of(shared regent.shared, key jsonb, state jsonb, region int) returns jsonb language plpgsql as $$
 declare
     present jsonb := regent.present_state(shared.number, key);
     has_row boolean := present is not null and not regent.is_tombstone(present, shared.policy);
@@ -96,13 +104,14 @@ begin
     elsif not has_row then
         return jsonb_build_object('operation', 'insert', 'rejected_row', merged);
     elsif state -> 'g' = present -> 'g' then
-        merged := regent.merged_state(shared.number, key, array[state]) -> 'row';
+        merged := regent.merged_state(shared.number, key, array[state]);
+        merged := merged -> 'row' || regent.counters_with(shared, present, merged, region);
     end if;
     if merged = present -> 'row' and merged = state -> 'row' then return null; end if;
     -- A value that a later write has beaten stays on record, but is not among the columns that would be restored.
     return (
         select jsonb_build_object('operation', 'update', 'rejected_row', state -> 'row' || coalesce(jsonb_object_agg(name, value), '{}'),
-            'columns', coalesce(array_agg(name order by name), '{}'))
+            'kept_row', case when state -> 'g' = present -> 'g' then present -> 'row' end, 'columns', coalesce(array_agg(name order by name), '{}'))
         from jsonb_each(merged) as field (name, value) where value <> present -> 'row' -> name);
 end $$;
 
@@ -134,7 +143,7 @@ begin
     end if;
     item := item || jsonb_build_object('table_name', shared.name, 'key', regent.key_of(shared.number, state -> 'row'));
     if item ->> 'kind' = 'row' and not regent.has_news(state, regent.present_state(shared.number, item -> 'key'), region) then return null; end if;
-    return item || regent.effect_of(shared, item -> 'key', state);
+    return item || regent.effect_of(shared, item -> 'key', state, region);
 end $$;
 
 -- For home, with one page. Returns how many rows it has newly recorded, and the schema changes that were lost.

@@ -36,6 +36,8 @@ create table regent.rejection (
     -- The whole row as it would have become, and the columns that an update has lost.
     rejected_row jsonb not null,
     columns text[],
+    -- The row that home had instead. Null unless the two differ by this update alone.
+    kept_row jsonb,
     region smallint,
     reason text not null,
     constraint_name text,

@@ -92,7 +92,7 @@ begin
         raise exception 'this function captures only table %', table_name using errcode = 'insufficient_privilege';
     elsif is_owned and regent.home_region() <> regent.region() then
         raise exception 'only the home region writes table %', table_name using errcode = 'read_only_sql_transaction',
-            hint = format('Send this request to region %s.', regent.home_region());
+            hint = format('Send this request to home, which is region %s. `regent union status` shows its name.', regent.home_region());
     end if;
 end $$;
 

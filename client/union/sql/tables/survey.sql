@@ -47,7 +47,9 @@ $$;
 -- Only names can suggest how an application uses a table.
 create or replace function regent.usage_warnings(relation regclass, rules jsonb) returns setof text language sql stable as $$
     select format('column %1$I may be a counter, and concurrent increments would overwrite each other: if so, %3$sadd --column %2$s.%1$s=counter',
-        attname, relation, case when not attnotnull then 'make it NOT NULL and ' end)
+        attname, relation, concat(case when not attnotnull then 'make it NOT NULL and ' end, (
+            select string_agg(format('drop its check %I and ', conname), '' order by conname)
+            from pg_constraint where conrelid = relation and contype = 'c' and conkey && array[attnum, 0]::smallint[])))
     from pg_attribute, regent.key_columns(relation) as key
     where attrelid = relation and atttypid = any ('{int2, int4, int8, numeric}'::regtype[]) and attgenerated = '' and attname <> all (key)
         and rules -> 'columns' -> attname::text is null and attname !~* '(^[fp]k_|_id$)'
