@@ -69,6 +69,7 @@ pub struct TableView {
     /// Of the columns that have another rule than `lww`.
     rules: BTreeMap<String, String>,
     first_claims: Vec<String>,
+    merges: Vec<String>,
     deletes_win: bool,
     owned: bool,
     /// The regions in which it is shared, as far as they report.
@@ -110,7 +111,9 @@ impl From<&UnionStatus> for UnionView {
                 .values()
                 .find_map(|report| report.table(table.number)?.policy)
                 .unwrap_or_default();
+            let reported = status.reports.values().find_map(|report| report.table(table.number));
             tables.push(TableView {
+                merges: reported.map(|table| table.merges.clone()).unwrap_or_default(),
                 deletes_win: policy.deletes_win,
                 owned: policy.is_owned,
                 regions: regions.collect(),
@@ -223,6 +226,7 @@ impl TableView {
             name: name.to_owned(),
             rules: rules.columns.iter().map(|(column, rule)| (column.clone(), rule.to_string())).collect(),
             first_claims: rules.first_claims.iter().cloned().collect(),
+            merges: Vec::new(),
             deletes_win: false,
             owned: false,
             regions: BTreeMap::new(),
@@ -255,8 +259,9 @@ impl TableView {
     /// As the options of `regent union share` name them.
     pub fn rules(&self) -> String {
         let columns = self.rules.iter().map(|(column, rule)| format!("{column}={rule}"));
-        let rules: Vec<String> =
-            columns.chain(self.first_claims.iter().map(|name| format!("{name}=first"))).collect();
+        let claims = self.first_claims.iter().map(|name| format!("{name}=first"));
+        let merges = self.merges.iter().map(|name| format!("{name}=merge"));
+        let rules: Vec<String> = columns.chain(claims).chain(merges).collect();
         let others = if rules.is_empty() { "lww for all columns" } else { ", and lww for the other columns" };
         let owned = if self.owned { "; only home writes it" } else { "" };
         clean(&(rules.join(", ") + others + owned)).into_owned()

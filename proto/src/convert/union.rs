@@ -341,6 +341,7 @@ impl From<TableReport> for v1::TableReport {
             waiting,
             definition,
             policy,
+            merges: table.merges,
         }
     }
 }
@@ -367,6 +368,7 @@ impl TryFrom<v1::TableReport> for TableReport {
         let name =
             table.definition.as_ref().map(|definition| table_name(definition.name.clone())).transpose()?;
         let definition = table.definition.unwrap_or_default();
+        let merges = table.merges.into_iter().map(|index| sql_name("merges", index, MAX_NAME));
         Ok(TableReport {
             number,
             joined,
@@ -378,6 +380,7 @@ impl TryFrom<v1::TableReport> for TableReport {
             name,
             rules: rules(definition.columns, definition.first_claims)?,
             policy: table.policy.map(Into::into),
+            merges: merges.collect::<Result<_, _>>()?,
         })
     }
 }

@@ -138,6 +138,9 @@ pub struct TableReport {
     #[serde(default)]
     pub rules: Rules,
     pub policy: Option<TablePolicy>,
+    /// The unique indexes in which a later row gives its children to the first.
+    #[serde(default)]
+    pub merges: Vec<String>,
 }
 
 /// The states of one table that wait for the same reason.
