@@ -1,4 +1,4 @@
--- The common functions: 8528013b1b36bed4c9d5e7a1ae3a0df2
+-- The common functions: 18b10c2a50aa9cbc8b2f674f7a442e01
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
@@ -471,10 +471,20 @@ declare
     present public.item;
     merged public.item;
     incoming alias for merged;
+    new alias for merged;
+    old alias for present;
 begin
     
     if is_insert then
         merged := regent.to_row_1(texts);
+        new."high" := greatest(new."high", old."high");
+    new."low" := least(new."low", old."low");
+    if jsonb_typeof(new."options") <> 'object' then raise check_violation using message = 'column options of the shared table public.item is a map, so it must be a JSON object'; end if;
+    if new."stock" in ('NaN', 'Infinity', '-Infinity') then raise check_violation using message = 'column stock of the shared table public.item is a counter, so it must be a finite number'; end if;
+    if new."tags" is distinct from old."tags" and new."tags" is not null then
+        new."tags" := array(select distinct element collate "C" from unnest(new."tags") as element order by 1);
+        if array_position(new."tags", null) is not null then raise check_violation using message = 'column tags of the shared table public.item is a set, so no element may be null'; end if;
+    end if;
         insert into public.item ("id", "a", "b", "high", "is_open", "low", "name", "options", "parent", "stock", "tags") overriding system value values (merged."id", merged."a", merged."b", merged."high", merged."is_open", merged."low", merged."name", merged."options", merged."parent", merged."stock", merged."tags");
         perform regent.write_1(merged, merged, 'insert');
         return;
@@ -482,6 +492,14 @@ begin
     select t.* into present from public.item t where t."id" operator(pg_catalog.=) (key ->> 'id')::integer for no key update;
     if not found then raise exception 'the updated row of % was deleted since', 'public.item' using hint = 'Dismiss the case.'; end if;
     merged := regent.to_row_1(regent.to_texts_1(present) || texts);
+    new."high" := greatest(new."high", old."high");
+    new."low" := least(new."low", old."low");
+    if jsonb_typeof(new."options") <> 'object' then raise check_violation using message = 'column options of the shared table public.item is a map, so it must be a JSON object'; end if;
+    if new."stock" in ('NaN', 'Infinity', '-Infinity') then raise check_violation using message = 'column stock of the shared table public.item is a counter, so it must be a finite number'; end if;
+    if new."tags" is distinct from old."tags" and new."tags" is not null then
+        new."tags" := array(select distinct element collate "C" from unnest(new."tags") as element order by 1);
+        if array_position(new."tags", null) is not null then raise check_violation using message = 'column tags of the shared table public.item is a set, so no element may be null'; end if;
+    end if;
     update public.item t set "a" = merged."a", "b" = merged."b", "high" = merged."high", "is_open" = merged."is_open", "low" = merged."low", "name" = merged."name", "options" = merged."options", "parent" = merged."parent", "stock" = merged."stock", "tags" = merged."tags" where t."id" operator(pg_catalog.=) incoming."id";
     perform regent.write_1(merged, present, 'update');
 end $function$
