@@ -184,7 +184,7 @@ groups:
           runbook_url: 'https://{{ range printf "regent:runbook_node{cluster=%q}" $labels.cluster | query }}{{ .Labels.instance }}{{ end }}/#runbook/regentconfiguration'
 
       - alert: RegentProcessTrouble
-        expr: regent:problem_details{kind=~"log_blocked|task_crashed|cpu_throttled"}
+        expr: regent:problem_details{kind=~"log_blocked|task_crashed|cpu_throttled|node_overloaded"}
         for: 30s
         labels:
           severity: warning

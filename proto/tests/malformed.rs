@@ -184,6 +184,7 @@ fn what_a_witness_may_not_say() {
             ahead: 0,
         })),
         takes_short_reports: true,
+        is_overloaded: false,
     };
     let young = v1::Refusal { kind: 4, floor: 0, instance: String::new() };
     let bad = |damage: v1::Refusal, words: &str| {

@@ -37,7 +37,7 @@ impl PlayedAgent {
     /// When the next [`PlayedAgent::wake`] is due, if nothing happens before.
     pub fn wake_at(&self) -> Time {
         let task_ends = self.task.as_ref().map_or(Time::MAX, |(_, ends)| *ends);
-        self.agent.wake_at().min(self.look_at).min(task_ends)
+        self.agent.wake_at().min(self.look_at).min(task_ends).min(self.lease.until.unwrap_or(Time::MAX))
     }
 
     /// Does everything that is due.

@@ -46,7 +46,8 @@ impl ConnectedAgents {
                 () = tokio::time::sleep(now().until(due)) => {}
             }
             batch.drain(..).for_each(|news| self.take(news));
-            for agent in self.agents.values_mut() {
+            let woken = now();
+            for agent in self.agents.values_mut().filter(|agent| agent.wake_at() <= woken) {
                 agent.wake(now(), &self.outboxes);
             }
         }
@@ -62,6 +63,7 @@ impl ConnectedAgents {
                 self.outboxes.remove(&node);
                 self.tell_all(&Event::Unlinked(node));
             }
+            News::Load { node, is_overloaded } => self.tell_all(&Event::Load { node, is_overloaded }),
             News::Heard(node, message) => {
                 if let Some(agent) = self.agents.get_mut(message.group()) {
                     agent.step(Event::Heard(node, message), now(), &self.outboxes);

@@ -85,6 +85,10 @@ pub fn instance(region: &str) -> anyhow::Result<InstanceName> {
 
 /// Plays the agents. Returns only if it cannot begin.
 pub fn run(args: &Args) -> anyhow::Result<bool> {
+    // Real agents have machines of their own, where no node keeps them from the CPU. Without the permission, the
+    // nodes cannot raise their priority either.
+    // SAFETY: takes no pointer.
+    unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, -20) };
     // One thread: the nodes need the other processors.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {

@@ -28,6 +28,10 @@ pub enum News {
     Opened(NodeId, Outbox),
     Closed(NodeId),
     Heard(NodeId, ToAgent),
+    Load {
+        node: NodeId,
+        is_overloaded: bool,
+    },
 }
 
 /// Takes messages for a node.
@@ -72,8 +76,13 @@ async fn attend(node: NodeId, witness: &Target, news: &mpsc::Sender<News>) -> an
     let mut client = WitnessClient::new(witness.connect().await?);
     let mut answers = tokio::time::timeout(PATIENCE, client.attend(requests)).await??.into_inner();
     news.send(News::Opened(node, Outbox(wire))).await?;
+    let mut is_overloaded = false;
     while let Some(answer) = answers.message().await? {
         understood.heard(&answer);
+        if answer.is_overloaded != is_overloaded {
+            is_overloaded = answer.is_overloaded;
+            news.send(News::Load { node, is_overloaded }).await?;
+        }
         news.send(News::Heard(node, answer.try_into()?)).await?;
     }
     anyhow::bail!("the node has closed it")

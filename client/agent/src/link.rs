@@ -166,6 +166,7 @@ async fn attend(
         return stops();
     }
     let (mut linked, mut next) = (false, None);
+    let mut is_overloaded = false;
     loop {
         tokio::select! {
             message = outbox.recv() => {
@@ -196,6 +197,10 @@ async fn attend(
                     }
                     *pause = PAUSE.0;
                     stream.understood.heard(&answer);
+                    if answer.is_overloaded != is_overloaded {
+                        is_overloaded = answer.is_overloaded;
+                        drop(events.send(Event::Load { node, is_overloaded }).await);
+                    }
                     if stream.pass_to_union(node, &mut answer, &receivers.union) {
                         continue;
                     }

@@ -103,6 +103,11 @@ mutants! {
     OneDriftMargin: "The margin for clock drift covers one clock instead of two.",
     CountedFromReceipt: "A primary counts a promise from the arrival of the answer instead of the sending of its report.",
     OldIncarnationCounts: "An agent counts promises that answer reports from before its restart.",
+    OverloadIgnored: "An agent reports as often as ever to a node that says it is overloaded.",
+    LapsedLeaseCompetes: "Under overload, a primary that has lost its lease reports as often as those that hold theirs.",
+    BacklogIsSilence: "A witness votes against a primary whose reports may be waiting in its own queue.",
+    SlowedIsSilent: "An overloaded witness suspects the agents that it has asked to report less often.",
+    SolicitsIntoOverload: "An overloaded leader asks for votes for a primary that only waits for its lease.",
     ReportsIntoOverload: "An agent reports as often as ever while the answers come too late for a lease.",
     DeafPrimaryClaims: "A primary without a lease goes on claiming its epoch at witnesses that it does not hear.",
 

@@ -72,6 +72,8 @@ impl AgentStream {
 #[derive(Default)]
 pub struct Agents {
     of: BTreeMap<GroupName, BTreeMap<InstanceName, Arc<AgentStream>>>,
+    /// The number of streams in `of`.
+    count: usize,
     /// The instances that each stream is assigned to.
     assigned: BTreeMap<u64, BTreeSet<(GroupName, InstanceName)>>,
     /// The groups with PostgreSQL parameters, as the log has them. The witness has them without.
@@ -89,7 +91,7 @@ impl Agents {
                 old.gone.send_replace(Some(Gone::Replaced));
                 self.detach(old.id);
             }
-            None => {}
+            None => self.count += 1,
         }
         self.assigned.entry(stream.id).or_default().insert((group, instance));
         true
@@ -102,6 +104,7 @@ impl Agents {
             let current = self.is_of(id, group, instance);
             if let Some(streams) = self.of.get_mut(group).filter(|_| current) {
                 streams.remove(instance);
+                self.count -= 1;
                 if streams.is_empty() {
                     self.of.remove(group);
                 }
@@ -132,6 +135,11 @@ impl Agents {
                 }
             }
         }
+    }
+
+    /// The number of instances with a connected agent.
+    pub fn count(&self) -> usize {
+        self.count
     }
 
     /// Whether the stream `id` is the current one of that instance.
@@ -188,6 +196,7 @@ mod tests {
         assert!(agents.attach(g.clone(), a.clone(), &new));
         assert_eq!(*queue.gone.borrow(), Some(Gone::Replaced));
         assert!(agents.is_of(new.id, &g, &a) && agents.stream(&h, &a).is_none());
+        assert_eq!(agents.count(), 1);
         assert_eq!(agents.detach(old.id), []);
         assert_eq!(agents.detach(new.id), [(g.clone(), a)]);
         assert_eq!(agents.streams(&g).count(), 0);

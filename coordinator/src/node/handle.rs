@@ -4,17 +4,21 @@ use super::agents::AgentStream;
 use super::knowledge::Knowledge;
 use super::outbox::Outbox;
 use super::proposals::{Ending, Subject};
+use super::waiting::WaitingReport;
+use crate::clock;
 use regent_core::ids::{GroupName, InstanceName, Life, NodeId};
 use regent_core::log::command::Instance;
 use regent_core::log::state::Rejected;
 use regent_core::message::ToWitness;
 use regent_core::planned::restart;
 use regent_core::planned::switchover::{Plan, Refused};
+use regent_core::process::overload::COHORTS;
 use regent_core::time::Time;
 use regent_proto::api::{Protection, RestartOrder, SwitchoverOrder};
 use regent_proto::convert::FromNode;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::sync::{mpsc, oneshot};
 
 /// A message to the main loop.
@@ -31,6 +35,7 @@ pub(crate) enum Input {
     Detach(u64),
     /// A message on the agent's stream with that id.
     Agent(u64, ToWitness),
+    Report(u64, WaitingReport),
     /// Another node has opened a stream to this one.
     NodeUp {
         id: NodeId,
@@ -66,18 +71,29 @@ pub struct Stopping;
 /// Sends messages to the main loop.
 #[derive(Clone)]
 pub struct Handle {
-    inputs: mpsc::Sender<Input>,
+    /// Each with the time of its arrival.
+    inputs: mpsc::Sender<(Time, Input)>,
     /// Apart from the others: clients may ask any number of questions.
     questions: mpsc::Sender<Question>,
+    slowed_cohorts: Arc<AtomicU32>,
 }
 
 impl Handle {
-    pub(super) fn new(inputs: mpsc::Sender<Input>, questions: mpsc::Sender<Question>) -> Handle {
-        Handle { inputs, questions }
+    pub(super) fn new(inputs: mpsc::Sender<(Time, Input)>, questions: mpsc::Sender<Question>) -> Handle {
+        Handle { inputs, questions, slowed_cohorts: Arc::default() }
+    }
+
+    pub(super) fn slow_down(&self, cohorts: u32) {
+        self.slowed_cohorts.store(cohorts, Ordering::Relaxed);
+    }
+
+    /// Whether the agent on the stream with this id is asked to report less often.
+    pub(crate) fn is_slowed(&self, stream: u64) -> bool {
+        stream % u64::from(COHORTS) < u64::from(self.slowed_cohorts.load(Ordering::Relaxed))
     }
 
     pub(crate) async fn send(&self, input: Input) -> Result<(), Stopping> {
-        self.inputs.send(input).await.map_err(|_| Stopping)
+        self.inputs.send((clock::now(), input)).await.map_err(|_| Stopping)
     }
 
     /// Assigns a stream to an instance. The inner error says why the state refuses the instance.

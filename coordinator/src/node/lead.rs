@@ -43,6 +43,10 @@ impl Node {
         if now < self.plan_at {
             return;
         }
+        let has_work = self.knowledge.view.has_news() || self.looks.next().is_some_and(|at| at <= now);
+        if !has_work && now < self.drain_at {
+            return;
+        }
         self.plan_at = now + PAUSE;
         let state = self.knowledge.state();
         self.knowledge.view.members = self.knowledge.members(&state);

@@ -14,12 +14,14 @@ mod granted;
 mod handle;
 mod knowledge;
 mod lead;
+mod load;
 mod outbox;
 mod proposals;
 mod recent;
 pub(crate) mod record;
 mod sight;
 mod turn;
+mod waiting;
 
 pub use agents::{AgentQueue, AgentStream, Gone};
 pub(crate) use handle::Input;
@@ -27,6 +29,7 @@ pub use handle::{Handle, Stopping};
 pub use knowledge::Knowledge;
 pub use outbox::Outbox;
 pub use sight::Neighbours;
+pub(crate) use waiting::WaitingReports;
 
 use crate::audit::Audit;
 use crate::clock;
@@ -44,6 +47,7 @@ use regent_core::leader::view::View;
 use regent_core::log::state::{Applied, Group};
 use regent_core::log::tail::Tail;
 use regent_core::message::{ToAgent, ToNode, ToWitness};
+use regent_core::process::overload::Overload;
 use regent_core::process::schedule::Schedule;
 use regent_core::time::Time;
 use regent_core::witness::{Durable, Effect, Event, Witness};
@@ -131,7 +135,7 @@ pub struct Node {
     store: Store,
     raft: Raft,
     log: LogNews,
-    inputs: mpsc::Receiver<Input>,
+    inputs: mpsc::Receiver<(Time, Input)>,
     questions: mpsc::Receiver<Question>,
     handle: Handle,
     agents: Agents,
@@ -154,6 +158,9 @@ pub struct Node {
     lost_regions: BTreeSet<RegionName>,
     next_look: NextLook,
     storing: changes::Storing,
+    /// Messages that arrived before this time have been handled.
+    handled_until: Time,
+    overload: Overload,
     turn: Turn,
 }
 
@@ -214,6 +221,8 @@ impl Node {
             lost_regions: BTreeSet::new(),
             next_look: NextLook::default(),
             storing: changes::Storing::default(),
+            handled_until: Time::ZERO,
+            overload: Overload::default(),
             turn: Turn::default(),
         };
         Ok((node, handle))
@@ -227,15 +236,19 @@ impl Node {
     /// Runs until it is told to stop, or until its store fails.
     pub async fn run(mut self, stop: CancellationToken) -> Result<(), NodeError> {
         let (mut messages, mut changes) = (Vec::with_capacity(MESSAGES), Vec::with_capacity(CHANGES));
+        let mut stopped = std::pin::pin!(stop.cancelled());
+        let mut pause = Duration::ZERO;
         loop {
-            let (rest, mut question) = (self.rest(), None);
+            let mut question = None;
+            let rest = if pause.is_zero() { self.rest() } else { pause };
+            let due = clock::now() + rest;
             tokio::select! {
                 biased;
-                () = stop.cancelled() => {
+                () = &mut stopped => {
                     self.store_changes(usize::MAX);
                     return Ok(());
                 }
-                taken = self.inputs.recv_many(&mut messages, MESSAGES) => {
+                taken = self.inputs.recv_many(&mut messages, MESSAGES), if pause.is_zero() => {
                     if taken == 0 {
                         return Ok(());
                     }
@@ -252,8 +265,18 @@ impl Node {
             // and not missed.
             let now = clock::now();
             self.knowledge.witness.restrict(self.raft.restriction());
+            let oldest = messages.first().map_or(now, |(arrived, _)| *arrived);
+            let is_idle = messages.is_empty();
+            let is_drained = messages.len() < MESSAGES;
+            self.handled_until = oldest;
             changes.drain(..).for_each(|group| self.applied(&group));
-            messages.drain(..).for_each(|input| self.take(input));
+            for (arrived, input) in messages.drain(..) {
+                self.handled_until = arrived;
+                self.take(input);
+            }
+            if is_drained {
+                self.handled_until = now;
+            }
             if self.wake_at() <= now {
                 self.step(Event::Wake);
             }
@@ -262,8 +285,10 @@ impl Node {
             self.look_for_problems(now);
             self.pass_on_changes();
             self.end_turn().await?;
+            self.measure_load(oldest.min(due));
             self.store_changes_if_quiet(now);
             self.answer(question);
+            pause = if is_idle { Duration::ZERO } else { self.batch_pause(now) };
         }
     }
 
@@ -312,6 +337,11 @@ impl Node {
                 }
             }
             Input::Agent(id, message) => self.agent(id, message, now),
+            Input::Report(id, waiting) => {
+                if let Some(report) = waiting.take() {
+                    self.agent(id, ToWitness::Report(report), now);
+                }
+            }
             Input::NodeUp { id, takes_several } => {
                 self.knowledge.heard.insert(id, now);
                 *self.knowledge.open.entry(id).or_default() += 1;
@@ -357,7 +387,7 @@ impl Node {
             Input::Proposed(subject, ending) => self.proposals.end(&subject, ending, now),
             Input::Protection(protection) => {
                 self.knowledge.protection.insert(self.knowledge.me, protection);
-                self.address_outboxes();
+                self.publish_warnings();
             }
         }
     }
@@ -484,6 +514,7 @@ impl Node {
 
     fn step(&mut self, event: Event) {
         let now = clock::now();
+        self.set_backlog(now.since(self.handled_until));
         for effect in self.knowledge.witness.step(event, now) {
             self.collect(effect, now);
         }

@@ -62,8 +62,11 @@ impl Outbox {
             ToNode::Solicit(solicit) => waiting.urgent((2, solicit.group.clone()), message.clone()),
             ToNode::Standing(standing) => waiting.standing(standing),
         }
+        let has_news = !waiting.urgent_order.is_empty() || !waiting.standings_order.is_empty();
         drop(waiting);
-        self.filled.notify_one();
+        if has_news {
+            self.filled.notify_one();
+        }
     }
 
     /// Replaces the testimony of a group. It leaves after the votes that wait.

@@ -5,7 +5,7 @@ use super::calls::Call;
 use super::peer_stream::listen;
 use super::peers::Peers;
 use super::{Reply, stopping};
-use crate::node::{AgentQueue, AgentStream, Gone, Handle, Input, Knowledge};
+use crate::node::{AgentQueue, AgentStream, Gone, Handle, Input, Knowledge, WaitingReports};
 use crate::raft::Raft;
 use crate::unions::UnionAgents;
 use regent_core::ids::{GroupName, InstanceName, NodeId};
@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio_stream::Stream;
+use tokio_stream::{Stream, StreamExt};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -50,12 +50,14 @@ impl Witness for Service {
         let call = Call::of(&request)?;
         let from = call.caller.address.map_or("an unknown address".to_owned(), |from| from.ip().to_string());
         let (stream, queue) = AgentStream::open(from);
+        let id = stream.id();
         let (fail, failed) = oneshot::channel();
         let (union_queue, about_union) = mpsc::channel(UNION_QUEUE);
         let mut attendance = Attendance {
             call,
             words: request.into_inner(),
             reader: AgentReader::default(),
+            waiting: WaitingReports::default(),
             node: self.node.clone(),
             raft: self.raft.clone(),
             me: Addressee { cluster: self.cluster.clone(), node: self.me },
@@ -81,7 +83,14 @@ impl Witness for Service {
                 let _ = fail.send(status);
             }
         });
-        Ok(Response::new(Box::pin(answers(queue, about_union, failed))))
+        let node = self.node.clone();
+        let answers = answers(queue, about_union, failed).map(move |mut answer| {
+            if let Ok(answer) = &mut answer {
+                answer.is_overloaded = node.is_slowed(id);
+            }
+            answer
+        });
+        Ok(Response::new(Box::pin(answers)))
     }
 
     type ConferStream = Out<v1::NodeMessage>;
@@ -137,6 +146,7 @@ struct Attendance {
     call: Arc<Call>,
     words: Streaming<v1::AgentMessage>,
     reader: AgentReader,
+    waiting: WaitingReports,
     node: Handle,
     raft: Raft,
     me: Addressee,
@@ -155,6 +165,7 @@ impl Attendance {
             if self.hear_of_union(&mut word) {
                 continue;
             }
+            let is_routine = matches!(word.message, Some(v1::agent_message::Message::Short(_)));
             let FromAgent { to, message } = self.reader.read(word)?;
             to.map_or(Ok(()), |to| self.is_meant(&to))?;
             match message {
@@ -162,6 +173,7 @@ impl Attendance {
                     let region = at.region.clone();
                     let claimed = Process::Agent { region, group: group.clone(), instance: instance.clone() };
                     self.call.caller.expect(&claimed)?;
+                    self.waiting.seal();
                     let (stream, name) = (self.stream.clone(), instance.clone());
                     let attached = self.node.attach(stream, group.clone(), name, at, life);
                     attached.await.map_err(stopping)?.map_err(|rejected| rejection(&rejected))?;
@@ -171,11 +183,22 @@ impl Attendance {
                     self.check(&message)?;
                     self.check_release(&message)?;
                     self.attach_for_union(&message);
-                    self.node.send(Input::Agent(self.stream.id(), message)).await.map_err(stopping)?;
+                    if let Some(input) = self.input(message, is_routine) {
+                        self.node.send(input).await.map_err(stopping)?;
+                    }
                 }
             }
         }
         Ok(())
+    }
+
+    /// `None` if the message has replaced a report that still waits for the main loop.
+    fn input(&mut self, message: ToWitness, is_routine: bool) -> Option<Input> {
+        let ToWitness::Report(report) = message else {
+            self.waiting.seal();
+            return Some(Input::Agent(self.stream.id(), message));
+        };
+        Some(Input::Report(self.stream.id(), self.waiting.add(report, is_routine)?))
     }
 
     /// Returns whether the message is about a union. A wrong one does not end the stream, which the lease needs.
@@ -267,6 +290,7 @@ fn answers(
     mut failed: oneshot::Receiver<Status>,
 ) -> impl Stream<Item = Result<v1::WitnessMessage, Status>> {
     async_stream::stream! {
+        let mut dismissal = std::pin::pin!(gone(&mut queue.gone));
         loop {
             tokio::select! {
                 biased;
@@ -276,7 +300,7 @@ fn answers(
                     }
                     break;
                 }
-                gone = gone(&mut queue.gone) => {
+                gone = &mut dismissal => {
                     yield Err(Status::aborted(gone.to_string()));
                     break;
                 }

@@ -78,6 +78,11 @@ impl Leases {
         self.of.values().filter(|held| held.iter().any(|held| held.at(t_ns))).count()
     }
 
+    /// The number of groups that held one lease, without a break, between these moments.
+    pub fn kept(&self, from_ns: u64, to_ns: u64) -> usize {
+        self.of.values().filter(|held| held.iter().any(|held| held.at(from_ns) && held.at(to_ns))).count()
+    }
+
     /// How many leases were renewed between these moments: in time, and too late.
     pub fn renewals(&self, from_ns: u64, to_ns: u64) -> (u64, u64) {
         let within = |t_ns: u64| (from_ns..to_ns).contains(&t_ns);
@@ -157,5 +162,6 @@ mod tests {
         let leases = Leases::of(&[events]);
         assert_eq!(leases.renewals(1_000 * MS, 2_000 * MS), (20, 1));
         assert_eq!(leases.renewals(1_500 * MS, 2_500 * MS), (19, 0));
+        assert_eq!((leases.kept(1_000 * MS, 2_000 * MS), leases.kept(1_500 * MS, 2_500 * MS)), (0, 1));
     }
 }

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use regent_client::NodeId;
+use regent_core::status::ProblemKind;
 use serde::Serialize;
 
 use super::leases::AfterLoss;
@@ -14,6 +15,7 @@ use crate::bench::report::{Row, quantile};
 use crate::clock::now_ns;
 use crate::cluster::Cluster;
 use crate::cluster::topology::REGIONS;
+use crate::played_agents::group;
 use crate::terminal::Progress;
 use crate::wait;
 
@@ -21,6 +23,8 @@ const LOST: usize = 0;
 /// The time for all groups to get a primary and all heirs. After it, the measurement begins without the others:
 /// where the machine is too slow, the figures say so.
 const WHOLE: Duration = Duration::from_secs(120);
+/// It also begins when no further group has become whole for this long.
+const STAGNANT: Duration = Duration::from_secs(15);
 /// The time for all groups of the lost region to get a new primary.
 const REPLACED: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(500);
@@ -40,6 +44,10 @@ pub struct Figures {
 pub struct Calm {
     /// The number of groups with a lease at the end.
     pub leased: usize,
+    /// The number of groups whose lease had no break.
+    pub kept: usize,
+    /// The number of nodes that the status calls overloaded at the end. `None` if no node answered.
+    pub overloaded_nodes: Option<usize>,
     pub renewals_per_s: f64,
     /// The others came when the lease had ended.
     pub renewed_in_time_percent: f64,
@@ -59,6 +67,11 @@ impl Row for Figures {
         let sum = |figures: &[f64]| format!("{:.0}", figures.iter().sum::<f64>());
         vec![
             ("with agents", format!("{groups} groups")),
+            ("kept their lease", calm.kept.to_string()),
+            (
+                "overloaded nodes",
+                calm.overloaded_nodes.map_or("unknown".to_owned(), |nodes| nodes.to_string()),
+            ),
             ("renewed in time", format!("{:.2} %", calm.renewed_in_time_percent)),
             ("region lost with", format!("{} primaries", loss.replaced_ms.len() + loss.waiting)),
             ("median ms", format!("{:.0}", quantile(&loss.replaced_ms, 0.5))),
@@ -97,6 +110,8 @@ async fn wait_until_whole(cluster: &mut Cluster, players: &mut Players, groups: 
     let (client, standbys) = (client(cluster, &cluster.living())?, cluster.regions() - 1);
     let mut progress = Progress::begin("a primary and heirs for each");
     let start = Instant::now();
+    let mut most_ready = 0;
+    let mut advanced = start;
     loop {
         players.check_alive(cluster)?;
         let leased = players.leases()?.held_at(now_ns());
@@ -104,7 +119,12 @@ async fn wait_until_whole(cluster: &mut Cluster, players: &mut Players, groups: 
         let known = client.groups().await.unwrap_or_default();
         let whole = known.iter().filter(|group| group.succession.len() == standbys).count();
         let state = format!("{leased} leases, {whole} groups with all heirs");
-        if leased.min(whole) == groups as usize || start.elapsed() > WHOLE {
+        if leased.min(whole) > most_ready {
+            most_ready = leased.min(whole);
+            advanced = Instant::now();
+        }
+        let is_stagnant = most_ready > 0 && advanced.elapsed() > STAGNANT;
+        if most_ready == groups as usize || is_stagnant || start.elapsed() > WHOLE {
             progress.done(state);
             return Ok(());
         }
@@ -132,12 +152,15 @@ async fn watch_renewals(
     let leases = players.leases()?;
     let (in_time, late) = leases.renewals(from_ns, to_ns);
     let all = in_time + late;
-    progress.done(format!("{late} of {all} came too late"));
+    let kept = leases.kept(from_ns, to_ns);
+    progress.done(format!("{late} of {all} came too late, {kept} groups kept their lease"));
     let per_s = |before: &[Duration], after: &[Duration]| -> Vec<f64> {
         before.iter().zip(after).map(|(before, after)| ms_per_s(*before, *after, elapsed)).collect()
     };
     Ok(Calm {
         leased: leases.held_at(to_ns),
+        kept,
+        overloaded_nodes: overloaded_nodes(cluster).await.ok(),
         renewals_per_s: all as f64 / elapsed.as_secs_f64(),
         renewed_in_time_percent: 100.0 * in_time as f64 / all.max(1) as f64,
         nodes_cpu_ms_per_s: per_s(&before.0, &after.0),
@@ -145,6 +168,11 @@ async fn watch_renewals(
         links_cpu_ms_per_s: ms_per_s(before.2, after.2, elapsed),
         links_late_ms,
     })
+}
+
+async fn overloaded_nodes(cluster: &Cluster) -> anyhow::Result<usize> {
+    let status = client(cluster, &cluster.living())?.status(&[group(0)?]).await?;
+    Ok(status.problems.iter().filter(|problem| problem.kind == ProblemKind::NodeOverloaded).count())
 }
 
 /// Loses the region, and waits until each of its groups has another primary with a lease. Watches the leases of

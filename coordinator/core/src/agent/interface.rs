@@ -36,6 +36,11 @@ pub enum Event {
     Heard(NodeId, ToAgent),
     /// That node refuses the stream, because the instance was removed or its group deleted.
     Dismissed(NodeId),
+    /// That node has begun, or has ceased, to ask for fewer reports.
+    Load {
+        node: NodeId,
+        is_overloaded: bool,
+    },
     Observed(Observation),
     /// The postmaster is gone.
     Exited,

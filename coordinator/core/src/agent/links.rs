@@ -2,6 +2,7 @@
 
 use super::durable::Durable;
 use super::interface::{Effect, Output};
+use super::pace::Pace;
 use crate::ids::{Lsn, NodeId, Seq};
 use crate::message::ToWitness;
 use crate::mutant::{self, Mutant};
@@ -33,6 +34,7 @@ pub(super) struct Links {
     round_trips: BTreeMap<NodeId, Duration>,
     /// When each witness was sent its first claim since its last answer.
     open_claims: BTreeMap<NodeId, Time>,
+    pub pace: Pace,
 }
 
 impl Links {
@@ -48,6 +50,7 @@ impl Links {
             interval: Duration::ZERO,
             round_trips: BTreeMap::new(),
             open_claims: BTreeMap::new(),
+            pace: Pace::default(),
         }
     }
 
@@ -66,6 +69,7 @@ impl Links {
 
     pub fn disconnect(&mut self, node: NodeId) {
         self.connected.remove(&node);
+        self.pace.set_overloaded(node, false);
     }
 
     pub fn dismissed(&mut self, node: NodeId) {
@@ -92,6 +96,11 @@ impl Links {
 
     pub fn send_all(&self, message: &ToWitness, out: &mut Output) {
         self.connected().for_each(|node| out.push(Effect::Send(node, message.clone())));
+    }
+
+    /// When the last report was due.
+    pub fn reported(&self) -> Time {
+        self.reported
     }
 
     /// When the next report is due.
@@ -152,6 +161,7 @@ impl Links {
     pub fn answered(&mut self, node: NodeId, seq: Seq, now: Time) -> Option<Time> {
         let sent = self.sent_at(seq)?;
         self.round_trips.insert(node, now.since(sent));
+        self.pace.answered(node, now.since(sent));
         self.open_claims.remove(&node);
         Some(if mutant::on(Mutant::CountedFromReceipt) { now } else { sent })
     }
@@ -169,7 +179,11 @@ impl Links {
 
     /// The round trip within which a majority of the witnesses with an open stream has answered lately.
     pub fn usual_round_trip(&self) -> Duration {
-        let measured = self.connected.iter().filter_map(|node| self.round_trips.get(node));
+        self.of_majority(&self.round_trips)
+    }
+
+    pub fn of_majority(&self, round_trips: &BTreeMap<NodeId, Duration>) -> Duration {
+        let measured = self.connected.iter().filter_map(|node| round_trips.get(node));
         let mut measured: Vec<Duration> = measured.copied().collect();
         measured.sort_unstable();
         measured.get(measured.len() / 2).copied().unwrap_or_default()

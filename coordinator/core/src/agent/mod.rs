@@ -44,6 +44,7 @@ mod hindrance;
 mod interface;
 mod lease;
 mod links;
+mod pace;
 mod planned_stop;
 mod postgres;
 mod pressure;
@@ -88,6 +89,7 @@ use gather::Gathering;
 use interface::Output;
 use lease::Lease;
 use links::Links;
+use pace::Audience;
 use planned_stop::PlannedStop;
 use postgres::Postgres;
 use probe::Probes;
@@ -191,6 +193,7 @@ impl Agent {
             Event::Unlinked(node) => self.links.disconnect(node),
             Event::Heard(node, message) => self.hear(node, message, now, &mut out),
             Event::Dismissed(node) => self.dismissed(node, &mut out),
+            Event::Load { node, is_overloaded } => self.links.pace.set_overloaded(node, is_overloaded),
             Event::Observed(observation) => self.observed(observation, now, &mut out),
             Event::Exited => self.exited(now, &mut out),
             Event::WalEnded(end) => self.wal_ended(end, now, &mut out),
@@ -474,18 +477,20 @@ impl Agent {
     }
 
     fn report_if_due(&mut self, now: Time, out: &mut Output) {
-        let interval = self.report_interval();
-        self.links.set_interval(interval);
+        let Some(audience) = self.take_report_turn(out.reports_now, now) else { return };
         // Before the first look at PostgreSQL, there is nothing to report or to claim.
-        if !self.links.take_turn(out.reports_now, now) || !self.postgres.is_observed() {
+        if !self.postgres.is_observed() {
             return;
         }
         let seq = self.links.number_report(self.postgres.seen().position.flushed, now);
-        let setup = self.postgres.setup_to_tell(now);
-        if self.decisions.own_epoch().is_some() {
+        let setup = if audience == Audience::All { self.postgres.setup_to_tell(now) } else { None };
+        if audience == Audience::All && self.decisions.own_epoch().is_some() {
             self.links.claim(now);
         }
         for node in self.links.connected().filter(|node| !self.withholds_claim(*node, now)) {
+            if audience == Audience::NotOverloaded && self.links.pace.is_overloaded(node) {
+                continue;
+            }
             let report = Report { setup: setup.clone(), ..self.report(node, seq, now) };
             out.push(Effect::Send(node, ToWitness::Report(Box::new(report))));
         }

@@ -8,6 +8,7 @@ use crate::log::level::Level;
 use crate::log::tags::is_edge;
 use crate::message::Report;
 use crate::mutant::{self, Mutant};
+use crate::process::overload::stretched;
 use crate::time::Time;
 use std::time::Duration;
 
@@ -61,7 +62,8 @@ impl Agent {
     /// Rule "A deaf primary falls silent" in `docs/internals/protocol.md`.
     pub(super) fn withholds_claim(&self, node: NodeId, now: Time) -> bool {
         let Some(group) = self.group() else { return false };
-        let pause = group.terms.suspicion..group.terms.suspicion * 3;
+        let suspicion = stretched(group.terms.suspicion, self.links.pace.is_overloaded(node));
+        let pause = suspicion..suspicion * 3;
         self.decisions.own_epoch().is_some()
             && !self.lease.runs(&self.decisions, now)
             && pause.contains(&self.links.unanswered_for(node, now))

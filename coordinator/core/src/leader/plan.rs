@@ -18,6 +18,7 @@ use crate::message::{HandOver, Role, Solicit, Step, ToAgent};
 use crate::mutant::{self, Mutant};
 use crate::planned::drain;
 use crate::planned::removal;
+use crate::process::overload::stretched;
 use crate::time::Time;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -94,14 +95,15 @@ pub fn next_look(group: &Group, view: &GroupView, planned: &[Action], now: Time)
     let asked_agent = view.hand_over(group).is_some_and(|(_, asked)| now < asked + HAND_OVER_PATIENCE);
     let busy = !planned.is_empty() || group.desired_electorate.is_some();
     let is_empty = group.instances.is_empty() && view.hellos().next().is_none();
-    now + match now.since(view.well_at()) {
+    let pause = match now.since(view.well_at()) {
         _ if busy || asked_for_votes || asked_agent => LOOK_SOON,
         _ if is_empty => LOOK_AT_EMPTY,
         _ if group.primary.is_none() => LOOK_LATE,
         unwell if unwell.is_zero() => LOOK_AT_WELL,
         unwell if unwell < GIVEN_UP => LOOK_SOON,
         _ => LOOK_LATE,
-    }
+    };
+    now + stretched(pause, view.is_overloaded())
 }
 
 struct Planner<'a> {
@@ -322,7 +324,8 @@ impl Planner<'_> {
 
     /// Acts when a group has not been well for so long that the witnesses themselves should have repaired it.
     fn repair(&self) -> Vec<Action> {
-        let (well_at, suspicion) = (self.view.well_at(), self.group.terms.suspicion);
+        let well_at = self.view.well_at();
+        let suspicion = stretched(self.group.terms.suspicion, self.view.is_overloaded());
         if self.group.primary.is_none() || self.now < well_at + suspicion || !self.may_solicit() {
             return Vec::new();
         }

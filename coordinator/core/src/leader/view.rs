@@ -19,6 +19,7 @@ use crate::mutant::{self, Mutant};
 use crate::planned::switchover::Switching;
 use crate::postgres::proxy::Proxy;
 use crate::postgres::setup::Setup;
+use crate::process::overload::stretched;
 use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -38,6 +39,7 @@ pub struct View {
     attentive: BTreeSet<NodeId>,
     /// The groups of which something new was heard since the last [`View::take_news`].
     news: BTreeSet<GroupName>,
+    is_overloaded: bool,
 }
 
 /// An instance that reports after a silence of this length is back.
@@ -74,6 +76,7 @@ pub struct GroupView {
     standings: BTreeMap<NodeId, (Standing, Time)>,
     /// The same as in [`View`].
     attentive: BTreeSet<NodeId>,
+    is_overloaded: bool,
     tails: BTreeMap<InstanceName, Tail>,
     decided: Option<Certificate>,
     /// When the group was last seen to be well, or first watched: nothing counts as a problem before this node had
@@ -115,6 +118,7 @@ impl View {
         self.groups.entry(name.clone()).or_insert_with(|| GroupView {
             well_at: now,
             attentive: attentive.clone(),
+            is_overloaded: self.is_overloaded,
             ..GroupView::default()
         })
     }
@@ -132,6 +136,12 @@ impl View {
                 view.attentive.remove(&witness);
             }
         }
+    }
+
+    /// While this node is overloaded, reports come less often and stay fresh for longer.
+    pub fn set_overloaded(&mut self, is_overloaded: bool) {
+        self.is_overloaded = is_overloaded;
+        self.groups.values_mut().for_each(|view| view.is_overloaded = is_overloaded);
     }
 
     /// A stream from this witness begins, on which it tells all its standings. One that has lost its disk has none.
@@ -279,7 +289,9 @@ impl View {
     pub fn look_at(&mut self, group: &Group, now: Time) {
         let view = self.group_mut(&group.name, now);
         // A primary is well while its agent restarts: its commits pass.
-        let well = view.well(group, now) || view.awaited(group, now).is_some();
+        let well = view.well(group, now)
+            || view.awaited(group, now).is_some()
+            || view.waits_for_capacity(group, now);
         view.note_pause(group, now);
         if well || view.was_well {
             // It may have become unwell at any time since the last look. The witnesses get their time from now on.
@@ -384,7 +396,7 @@ impl GroupView {
             return true;
         };
         // An instance that is back is news, also if it says the same as before.
-        let is_back = now > *heard_at + BACK;
+        let is_back = now > *heard_at + stretched(BACK, self.is_overloaded);
         *heard_at = now;
         (before.seq, before.position, before.rtt_us) = (report.seq, report.position, report.rtt_us);
         let differs = before != report;
@@ -480,7 +492,7 @@ impl GroupView {
     /// The last report of an instance, if it came within the group's suspicion time.
     pub fn fresh(&self, group: &Group, instance: &InstanceName, now: Time) -> Option<&Report> {
         let (report, heard_at) = self.reports.get(instance)?;
-        (now < *heard_at + group.terms.suspicion).then_some(report)
+        (now < *heard_at + stretched(group.terms.suspicion, self.is_overloaded)).then_some(report)
     }
 
     /// The last reports of all instances that came within the group's suspicion time.
@@ -527,6 +539,21 @@ impl GroupView {
     pub fn well(&self, group: &Group, now: Time) -> bool {
         let epoch = self.current(group).0;
         self.leased(group, now) && self.standings(group, now).all(|standing| standing.floor <= epoch)
+    }
+
+    pub fn is_overloaded(&self) -> bool {
+        self.is_overloaded
+    }
+
+    /// Whether nothing but overload keeps the lease from the primary. A new epoch would only add to the load.
+    fn waits_for_capacity(&self, group: &Group, now: Time) -> bool {
+        if !self.is_overloaded || mutant::on(Mutant::SolicitsIntoOverload) {
+            return false;
+        }
+        let (epoch, primary) = self.current(group);
+        let report = primary.and_then(|primary| self.fresh(group, primary, now));
+        report.is_some_and(|report| report.claims == Some(epoch))
+            && self.standings(group, now).all(|standing| standing.floor <= epoch)
     }
 
     /// Whether the current primary holds its lease.

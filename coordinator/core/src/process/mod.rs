@@ -2,5 +2,6 @@
 
 pub mod address;
 pub mod admission;
+pub mod overload;
 pub mod schedule;
 pub mod shared_map;

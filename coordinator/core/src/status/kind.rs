@@ -34,6 +34,8 @@ kinds! {
     NoRaftLeader = "no_raft_leader",
     NodeUnreachable = "node_unreachable",
     CertificateExpires = "certificate_expires",
+    /// A node cannot keep up with its agents, and has asked them to report less often.
+    NodeOverloaded = "node_overloaded",
 
     // Forced failovers.
     /// The group has the two-region layout.

@@ -11,6 +11,7 @@ use crate::majority::lease::{Absence, Promise};
 use crate::majority::vote::{Certificate, Vote};
 use crate::message::{Refusal, Release, Report, Role, Standing, ToAgent, ToNode};
 use crate::mutant::{self, Mutant};
+use crate::process::overload::stretched;
 use crate::time::{Time, outlived};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -143,6 +144,8 @@ pub(super) struct GroupWitness {
     voted_at: Option<Time>,
     pub young_until: Time,
     pub restriction: super::Restriction,
+    /// As of the last step in this group.
+    pub load: super::Load,
     /// The group had the two-region layout when this witness started.
     pub has_restarted_in_layout: bool,
     linked_by: Time,
@@ -171,6 +174,7 @@ impl GroupWitness {
             voted_at: None,
             young_until: now + restart_wait,
             restriction: super::Restriction::default(),
+            load: super::Load::default(),
             has_restarted_in_layout: durable.group.recovery.is_two_regions,
             linked_by: now + LINKING,
             repeat_at: now,
@@ -364,7 +368,7 @@ impl GroupWitness {
     /// Rule "A paused group stays as it is" in `docs/internals/protocol.md`.
     pub fn silent(&self, now: Time) -> bool {
         let paused = self.durable.group.paused.is_some() && !mutant::on(Mutant::VotesWhilePaused);
-        !paused && now >= self.quiet_since + self.patience()
+        !paused && now >= self.quiet_since + self.patience() + self.backlog()
     }
 
     /// Whether the silence justifies a vote that no other witness has cast before. A witness that has just
@@ -375,18 +379,30 @@ impl GroupWitness {
         linked && self.silent(now)
     }
 
+    /// Rule "A backlog is not silence" in `docs/internals/protocol/availability.md`.
+    fn backlog(&self) -> Duration {
+        if mutant::on(Mutant::BacklogIsSilence) { Duration::ZERO } else { self.load.backlog }
+    }
+
+    pub fn suspicion(&self) -> Duration {
+        stretched(
+            self.durable.group.terms.suspicion,
+            self.load.is_overloaded && !mutant::on(Mutant::SlowedIsSilent),
+        )
+    }
+
     fn patience(&self) -> Duration {
         if self.restless > 0 && mutant::on(Mutant::NeverBacksOff) {
             return REPEAT / 4;
         }
         let terms = &self.durable.group.terms;
-        let suspicion = if mutant::on(Mutant::Impatient) { terms.ttl } else { terms.suspicion };
+        let suspicion = if mutant::on(Mutant::Impatient) { terms.ttl } else { self.suspicion() };
         suspicion * (1 << self.restless.saturating_sub(1).min(4))
     }
 
     /// The last report of an instance, if it came within the suspicion time.
     pub fn hears(&self, instance: &InstanceName, now: Time) -> Option<&Report> {
-        let suspicion = self.durable.group.terms.suspicion;
+        let suspicion = self.suspicion() + self.backlog();
         self.heard.get(instance).filter(|heard| now < heard.at + suspicion).map(|heard| &heard.report)
     }
 
@@ -400,7 +416,8 @@ impl GroupWitness {
         self.expire_former_life(now, out);
         self.vote_if_due(now, out);
         if now >= self.repeat_at {
-            self.repeat_at = now + if self.owner().is_none() { REPEAT_AT_REST } else { REPEAT };
+            let pause = stretched(REPEAT, self.load.is_overloaded);
+            self.repeat_at = now + if self.owner().is_none() { REPEAT_AT_REST } else { pause };
             self.repeat_vote(now, out);
             out.push(Effect::Nodes(ToNode::Standing(self.standing(now))));
         }
@@ -427,7 +444,8 @@ impl GroupWitness {
             return None;
         }
         let promise = self.promise.as_ref().map(|promise| promise.until);
-        let due = [Some(self.repeat_at), Some(self.quiet_since + self.patience()), promise];
+        let silent_at = self.quiet_since + self.patience();
+        let due = [Some(self.repeat_at), Some(silent_at), Some(silent_at + self.backlog()), promise];
         let later = due
             .into_iter()
             .chain([self.young_until, self.linked_by, self.absent_until, self.former_until].map(Some))

@@ -39,6 +39,7 @@ use crate::time::Time;
 use group::GroupWitness;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
+use std::time::Duration;
 
 /// The most groups that one `Wake` is for. The next one is due at once, and reports are heard in between.
 const AT_ONCE: usize = 256;
@@ -90,6 +91,16 @@ pub struct Witness {
     /// When time alone gives each group something to do. Never later than that.
     timers: Schedule,
     restriction: Restriction,
+    load: Load,
+}
+
+/// How well the node keeps up. It only delays suspicion: promises and votes go by the real time.
+#[derive(Clone, Copy, Hash, Default, Debug)]
+pub struct Load {
+    /// Messages that arrived within this time may not have been handled yet.
+    pub backlog: Duration,
+    /// Agents may have been asked to report less often.
+    pub is_overloaded: bool,
 }
 
 /// The timers follow from the rest.
@@ -108,7 +119,20 @@ impl Witness {
         }
         let mut timers = Schedule::default();
         groups.keys().for_each(|group| timers.add(group, now));
-        Witness { id, started: now, stepped: now, groups, timers, restriction: Restriction::default() }
+        Witness {
+            id,
+            started: now,
+            stepped: now,
+            groups,
+            timers,
+            restriction: Restriction::default(),
+            load: Load::default(),
+        }
+    }
+
+    /// Applies to the following steps.
+    pub fn set_load(&mut self, load: Load) {
+        self.load = load;
     }
 
     /// Takes one event and returns the effects, in order.
@@ -208,6 +232,7 @@ impl Witness {
     ) {
         // The log of this node may not have the group yet. The sender will repeat its message.
         if let Some(witness) = self.groups.get_mut(group) {
+            witness.load = self.load;
             act(witness, now, out);
             witness.decide(now, out);
             if let Some(time) = witness.wake_at(now) {

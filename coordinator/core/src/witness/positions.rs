@@ -51,8 +51,7 @@ impl GroupWitness {
     fn next_confirmers(&self, vote: &Vote, now: Time) -> impl Iterator<Item = &Report> {
         let group = &self.durable.group;
         // A standby that was lost with the primary has been silent for nearly the whole suspicion time.
-        let recently_heard =
-            self.heard.values().filter(move |heard| now < heard.at + group.terms.suspicion / 2);
+        let recently_heard = self.heard.values().filter(move |heard| now < heard.at + self.suspicion() / 2);
         recently_heard.map(|heard| &heard.report).filter(move |other| {
             let name = &other.instance;
             let may_confirm =

@@ -48,6 +48,7 @@ mod log;
 mod maintenance;
 mod many_groups;
 mod nodes;
+mod overload;
 mod parameters;
 mod password;
 mod probe;

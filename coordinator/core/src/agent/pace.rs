@@ -1,0 +1,132 @@
+//! How often an agent reports to overloaded witnesses. The others get every report.
+//! Rules "An overloaded node slows its agents down" and "Running leases come first" in
+//! `docs/internals/protocol/availability.md`.
+
+use super::{Agent, REPORT_INTERVAL};
+use crate::ids::{GroupName, Lsn, NodeId};
+use crate::log::state::Group;
+use crate::mutant::{self, Mutant};
+use crate::process::overload::STRETCH;
+use crate::time::{Time, held};
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{Hash, Hasher};
+use std::time::Duration;
+
+/// Two of these must stay below [`FORGET_AFTER`](crate::leader::succession::FORGET_AFTER).
+const SLOWEST: Duration = Duration::from_millis(800);
+/// For this long after it was without a lease, a primary gives way to the others.
+const PROBATION: Duration = Duration::from_secs(10);
+/// By how much the idle round trip may grow with each answer, so that it follows a change of route.
+const ROUTE_DRIFT: Duration = Duration::from_micros(100);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Pace {
+    overloaded: BTreeSet<NodeId>,
+    /// The round trip to each witness without queueing.
+    idle_round_trips: BTreeMap<NodeId, Duration>,
+    /// When all witnesses were last sent a report, and the end of the WAL on disk in it.
+    reported: Time,
+    flushed: Lsn,
+    probation_ends: Time,
+}
+
+/// The measurements decide nothing without overload, so they must not multiply the states of the model checker.
+impl Hash for Pace {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        if !self.overloaded.is_empty() {
+            (&self.overloaded, &self.idle_round_trips, self.reported, self.flushed, self.probation_ends)
+                .hash(hasher);
+        }
+    }
+}
+
+impl Pace {
+    pub fn set_overloaded(&mut self, node: NodeId, is_overloaded: bool) {
+        if is_overloaded && !mutant::on(Mutant::OverloadIgnored) {
+            self.overloaded.insert(node);
+        } else {
+            self.overloaded.remove(&node);
+        }
+    }
+
+    pub fn is_overloaded(&self, node: NodeId) -> bool {
+        self.overloaded.contains(&node)
+    }
+
+    pub fn answered(&mut self, node: NodeId, round_trip: Duration) {
+        let drift = if self.is_overloaded(node) { Duration::ZERO } else { ROUTE_DRIFT };
+        let idle = self.idle_round_trips.entry(node).or_insert(round_trip);
+        *idle = round_trip.min(*idle + drift);
+    }
+}
+
+/// The witnesses that get a report.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Audience {
+    All,
+    NotOverloaded,
+}
+
+impl Agent {
+    /// Says who gets a report now, if one is due or wanted `at_once`, and schedules the next.
+    pub(super) fn take_report_turn(&mut self, at_once: bool, now: Time) -> Option<Audience> {
+        if self.decisions.own_epoch().is_some() && !self.lease.runs(&self.decisions, now) {
+            self.links.pace.probation_ends = now + PROBATION;
+        }
+        let all_at = self.schedule_report(now);
+        if !self.links.take_turn(at_once, now) {
+            return None;
+        }
+        let is_for_all = at_once || all_at.is_none_or(|at| now >= at);
+        if is_for_all {
+            self.links.pace.reported = now;
+            self.links.pace.flushed = self.postgres.seen().position.flushed;
+        }
+        if all_at.is_some() {
+            self.schedule_report(now);
+        }
+        Some(if is_for_all { Audience::All } else { Audience::NotOverloaded })
+    }
+
+    /// Returns when overloaded witnesses get their next report, if there are any.
+    fn schedule_report(&mut self, now: Time) -> Option<Time> {
+        let pace = &self.links.pace;
+        let (Some(group), false) = (self.group(), pace.overloaded.is_empty()) else {
+            self.links.set_interval(self.report_interval());
+            return None;
+        };
+        let all_at = pace.reported + self.slow_interval(group, now).max(REPORT_INTERVAL);
+        let mut interval = self.links.reported().until(all_at);
+        if self.links.connected().any(|node| !pace.is_overloaded(node)) {
+            interval = interval.min(self.report_interval());
+        }
+        self.links.set_interval(interval);
+        Some(all_at)
+    }
+
+    fn slow_interval(&self, group: &Group, now: Time) -> Duration {
+        let pace = &self.links.pace;
+        let terms = &group.terms;
+        let slowest = SLOWEST.min(terms.suspicion * STRETCH / 2);
+        if self.decisions.own_epoch().is_none() {
+            // An old position looks like a lag, and could cost the standby its place in the succession.
+            let unreported = self.postgres.seen().position.flushed.0.saturating_sub(pace.flushed.0);
+            let is_current = unreported <= terms.max_promotion_lag / 4;
+            return if is_current { slowest } else { REPORT_INTERVAL * 2 };
+        }
+        let idle = self.links.of_majority(&pace.idle_round_trips);
+        let spare = held(terms.ttl).saturating_sub(idle);
+        let renewal = (spare * 3 / 5).min(terms.ttl * 2 / 5).min(slowest);
+        let gives_way = now < pace.probation_ends
+            && self.links.usual_round_trip() > idle + tolerated_queueing(&group.name, spare - renewal)
+            && !mutant::on(Mutant::LapsedLeaseCompetes);
+        if gives_way { slowest } else { renewal }
+    }
+}
+
+/// Between an eighth and five eighths of the delay that would end a lease. It differs between groups, or they would all
+/// come back at the same moment and overload the nodes again.
+fn tolerated_queueing(group: &GroupName, margin: Duration) -> Duration {
+    let rank = group.as_str().bytes().fold(0, |rank, byte| (rank + u32::from(byte)) * 37 % 64);
+    margin * (16 + rank) / 128
+}
