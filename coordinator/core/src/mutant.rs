@@ -176,6 +176,8 @@ mutants! {
     GathersOneTooFew: "In quorum, the heir asks one standby fewer than it must to find every commit.",
     AttachedAnswers: "A standby tells the heir its position while it still receives WAL from the old primary.",
     OldConfigurationLeft: "A gate drops a set of standbys that a majority of witnesses may still go by.",
+    AnyStandbyBesideSuccessors: "Any standby confirms the first commits of a new primary, although a certain one may be named next.",
+    FrozenStandbyAwaited: "Commits wait for a standby with a frozen stream until its connection ends, although another has them.",
     SilentStandbyCounts: "In quorum, commits wait for a silent standby until its connection ends, although another could confirm them.",
     BecomesLikeWhoLacks: "A standby is rewound to an heir that still lacks commits of this standby.",
 
@@ -232,6 +234,7 @@ mutants! {
     HeirAwaitsLog: "The heir does not take over before the log has recorded its certificate.",
     DeathCostsEpoch: "A PostgreSQL that dies at every start uses up an epoch each time, although no standby can take over.",
     DivergedStartedForEver: "A diverged standby that fails to start is started again and again, and never rewound.",
+    FetchCutShort: "An heir stops fetching from a connected standby after a second, and commits wait for its rewind.",
     HeirStaysBehind: "An heir is promoted with less WAL than the standby that its commits wait for, which then needs a rewind.",
     DeathsAddPatience: "A standby that cannot follow is rewound minutes late if its PostgreSQL has died several times before.",
     RestartEndsWithEpoch: "A restart is called off when its primary gets a new epoch.",

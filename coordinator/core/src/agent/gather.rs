@@ -24,6 +24,11 @@ use std::time::Duration;
 /// How long an heir fetches WAL that it does not need. It does so because the standby that has this WAL would
 /// have to be rewound.
 const OPTIONAL_FETCH: Duration = Duration::from_secs(1);
+/// Without a prepared connection, its receiver needs up to this many round trips to log in.
+const LOGIN_ROUND_TRIPS: u32 = 10;
+/// The limit once the receiver is connected. A rewind would stop commits for much longer, but the promotion has a
+/// time limit too.
+const CONNECTED_FETCH: Duration = Duration::from_secs(4);
 
 /// What was heard of the other instances' positions.
 #[derive(Clone, Hash, Default, Debug)]
@@ -66,6 +71,17 @@ fn needed(configuration: &Configuration) -> usize {
 /// The task that makes this standby receive from another one, unless it does so already.
 fn fetch(from: Upstream, why: &'static str, seen: &Observation) -> Option<(Task, &'static str)> {
     (seen.following.as_ref() != Some(&from)).then_some((Task::Follow(from), why))
+}
+
+/// How long an heir may fetch WAL that it does not need from this standby.
+fn fetch_limit(from: &Upstream, seen: &Observation, round_trip: Duration) -> Duration {
+    if mutant::on(Mutant::FetchCutShort) {
+        OPTIONAL_FETCH
+    } else if seen.streaming && seen.following.as_ref() == Some(from) {
+        CONNECTED_FETCH
+    } else {
+        (round_trip * LOGIN_ROUND_TRIPS).clamp(OPTIONAL_FETCH, CONNECTED_FETCH)
+    }
 }
 
 impl Gathering {
@@ -149,14 +165,17 @@ impl Gathering {
         epoch: Epoch,
         decisions: &Decisions,
         seen: &Observation,
+        round_trip: Duration,
         now: Time,
     ) -> Option<(Task, &'static str)> {
         let promote = promotion(epoch, decisions, seen.position.timeline)
             .map(|task| (task, "this instance was chosen and holds its lease"));
-        let late = self.enough_since(decisions).is_some_and(|since| now >= since + OPTIONAL_FETCH);
+        let waited = self.enough_since(decisions).map_or(Duration::ZERO, |since| now.since(since));
         let Some(of) = configuration(decisions) else {
             return match self.furthest_on_timeline(decisions, seen) {
-                Some(ahead) if !late => fetch(ahead, "it has more WAL, and would need a rewind", seen),
+                Some(ahead) if waited < fetch_limit(&ahead, seen, round_trip) => {
+                    fetch(ahead, "it has more WAL, and would need a rewind", seen)
+                }
                 _ => promote,
             };
         };
@@ -165,7 +184,7 @@ impl Gathering {
             return None;
         }
         let Some(ahead) = self.furthest(of, decisions, seen) else { return promote };
-        if late && passed >= needed(of) {
+        if waited >= fetch_limit(&ahead, seen, round_trip) && passed >= needed(of) {
             return promote;
         }
         fetch(ahead, "it may have acknowledged commits that are missing here", seen)

@@ -470,7 +470,9 @@ impl Agent {
                 }
                 self.planned_stop.next_task(decisions, seen, self.departure.is_shutdown(), now)
             }
-            Role::Standby if leased => self.gathering.next_task(epoch, decisions, seen, now),
+            Role::Standby if leased => {
+                self.gathering.next_task(epoch, decisions, seen, self.links.longest_round_trip(), now)
+            }
             Role::Stopped if self.planned_stop.awaits_answer() => None,
             _ => self.postgres.next_to_start(leased, decisions),
         }

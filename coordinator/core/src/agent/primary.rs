@@ -1,6 +1,6 @@
 //! The time of an instance as the primary: it takes over, keeps its gate open, and steps down.
 
-use super::confirmation::Primary;
+use super::confirmation::{Primary, Waits};
 use super::interface::Output;
 use super::planned_stop::{Next, Parts};
 use super::{Agent, Decided, Note};
@@ -73,6 +73,14 @@ impl Agent {
             // They get the time to come back that they have after a change of primary.
             Next::AwaitStandbys => self.lease.restart_time_limits(now),
         }
+    }
+
+    /// The standbys that PostgreSQL must wait for before the gate opens, unless it does already. The shell may set
+    /// them during the promotion, which saves a task after it.
+    pub fn first_waits(&self) -> Option<Waits> {
+        self.decisions.own_epoch()?;
+        let is_followed = self.confirmation.is_followed(self.postgres.seen(), &self.decisions);
+        (!is_followed).then(|| self.confirmation.waits(&self.decisions))
     }
 
     pub(super) fn keep_confirmers(&mut self, now: Time, out: &mut Output) {

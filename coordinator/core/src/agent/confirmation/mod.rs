@@ -25,13 +25,14 @@ use super::interface::{Observation, Task};
 use crate::ids::{Epoch, InstanceName, Lsn, NodeId, Revision};
 use crate::log::replication::{Configuration, Mode, Offer};
 use crate::log::state::Group;
+use crate::log::tags::never_promoted;
 use crate::majority::quorum::{is_majority, majority};
 use crate::majority::vote::Certificate;
 use crate::message::Role;
 use crate::mutant::{self, Mutant};
 use crate::time::Time;
 use serde::{Deserialize, Serialize};
-use standbys::Standbys;
+use standbys::{Standbys, stays};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use words::{NUMBER, bit};
@@ -412,7 +413,8 @@ impl Confirmation {
 
     fn give_places(&mut self, decisions: &Decisions) {
         let Some(confirmers) = &self.confirmers else { return };
-        let all: BTreeSet<InstanceName> = confirmers.all().into_iter().cloned().collect();
+        let mut all: BTreeSet<InstanceName> = confirmers.all().into_iter().cloned().collect();
+        all.extend(provisional(confirmers, decisions).into_iter().flat_map(|any| any.members));
         for name in &all {
             if self.places.contains(name) {
                 continue;
@@ -493,24 +495,40 @@ impl Confirmation {
 
     /// What PostgreSQL has to wait for: no more than the gate does. A commit that PostgreSQL wakes too early
     /// is held by the gate.
-    fn waits(&self, decisions: &Decisions) -> Waits {
+    pub fn waits(&self, decisions: &Decisions) -> Waits {
         let Some(confirmers) = &self.confirmers else { return Waits::default() };
+        if let Some(any) = self.placed_provisional(decisions) {
+            return Waits { places: self.places_of(&any.members.iter().collect()), any: Some(1) };
+        }
         if confirmers.asks_no_standby() {
             let places = if may_go_alone(confirmers, decisions) { Vec::new() } else { vec![None] };
             return Waits { places, any: None };
         }
-        let all = confirmers.all();
+        let places = self.places_of(&confirmers.all());
+        Waits { places, any: (!confirmers.joint.is_empty()).then(|| confirmers.least()) }
+    }
+
+    /// A list without places would make PostgreSQL wait for no standby.
+    fn placed_provisional(&self, decisions: &Decisions) -> Option<Configuration> {
+        let any = provisional(self.confirmers.as_ref()?, decisions)?;
+        any.members.iter().all(|name| self.places.contains(name)).then_some(any)
+    }
+
+    fn places_of(&self, all: &BTreeSet<&InstanceName>) -> Vec<Option<InstanceName>> {
         let mut places: Vec<Option<InstanceName>> =
             self.places.iter().map(|name| all.contains(name).then(|| name.clone())).collect();
         while places.last().is_some_and(Option::is_none) {
             places.pop();
         }
-        Waits { places, any: (!confirmers.joint.is_empty()).then(|| confirmers.least()) }
+        places
     }
 
     /// What the gate has to ask once PostgreSQL waits for the standbys it should.
     fn words(&self, decisions: &Decisions) -> Words {
         let Some(confirmers) = &self.confirmers else { return Words::default() };
+        if let Some(any) = self.placed_provisional(decisions) {
+            return Words([self.word(&any), 0]);
+        }
         if confirmers.asks_no_standby() {
             return Words([if may_go_alone(confirmers, decisions) { 0 } else { NOBODY }, 0]);
         }
@@ -573,6 +591,25 @@ fn is_first_takeover(epoch: Epoch, group: &Group) -> bool {
     let unused = group.succession.is_empty() && group.offered == 0;
     (epoch == group.above.next() || epoch == group.recovery.forced)
         && (unused || mutant::on(Mutant::EarlierRunIgnored))
+}
+
+/// What commits need while an elected primary has chosen no standby yet: any one that it could choose. This is never
+/// offered, so no vote rests on it.
+/// Rule "Any standby confirms the first commits" in `docs/internals/protocol.md`.
+fn provisional(confirmers: &Confirmers, decisions: &Decisions) -> Option<Configuration> {
+    let is_new = confirmers.offer.version == 0 && decisions.own_certificate().is_some();
+    let has_choice = confirmers.asks_no_standby() || mutant::on(Mutant::AnyStandbyBesideSuccessors);
+    if !is_new || !has_choice || may_go_alone(confirmers, decisions) {
+        return None;
+    }
+    let group = decisions.group()?;
+    if group.revision < confirmers.known_from || group.terms.mode.count() != 1 {
+        return None;
+    }
+    let standbys = group.instances.keys().filter(|name| *name != decisions.me());
+    let members: BTreeSet<InstanceName> =
+        standbys.filter(|name| !never_promoted(group, name) && stays(group, name)).cloned().collect();
+    (!members.is_empty()).then_some(Configuration { members, count: 1 })
 }
 
 /// Whether the primary may acknowledge commits while no standby confirms them.

@@ -17,6 +17,9 @@ use std::time::Duration;
 pub(super) const MOST_ABSENCE: Duration = Duration::from_secs(1);
 /// A standby makes no progress when it has flushed nothing more for this long, although there is more.
 const STALLED: Duration = Duration::from_millis(300);
+/// How long a connected standby may flush nothing while another one has more. This is longer than a few
+/// retransmissions or a slow flush, and shorter than the 5 s after which PostgreSQL ends a silent stream.
+const FROZEN: Duration = Duration::from_secs(2);
 /// How long the word of a witness counts that a standby is silent. It repeats this with each answer.
 const SILENCE_COUNTS: Duration = Duration::from_millis(300);
 /// A standby has caught up when it has flushed what the primary had flushed this long before.
@@ -47,6 +50,8 @@ pub(super) struct Standbys {
     caught_up: BTreeSet<InstanceName>,
     /// How far each standby has flushed, and when it last went on or had everything.
     progress: BTreeMap<InstanceName, (Lsn, Time)>,
+    /// Since when each standby has stood still behind another one.
+    overtaken: BTreeMap<InstanceName, Time>,
     /// The standbys that each witness does not hear, and when it said so.
     silent: BTreeMap<NodeId, (BTreeSet<InstanceName>, Time)>,
     lost: BTreeSet<InstanceName>,
@@ -77,12 +82,28 @@ impl Standbys {
             if flushed > before || *flushed >= seen.position.flushed {
                 (*before, *since) = (*flushed, now);
                 self.lost.remove(name);
+                self.overtaken.remove(name);
             }
         }
+        self.find_frozen(seen, now);
         self.mark.take_if(|(_, since)| now >= *since + NEAR);
         let (mark, _) = *self.mark.get_or_insert((seen.position.flushed, now));
         let reached = seen.standbys.iter().filter(|(_, flushed)| **flushed >= mark);
         self.caught_up.extend(reached.map(|(name, _)| name.clone()));
+    }
+
+    /// Counts a standby as lost if its stream stands still, although witnesses may hear its agent.
+    /// Rule "A frozen standby is replaced" in `docs/internals/protocol.md`.
+    fn find_frozen(&mut self, seen: &Observation, now: Time) {
+        let furthest = seen.standbys.values().max().copied().unwrap_or_default();
+        let before = std::mem::take(&mut self.overtaken);
+        for (name, _) in seen.standbys.iter().filter(|(_, flushed)| **flushed < furthest) {
+            let since = before.get(name).copied().unwrap_or(now);
+            self.overtaken.insert(name.clone(), since);
+            if now >= since + FROZEN && !mutant::on(Mutant::FrozenStandbyAwaited) {
+                self.lost.insert(name.clone());
+            }
+        }
     }
 
     /// Whether a standby was nearly as far as this primary at some time. Commits need not wait long for it.
