@@ -561,6 +561,7 @@ impl Shell {
                         is_outdated: agent.is_outdated(),
                         timeline: agent.timeline(),
                         may_confirm: agent.may_confirm(),
+                        first_waits: agent.first_waits(),
                         instances: agent
                             .group()
                             .map(|group| group.instances.keys().cloned().collect())

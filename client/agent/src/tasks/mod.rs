@@ -18,7 +18,7 @@ use crate::relay::Relay;
 use crate::tasks::result::task_result;
 use crate::tasks::work::Work;
 use crate::{Config, with_causes};
-use regent_core::agent::{Event, Spares, Task, Upstream};
+use regent_core::agent::{Event, Spares, Task, Upstream, Waits};
 use regent_core::ids::{Epoch, InstanceName, Lsn};
 use regent_core::log::tail::Tail;
 use regent_proto::lock::Lock;
@@ -42,6 +42,8 @@ const POLL: Duration = Duration::from_millis(3);
 const START_LIMIT: Duration = Duration::from_secs(120);
 /// After this time, the operator is told why a promotion has not ended. Most take a tenth of a second.
 const SLOW_PROMOTION: Duration = Duration::from_secs(5);
+/// After a change of primary, work that can wait leaves disk and CPU to the first commits for this long.
+const FIRST_COMMITS: Duration = Duration::from_millis(300);
 
 /// How long sessions on a standby may be ended so that it can follow a new primary. A standby that does not stream
 /// after this time is kept from it by something else.
@@ -88,6 +90,8 @@ pub(super) struct Known {
     pub timeline: Option<u32>,
     /// Whether commits of a new primary may wait for this instance.
     pub may_confirm: bool,
+    /// The standbys that commits will wait for after a promotion, if PostgreSQL has others.
+    pub first_waits: Option<Waits>,
     pub instances: Vec<InstanceName>,
 }
 
@@ -277,7 +281,7 @@ impl Runner {
                 let followed = of.as_ref().map(|of| self.followed(of)).transpose()?;
                 self.start_standby(followed).await
             }
-            Task::Promote { timeline } => self.promote(*timeline).await,
+            Task::Promote { timeline } => self.promote(*timeline, known.first_waits).await,
             Task::Synchronise(waits) => {
                 let names = postgres::at_places(waits, self.server.names());
                 self.server.set_synchronous_names(&names).await
@@ -288,7 +292,9 @@ impl Runner {
                 let relay = self.relay.as_ref().zip(known.timeline);
                 let relay = relay.map(|(relay, timeline)| relay.to(&of.instance, timeline));
                 followed.relay = self.server.follow_by(&followed.at, relay).await?;
-                self.fetch_histories(&followed.at);
+                // The relay usually has the only history that is needed.
+                let delay = if followed.relay.is_some() { FIRST_COMMITS } else { Duration::ZERO };
+                self.fetch_histories(&followed.at, delay);
                 if known.may_confirm {
                     self.free_replay();
                 }
@@ -475,7 +481,7 @@ impl Runner {
                 }
                 self.monitor.set_upstream(followed);
                 *self.copied_from.locked() = None;
-                self.fetch_histories(&at);
+                self.fetch_histories(&at, Duration::ZERO);
                 return Ok(());
             }
             in_vain = self.server.wait_until_stuck(&at) => in_vain,
@@ -486,9 +492,10 @@ impl Runner {
     }
 
     /// Replaces the task for an earlier upstream.
-    fn fetch_histories(&self, from: &postgres::Upstream) {
+    fn fetch_histories(&self, from: &postgres::Upstream, delay: Duration) {
         let (server, from) = (self.server.clone(), from.clone());
         let fetches = tokio::spawn(async move {
+            tokio::time::sleep(delay).await;
             if let Err(error) = server.fetch_histories(&from).await {
                 tracing::debug!(
                     "the agent fetches no timeline histories, so PostgreSQL does: {}",
@@ -535,16 +542,22 @@ impl Runner {
         *self.freeing.locked() = Some(AbortOnDropHandle::new(tokio::spawn(streams)));
     }
 
-    async fn promote(&self, onto: Option<u32>) -> Result<(), PostgresError> {
+    async fn promote(&self, onto: Option<u32>, waits: Option<Waits>) -> Result<(), PostgresError> {
         let logged = self.server.logged();
         match onto {
             Some(timeline) => self.server.promote_onto(timeline).await?,
             None => self.server.promote().await?,
         }
+        if let Some(waits) = waits {
+            let names = postgres::at_places(&waits, self.server.names());
+            // The core orders this itself if it does not see the result, and then reports the error.
+            let _ = self.server.preset_synchronous_names(&names).await;
+        }
         let promoted = tokio::select! {
             promoted = self.wait_until(|answer| matches!(answer, Ok(false))) => promoted,
             never = self.explain_slow_promotion(logged) => match never {},
             never = self.server.free_replay() => match never {},
+            never = self.server.end_late_receiver() => match never {},
         };
         promoted.map_err(|error| match error {
             PostgresError::NotRunning(_) => self.server.ended_in_promotion(logged),
@@ -555,6 +568,7 @@ impl Runner {
         // Other instances can be rewound to this one only after a checkpoint on the new timeline.
         let server = self.server.clone();
         tokio::spawn(async move {
+            tokio::time::sleep(FIRST_COMMITS).await;
             warn_if_other_timeline(onto, server.observe().await.timeline);
             if let Err(error) = server.checkpoint().await {
                 tracing::warn!(

@@ -299,6 +299,23 @@ async fn a_report_does_not_hold_up_a_promotion() {
     assert!(report.batch_execute("select 1").await.is_err(), "the report goes on");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_promotion_ends_a_stopped_receiver_and_sets_the_synchronous_standbys() {
+    let mut fixture = Fixture::new("pg_rewind", "exit 1");
+    let (a, b) = fixture.servers();
+    let _gone = (KillOnDrop(&a), KillOnDrop(&b));
+    let b_upstream = fixture.copy(&b).await;
+    let waits = Waits { places: vec![Some(b_upstream.instance.clone())], any: Some(1) };
+    assert_eq!(fixture.done(Task::StartStandby(Some(b_upstream))).await, Ok(()));
+    until(async || a.observe().await.streaming_from.is_some()).await;
+    let receiver = connect(&a).await.query_one("select pid from pg_stat_wal_receiver", &[]).await.unwrap();
+    kill(Pid::from_raw(receiver.try_get(0).unwrap()), Signal::SIGSTOP).unwrap();
+    let promote = Task::Promote { timeline: Some(2) };
+    fixture.tasks.begin(promote.clone(), Known { first_waits: Some(waits), ..Known::default() });
+    assert_eq!(fixture.end_of(promote).await, Ok(()));
+    until(async || a.observe().await.synchronous.as_deref() == Some("ANY 1 (\"b\")")).await;
+}
+
 /// PostgreSQL streams from another primary only when it has replayed all that it has. By itself, it would wait for the
 /// report for 30 s.
 #[tokio::test(flavor = "multi_thread")]

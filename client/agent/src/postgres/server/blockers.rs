@@ -33,6 +33,8 @@ from (select (select wait_event_type from pg_stat_activity where backend_type = 
 const GRACE: Duration = Duration::from_millis(30);
 /// The time between two looks. The replay goes on within it if nothing holds it up any more.
 const PAUSE: Duration = Duration::from_millis(5);
+/// The same while nothing holds it up. The question shares a session with the observation that opens the gate.
+const CALM_PAUSE: Duration = Duration::from_millis(25);
 
 /// The time for the replay to go on after a session was told to end. Before that, another one is not to blame.
 const AFTER_END: Duration = Duration::from_millis(50);
@@ -74,7 +76,7 @@ impl Server {
                 let _ = tokio::task::spawn_blocking(move || wake_replay(&data_dir)).await;
             }
             before = found;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(if found.is_some() { PAUSE } else { CALM_PAUSE }).await;
         }
     }
 

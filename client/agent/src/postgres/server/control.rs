@@ -1,5 +1,6 @@
 //! Changes the role and the replication of a running server.
 
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
@@ -20,6 +21,8 @@ const CONNINFO: &str = "primary_conninfo";
 const RELOAD_PATIENCE: Duration = Duration::from_secs(2);
 /// How long a standby waits for the first address of its upstream. If that comes later, it has to connect again.
 const LOOKUP_PATIENCE: Duration = Duration::from_millis(200);
+/// Most promotions are over by then.
+const RECEIVER_PATIENCE: Duration = Duration::from_millis(250);
 
 impl Server {
     /// Does the same as `pg_promote(false)`, without a connection.
@@ -31,6 +34,15 @@ impl Server {
         files::off_thread(move || files::open_owned(&path, owner).map(drop)).await?;
         postmaster.signal(Signal::SIGUSR1);
         Ok(())
+    }
+
+    /// During a promotion: ends a WAL receiver that is still there. PostgreSQL would wait forever for a stopped one.
+    pub async fn end_late_receiver(&self) -> Infallible {
+        tokio::time::sleep(RECEIVER_PATIENCE).await;
+        if let Err(error) = end_receiver(&self.settings).await {
+            tracing::warn!("the promotion waits for the WAL receiver to end: {}", crate::with_causes(&error));
+        }
+        std::future::pending().await
     }
 
     /// Makes a running standby stream from another upstream, without a restart, as soon as it has replayed
@@ -105,8 +117,7 @@ impl Server {
         if let Some(shown) = shown.ok().filter(|_| told) {
             conninfo = shown;
         } else {
-            self.hold_histories().await?;
-            end_receiver(&self.settings).await?;
+            // First, because its request takes a round trip, in which the rest is done.
             if let Some((relay, present)) = relay.filter(|_| conninfo::may_relay(&self.settings))
                 && let former = former.and_then(|(_, socket)| socket)
                 && let Some(socket) =
@@ -114,6 +125,8 @@ impl Server {
             {
                 conninfo = conninfo::relayed(&conninfo, &socket);
             }
+            self.hold_histories().await?;
+            end_receiver(&self.settings).await?;
             conninfo = hostaddr::add(&conninfo);
         }
         // Not earlier: another process may reload the configuration at any time.
@@ -148,6 +161,16 @@ impl Server {
             // A commit that waits on goes on waiting without this, but not for ever.
             let _ = tokio::time::timeout(RELOAD_PATIENCE, release_waiting(&settings)).await;
         });
+        Ok(())
+    }
+
+    /// The same for a running server without commits, and without waiting for the reload.
+    pub(crate) async fn preset_synchronous_names(
+        &self,
+        synchronous: &Synchronous,
+    ) -> Result<(), PostgresError> {
+        self.write_config(config::SYNCHRONOUS_FILE, config::synchronous(synchronous)).await?;
+        self.expect_running()?.signal(Signal::SIGHUP);
         Ok(())
     }
 

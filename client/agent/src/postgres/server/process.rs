@@ -266,6 +266,7 @@ async fn end(data_dir: &Path, signal: Signal, which: impl Fn(i32) -> bool) -> Re
         }
         for (pid, fd) in left {
             send(&fd, signal);
+            send(&fd, Signal::SIGCONT); // a stopped process handles no signal
             ended.insert(pid);
         }
         tokio::time::sleep(Duration::from_millis(2)).await;
