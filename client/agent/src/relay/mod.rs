@@ -15,6 +15,7 @@
 //! The relay is a process of its own (`process`), so that a stream does not end with the agent. When the agent
 //! ends, the relay closes the connections that wait, and ends after its last stream.
 
+mod first_segment;
 mod keeper;
 mod libpq;
 mod process;
@@ -76,8 +77,9 @@ pub struct Shortcut<'a> {
 }
 
 impl Shortcut<'_> {
-    /// Prepares a stream for the next WAL receiver of the standby, and returns its socket. The last one must have
-    /// ended. `conninfo` is how the standby would connect now: the new primary counts no confirmation that comes under a
+    /// Prepares a stream for the next WAL receiver of the standby, and returns its socket. The last one must end
+    /// before PostgreSQL learns of that.
+    /// `conninfo` is how the standby would connect now: the new primary counts no confirmation that comes under a
     /// former name. `former` is the socket that the standby still has in its settings.
     pub(crate) async fn prepare(
         &self,

@@ -8,6 +8,7 @@
 //! The new primary gets no report about the old timeline. It would take the position for one in its own WAL.
 
 use super::Wanted;
+use super::first_segment::{FirstSegment, has_source};
 use super::keeper::Pair;
 use super::libpq::{Answer, Connection};
 use super::process::Socket;
@@ -41,7 +42,17 @@ const CHUNK: usize = 128 << 10;
 /// Waits for the promotion, and then passes on the stream until one end is closed.
 pub(super) fn serve(connections: Vec<Pair>, socket: Socket, wanted: &Wanted) -> Result<(), String> {
     let until = Instant::now() + PATIENCE;
-    let (pair, history) = first(connections, wanted, until)?;
+    let is_new = wanted.timeline != wanted.own_timeline;
+    if is_new && !has_source(wanted) {
+        return Err("the standby has not finished its last change of timeline".to_owned());
+    }
+    let (begun, first_segment) = std::thread::scope(|scope| {
+        let preparing = is_new.then(|| scope.spawn(|| FirstSegment::prepare(wanted)));
+        let begun = first(connections, wanted, until);
+        // Without it, the receiver makes the file itself.
+        (begun, preparing.and_then(|thread| thread.join().ok()?.ok()))
+    });
+    let (pair, history) = begun?;
     let Pair { mut wal, questions, system_id, .. } = pair;
     wal.set_nonblocking()?;
     let parameters = [c"server_version", c"server_encoding", c"client_encoding", c"integer_datetimes"];
@@ -50,7 +61,7 @@ pub(super) fn serve(connections: Vec<Pair>, socket: Socket, wanted: &Wanted) -> 
     drop(socket);
     let upstream = Upstream { wal, at: wanted.replayed, held: None, is_drained: false };
     let questions = Some(questions);
-    let stream = Stream { receiver, upstream, questions, system_id, history, wanted };
+    let stream = Stream { receiver, upstream, questions, system_id, history, first_segment, wanted };
     match stream.run() {
         Err(why) if why == ENDED => Ok(()),
         ended => ended,
@@ -181,6 +192,7 @@ struct Stream<'a> {
     questions: Option<Connection>,
     system_id: Vec<u8>,
     history: String,
+    first_segment: Option<FirstSegment>,
     wanted: &'a Wanted,
 }
 
@@ -242,6 +254,9 @@ impl Stream<'_> {
     /// file of the old timeline.
     fn send_own(&mut self, from: u64) -> Result<(), String> {
         let Wanted { segment, own_timeline, .. } = *self.wanted;
+        let installed = self.first_segment.take().map_or(Ok(from), |file| file.install(from));
+        let from = installed
+            .map_err(|error| format!("cannot flush the first WAL file of the new timeline: {error}"))?;
         let (number, to) = (from / segment, self.upstream.at);
         if from >= to {
             return Ok(());

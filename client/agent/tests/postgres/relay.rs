@@ -83,6 +83,12 @@ async fn a_standby_confirms_through_the_relay() {
     })
     .await;
     assert_eq!(c.observe().await.timeline, Some(2));
+    let end = written.unwrap().0 as usize;
+    let file = format!("pg_wal/0000000200000000{:08X}", end >> 24);
+    let [original, copy] =
+        [b, c].map(|server| std::fs::read(server.settings().data_dir.join(&file)).unwrap());
+    let length = end % original.len();
+    assert!(copy.len() == original.len() && copy[..length] == original[..length], "{file} differs");
     // A whole WAL file and more.
     sql(b, "create table large as select repeat(md5(i::text), 30) from generate_series(1, 30000) i").await;
     sql(b, "insert into t values (3)").await;
