@@ -90,25 +90,32 @@ impl Server {
                 reason: "pg_rewind needs data checksums or wal_log_hints, and both were off".into(),
             });
         }
-        if let Some(reason) = self.twins(upstream, &cluster, &facts).await? {
+        let (here, there) = self.lineages(upstream, &cluster, &facts).await?;
+        // Each question costs a login across regions, and commits may wait for this instance.
+        let (twins, missing, readable) = tokio::join!(
+            Box::pin(self.twins(upstream, &cluster, &facts, (&here, &there))),
+            Box::pin(async {
+                let Some(position) = continues_at(&cluster, fork(&here, &there)) else { return Ok(None) };
+                self.unobtainable(upstream, position).await
+            }),
+            Box::pin(self.expect_readable(upstream)),
+        );
+        if let Some(reason) = twins? {
             return Ok(Rewind::Failed { reason });
         }
-        let (here, there) = self.lineages(upstream, &cluster, &facts).await?;
-        if let Some(position) = continues_at(&cluster, fork(&here, &there))
-            && let Some(name) = self.unobtainable(upstream, position).await?
-        {
+        if let Some(name) = missing? {
             let reason = format!(
                 "this instance needs the WAL file {name}, which its primary has removed and no archive has"
             );
             return Ok(Rewind::Failed { reason });
         }
-        if self.ended_before(upstream, &cluster, &facts).await? {
+        if self.ended_before(upstream, &cluster, (&here, &there)).await? {
             self.make_standby(upstream).await?;
             return Ok(Rewind::NotNeeded);
         }
         let common = here[..shared(&here, &there)].last().map(|(timeline, _)| *timeline);
         let parted = common.zip(fork(&here, &there));
-        self.expect_readable(upstream).await?;
+        readable?;
         self.checkpointed(upstream).await?;
         if cluster.was_standby() && !cluster.is_clean() {
             self.shut_down_cleanly().await?;

@@ -14,7 +14,7 @@ use super::lsn::Lsn;
 use super::settings::Upstream;
 use super::timelines::history_name;
 use super::upstream::UpstreamFacts;
-use super::{Cluster, ControlState, Server, files};
+use super::{Cluster, ControlState, Server, files, tail};
 
 /// Bytes to compare: enough for the first record of a timeline and the page header before it.
 const MARK: u64 = 256;
@@ -29,9 +29,9 @@ impl Server {
         upstream: &Upstream,
         cluster: &Cluster,
         facts: &UpstreamFacts,
+        (here, there): (&Lineage, &Lineage),
     ) -> Result<Option<String>, PostgresError> {
-        let (here, there) = self.lineages(upstream, cluster, facts).await?;
-        let Some(&(timeline, begin)) = here[..shared(&here, &there)].last() else {
+        let Some(&(timeline, begin)) = here[..shared(here, there)].last() else {
             return Ok(Some("it has no timeline in common with its upstream".into()));
         };
         let same_number = cluster.timeline == facts.timeline && cluster.timeline != timeline;
@@ -78,10 +78,14 @@ impl Server {
         timeline: u32,
         begin: Lsn,
     ) -> Result<Option<bool>, PostgresError> {
-        let size = self
-            .query_upstream(upstream, "select pg_size_bytes(current_setting('wal_segment_size'))")
-            .await?;
-        let Some(size) = size.parse().ok().filter(is_segment_size) else { return Ok(None) };
+        let pg_wal = self.pg_wal();
+        if !pg_wal.exists() {
+            return Ok(None);
+        }
+        let (_, size) = files::off_thread(move || tail::listed(&pg_wal)).await?;
+        if !is_segment_size(&size) {
+            return Ok(None);
+        }
         let (name, offset) = (segment(timeline, begin, size), begin.0 % size);
         let length = MARK.min(size - offset);
         let question =
@@ -109,10 +113,9 @@ impl Server {
         &self,
         upstream: &Upstream,
         cluster: &Cluster,
-        facts: &UpstreamFacts,
+        (here, there): (&Lineage, &Lineage),
     ) -> Result<bool, PostgresError> {
-        let (here, there) = self.lineages(upstream, cluster, facts).await?;
-        let whole = shared(&here, &there) == here.len();
+        let whole = shared(here, there) == here.len();
         let clean =
             cluster.state == ControlState::ShutDown && cluster.checkpoint_timeline == cluster.timeline;
         let before = there.get(here.len()).is_some_and(|(_, begin)| cluster.checkpoint < *begin);
