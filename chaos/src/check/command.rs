@@ -55,6 +55,16 @@ pub fn print(judged: &Verdict) {
     for (word, why) in late.chain(judged.idle.iter().map(|why| ("idle", why))) {
         println!("  {} {why}", bold(format!("{word:<7}")));
     }
+    print_long_gaps(judged);
+}
+
+pub fn print_long_gaps(judged: &Verdict) {
+    for gap in &judged.long_gaps {
+        println!("  {} {gap}", bold("long gap"));
+        for step in &gap.steps {
+            println!("           {}", dim(step));
+        }
+    }
 }
 
 fn line(finding: &Finding) {

@@ -8,6 +8,7 @@ mod command;
 mod consistency;
 mod day;
 mod excuse;
+mod long_gaps;
 mod rows;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -18,7 +19,7 @@ use std::time::Duration;
 use regent_core::log::state::Change;
 use regent_world::history::Log;
 
-pub use command::{Args, print, run, write};
+pub use command::{Args, print, print_long_gaps, run, write};
 pub use excuse::excuse_for_excess;
 pub use verdict::{Finding, Outcome, Verdict};
 
@@ -60,6 +61,7 @@ pub fn judge(record: &Record) -> Verdict {
         idle,
         acknowledged: writes.iter().filter(|write| write.receipt().is_some()).count(),
         gap_ms: gap_ms(record),
+        long_gaps: long_gaps::find(record),
         leader: leader(record),
         forecast_ms: run.start.forecast_ms,
         false_alarm: end.day.as_ref().and_then(|day| day::false_alarm(record, day)),

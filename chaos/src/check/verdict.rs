@@ -2,6 +2,8 @@
 
 use serde::Serialize;
 
+use super::long_gaps::LongGap;
+
 /// The result of a whole run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -64,6 +66,8 @@ pub struct Verdict {
     pub leader: Option<String>,
     /// The forecast of `regent status` for this time, if the primary's region were lost.
     pub forecast_ms: Option<f64>,
+    /// The gaps that had a majority and a usable standby for over 5 s.
+    pub long_gaps: Vec<LongGap>,
     /// For an ordinary day: a warning about the heir, although every client was served again in time.
     pub false_alarm: Option<String>,
     pub findings: Vec<Finding>,

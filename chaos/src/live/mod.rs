@@ -203,7 +203,7 @@ impl Session {
             Ok(verdict) => {
                 let whole = verdict.findings.iter().all(check::Finding::holds);
                 let well = whole && matches!(verdict.outcome, Outcome::Holds | Outcome::Safe);
-                self.results.end(&dir, well)?;
+                self.results.end(&dir, well && verdict.long_gaps.is_empty())?;
                 report::verdict(&verdict, dir.exists().then_some(dir.as_path()));
                 self.tally.count(run, &verdict);
                 if !whole {

@@ -31,6 +31,7 @@ pub fn verdict(judged: &Verdict, kept: Option<&Path>) {
         let late = judged.late.iter().map(|late| format!("; {late}"));
         let more = format!("{}{}", shown.join("; "), leader.chain(late).collect::<String>());
         println!("  {}  {gap:<20}{}", word(judged.outcome), dim(more));
+        check::print_long_gaps(judged);
     } else {
         check::print(judged);
     }

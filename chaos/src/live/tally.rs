@@ -86,12 +86,14 @@ impl Line {
 pub struct Tally {
     begun: Instant,
     lines: Vec<Line>,
+    /// Rows of the table, also for attempts that were repeated.
+    long_gaps: Vec<String>,
     stopped: bool,
 }
 
 impl Default for Tally {
     fn default() -> Tally {
-        Tally { begun: Instant::now(), lines: Vec::new(), stopped: false }
+        Tally { begun: Instant::now(), lines: Vec::new(), long_gaps: Vec::new(), stopped: false }
     }
 }
 
@@ -108,6 +110,9 @@ impl Tally {
         self.add(run, RunOutcome::Judged(judged.outcome), gaps, broken, why.join("; "));
         if let Some(last) = self.lines.last_mut() {
             last.false_alarm = judged.false_alarm.clone();
+        }
+        for gap in &judged.long_gaps {
+            self.long_gaps.push(format!("{:<28}{:>6}  {gap}", run.scenario.name, run.seed));
         }
     }
 
@@ -239,6 +244,9 @@ impl Tally {
             self.print_series();
         }
         self.print_false_alarms();
+        if !self.long_gaps.is_empty() {
+            println!("{}\n{}\n", bold(format!("{:<28}{:>6}", "long gap", "seed")), self.long_gaps.join("\n"));
+        }
         let counted = RunOutcome::ALL.map(|result| (self.number(result), result.plain()));
         let counted = counted.into_iter().filter(|(number, _)| *number > 0);
         let counted: Vec<String> = counted.map(|(number, word)| format!("{number} {word}")).collect();

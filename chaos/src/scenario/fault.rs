@@ -153,6 +153,7 @@ pub const TABLE: &[Row] = {
             "freeze-startup",
             "startup process stopped: replay and promotion never end",
         ),
+        row(Postgres, Kind::FreezeReceiver, "freeze-receiver", "WAL receiver stopped"),
         row(Postgres, Kind::LoseWal, "lose-wal", "PostgreSQL restarted without its WAL").at_once(),
         row(
             Postgres,

@@ -76,6 +76,8 @@ fn drawn(row: &Row) -> bool {
         Kind::Report => false,
         // Names would lead to the region's own node, which another fault may have ended.
         Kind::NamesLie => false,
+        // Another fault in the draw would change the meaning of every seed.
+        Kind::FreezeReceiver => false,
         _ => row.needs != Needs::Disk,
     }
 }

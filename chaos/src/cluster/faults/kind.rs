@@ -39,6 +39,7 @@ pub enum Kind {
     PauseReplay,
     Report,
     FreezeStartup,
+    FreezeReceiver,
     LoseWal,
     ExchangeDatabase,
     TransferLeader,

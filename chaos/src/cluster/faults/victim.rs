@@ -22,6 +22,8 @@ pub enum Victim {
     Backend,
     /// The process of a standby that replays WAL, and ends recovery at a promotion.
     Startup,
+    /// The process of a standby that receives WAL.
+    Receiver,
     /// All processes of PostgreSQL.
     Postgres,
     /// Every process in the region. Killing it also cuts the region's links.
@@ -50,6 +52,7 @@ impl Kind {
             Kind::FreezePostmaster => (Victim::Postmaster, Stopped),
             Kind::FreezeBackend => (Victim::Backend, Stopped),
             Kind::FreezeStartup => (Victim::Startup, Stopped),
+            Kind::FreezeReceiver => (Victim::Receiver, Stopped),
             Kind::FreezeAgent => (Victim::Agent, Stopped),
             Kind::FreezeNode => (Victim::Node, Stopped),
             _ => return None,
@@ -81,7 +84,7 @@ impl Cluster {
             Victim::Agent => self.kill_process(region, Process::Agent),
             Victim::Postgres => self.kill_postgres(region),
             Victim::Region => self.kill_region(region),
-            Victim::Postmaster | Victim::Backend | Victim::Startup => {
+            Victim::Postmaster | Victim::Backend | Victim::Startup | Victim::Receiver => {
                 self.signal(region, victim, Signal::SIGKILL)
             }
         }
@@ -95,7 +98,9 @@ impl Cluster {
             Victim::Node => self.start_process(region, Process::Node),
             Victim::Agent => self.start_process(region, Process::Agent),
             Victim::Region => self.restore_region(region),
-            Victim::Postgres | Victim::Postmaster | Victim::Backend | Victim::Startup => Ok(()),
+            Victim::Postgres | Victim::Postmaster | Victim::Backend | Victim::Startup | Victim::Receiver => {
+                Ok(())
+            }
         }
     }
 
@@ -134,6 +139,7 @@ impl Cluster {
             Victim::Postmaster => self.postmaster(region)?.into_iter().collect(),
             Victim::Backend => self.children(region, is_session)?.into_iter().take(1).collect(),
             Victim::Startup => self.children(region, is_startup)?,
+            Victim::Receiver => self.children(region, |title| title.contains(": walreceiver "))?,
             Victim::Postgres => processes::under(&self.data_dir(region))?.into_iter().collect(),
             Victim::Region => processes::under(&self.run.region(region))?.into_iter().collect(),
         })
