@@ -20,18 +20,21 @@ use crate::cluster::haproxy::HaProxy;
 use crate::cluster::ways::Ways;
 use crate::cluster::{Cluster, Options};
 use crate::demo::fault::{HOME, bring_home};
-use crate::demo::figures::Spread;
+use crate::demo::figures::{Spread, longest_silence};
 use crate::demo::setup;
-use crate::history::History;
+use crate::history::{History, Write};
 use crate::invariants::{accounted_rows, one_writable_primary};
 use crate::terminal::Progress;
 use crate::wait;
 use crate::wan::terms::{Change, Span};
 use crate::workload::application::{Application, DUPLICATE, Incidents, Observations, Style};
-use crate::workload::{Account, PlainSession, Table};
+use crate::workload::{Account, PlainSession, Table, Workload};
 
 const SURVIVORS: [usize; 2] = [1, 2];
 const PATIENCE: Duration = Duration::from_secs(120);
+/// After the switchover that precedes a trial, the primary chooses its nearest standby, and the standbys log in to
+/// each other. `bench failover` writes for about as long before its fault.
+const SETTLING: Duration = Duration::from_secs(4);
 const CLIENTS: [(Route, Style); 6] = [
     (Route::Proxy, Style::Pool),
     (Route::Proxy, Style::Statements),
@@ -40,6 +43,8 @@ const CLIENTS: [(Route, Style); 6] = [
     (Route::Pgbouncer, Style::Statements),
     (Route::HostList, Style::Statements),
 ];
+/// Direct clients have a session on every instance, and the faster region counts. So theirs is the gap at the server.
+const NEW_WORK: [(Route, Style); 2] = [(Route::Direct, Style::Pool), (Route::Proxy, Style::Pool)];
 
 #[derive(Serialize)]
 pub struct Figures {
@@ -87,6 +92,20 @@ impl Figures {
         gap_ms
     }
 
+    /// The same for the acknowledged writes of direct clients.
+    fn add_direct(&mut self, writes: &[Write], loss_ns: u64, present: &BTreeSet<u64>) -> anyhow::Result<f64> {
+        let earlier = writes.iter().filter(|write| write.invoked_ns < loss_ns).count();
+        ensure!(
+            (1..writes.len()).contains(&earlier),
+            "direct clients did not write before and after the loss"
+        );
+        self.committed_rows += writes.len();
+        self.lost_rows += writes.iter().filter(|write| !present.contains(&write.id)).count();
+        let gap_ms = longest_silence(writes, None, loss_ns..u64::MAX);
+        self.gaps_ms.push(gap_ms);
+        Ok(gap_ms)
+    }
+
     pub fn is_good(&self) -> bool {
         (self.may_lose_rows || self.lost_rows == 0)
             && (self.route != Route::Proxy || self.incidents.are_harmless())
@@ -97,6 +116,7 @@ impl Row for Figures {
     fn cells(&self) -> Vec<(&'static str, String)> {
         let gap = Spread::of(self.gaps_ms.iter().copied());
         let work = match self.style {
+            _ if self.route == Route::Direct => "at the server",
             Style::Pool => "new work",
             Style::Statements => "statement in flight",
             Style::Transactions => "transaction in flight",
@@ -142,18 +162,22 @@ impl Bench {
     async fn run(&mut self, args: &Args) -> anyhow::Result<Vec<Figures>> {
         make_logins_cheap(&self.cluster, &self.account)?;
         for region in SURVIVORS {
-            let haproxy = HaProxy::start(&self.cluster, region)?;
             let proxy = self.cluster.add_proxy(region).await?;
+            self.fronts.push((Route::Proxy, region, proxy.strong));
+            if args.new_work {
+                continue;
+            }
+            let haproxy = HaProxy::start(&self.cluster, region)?;
             let pgbouncer =
                 self.cluster.add_pgbouncer(region, haproxy.writes, "session", &self.account).await?;
-            self.fronts.push((Route::Proxy, region, proxy.strong));
             self.fronts.push((Route::Haproxy, region, haproxy.writes));
             self.fronts.push((Route::Pgbouncer, region, pgbouncer.address));
             self.haproxies.push(haproxy);
         }
         let mut all = Vec::new();
         for mode in &args.mode {
-            let mut rows = CLIENTS.map(|client| Figures::new(*mode, client));
+            let clients: &[_] = if args.new_work { &NEW_WORK } else { &CLIENTS };
+            let mut rows: Vec<_> = clients.iter().map(|client| Figures::new(*mode, *client)).collect();
             for trial in 1..=args.trials {
                 let progress = Progress::begin(format!("{mode}: region lost, {trial} of {}", args.trials));
                 self.restore(*mode).await?;
@@ -168,11 +192,19 @@ impl Bench {
 
     /// Returns a summary.
     async fn trial(&mut self, rows: Vec<&mut Figures>) -> anyhow::Result<String> {
+        let (mut direct, rows): (Vec<_>, Vec<_>) =
+            rows.into_iter().partition(|row| row.route == Route::Direct);
+        let begun_ns = now_ns();
+        let writers = direct.iter().flat_map(|_| SURVIVORS).map(|region| self.cluster.writers(region));
+        let workload = Workload::start(writers.collect(), &self.account, &self.history);
         let applications: Vec<_> =
             rows.iter().map(|row| SURVIVORS.map(|region| self.start_application(row, region))).collect();
         // The first writes wait for logins. The second ones come at the usual pace.
         for _ in 0..2 {
             until_all_write(&applications, now_ns()).await?;
+        }
+        if !direct.is_empty() {
+            tokio::time::sleep(SETTLING).await;
         }
         let before = bring_home(&self.cluster, HOME, PATIENCE).await?;
         let loss = self.cluster.kill_region(HOME)?;
@@ -182,13 +214,26 @@ impl Bench {
         for [first, second] in applications {
             observations.push([first.finish().await?, second.finish().await?]);
         }
+        workload.stop().await;
         let after = Admin::of(&self.cluster)?.view().await?;
         let primary = after.primary.context("the group has no primary")?;
         ensure!(after.epoch > before.epoch && primary != HOME, "clients write, but no failover is known");
         let present = Table::rows(self.cluster.postgres(primary), &self.account).await?;
         self.check(&present)?;
-        let gaps = rows.into_iter().zip(observations);
-        let gaps = gaps.map(|(row, regions)| format!("{:.0}", row.add_trial(&regions, loss.at_ns, &present)));
+        let mut gaps = Vec::new();
+        if let Some(row) = direct.pop() {
+            let others: BTreeSet<u64> =
+                observations.iter().flatten().flat_map(Observations::committed).collect();
+            let mut writes = self.history.writes();
+            writes.retain(|write| {
+                write.invoked_ns >= begun_ns && write.receipt().is_some() && !others.contains(&write.id)
+            });
+            gaps.push(row.add_direct(&writes, loss.at_ns, &present)?);
+        }
+        for (row, regions) in rows.into_iter().zip(observations) {
+            gaps.push(row.add_trial(&regions, loss.at_ns, &present));
+        }
+        let gaps = gaps.iter().map(|gap| format!("{gap:.0}"));
         Ok(format!(
             "to {}, gaps in ms: {}",
             self.cluster.names()[primary],

@@ -53,6 +53,9 @@ pub struct Args {
     /// How many failovers of each mode include libpq's host list, which makes a trial several seconds longer
     #[arg(long, default_value_t = 2)]
     host_list_trials: u16,
+    /// Measure only new work in failovers: at the server, and behind regent-proxy. Fewer clients compete for the CPUs
+    #[arg(long)]
+    new_work: bool,
     /// The numbers of pgbench clients for the throughput
     #[arg(long, value_delimiter = ',', default_value = "1,32,200", value_parser = value_parser!(u32).range(1..=200))]
     clients: Vec<u32>,
