@@ -140,7 +140,7 @@ tests:
           - { labels: '{alertname="RegentPauseForgotten", kind="paused", group="orders"}', value: 1 }
           - { labels: '{alertname="RegentReplicationLag", group="orders", name="c"}', value: 1 }
 
-  - name: nodes before 0.4.0 raise their alerts without a group
+  - name: nodes before 1.0.0 raise their alerts without a group
     interval: 1m
     input_series:
       - *members

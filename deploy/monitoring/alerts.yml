@@ -8,7 +8,7 @@ groups:
       - record: regent:problems
         expr: max by (cluster, kind) (regent_node_problems and on (instance) 2 * regent_node_members_reached > regent_node_members)
 
-      # The same with `group`, `name` (the instance), `node` and `region`. Nodes before 0.4.0 have only the totals.
+      # The same with `group`, `name` (the instance), `node` and `region`. Nodes before 1.0.0 have only the totals.
       - record: regent:problem_details
         expr: |
           max by (cluster, kind, group, name, node, region) (

@@ -279,7 +279,7 @@ pub fn regent(cluster: &Cluster, programs: &Programs, args: &[&str]) -> anyhow::
     Ok(said)
 }
 
-/// Whether `regent` of a release has a command. Releases before 0.4.0 all call themselves 0.1.0.
+/// Whether `regent` of a release has a command. Releases before 1.0.0 all call themselves 0.1.0.
 pub fn has_command(programs: &Programs, command: &str) -> anyhow::Result<bool> {
     let help = Command::new(programs.bin_dir.join("regent")).args([command, "--help"]).output();
     Ok(help.context("cannot run the released regent")?.status.success())

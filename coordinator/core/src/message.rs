@@ -135,7 +135,7 @@ pub struct Report {
     /// Which terms the agent can obey.
     #[serde(default)]
     pub level: Level,
-    /// The release of the agent. Empty before 0.4.0.
+    /// The release of the agent. Empty before 1.0.0.
     pub version: Cow<'static, str>,
     /// The agent is about to restart, and asks for a promise of this length.
     #[serde(default)]

@@ -5,7 +5,7 @@ use regent_core::ids::{GroupName, InstanceName, NodeId};
 use regent_core::postgres::proxy::Proxy;
 use std::collections::BTreeMap;
 
-/// All that `regent status` shows. Releases before 0.4.0 tell no version, and pass on neither versions nor proxies.
+/// All that `regent status` shows. Releases before 1.0.0 tell no version, and pass on neither versions nor proxies.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Overview {

@@ -83,7 +83,7 @@ impl NodeStatus {
 /// What a node tells the others of itself: its release, and how its connections are protected.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Protection {
-    /// Empty before 0.4.0.
+    /// Empty before 1.0.0.
     pub version: String,
     /// `required` or `optional`, as in the configuration. Without a certificate `insecure`, or `local` if only the
     /// node's own machine reaches it. It is a text, so that a newer node may use further words.

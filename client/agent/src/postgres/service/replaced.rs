@@ -39,7 +39,7 @@ impl Server {
         String::from_utf8_lossy(&maps).contains("/regent_gate.so (deleted)")
     }
 
-    /// Whether the loaded gate is of release 0.4.0 or later, which has added this parameter.
+    /// Whether the loaded gate is of release 1.0.0 or later, which has added this parameter.
     pub(crate) async fn has_gate_since_0_4(&self) -> bool {
         const STATEMENT: &str = "select where current_setting('regent.consistency', true) is not null";
         let rows = self.query(|session| async move { session.client.execute(STATEMENT, &[]).await });
