@@ -45,7 +45,8 @@ pub(super) struct FirstSegment {
 }
 
 impl FirstSegment {
-    /// Copies what the standby has replayed of its present file.
+    /// Copies the whole pages that the standby has replayed of its present file. A part of a page would pass
+    /// [`has_source`] at the next failover, even if the receiver never wrote the rest.
     pub(super) fn prepare(wanted: &Wanted) -> io::Result<FirstSegment> {
         let Wanted { timeline, own_timeline, replayed, segment, .. } = *wanted;
         let pg_wal = wanted.data_dir.join("pg_wal");
@@ -53,13 +54,14 @@ impl FirstSegment {
         let mut file = File::options().write(true).custom_flags(libc::O_TMPFILE).open(&pg_wal)?;
         file.set_permissions(source.metadata()?.permissions())?;
         posix_fallocate(&file, 0, segment.try_into().map_err(io::Error::other)?)?;
-        let length = replayed % segment;
+        let start = replayed / segment * segment;
+        let length = (replayed - start) / PAGE * PAGE;
         if io::copy(&mut source.take(length), &mut file)? != length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         file.sync_all()?;
         let name = segment_name(timeline, Lsn(replayed), segment);
-        Ok(FirstSegment { file, pg_wal, name, filled: replayed - length..replayed })
+        Ok(FirstSegment { file, pg_wal, name, filled: start..start + length })
     }
 
     /// Names the file durably, for a receiver that requests the new timeline from this position. That timeline must
@@ -100,7 +102,7 @@ mod tests {
             port: 1,
             timeline: 2,
             own_timeline: 1,
-            replayed: 3 * MIB + 100,
+            replayed: 3 * MIB + PAGE + 100,
             data_dir: dir.path().to_owned(),
             segment: MIB,
         };
@@ -110,10 +112,10 @@ mod tests {
         assert_eq!(elsewhere.install(4 * MIB).unwrap(), 4 * MIB);
         assert_eq!(fs::read_dir(&pg_wal).unwrap().count(), 1);
 
-        assert_eq!(first.install(3 * MIB).unwrap(), wanted.replayed);
+        assert_eq!(first.install(3 * MIB).unwrap(), 3 * MIB + PAGE);
         let path = pg_wal.join("000000020000000000000003");
         let mut expected = vec![0; MIB as usize];
-        expected[..100].copy_from_slice(&source[..100]);
+        expected[..PAGE as usize].copy_from_slice(&source[..PAGE as usize]);
         assert!(fs::read(&path).unwrap() == expected);
 
         fs::write(&path, "newer").unwrap();
