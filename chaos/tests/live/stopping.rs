@@ -128,7 +128,7 @@ async fn stop_beside_stalled_heir(stage: &mut Stage, statement: &str) -> anyhow:
         as_superuser(&stage.cluster, HOME, statement).and_then(|_| stop_postgres(stage, Signal::SIGINT));
     let has_moved = |view: &View| view.primary.is_some_and(|primary| primary != HOME && primary != heir);
     let moved = stage.until("the other standby is primary", has_moved).await;
-    kill(receiver, Signal::SIGCONT)?;
+    let _ = kill(receiver, Signal::SIGCONT); // its agent ends it to follow the new primary
     stopped.and(moved).map(drop)
 }
 
