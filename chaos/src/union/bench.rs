@@ -70,9 +70,9 @@ async fn regions(stage: &mut Stage) -> anyhow::Result<()> {
     for _ in 0..ROUNDS {
         println!("eu-west is destroyed: {}", figures::lost_writes(stage, &mut load, 2).await?);
     }
-    // A gap is only as exact as the time between two writes.
-    load.rate = 4 * RATE;
     for region in ALL {
+        // A gap is only as exact as the time between two writes. Two processors carry this rate in one region only.
+        load.rate = if region == 2 { 4 * RATE } else { RATE };
         let proxy = stage.add_proxy(region).await?;
         load.stop_writer(region).await?;
         load.start_writer(region, proxy);
@@ -132,11 +132,12 @@ async fn clients(stage: &Stage) -> anyhow::Result<[Client; 3]> {
 
 async fn costs(stage: &Stage, clients: &[Client; 3]) -> anyhow::Result<()> {
     compare("small transactions a second", async |table| throughput(stage, clients, table).await).await?;
-    compare("bytes of WAL for a written row", async |table| Ok(cost(stage, clients, table).await?.0)).await?;
-    compare("µs of processor time for an applied row", async |table| {
-        Ok(cost(stage, clients, table).await?.1)
-    })
-    .await
+    let (plain, shared) = alternate(async |table| cost(stage, clients, table).await).await?;
+    let (plain_wal, plain_cpu): (Vec<f64>, Vec<f64>) = plain.into_iter().unzip();
+    let (shared_wal, shared_cpu): (Vec<f64>, Vec<f64>) = shared.into_iter().unzip();
+    print_ratio("bytes of WAL for a written row", &plain_wal, &shared_wal);
+    print_ratio("µs of processor time for an applied row", &plain_cpu, &shared_cpu);
+    Ok(())
 }
 
 async fn time_failovers(stage: &mut Stage, failovers: usize) -> anyhow::Result<()> {
@@ -175,22 +176,31 @@ async fn subscribe_to_plain_table(stage: &Stage) -> anyhow::Result<()> {
         .map(drop)
 }
 
-async fn compare(
-    what: &str,
-    mut measure: impl AsyncFnMut(&str) -> anyhow::Result<f64>,
-) -> anyhow::Result<()> {
+async fn compare(what: &str, measure: impl AsyncFnMut(&str) -> anyhow::Result<f64>) -> anyhow::Result<()> {
+    let (plain, shared) = alternate(measure).await?;
+    print_ratio(what, &plain, &shared);
+    Ok(())
+}
+
+/// Returns the values of the plain table and those of the shared one.
+async fn alternate<T>(
+    mut measure: impl AsyncFnMut(&str) -> anyhow::Result<T>,
+) -> anyhow::Result<(Vec<T>, Vec<T>)> {
     let (mut plain, mut shared) = (Vec::new(), Vec::new());
     for table in std::iter::repeat_n(ABBA, ROUNDS).flatten() {
         let value = measure(table).await?;
         if table == "plain" { plain.push(value) } else { shared.push(value) }
     }
+    Ok((plain, shared))
+}
+
+fn print_ratio(what: &str, plain: &[f64], shared: &[f64]) {
     println!(
         "{what}: shared to plain {:.2}\n  plain  {}\n  shared {}",
-        median(&shared) / median(&plain),
-        summary(&plain),
-        summary(&shared)
+        median(shared) / median(plain),
+        summary(plain),
+        summary(shared)
     );
-    Ok(())
 }
 
 fn median(values: &[f64]) -> f64 {

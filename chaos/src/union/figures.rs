@@ -1,5 +1,6 @@
 //! Measures a union while its clients make payments. Each function returns a sentence.
 
+use super::demo::RATE;
 use super::load::{Account, Load};
 use super::shop::TOKENS;
 use super::stage::{Stage, until};
@@ -36,6 +37,7 @@ pub async fn lag(stage: &Stage, span: Duration) -> anyhow::Result<String> {
 }
 
 /// The database of a region falls silent while all clients write through proxies. It is back afterwards.
+/// Its clients have the present rate of `load`, and the others that of the demo.
 pub async fn write_gaps(stage: &mut Stage, load: &Load, region: usize) -> anyhow::Result<String> {
     let machine = stage.primary(region).await?;
     let is_local = format!(
@@ -57,7 +59,11 @@ pub async fn write_gaps(stage: &mut Stage, load: &Load, region: usize) -> anyhow
     stage.kill(machine)?;
     stage.start_machine(machine)?;
     stage.settle().await?;
-    Ok(format!("write gap {own} ms; elsewhere {others} ms, with a write due every {} ms", 1000 / load.rate))
+    Ok(format!(
+        "write gap {own} ms, with a write due every {} ms; elsewhere {others} ms, with one every {} ms",
+        1000 / load.rate,
+        1000 / RATE
+    ))
 }
 
 /// The longest time without an acknowledgement that has ended after `start_ns`, or lasts until now.
