@@ -16,6 +16,8 @@ use std::time::Duration;
 const SLOWEST: Duration = Duration::from_millis(800);
 /// For this long after it was without a lease, a primary gives way to the others.
 const PROBATION: Duration = Duration::from_secs(10);
+/// The slowest interval has this many slots. Agents that are slowed down together would otherwise report in bursts.
+const SLOTS: u32 = 16;
 /// By how much the idle round trip may grow with each answer, so that it follows a change of route.
 const ROUTE_DRIFT: Duration = Duration::from_micros(100);
 
@@ -95,7 +97,7 @@ impl Agent {
             self.links.set_interval(self.report_interval());
             return None;
         };
-        let all_at = pace.reported + self.slow_interval(group, now).max(REPORT_INTERVAL);
+        let all_at = self.slow_report_at(group, now);
         let mut interval = self.links.reported().until(all_at);
         if self.links.connected().any(|node| !pace.is_overloaded(node)) {
             interval = interval.min(self.report_interval());
@@ -104,29 +106,44 @@ impl Agent {
         Some(all_at)
     }
 
-    fn slow_interval(&self, group: &Group, now: Time) -> Duration {
+    fn slow_report_at(&self, group: &Group, now: Time) -> Time {
         let pace = &self.links.pace;
         let terms = &group.terms;
-        let slowest = SLOWEST.min(terms.suspicion * STRETCH / 2);
+        let slowest = SLOWEST.min(terms.suspicion * STRETCH / 2).max(REPORT_INTERVAL);
+        let slot = next_slot(&group.name, pace.reported, slowest);
         if self.decisions.own_epoch().is_none() {
             // An old position looks like a lag, and could cost the standby its place in the succession.
             let unreported = self.postgres.seen().position.flushed.0.saturating_sub(pace.flushed.0);
             let is_current = unreported <= terms.max_promotion_lag / 4;
-            return if is_current { slowest } else { REPORT_INTERVAL * 2 };
+            return if is_current { slot } else { pace.reported + REPORT_INTERVAL * 2 };
         }
         let idle = self.links.of_majority(&pace.idle_round_trips);
         let spare = held(terms.ttl).saturating_sub(idle);
         let renewal = (spare * 3 / 5).min(terms.ttl * 2 / 5).min(slowest);
-        let gives_way = now < pace.probation_ends
-            && self.links.usual_round_trip() > idle + tolerated_queueing(&group.name, spare - renewal)
+        // The queueing that would end the lease.
+        let margin = spare - renewal;
+        let leased_for = PROBATION.saturating_sub(now.until(pace.probation_ends));
+        let tolerated = if leased_for < terms.ttl * 2 {
+            // It differs between groups, or they would all come back at once and overload the nodes again.
+            margin * (32 + rank(&group.name)) / 160
+        } else {
+            // To give way costs the lease, so one slightly late answer is no reason for it.
+            margin * 3 / 4
+        };
+        let gives_way = leased_for < PROBATION
+            && self.links.usual_round_trip() > idle + tolerated
             && !mutant::on(Mutant::LapsedLeaseCompetes);
-        if gives_way { slowest } else { renewal }
+        if gives_way { slot } else { pace.reported + renewal.max(REPORT_INTERVAL) }
     }
 }
 
-/// Between an eighth and five eighths of the delay that would end a lease. It differs between groups, or they would all
-/// come back at the same moment and overload the nodes again.
-fn tolerated_queueing(group: &GroupName, margin: Duration) -> Duration {
-    let rank = group.as_str().bytes().fold(0, |rank, byte| (rank + u32::from(byte)) * 37 % 64);
-    margin * (16 + rank) / 128
+/// The group's first slot after that time: at most an interval later.
+fn next_slot(group: &GroupName, after: Time, interval: Duration) -> Time {
+    let shifted = after + interval * (rank(group) % SLOTS) / SLOTS;
+    after + (interval - Duration::from_nanos(shifted.0 % interval.as_nanos() as u64))
+}
+
+/// A number below 64 that spreads the groups.
+fn rank(group: &GroupName) -> u32 {
+    group.as_str().bytes().fold(0, |rank, byte| (rank + u32::from(byte)) * 37 % 64)
 }

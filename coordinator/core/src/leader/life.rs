@@ -14,6 +14,7 @@ use crate::log::level::Level;
 use crate::log::state::Group;
 use crate::majority::quorum::is_majority;
 use crate::mutant::{self, Mutant};
+use crate::process::overload::stretched;
 use crate::time::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -56,7 +57,8 @@ pub fn speaks(group: &Group, view: &GroupView, name: &InstanceName) -> bool {
 
 /// Whether any witness hears the instance, or has promised it anything that is not over.
 fn is_heard(group: &Group, view: &GroupView, name: &InstanceName, now: Time) -> bool {
-    let here = view.last_report(name).is_some_and(|(_, at)| now < at + APART.max(group.terms.suspicion));
+    let apart = APART.max(stretched(group.terms.suspicion, view.is_overloaded()));
+    let here = view.last_report(name).is_some_and(|(_, at)| now < at + apart);
     here || view.standings(group, now).any(|standing| {
         let promised = standing.promised.as_ref().is_some_and(|(holder, _)| holder == name);
         promised || standing.hears.iter().any(|(heard, _)| heard == name)

@@ -18,6 +18,8 @@ const WINDOW: Duration = Duration::from_millis(500);
 const LONGEST_SAMPLE: Duration = Duration::from_millis(125);
 /// The time without lateness after which the next cohort is released.
 const CALM: Duration = Duration::from_secs(1);
+/// If the node becomes late again while it releases cohorts, the load is still there. The next attempt waits this long.
+const RETRY: Duration = Duration::from_secs(30);
 /// The last cohort learns of its release from the answers to its next, still slow, reports.
 const AFTERMATH: Duration = Duration::from_secs(3);
 
@@ -28,6 +30,7 @@ pub struct Overload {
     late: Duration,
     calm: Duration,
     slowed_cohorts: u32,
+    retry_at: Time,
     lasts_until: Time,
 }
 
@@ -52,9 +55,13 @@ impl Overload {
         let window = std::mem::take(&mut self.window);
         let late = std::mem::take(&mut self.late);
         self.calm = if late * 8 < window { self.calm + window } else { Duration::ZERO };
-        if late * 2 >= window {
+        let is_releasing = (1..COHORTS).contains(&self.slowed_cohorts);
+        if is_releasing && late * 4 > window {
             self.slowed_cohorts = COHORTS;
-        } else if self.calm >= CALM {
+            self.retry_at = self.sampled_at + RETRY;
+        } else if late * 2 >= window {
+            self.slowed_cohorts = COHORTS;
+        } else if self.calm >= CALM && self.sampled_at >= self.retry_at {
             self.calm = Duration::ZERO;
             self.slowed_cohorts = self.slowed_cohorts.saturating_sub(1);
         }

@@ -54,8 +54,13 @@ impl Renewals {
 
     /// The reports that each witness gets in 4 s, after 8 s with this round trip.
     fn count(&mut self, round_trip_ms: u64) -> [u32; 3] {
+        self.run(8_000, round_trip_ms);
+        self.run(4_000, round_trip_ms)
+    }
+
+    fn run(&mut self, lasts_ms: u64, round_trip_ms: u64) -> [u32; 3] {
         let mut counts = [0; 3];
-        for ms in (0..12_000).step_by(10) {
+        for _ in (0..lasts_ms).step_by(10) {
             let now = self.now + Duration::from_millis(10);
             self.now = now;
             let mut effects = self.agent.step(agent::Event::Wake, now);
@@ -65,7 +70,7 @@ impl Renewals {
             for effect in effects {
                 if let agent::Effect::Send(node, ToWitness::Report(report)) = effect {
                     self.answers.push((now + Duration::from_millis(round_trip_ms), node, report.seq));
-                    counts[node.0 as usize - 1] += u32::from(ms >= 8_000);
+                    counts[node.0 as usize - 1] += 1;
                 }
             }
         }
@@ -105,6 +110,28 @@ fn a_primary_that_lost_its_lease_gives_way_until_the_queues_are_short() {
 }
 
 #[test]
+fn a_regained_lease_is_not_given_up_for_a_moderate_delay() {
+    let mut renewals = Renewals::of("a", primary());
+    renewals.count(60);
+    renewals.overload(&[1, 2, 3]);
+    renewals.count(200);
+    renewals.run(2_000, 60);
+    assert_eq!(renewals.count(120), [40; 3]);
+}
+
+#[test]
+fn a_slowed_standby_reports_in_its_slot_whenever_the_overload_began() {
+    let slots = [100, 400].map(|begins_ms| {
+        let mut renewals = Renewals::of("b", standby());
+        renewals.run(begins_ms, 60);
+        renewals.overload(&[1, 2, 3]);
+        renewals.run(2_000 - begins_ms, 60);
+        (0..16).position(|_| renewals.run(50, 60) == [1; 3]).expect("a report within 800 ms")
+    });
+    assert_eq!(slots[0], slots[1]);
+}
+
+#[test]
 fn an_overloaded_leader_leaves_a_waiting_primary_in_its_epoch() {
     let state = begun();
     for (is_overloaded, floor, asks) in [(false, 1, true), (true, 1, false), (true, 2, true)] {
@@ -133,6 +160,9 @@ fn overload_needs_many_agents_and_lasting_delay_and_ends_gradually() {
         ("after the stall", 4, 100, 1, MANY_AGENTS, (0, false)),
         ("lasting delay", 5, 100, 100, MANY_AGENTS, (COHORTS, true)),
         ("calm for 4 s", 40, 100, 1, MANY_AGENTS, (COHORTS - 4, true)),
+        ("a short delay while it releases", 2, 100, 100, MANY_AGENTS, (COHORTS - 4, true)),
+        ("no new attempt for 30 s", 298, 100, 1, MANY_AGENTS, (COHORTS, true)),
+        ("the next attempt", 35, 100, 1, MANY_AGENTS, (COHORTS - 4, true)),
         ("the last agents may not know yet", 130, 100, 1, MANY_AGENTS, (0, true)),
         ("over", 30, 100, 1, MANY_AGENTS, (0, false)),
     ] {
