@@ -56,6 +56,8 @@ impl World {
             stepped: 0,
             answers: BTreeMap::new(),
             refused: BTreeSet::new(),
+            lateness: None,
+            overload: Default::default(),
         });
         let member = |peer: &Node| {
             let region = region_name(self.links.region(peer.end));

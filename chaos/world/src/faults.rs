@@ -41,6 +41,8 @@ pub enum Fault {
     NodeKilled(NodeIndex),
     /// A node's process stops, and resumes later.
     NodeFrozen(NodeIndex),
+    /// A node finds itself overloaded, and slows its agents down.
+    NodeOverloaded(NodeIndex),
     /// A node's disk accepts no writes.
     NodeDiskStuck(NodeIndex),
     /// A node applies the log later, by that many milliseconds.
@@ -132,6 +134,7 @@ impl World {
             Fault::RegionMuted(at) => format!("region {} is not heard", region(*at)),
             Fault::LeaderLost => "the leader of the log is deposed".to_owned(),
             Fault::NodeKilled(at) => format!("{} is killed", wit(*at)),
+            Fault::NodeOverloaded(at) => format!("{} is overloaded", wit(*at)),
             Fault::NodeFrozen(at) => format!("{} is frozen", wit(*at)),
             Fault::NodeDiskStuck(at) => format!("the disk of {} is stuck", wit(*at)),
             Fault::NodeLags(at, by) => format!("{} applies the log {by} ms late", wit(*at)),
@@ -232,6 +235,7 @@ impl World {
             Fault::RegionMuted(at) => self.across(at).iter().for_each(|(a, b)| self.links.cut(*a, *b)),
             Fault::LeaderLost => self.lead(None),
             Fault::NodeKilled(at) => self.kill_node(at),
+            Fault::NodeOverloaded(at) => self.nodes[at].set_busy(true),
             Fault::NodeFrozen(at) => self.freeze(Proc::Node(at), true),
             Fault::NodeDiskStuck(at) => self.nodes[at].process.disk_stuck = true,
             Fault::NodeLags(at, by) => {
@@ -282,6 +286,7 @@ impl World {
             Fault::RegionSuspended(at) => self.suspend(at, false),
             Fault::RegionCut(at) | Fault::RegionMuted(at) => self.heal_region(at),
             Fault::NodeKilled(at) => self.start_node(at),
+            Fault::NodeOverloaded(at) => self.nodes[at].set_busy(false),
             Fault::NodeFrozen(at) => self.freeze(Proc::Node(at), false),
             Fault::NodeDiskStuck(at) => self.nodes[at].process.disk_stuck = false,
             Fault::NodeLags(at, _) => {
@@ -367,6 +372,10 @@ impl World {
             postgres.archives_for = 0;
         }
         self.nodes.iter_mut().for_each(|peer| peer.process.disk_stuck = false);
+        for peer in self.nodes.iter_mut().filter(|peer| peer.lateness.is_some()) {
+            peer.set_busy(false);
+            peer.overload = Default::default();
+        }
         self.heal_all();
     }
 }

@@ -15,9 +15,11 @@ use regent_core::log::command::Instance;
 use regent_core::log::state::State;
 use regent_core::majority::vote::Vote;
 use regent_core::message::{Refusal, ToAgent, ToNode, ToWitness};
+use regent_core::process::overload::{COHORTS, MANY_AGENTS, Overload};
 use regent_core::time::Time;
-use regent_core::witness::{Durable, Effect, Event, Witness};
+use regent_core::witness::{Durable, Effect, Event, Load, Witness};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 pub struct Node {
     pub id: NodeId,
@@ -41,14 +43,27 @@ pub struct Node {
     pub answers: BTreeMap<HostId, Option<Refusal>>,
     /// The instances whose last greeting it has refused. Their streams are closed.
     pub refused: BTreeSet<InstanceName>,
+    /// How long it believes that messages wait. `None` if it was never overloaded: then it tells agents nothing.
+    pub lateness: Option<Duration>,
+    pub overload: Overload,
 }
 
 /// The time until an agent greets a node again that has refused it.
 const GREETS_AGAIN: u64 = 300 * MS;
 
 impl Node {
+    /// Begins or ends the load of many other agents. The node reacts to it, but its messages take no longer.
+    pub(crate) fn set_busy(&mut self, is_busy: bool) {
+        self.lateness = Some(Duration::from_millis(if is_busy { 30 } else { 0 }));
+    }
+
     /// Gives a message to the view and the witness.
     fn step(&mut self, mail: Mail, now: Time) -> Vec<Effect> {
+        if let Some(backlog) = self.lateness {
+            self.overload.sample(backlog, MANY_AGENTS, now);
+            self.witness.set_load(Load { backlog, is_overloaded: self.overload.is_active() });
+            self.view.set_overloaded(self.overload.is_active());
+        }
         let event = match mail {
             Mail::ToWitness(ToWitness::Report(report)) => {
                 self.view.report(&report, now);
@@ -260,12 +275,17 @@ impl World {
         if self.tells {
             self.say_answer(at, who, &message);
         }
+        if self.nodes[at].lateness.is_some() {
+            let is_overloaded = who as u32 % COHORTS < self.nodes[at].overload.slowed_cohorts();
+            let load = agent::Event::Load { node: id, is_overloaded };
+            self.send(Proc::Node(at), Proc::Host(who), Mail::Agent(load));
+        }
         self.send(Proc::Node(at), Proc::Host(who), Mail::Agent(agent::Event::Heard(id, message)));
     }
 
     /// The end of a promise that is given now. The witness counts it from when it took the request in, at
     /// most one flush ago. The holder may rely on that much less.
-    fn end_of_promise(&self, at: NodeIndex, ttl: std::time::Duration) -> u64 {
+    fn end_of_promise(&self, at: NodeIndex, ttl: Duration) -> u64 {
         let peer = &self.nodes[at];
         peer.clock.when(peer.clock.read(peer.stepped) + ttl)
     }
@@ -341,6 +361,7 @@ impl World {
         (peer.applied, peer.sent) = (0, 0);
         let View { members, level, .. } = std::mem::take(&mut peer.view);
         (peer.view.members, peer.view.level) = (members, level);
+        peer.overload = Overload::default();
         peer.answers.clear();
         peer.refused.clear();
         self.hosts.iter_mut().for_each(|host| host.receives = None); // it has heard no instance yet

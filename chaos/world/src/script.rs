@@ -171,6 +171,8 @@ impl World {
             ["replay", "of", who, "is", "stuck"] => self.postgres(who).stick(),
             ["replay", "of", who, "is", "paused"] => self.postgres(who).hold_up(Replay::Paused),
             ["freeze", who] => self.freeze(self.proc(who), true),
+            ["overload", who] => self.nodes[at(who)].set_busy(true),
+            ["relieve", who] => self.nodes[at(who)].set_busy(false),
             ["thaw", who] => self.freeze(self.proc(who), false),
             ["cut", "region", place] => self.cut_region(region(place)),
             ["heal", "all"] => self.heal_all(),

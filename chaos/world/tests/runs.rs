@@ -50,6 +50,20 @@ fn a_schedule_without_faults_is_calm() {
 }
 
 #[test]
+fn overload_on_top_of_other_faults_breaks_no_rule() {
+    for name in ["small", "sync-failover", "quorum-failover"] {
+        let profile = profile(name);
+        for seed in 0..3 {
+            let mut faults = faults_of(seed, &profile);
+            for node in 0..=seed as usize {
+                faults.push(Planned { at_ms: 0, lasts_ms: 5_000, fault: Fault::NodeOverloaded(node) });
+            }
+            assert_eq!(replay(seed, &profile, &faults, false).violations, [], "{name}, seed {seed}");
+        }
+    }
+}
+
+#[test]
 fn shrinking_leaves_what_the_failure_needs() {
     // This test treats a change of primary as a failure. In this profile every region comes back, and that
     // alone causes no change.
