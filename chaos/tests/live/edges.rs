@@ -1,9 +1,10 @@
 //! Edge sites serve their own readers, and nothing else waits for them.
 
+use std::fs;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use regent_chaos::clock::now_ns;
 use regent_chaos::cluster::edges::Edge;
 use regent_chaos::cluster::superuser::as_superuser;
@@ -86,15 +87,32 @@ fn a_silent_edge_delays_no_commit_switchover_or_restart_in_any_mode() {
         stage.whole().await?;
         edge.until_streaming(&stage.cluster, Some(HOME)).await?;
         until_attached(stage, &edge).await?;
+        let path = stage.cluster.run_dir().region(HOME).join("postgres.log");
+        let offset = fs::read(&path)?.len();
         stage.cluster.relays()?.cut(edge.region);
         let start = Instant::now();
         stage.carried_out(&["restart", &instance(HOME), "--yes"]).await?;
         let restart_ms = start.elapsed().as_millis();
-        println!("the restart of its upstream took {restart_ms} ms");
-        ensure!(restart_ms < 3000, "the restart waited for the edge");
+        let bytes = fs::read(&path)?;
+        let log = String::from_utf8_lossy(&bytes[offset..]);
+        let stop = logged_at(&log, "database system is shut down")?
+            .duration_since(logged_at(&log, "received fast shutdown request")?)?;
+        println!("the restart of its upstream took {restart_ms} ms, and the stop in it {stop:?}");
+        ensure!(
+            stop < Duration::from_secs(2) && !log.contains("due to replication timeout"),
+            "the restart waited for the edge:\n{log}"
+        );
         stage.judge(writing).await?;
         remove(stage, edge).await
     });
+}
+
+/// The time of PostgreSQL's first log line with this message, without its time zone.
+fn logged_at(log: &str, message: &str) -> anyhow::Result<SystemTime> {
+    let line = log.lines().find(|line| line.contains(message));
+    let line = line.with_context(|| format!("PostgreSQL has not logged `{message}`:\n{log}"))?;
+    let date_and_time: Vec<&str> = line.split(' ').take(2).collect();
+    Ok(humantime::parse_rfc3339_weak(&date_and_time.join(" "))?)
 }
 
 async fn until_attached(stage: &Stage, edge: &Edge) -> anyhow::Result<()> {
