@@ -18,7 +18,9 @@ const WINDOW: Duration = Duration::from_millis(500);
 const LONGEST_SAMPLE: Duration = Duration::from_millis(125);
 /// The time without lateness after which the next cohort is released.
 const CALM: Duration = Duration::from_secs(1);
-/// If the node becomes late again while it releases cohorts, the load is still there. The next attempt waits this long.
+/// This many late turns in a window end a release at once, before the queue costs a lease. One stall makes two.
+const RELAPSE_TURNS: u32 = 3;
+/// The time from then until the next attempt.
 const RETRY: Duration = Duration::from_secs(30);
 /// The last cohort learns of its release from the answers to its next, still slow, reports.
 const AFTERMATH: Duration = Duration::from_secs(3);
@@ -28,6 +30,7 @@ pub struct Overload {
     sampled_at: Time,
     window: Duration,
     late: Duration,
+    late_turns: u32,
     calm: Duration,
     slowed_cohorts: u32,
     retry_at: Time,
@@ -42,6 +45,11 @@ impl Overload {
         self.window += span;
         if delay > LATE && agents >= MANY_AGENTS {
             self.late += span;
+            self.late_turns += 1;
+        }
+        if (1..COHORTS).contains(&self.slowed_cohorts) && self.late_turns >= RELAPSE_TURNS {
+            self.slowed_cohorts = COHORTS;
+            self.retry_at = now + RETRY;
         }
         if self.window >= WINDOW {
             self.end_window();
@@ -54,12 +62,9 @@ impl Overload {
     fn end_window(&mut self) {
         let window = std::mem::take(&mut self.window);
         let late = std::mem::take(&mut self.late);
-        self.calm = if late * 8 < window { self.calm + window } else { Duration::ZERO };
-        let is_releasing = (1..COHORTS).contains(&self.slowed_cohorts);
-        if is_releasing && late * 4 > window {
-            self.slowed_cohorts = COHORTS;
-            self.retry_at = self.sampled_at + RETRY;
-        } else if late * 2 >= window {
+        let is_calm = std::mem::take(&mut self.late_turns) < RELAPSE_TURNS && late * 8 < window;
+        self.calm = if is_calm { self.calm + window } else { Duration::ZERO };
+        if late * 2 >= window {
             self.slowed_cohorts = COHORTS;
         } else if self.calm >= CALM && self.sampled_at >= self.retry_at {
             self.calm = Duration::ZERO;
