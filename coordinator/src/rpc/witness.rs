@@ -322,3 +322,37 @@ async fn gone(told: &mut watch::Receiver<Option<Gone>>) -> Gone {
         None => std::future::pending().await,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::node::WaitingReports;
+    use regent_core::message::Report;
+    use regent_proto::v1;
+
+    fn report(number: u64) -> Box<Report> {
+        let report = v1::Report {
+            group: "g".into(),
+            instance: "a".into(),
+            seq: Some(v1::Seq { incarnation: 1, number }),
+            role: v1::Role::Standby.into(),
+            position: Some(v1::Position::default()),
+            ..Default::default()
+        };
+        Box::new(report.try_into().unwrap())
+    }
+
+    #[test]
+    fn a_routine_report_replaces_a_waiting_one_and_no_news_is_lost() {
+        let mut reports = WaitingReports::default();
+        let first =
+            reports.add(Box::new(Report { setup: Some(Box::default()), ..*report(1) }), false).unwrap();
+        assert!(reports.add(report(2), true).is_none());
+        let changed = reports.add(report(3), false).expect("a change has a place of its own");
+        let handled = first.take().unwrap();
+        assert_eq!((handled.seq.number, handled.setup.is_some()), (2, true));
+        assert_eq!(changed.take(), Some(report(3)));
+        assert!(reports.add(report(4), true).is_some(), "none waits");
+        reports.seal();
+        assert!(reports.add(report(5), true).is_some(), "it must not overtake a release");
+    }
+}
