@@ -17,7 +17,7 @@ use regent_core::log::replication::{DEFAULT_RPO, Mode, Policy};
 use super::{Common, Distances, Output, exit, run_until_stopped, until_told_to_stop};
 
 /// How long `bench fleet` measures while nothing happens.
-const CALM: Duration = Duration::from_secs(10);
+const CALM: Duration = fleet::IDLE;
 
 #[derive(Subcommand)]
 pub enum Command {
@@ -130,6 +130,9 @@ pub enum Bench {
         /// Only what needs no agent: creation, status and idle cost
         #[arg(long)]
         without_agents: bool,
+        /// For how many seconds the leases are watched before the region is lost
+        #[arg(long, default_value_t = CALM.as_secs(), value_parser = clap::value_parser!(u64).range(1..=3600))]
+        seconds: u64,
         #[command(flatten)]
         distances: Distances,
         #[command(flatten)]
@@ -251,8 +254,9 @@ impl Bench {
                 output.tell("clock", &figures)?;
                 return Ok(figures.iter().all(stopped_clock::Figures::good));
             }
-            Bench::Fleet { groups, without_agents, distances, output } => {
-                let plan = fleet::Plan { groups, with_agents: !without_agents, calm: CALM };
+            Bench::Fleet { groups, without_agents, seconds, distances, output } => {
+                let calm = Duration::from_secs(seconds);
+                let plan = fleet::Plan { groups, with_agents: !without_agents, calm };
                 report::write("fleet", &fleet::measure(distances.rtt, plan).await?, output.json.as_deref())?;
             }
             Bench::Tls { rounds, trials, groups, distances, output } => {

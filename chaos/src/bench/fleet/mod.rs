@@ -21,6 +21,8 @@ use crate::live::open_files;
 
 /// The time for an answer of the nodes on a busy machine.
 const ANSWER: Duration = Duration::from_secs(60);
+/// Only renewals are watched for longer than this.
+pub const IDLE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy)]
 pub struct Plan {

@@ -89,7 +89,7 @@ impl Row for Figures {
 
 pub async fn measure(cluster: &mut Cluster, plan: Plan) -> anyhow::Result<Figures> {
     let (mut players, calm) = renewals(cluster, plan, SHARE).await?;
-    let loss = lose_region(cluster, &mut players, plan.calm / 2).await?;
+    let loss = lose_region(cluster, &mut players, plan.calm.min(super::IDLE) / 2).await?;
     Ok(Figures { groups: plan.groups, calm, loss })
 }
 

@@ -55,7 +55,7 @@ impl Row for Figures {
 }
 
 pub async fn measure(cluster: &mut Cluster, plan: Plan) -> anyhow::Result<Figures> {
-    let Plan { groups, calm, .. } = plan;
+    let (groups, calm) = (plan.groups, plan.calm.min(super::IDLE));
     wait_for_leader(cluster).await?;
     let before = flushes(cluster)?;
     let created_in = create(cluster, groups).await?;
