@@ -39,7 +39,7 @@ pub enum UnionCommand {
     Share(Share),
     /// Change the merge rules of a table, or who may write it, after `share --all`.
     Rule(tables::NewRule),
-    /// Stop replicating a table. Each region keeps its rows; writes in transit are dropped.
+    /// Stop replicating a table. Each region keeps its rows; writes in transit are rejected.
     Unshare {
         /// The union.
         union: UnionName,

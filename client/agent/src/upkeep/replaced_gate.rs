@@ -16,7 +16,7 @@ pub(crate) async fn watch(server: Arc<Server>, monitor: Arc<Monitor>) {
         // Beside an older gate there may be older nodes. They would show the note as a problem, and so halt the
         // rolling upgrade at `regent status --wait`.
         let is_outdated =
-            server.runs_replaced_gate().await && (was_outdated || server.has_gate_since_0_4().await);
+            server.runs_replaced_gate().await && (was_outdated || server.has_gate_since_1_0().await);
         if is_outdated != was_outdated {
             monitor.set_warning(About::Gate, if is_outdated { NOTE.to_owned() } else { String::new() });
         }

@@ -41,7 +41,7 @@ pub(crate) const OF_STANDBY: [Setting; 2] = [
 /// states of that link wait for the next one.
 pub(crate) const OF_UNION: [Setting; 1] = [("wal_retrieve_retry_interval", "250ms")];
 
-/// For the process that sends to a standby, which asks for it when it connects. Commits wait this long for a frozen
+/// For the process that sends to a standby, which asks for it when it connects. Commits may wait this long for a frozen
 /// standby. A subscriber answers only when it has applied what it has received, which can take much longer.
 pub(crate) const OF_STREAM: Setting = ("wal_sender_timeout", "5s");
 

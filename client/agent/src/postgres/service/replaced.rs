@@ -40,7 +40,7 @@ impl Server {
     }
 
     /// Whether the loaded gate is of release 1.0.0 or later, which has added this parameter.
-    pub(crate) async fn has_gate_since_0_4(&self) -> bool {
+    pub(crate) async fn has_gate_since_1_0(&self) -> bool {
         const STATEMENT: &str = "select where current_setting('regent.consistency', true) is not null";
         let rows = self.query(|session| async move { session.client.execute(STATEMENT, &[]).await });
         matches!(rows.await, Ok(1))
