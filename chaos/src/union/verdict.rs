@@ -105,17 +105,40 @@ async fn equal_shadows(stage: &Stage) -> anyhow::Result<()> {
     let number = stage
         .as_superuser(stage.members[0], "select number from regent.shared where name = 'public.account'")
         .await?;
-    // `below` is no input of a merge. It marks when each region was upgraded from revision 1.
     let query = format!(
-        "select (regent.state_{number}(key) - 'row' #- '{{o,below}}')::text || key from regent.keys_{number}() as key order by key"
+        "select jsonb_build_array(key, state - 'row' - 'o', coalesce(state -> 'o', '{{}}')) \
+         from regent.keys_{number}() as key, regent.state_{number}(key) as state order by key"
     );
     let expected = stage.as_superuser(stage.members[0], &query).await?;
     for &region in &stage.members[1..] {
         let found = stage.as_superuser(region, &query).await?;
-        let difference = found.lines().zip(expected.lines()).find(|(found, expected)| found != expected);
-        ensure!(found == expected, "{} has other shadows of accounts: {difference:#?}", REGIONS[region]);
+        let region = REGIONS[region];
+        ensure!(found.lines().count() == expected.lines().count(), "{region} has another number of shadows");
+        for (found, expected) in found.lines().zip(expected.lines()) {
+            ensure!(
+                is_same_shadow(found, expected)?,
+                "{region} has the shadow {found} in place of {expected}"
+            );
+        }
     }
     Ok(())
+}
+
+/// A region of revision 1 drops the notes of overwritten stamps. After its upgrade, `below` must stand for each of them.
+fn is_same_shadow(one: &str, other: &str) -> anyhow::Result<bool> {
+    type Notes = BTreeMap<String, u64>;
+    let parse = serde_json::from_str::<(serde_json::Value, serde_json::Value, Notes)>;
+    let (key, state, notes) = parse(one)?;
+    let (other_key, other_state, other_notes) = parse(other)?;
+    let covers = |these: &Notes, those: &Notes| {
+        those.iter().all(|(slot, stamp)| {
+            slot == "below" || these.get(slot) >= Some(stamp) || these.get("below") > Some(stamp)
+        })
+    };
+    Ok(key == other_key
+        && state == other_state
+        && covers(&notes, &other_notes)
+        && covers(&other_notes, &notes))
 }
 
 /// The values of a column in the rejected writes of a table, one in each line.
@@ -153,4 +176,23 @@ pub(super) fn numbers(text: &str) -> BTreeSet<i64> {
     text.split(|character: char| !character.is_ascii_digit())
         .filter_map(|digits| digits.parse().ok())
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_same_shadow;
+
+    #[test]
+    fn a_note_may_be_missing_only_below_the_mark_of_an_upgrade() {
+        for (other, is_same) in [
+            (r#"[1, {"g": 1}, {"7": 5}]"#, true),
+            (r#"[1, {"g": 1}, {"below": 6}]"#, true),
+            (r#"[1, {"g": 1}, {"below": 5}]"#, false),
+            (r#"[1, {"g": 1}, {"7": 6}]"#, false),
+            (r#"[1, {"g": 1}, {}]"#, false),
+            (r#"[1, {"g": 2}, {"7": 5}]"#, false),
+        ] {
+            assert_eq!(is_same_shadow(r#"[1, {"g": 1}, {"7": 5}]"#, other).unwrap(), is_same, "{other}");
+        }
+    }
 }
