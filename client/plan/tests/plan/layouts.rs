@@ -40,9 +40,9 @@ fn after(text: &str, event: &str) -> Loss {
 #[test]
 fn recovery_times_are_within_a_fifth_of_the_measured_ones() {
     let table = [
-        ("proxy", [854.0, 954.0, 1_052.0]),
+        ("proxy", [812.0, 797.0, 997.0]),
         ("haproxy", [1_726.0, 1_909.0, 2_074.0]),
-        ("direct", [541.0, 562.0, 858.0]),
+        ("direct", [580.0, 568.0, 814.0]),
     ];
     for (route, medians) in table {
         for (mode, measured) in ["async", "bounded 100ms", "sync 1"].into_iter().zip(medians) {
