@@ -61,7 +61,7 @@ async fn the_page_follows_a_failover_a_thousand_groups_and_the_end_of_its_node()
 
     cluster.kill_region(HOME)?;
     let took_over = format!("text('changes').includes('took over from {}')", instance(HOME));
-    browser.until(&format!("{took_over} && text('changes').includes('Writes resumed')")).await?;
+    browser.until(&format!("{took_over} && text('changes').includes('Writable')")).await?;
     browser.until("text('problems').includes('node_unreachable')").await?;
     browser
         .until(&format!(

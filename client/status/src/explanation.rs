@@ -283,7 +283,10 @@ impl<'a> Facts<'a> {
         let phases = heard.moments.phases().into_iter();
         let mut lines: Vec<String> = phases.map(|(phase, time)| self.phase(phase, time)).collect();
         lines.push(match heard.moments.writable {
-            Some(time) => format!("Writes resumed after {}, by the clock of node {node}.", span(time)),
+            Some(time) => format!(
+                "Writable after {} by node {node}'s clock, plus any wait for a synchronous standby.",
+                span(time)
+            ),
             None => format!("Node {node} has not heard that the primary of this epoch accepted writes."),
         });
         match heard.moments.recorded {

@@ -11,7 +11,7 @@ function lastChange(change, now, loss = "") {
   if (!change) return answer("Last change", "idle", "No failover yet", "No primary has changed.");
   const since = now - change.at_unix_ms;
   const tone = since < RECENT_MS && change.reason !== "switchover" ? "warn" : "idle";
-  const pause = change.writable_after_ms === null ? "" : ` Writes resumed after ${span(change.writable_after_ms)}.`;
+  const pause = change.writable_after_ms === null ? "" : ` Writable after ${span(change.writable_after_ms)}.`;
   return answer("Last change", tone, `${kindOfChange(change)} ${age(since)} ago`, `${change.to} replaced ${change.from}.${pause} `, loss);
 }
 

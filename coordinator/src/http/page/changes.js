@@ -31,7 +31,7 @@ function headline(change, outageMs, now) {
   return [
     badge(hasMoved(change) && change.reason !== "switchover" ? "warn" : "info", kindOfChange(change)),
     make("strong", {}, what),
-    outageMs === null ? null : make("span", {}, `Writes resumed after ${span(outageMs)}`),
+    outageMs === null ? null : make("span", {}, `Writable after ${span(outageMs)}`),
     make("time", { class: "quiet" }, `${age(now - change.at_unix_ms)} ago · ${dated(change.at_unix_ms)}`),
   ];
 }
