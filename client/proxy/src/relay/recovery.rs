@@ -97,7 +97,7 @@ impl Relay {
                 Some(_) => {
                     "The primary lacks the WAL to tell, or the transaction used two-phase commit or changed the session."
                 }
-                None => "No primary could be asked in time.",
+                None => "No primary could confirm it in time.",
             })));
         };
         count(outcomes, if outcome == Outcome::Absent { "rolled_back" } else { "committed" });
