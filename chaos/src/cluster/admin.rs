@@ -146,7 +146,11 @@ impl Admin {
     /// Creates the demo's group; its first primary is the instance in the first region. The group may exist
     /// already, if the answer to an earlier attempt was lost.
     pub async fn create_group(&self, ttl: Option<Duration>) -> anyhow::Result<()> {
-        let new = NewGroup { first: Some(name(0)?), ttl, ..NewGroup::new(group()?) };
+        self.create_group_in(None, ttl).await
+    }
+
+    pub async fn create_group_in(&self, mode: Option<Mode>, ttl: Option<Duration>) -> anyhow::Result<()> {
+        let new = NewGroup { first: Some(name(0)?), mode, ttl, ..NewGroup::new(group()?) };
         match self.client.create_group(new).await {
             Ok(_) | Err(Error::AlreadyExists { .. }) => Ok(()),
             Err(error) => Err(error.into()),

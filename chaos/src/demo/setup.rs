@@ -32,8 +32,13 @@ pub async fn start_under_shim(round_trips: RoundTrips) -> anyhow::Result<(Cluste
 
 /// The same with other options.
 pub async fn start_with(options: Options) -> anyhow::Result<(Cluster, Account)> {
+    start_in(options, None).await
+}
+
+/// The status rules out data loss only if the mode is as old as the failed primary's epoch.
+pub async fn start_in(options: Options, mode: Option<Mode>) -> anyhow::Result<(Cluster, Account)> {
     let mut cluster = Cluster::start(options)?;
-    let prepared = prepare(&mut cluster).await;
+    let prepared = prepare(&mut cluster, mode).await;
     let account = cluster.keeping_logs(prepared)?;
     Ok((cluster, account))
 }
@@ -56,12 +61,12 @@ pub async fn set_mode_and_policy(
     wait::until("the mode in force", ANSWER, async || admin.in_force().await).await
 }
 
-async fn prepare(cluster: &mut Cluster) -> anyhow::Result<Account> {
+async fn prepare(cluster: &mut Cluster, mode: Option<Mode>) -> anyhow::Result<Account> {
     let (regions, apart) = (cluster.regions(), cluster.round_trips.words());
     let progress = Progress::begin(format!("{regions} regions, {apart} ms apart"));
     let (admin, ttl) = (Admin::of(cluster)?, cluster.ttl.or(cluster.round_trips.ttl()));
     tokio::select! {
-        created = wait::until("creating the group", ANSWER, async || admin.create_group(ttl).await) => created?,
+        created = wait::until("creating the group", ANSWER, async || admin.create_group_in(mode, ttl).await) => created?,
         died = watch_over(cluster) => died?,
     }
     if cluster.awaits_adoption(0) {

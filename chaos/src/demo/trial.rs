@@ -62,7 +62,7 @@ impl Trials {
         policy: Option<Policy>,
     ) -> anyhow::Result<Trials> {
         let options = Options { tls, ..Options::over_relays(round_trips) };
-        let (cluster, account) = setup::start_with(options).await?;
+        let (cluster, account) = setup::start_in(options, Some(mode)).await?;
         setup::set_mode_and_policy(&cluster, mode, policy).await?;
         let history = cluster.new_history()?;
         let (tails, lost) = (Vec::new(), BTreeSet::new());
