@@ -121,6 +121,7 @@ mutants! {
     NoGate: "A gate that was opened once never closes, so PostgreSQL acknowledges commits without a lease.",
     PromotesWithoutLease: "An agent promotes PostgreSQL on an old certificate, without a lease.",
     InterruptedGoesOn: "A former primary continues on its old timeline, although another instance was the primary in between.",
+    OneVoteInterrupts: "A witness that voted alone for another instance makes a primary with a lease start anew.",
     HungKeepsOffice: "A primary does not step down when its PostgreSQL hangs.",
     ShutGateCounts: "PostgreSQL counts as hung because its gate was closed.",
     LockedOutIsDead: "A primary steps down because PostgreSQL refuses the login of the agent, although clients may be served.",

@@ -75,7 +75,21 @@ impl GroupWitness {
         if !(self.is_member() && is_above && is_free && is_settled) || self.withholds_votes(now) {
             return None;
         }
-        self.basis()?.naming(named)
+        let (since, rest) = self.basis()?.naming(named)?;
+        if self.would_interrupt(named, since, now) && !mutant::on(Mutant::OneVoteInterrupts) {
+            return None;
+        }
+        Some((since, rest))
+    }
+
+    /// Whether the vote would make a primary start anew that may hold its lease without this witness.
+    /// Rule "An interrupted primary starts anew" in `docs/internals/protocol.md`.
+    fn would_interrupt(&self, named: &InstanceName, since: Epoch, now: Time) -> bool {
+        let group = &self.durable.group;
+        match self.hears(named, now) {
+            Some(report) => report.leased && report.acted < since,
+            None => group.primary.as_ref() == Some(named) && group.epoch < since,
+        }
     }
 
     /// Whether the epoch is above all that this witness has voted for and applied. It never names two
