@@ -46,8 +46,13 @@ impl ScenarioRun<'_> {
             // The roles must be known before a fault. Afterwards there may be no node that can answer.
             if looked.elapsed() > Duration::from_millis(200) {
                 looked = Instant::now();
+                let older = self.history.newest_timeline().saturating_sub(1).max(before);
                 if let Ok(Ok(view)) = tokio::time::timeout(10 * POLL, self.testbed.view()).await {
                     self.view = view;
+                } else if let Some(write) = self.history.first_after(older) {
+                    // Busy nodes may never answer in time. The clients know of a new primary all the same.
+                    self.view.primary = Some(write.instance);
+                    self.view.heir.take_if(|heir| *heir == write.instance);
                 }
             }
             let elapsed = start.elapsed();
