@@ -132,8 +132,13 @@ async fn resources(stage: &mut Stage) -> anyhow::Result<()> {
     let log = |stage: &Stage| anyhow::Ok(fs::read_link(format!("/proc/{}/fd/2", pid(stage)?))?);
     stage.cluster.block_log(HERE, Process::Node)?;
     ensure!(log(stage)?.to_string_lossy().starts_with("pipe:"), "{:?}", log(stage)?);
+    let file = stage.cluster.run_dir().region(HERE).join("node.log");
+    let (blocked, length) = (pid(stage)?, fs::metadata(&file)?.len());
     stage.cluster.unblock_log(HERE, Process::Node)?;
-    ensure!(log(stage)?.ends_with("node.log"), "{:?}", log(stage)?);
+    stage
+        .seen("the log grows again", || fs::metadata(&file).ok().filter(|now| now.len() > length).map(drop))
+        .await?;
+    ensure!(pid(stage)? == blocked, "the node was restarted");
     Ok(())
 }
 
