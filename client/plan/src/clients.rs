@@ -3,7 +3,6 @@
 
 use crate::design::Member;
 use crate::loss::{Gap, Setting, State};
-use regent_core::budget::{Stream, confirmation, proceeds_alone};
 use regent_core::ids::RegionName;
 use std::time::Duration;
 
@@ -135,21 +134,8 @@ impl Setting<'_> {
                 Route::Proxy => move_between_regions(round_trip),
                 _ => gap.most.max(self.terms.suspicion) + route.delay(round_trip),
             }
-        } else if route == Route::Proxy {
-            gap.most + self.late_confirmation(before, after) + route.delay(round_trip)
         } else {
             gap.most + route.delay(round_trip)
         })
-    }
-
-    /// With `proceed` the first commit waits for no standby, but the proxy's clients were measured to wait as in `sync`.
-    fn late_confirmation(&self, before: &State, after: &State) -> Duration {
-        let is_followed = before.succession.last() != Some(&after.primary);
-        if !self.terms.mode.waits_for_standbys() || !proceeds_alone(&self.terms, is_followed) {
-            return Duration::ZERO;
-        }
-        let trips =
-            after.standbys.iter().filter_map(|standby| self.between(after.primary, *standby, &after.damage));
-        confirmation(trips.min().unwrap_or_default(), Stream::Connected, false)
     }
 }
