@@ -179,10 +179,14 @@ impl Certificate {
         rest
     }
 
-    /// The reason of the first voter that did not just join another.
+    /// The reason that the former primary gave, if a voter heard it. Otherwise that of the first voter that did not just
+    /// join another.
     pub fn reason(&self) -> Reason {
-        let first_reason = self.votes.iter().map(|vote| vote.reason).find(|reason| *reason != Reason::Joined);
-        first_reason.unwrap_or(Reason::Joined)
+        let mut reasons = self.votes.iter().map(|vote| vote.reason);
+        let given = reasons.clone().find(|reason| {
+            matches!(reason, Reason::Switchover | Reason::PostgresDied | Reason::PostgresHung)
+        });
+        given.or_else(|| reasons.find(|reason| *reason != Reason::Joined)).unwrap_or(Reason::Joined)
     }
 }
 

@@ -161,3 +161,20 @@ fn a_group_that_finds_no_rest_gets_more_time_before_each_vote() {
     assert_eq!(silences, [1, 1, 2, 4, 8].map(|times| suspicion * times));
     assert_eq!(silence(suspicion * 12), suspicion, "the group was calm");
 }
+
+/// One witness may miss the primary's last reports. The history must not call a switchover a failover for that.
+#[test]
+fn the_reason_that_the_primary_gave_goes_before_its_silence() {
+    let state = begun();
+    let cases = [
+        ([Reason::Silent, Reason::Switchover], Reason::Switchover),
+        ([Reason::Switchover, Reason::Silent], Reason::Switchover),
+        ([Reason::Silent, Reason::PostgresDied], Reason::PostgresDied),
+        ([Reason::Joined, Reason::Silent], Reason::Silent),
+    ];
+    for (reasons, expected) in cases {
+        let votes = majority(&state.groups[&group()], 2, "b", 2).into_iter().zip(reasons);
+        let votes = votes.map(|(vote, reason)| Vote { reason, ..vote }).collect();
+        assert_eq!(Certificate::new(votes).expect("a majority").reason(), expected, "{reasons:?}");
+    }
+}
