@@ -17,6 +17,7 @@ mod verdict;
 use std::time::Duration;
 
 use regent_core::log::state::Change;
+use regent_core::majority::vote::Reason;
 use regent_world::history::Log;
 
 pub use command::{Args, print, print_long_gaps, run, write};
@@ -222,6 +223,10 @@ fn promotions_of(record: &Record) -> Finding {
 
 /// Why the machine may have silenced a primary that was voted out for its silence.
 fn excuse_for_silence(record: &Record, change: &Change) -> Option<String> {
+    // That primary was heard: it stepped down by itself.
+    if change.reason == Reason::PostgresDied {
+        return None;
+    }
     let votes =
         record.events.iter().filter(|event| event.event == "vote" && event.epoch == Some(change.epoch.0));
     let voted_ns = votes.map(|vote| vote.t_ns).min()?;

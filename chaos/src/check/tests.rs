@@ -98,6 +98,17 @@ fn a_verdict_names_the_raft_leader_at_the_fault_and_not_a_later_one() {
 }
 
 #[test]
+fn a_slow_machine_does_not_excuse_a_primary_that_stepped_down() {
+    for (reason, outcome) in [(Reason::Silent, Outcome::Safe), (Reason::PostgresDied, Outcome::Broken)] {
+        let mut record = good();
+        record.run.promotions = [0, 0];
+        record.end.slow_flushes = vec![Slow { from_ns: 10 * S, to_ns: 11 * S }];
+        record.end.log.last_mut().unwrap().reason = reason;
+        assert_eq!(judge(&record).outcome, outcome, "{reason}");
+    }
+}
+
+#[test]
 fn a_silence_that_nothing_ended_counts_to_the_end() {
     let mut record = good();
     record.end.served_ns = None;
