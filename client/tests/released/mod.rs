@@ -36,6 +36,8 @@ macro_rules! readable {
     ($value:expr => $($field:ident: $kind:ty),*) => { $(let _: &$kind = &$value.$field;)* };
 }
 
+mod v1_0;
+
 structs! {
     Assignment: Clone, Eq, Debug {
         group: GroupName, epoch: Epoch, primary: Option<Primary>, revision: Option<Revision>, age: Duration,
