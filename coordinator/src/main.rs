@@ -5,7 +5,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use regent_coordinator::config::{Config, Flags};
 use regent_coordinator::{check, raft, reload, security, server};
 use regent_runtime::signal::Signals;
-use regent_runtime::{log, priority, task, version};
+use regent_runtime::{log, priority, resident, task, version};
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -65,6 +65,7 @@ fn main() -> ExitCode {
     faults.iter().for_each(|fault| tracing::error!("{fault}"));
     hints.iter().for_each(|hint| tracing::warn!("{hint}"));
     allow_connections();
+    resident::lock_code();
     let code = match runtime.block_on(run(config, args)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error @ server::ServeError::Server(_)) => fail(&error, FAILED),

@@ -531,7 +531,15 @@ impl Shell {
                 Effect::Persist(durable) => {
                     let begun = now();
                     self.store.save(&durable).await?;
-                    self.readings.flushes.observe(&[], now().since(begun));
+                    let took = now().since(begun);
+                    self.readings.flushes.observe(&[], took);
+                    if took >= SLOW_FLUSH {
+                        tracing::warn!(
+                            "flushing the agent's state took {} ms, and it could not renew a lease meanwhile: check \
+                             the disk of state_dir",
+                            took.as_millis()
+                        );
+                    }
                 }
                 Effect::Open { epoch, deadline, confirm, rpo } => {
                     self.lease.grant(epoch.0, deadline.0, &self.places(), confirm, rpo);
@@ -581,6 +589,9 @@ impl Shell {
         Ok(false)
     }
 }
+
+/// Long enough to end a lease of the default length.
+const SLOW_FLUSH: Duration = Duration::from_millis(200);
 
 /// How long a link may take to be made, and how long it may be silent before it is given up.
 const LINK_PATIENCE: Duration = Duration::from_secs(2);

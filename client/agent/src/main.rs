@@ -5,7 +5,7 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use regent_agent::adoption::{AdoptionError, Plan, adopt, release};
 use regent_agent::{Config, Finding, LogFormat, check, container, relay, run, stand_in};
-use regent_runtime::{log, priority, version};
+use regent_runtime::{log, priority, resident, version};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -102,6 +102,9 @@ fn main() -> ExitCode {
     let _log = init_log(config.log_format, flags.command.is_some() || flags.check);
     if flags.command.is_none() {
         priority::raise();
+    }
+    if flags.command.is_none() && !flags.check {
+        resident::lock_code();
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build() {
         Ok(runtime) => runtime,

@@ -188,6 +188,26 @@ async fn a_node_may_open_as_much_as_the_hard_limit_says() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_locks_its_code_in_memory_or_says_how_to_allow_that() {
+    let mut cluster = Cluster::start().await;
+    cluster.leader().await;
+    let node = cluster.node(1);
+    eventually("it serves", || async { node.status().await.ok() }).await;
+    let unprivileged = "exec setpriv --bounding-set -ipc_lock \"$0\" \"$@\"";
+    let privileges = Command::new("setpriv").args(["--dump", "--dump"]).output().unwrap().stdout;
+    let may_lock = String::from_utf8_lossy(&privileges)
+        .lines()
+        .any(|line| line.starts_with("Effective") && line.contains("ipc_lock"));
+    if may_lock {
+        assert!(node.kilobytes("VmLck:") >= node.kilobytes("VmExe:") + node.kilobytes("VmLib:"));
+    }
+    node.kill();
+    node.start_with(&format!("ulimit -l 64; {}", if may_lock { unprivileged } else { ":" }));
+    eventually("it serves without the lock", || async { node.status().await.ok() }).await;
+    until("it names the setting", || node.log().contains("set LimitMEMLOCK=64M")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_blocked_log_serves_and_every_status_names_it() {
     let mut cluster = Cluster::start().await;
     cluster.leader().await;

@@ -6,6 +6,7 @@
 //! - [`mod@file`]: atomic, durable replacement of a file.
 //! - [`high_water`]: numbers that never fall, even across restarts.
 //! - [`priority`] and [`cgroup`]: getting CPU time under load, and noticing a limit that withholds it.
+//! - [`resident`]: code that never has to be read from disk again.
 //! - [`version`]: the release and the commit.
 //!
 //! The crate knows nothing of groups, leases or PostgreSQL, and depends on no other crate of Regent.
@@ -16,6 +17,7 @@ pub mod high_water;
 pub mod lock;
 pub mod log;
 pub mod priority;
+pub mod resident;
 pub mod signal;
 pub mod task;
 pub mod version;

@@ -161,6 +161,26 @@ async fn an_agent_makes_a_removed_run_directory_anew() {
     appears_in(&bench.path("agent.log"), "was removed, and the agent has made it anew").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_locks_its_code_in_memory() {
+    let privileges = Command::new("setpriv").args(["--dump", "--dump"]).output().unwrap().stdout;
+    let privileges = String::from_utf8_lossy(&privileges);
+    if !privileges.lines().any(|line| line.starts_with("Effective") && line.contains("ipc_lock")) {
+        return eprintln!("skipped: without CAP_IPC_LOCK, the usual limit for locked memory is too low");
+    }
+    let bench = Bench::new();
+    let memory = in_memory();
+    let node = Node::start(Inner::default()).await;
+    let agent = Agent::of(&bench.server("a"), &bench, &node, memory.path());
+    until("the agent runs", || async { memory.path().join("demo.orders.a.lease.commits").exists() }).await;
+    let status = std::fs::read_to_string(format!("/proc/{}/status", agent.0.id())).unwrap();
+    let [locked, program, libraries] = ["VmLck:", "VmExe:", "VmLib:"].map(|field| {
+        let size = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
+        size.trim().trim_end_matches(" kB").parse::<u64>().unwrap()
+    });
+    assert!(locked >= program + libraries, "{status}");
+}
+
 /// Without a lease, the adopted server would acknowledge no commits.
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_adopted_into_a_group_that_does_not_take_it() {

@@ -251,10 +251,15 @@ impl Node {
 
     /// The memory that the process uses, in MiB.
     pub fn memory(&self) -> u64 {
+        self.kilobytes("VmRSS:") >> 10
+    }
+
+    /// A size from `/proc/PID/status`.
+    pub fn kilobytes(&self, field: &str) -> u64 {
         let pid = self.child.as_ref().unwrap().id();
         let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-        let used = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
-        used.trim().trim_end_matches(" kB").parse::<u64>().unwrap() >> 10
+        let size = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
+        size.trim().trim_end_matches(" kB").parse().unwrap()
     }
 
     pub fn log(&self) -> String {
