@@ -10,6 +10,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use regent_chaos::cluster::admin::Admin;
 use regent_chaos::cluster::run_dir::Programs;
 use regent_chaos::cluster::topology::{GROUP, REGIONS, RoundTrips};
 use regent_chaos::cluster::{Cluster, Options, Process, processes};
@@ -133,7 +134,7 @@ async fn write(stage: &mut Stage, into: &Path) -> anyhow::Result<()> {
         stage.succeeds(&stage.released, &line.split(' ').collect::<Vec<_>>()).await?;
     }
     stage.start_writing().await?.stop().await;
-    let answers = last_answers(stage)?;
+    let answers = last_answers(stage).await?;
 
     let run = stage.cluster.run_dir().path().to_owned();
     fs::write(run.join(ANSWERS), serde_json::to_vec_pretty(&answers)?)?;
@@ -173,12 +174,18 @@ fn changes(released: &Programs) -> anyhow::Result<Vec<String>> {
 }
 
 /// Kills all nodes and agents. Returns what the nodes have agreed on when no agent could change it any more.
-fn last_answers(stage: &mut Stage) -> anyhow::Result<Vec<Answer>> {
+async fn last_answers(stage: &mut Stage) -> anyhow::Result<Vec<Answer>> {
     let Stage { cluster, released, .. } = stage;
-    // The primary is the last, so that no standby takes over.
-    (0..cluster.regions())
-        .rev()
-        .try_for_each(|region| cluster.kill_process(region, Process::Agent).map(drop))?;
+    // The primary is the last. While a dead standby is still its successor, the nodes could vote between two answers.
+    (1..cluster.regions()).try_for_each(|region| cluster.kill_process(region, Process::Agent).map(drop))?;
+    let admin = Admin::at(cluster, &[0])?;
+    wait::until("no standby can take over", LONG, async || {
+        let view = admin.view().await?;
+        ensure!(view.successors == 0, "{view:?}");
+        Ok(())
+    })
+    .await?;
+    cluster.kill_process(0, Process::Agent)?;
     ask(cluster, released, 0, "group create last")?;
     let mut answers = Vec::new();
     for line in ["group list".to_owned(), format!("history {GROUP}")] {
