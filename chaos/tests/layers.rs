@@ -40,7 +40,7 @@ fn the_core_depends_on_serde_and_thiserror_alone() {
 #[test]
 fn crates_depend_downwards_only() {
     // Each name is without its `regent-`.
-    let allowed: [(&str, &[&str]); 24] = [
+    let allowed: &[(&str, &[&str])] = &[
         ("core", &[]),
         ("runtime", &[]),
         ("proto", &["core", "runtime"]),
@@ -61,6 +61,7 @@ fn crates_depend_downwards_only() {
         ("union-model", &[]),
         ("agent", &["config", "core", "proto", "client", "gate", "union", "runtime"]),
         ("fuzz", &["agent", "coordinator", "core", "gate", "plan", "proto", "proxy-core"]),
+        ("test-support", &["gate", "proto"]),
         ("world", &["core"]),
         ("model", &["core"]),
         ("mutants", &["core", "world", "model"]),

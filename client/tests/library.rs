@@ -2,16 +2,15 @@
 
 #![allow(clippy::unwrap_used)] // tests
 
-mod fake;
 mod released;
 
-use fake::{Inner, Node, Script, assignment, event, until};
 use futures::StreamExt;
 use regent_client::{Client, Consistency, Error, Event, GroupName, NewGroup, NodeId, Options, Switchover};
 use regent_core::ids::Epoch;
 use regent_core::log::level::Outdated;
 use regent_proto::convert::outdated;
 use regent_proto::transport::Host;
+use regent_test_support::fake::{Inner, Node, Script, assignment, event, until};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

@@ -15,8 +15,6 @@ mod container;
 mod copies;
 mod elsewhere;
 mod encodings;
-#[path = "../../../tests/fake/mod.rs"]
-mod fake;
 mod fence;
 mod files;
 mod fixture;
@@ -36,3 +34,5 @@ mod setup;
 mod slots;
 mod tail;
 mod timelines;
+
+use regent_test_support::fake;

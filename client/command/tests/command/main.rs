@@ -10,8 +10,6 @@ mod cluster;
 mod command_line;
 mod config;
 mod explain;
-#[path = "../../../tests/fake/mod.rs"]
-mod fake;
 mod fixture;
 mod groups;
 mod init;
@@ -24,3 +22,5 @@ mod report;
 mod restart;
 mod switchover;
 mod watch;
+
+use regent_test_support::fake;

@@ -1,6 +1,6 @@
 //! The gate with a real PostgreSQL: which commits pass, wait, are refused, or are never acknowledged.
 //!
-//! `server` has the servers, and this file other helpers. The tests are in the modules.
+//! `regent-test-support` has the servers, and this file other helpers. The tests are in the modules.
 //!
 //! Every test has its own server (on a Unix socket only, in a temporary directory) and its own lease file on
 //! tmpfs. The tests need PostgreSQL and its server headers. As root, the servers run as `postgres`.
@@ -20,6 +20,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use regent_core::agent::{NOBODY, Words};
 use regent_gate::{GateError, LeaseFile, NO_RPO, boottime_ns};
+use regent_test_support::server::*;
+use regent_test_support::skip;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 use tokio_postgres::error::SqlState;
@@ -39,12 +41,9 @@ mod reads;
 mod reports;
 mod restored;
 mod second_look;
-mod server;
 mod standbys;
 mod start;
 mod subscription;
-
-use server::*;
 
 async fn sql(client: &Client, sql: &str) -> Result<(), Error> {
     client.batch_execute(sql).await

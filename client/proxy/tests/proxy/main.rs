@@ -11,7 +11,6 @@ mod protocol;
 mod raw;
 mod reads;
 mod samples;
-#[allow(dead_code)] // the gate's own tests use the rest
-#[path = "../../../gate/tests/gate/server.rs"]
-mod server;
 mod union;
+
+use regent_test_support::server;

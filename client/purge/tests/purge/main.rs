@@ -6,6 +6,5 @@
 mod decisions;
 mod lab;
 mod postgres;
-#[allow(dead_code)] // the gate's own tests use the rest
-#[path = "../../../gate/tests/gate/server.rs"]
-mod server;
+
+use regent_test_support::server;

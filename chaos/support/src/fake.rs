@@ -1,7 +1,5 @@
 //! A node that gives the answers of a test, on a real port.
 
-#![allow(dead_code, clippy::unwrap_used)] // each test binary uses a part of it
-
 use futures::stream::BoxStream;
 use regent_proto::v1;
 use regent_proto::v1::admin_server::{Admin, AdminServer};

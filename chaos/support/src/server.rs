@@ -1,4 +1,4 @@
-//! Real servers with the gate, each on a Unix socket in a temporary directory. The proxy's tests use them too.
+//! Real servers with the gate, each on a Unix socket in a temporary directory.
 
 use std::fs;
 use std::io::Write;
@@ -13,13 +13,16 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, User, chown};
 use regent_gate::{LeaseFile, boottime_ns};
 use tempfile::TempDir;
-use tokio_postgres::{Client, NoTls};
+use tokio_postgres::{Client, Config, NoTls};
+
+use crate::root;
 
 /// Long enough that no test fails because of a loaded machine. A test that succeeds does not wait for it.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 /// A lease that does not end during a test.
 pub const LONG: Duration = Duration::from_secs(600);
 pub const COMMIT_WAIT: Duration = Duration::from_millis(400);
+const SHOWN_LOG_LINES: usize = 200;
 
 pub fn run(command: &mut Command) -> String {
     let output = command.output().unwrap_or_else(|e| panic!("{command:?}: {e}"));
@@ -93,8 +96,9 @@ pub fn library(build: Build) -> &'static Path {
         Build::CountsOldReports => ("gate-counts-old-reports", "-DREGENT_GATE_MUTANT_OLD_REPORTS"),
     };
     LIBRARIES[build as usize].get_or_init(|| {
-        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/build-gate");
+        // Cargo gives CARGO_TARGET_TMPDIR to no library. Test programs are in TARGET/PROFILE/deps.
+        let dir = std::env::current_exe().unwrap().ancestors().nth(3).unwrap().join("tmp").join(name);
+        let script = root().join("deploy/build-gate");
         run(Command::new(script).arg(&dir).env("GATE_CFLAGS", flags));
         dir.join("regent_gate.so")
     })
@@ -121,6 +125,10 @@ pub fn template() -> &'static Path {
         run(as_server_user(pg_bin("initdb")).arg("-D").arg(&data).args(options));
         data
     })
+}
+
+pub fn major_version() -> u32 {
+    fs::read_to_string(template().join("PG_VERSION")).unwrap().trim().parse().unwrap()
 }
 
 pub async fn shown(server: &Server, name: &str) -> String {
@@ -158,7 +166,9 @@ impl Drop for Server {
             let _ = self.child.wait();
         }
         if std::thread::panicking() {
-            eprintln!("--- the server's log ---\n{}", self.log());
+            let log = self.log();
+            let start = log.rmatch_indices('\n').nth(SHOWN_LOG_LINES).map_or(0, |(end, _)| end + 1);
+            eprintln!("--- the end of the server's log ---\n{}", &log[start..]);
         }
     }
 }
@@ -181,9 +191,7 @@ impl Server {
         let lease = server.lease();
         lease.open_until(1, until(LONG));
         // CREATE EXTENSION would need files in PostgreSQL's own directories. This is the script that it runs.
-        let script =
-            fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../gate/regent--1.0.sql"))
-                .unwrap();
+        let script = fs::read_to_string(root().join("client/gate/regent--1.0.sql")).unwrap();
         let library = server.dir.path().join("regent_gate");
         let script = script.replace("\\echo", "--").replace("MODULE_PATHNAME", library.to_str().unwrap());
         client.batch_execute(&script).await.unwrap();
@@ -192,7 +200,8 @@ impl Server {
         server
     }
 
-    pub fn launch(build: Build, settings: &str) -> Server {
+    /// The directories of a new server that loads the gate.
+    fn create(build: Build) -> (TempDir, TempDir) {
         let dir = server_dir(&std::env::temp_dir());
         let shm = server_dir(Path::new("/dev/shm"));
         let data = dir.path().join("data");
@@ -204,17 +213,37 @@ impl Server {
 
         let lines = format!(
             "shared_preload_libraries = '{dir}/regent_gate'\n\
-             regent.lease_file = '{shm}/lease'\n\
-             regent.commit_wait = {wait}\n\
              listen_addresses = ''\nunix_socket_directories = '{dir}'\n\
-             max_prepared_transactions = 5\nfsync = off\nshared_buffers = 16MB\ndynamic_shared_memory_type = mmap\nmax_connections = 30\n{settings}",
+             fsync = off\ndynamic_shared_memory_type = mmap",
             dir = dir.path().display(),
+        );
+        configure(&data, &lines);
+        (dir, shm)
+    }
+
+    pub fn launch(build: Build, settings: &str) -> Server {
+        let (dir, shm) = Server::create(build);
+        let data = dir.path().join("data");
+        let lines = format!(
+            "regent.lease_file = '{shm}/lease'\nregent.commit_wait = {wait}\n\
+             max_prepared_transactions = 5\nshared_buffers = 16MB\nmax_connections = 30\n{settings}",
             shm = shm.path().display(),
             wait = COMMIT_WAIT.as_millis(),
         );
         configure(&data, &lines);
         make_instance(&data);
         Server::run(dir, shm)
+    }
+
+    /// A server that is marked as a restored copy, so that its commits need no lease.
+    pub async fn start_unfenced(settings: &str) -> Server {
+        let (dir, shm) = Server::create(Build::Real);
+        let data = dir.path().join("data");
+        configure(&data, settings);
+        fs::write(data.join("regent.restored"), "").unwrap();
+        let server = Server::run(dir, shm);
+        server.connect().await;
+        server
     }
 
     /// The directories of another server, with a backup of this one.
@@ -300,13 +329,19 @@ impl Server {
         self.signal(Signal::SIGHUP);
     }
 
+    pub fn config(&self, database: &str) -> Config {
+        let mut config = Config::new();
+        config.host_path(self.dir.path()).user("postgres").dbname(database);
+        config
+    }
+
     pub async fn connect(&self) -> Client {
         self.connect_with("").await
     }
 
     pub async fn connect_with(&self, options: &str) -> Client {
-        let mut config = tokio_postgres::Config::new();
-        config.host_path(self.dir.path()).user("postgres").dbname("postgres").options(options);
+        let mut config = self.config("postgres");
+        config.options(options);
         let give_up = Instant::now() + PATIENCE;
         loop {
             match config.connect(NoTls).await {
