@@ -1,7 +1,7 @@
 //! Output for people: the progress of a long task, figures in columns, and colour only on a terminal.
 
 use std::fmt::Display;
-use std::io::{IsTerminal, Write, stderr, stdout};
+use std::io::{IsTerminal, Write, stdout};
 use std::time::Instant;
 
 /// Whether the output goes to a reader that understands escape sequences.
@@ -32,12 +32,6 @@ pub fn verdict(good: bool, text: impl Display) -> String {
 pub fn shell_word(text: &str) -> String {
     let is_plain = |character: char| character.is_ascii_alphanumeric() || "/._-:,".contains(character);
     if text.chars().all(is_plain) { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
-}
-
-/// For a test that is not possible here. The message appears although the output of a passing test is hidden.
-pub fn skipped(why: impl Display) {
-    let test = std::thread::current().name().unwrap_or("a test").to_owned();
-    let _ = writeln!(stderr(), "skipped: {test}: {why}");
 }
 
 /// Shows a task that takes a while. On a terminal it has a line that changes. In a file, it has one line at

@@ -18,7 +18,7 @@ mod wire;
 
 use anyhow::ensure;
 use regent_chaos::cluster::run_dir::Programs;
-use regent_chaos::terminal;
+use regent_test_support::skip;
 use stage::{HOME, Stage};
 
 /// The directory of the released programs, in a build directory of their own.
@@ -27,7 +27,7 @@ const RELEASED: &str = "REGENT_TEST_RELEASED";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_released_version_is_upgraded_region_by_region() {
     let Some(programs) = std::env::var_os(RELEASED) else {
-        return terminal::skipped(format!("{RELEASED} is not set; `deploy/test upgrade` runs this test"));
+        return skip(&format!("{RELEASED} is not set; `deploy/test upgrade` runs this test"));
     };
     let released = Programs::of_build(programs.into()).unwrap();
     let mut stage = Stage::build(released).await.unwrap();

@@ -15,8 +15,8 @@ pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap()
 }
 
-/// Reports that the current test, or a part of it, cannot run here. Call it on the test's own thread, which
-/// has the test's name.
+/// Reports that the current test, or a part of it, cannot run here. The test's name is that of the calling
+/// thread.
 ///
 /// # Panics
 ///
@@ -24,7 +24,7 @@ pub fn root() -> &'static Path {
 #[track_caller]
 pub fn skip(reason: &str) {
     let thread = std::thread::current();
-    let test = thread.name().expect("skip() is called on the test's own thread");
+    let test = thread.name().unwrap_or("a test");
     let is_ci = std::env::var_os("CI").is_some_and(|value| !value.is_empty());
     assert!(
         !is_ci || is_skip_allowed(test),

@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use regent_chaos::cluster::Process;
 use regent_chaos::cluster::topology::{GROUP, instance};
-use regent_chaos::terminal;
+use regent_test_support::skip;
 
 use super::stage::{HOME, are_distant, play};
 
@@ -16,7 +16,7 @@ const EPOCHS: u64 = 28;
 #[test]
 fn an_instance_that_was_away_for_many_epochs_follows_again() {
     if !are_distant() {
-        return terminal::skipped("over short distances it proves nothing; `deploy/test distant` runs it");
+        return skip("over short distances it proves nothing; `deploy/test distant` runs it");
     }
     play(async |stage| {
         let before = stage.whole().await?;

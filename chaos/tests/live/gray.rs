@@ -6,8 +6,9 @@ use regent_chaos::cluster::disk::Disk;
 use regent_chaos::cluster::topology::GROUP;
 use regent_chaos::demo::fault::bring_home;
 use regent_chaos::half_dead::{self, Kind, disk};
-use regent_chaos::{pgbench, terminal};
+use regent_chaos::pgbench;
 use regent_core::agent::PROBE_TIMEOUT;
+use regent_test_support::skip;
 
 use super::stage::{HOME, LONG, Stage, play};
 
@@ -29,7 +30,7 @@ fn what_is_stopped_or_crashes_again_and_again_ends_in_a_promotion() {
 #[test]
 fn a_frozen_disk_and_a_full_one_end_in_a_promotion() {
     if let Some(why) = Disk::unavailable() {
-        return terminal::skipped(why);
+        return skip(&why);
     }
     play(async |stage| {
         let mut disk = Some(disk::attach(&mut stage.cluster, OTHER, false)?);
@@ -43,7 +44,7 @@ fn a_frozen_disk_and_a_full_one_end_in_a_promotion() {
 #[test]
 fn a_frozen_disk_that_silences_the_agent_as_well_ends_in_a_promotion() {
     if let Some(why) = Disk::unavailable() {
-        return terminal::skipped(why);
+        return skip(&why);
     }
     play(async |stage| {
         let disk = disk::attach(&mut stage.cluster, OTHER, true)?;

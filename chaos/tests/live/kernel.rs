@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 use regent_chaos::cluster::topology::{GROUP, instance};
 use regent_chaos::cluster::{Process, processes, run_dir};
 use regent_chaos::demo::fault::bring_home;
-use regent_chaos::terminal;
+use regent_test_support::skip;
 
 use super::stage::{HOME, LONG, Stage, alone, play};
 
@@ -30,7 +30,7 @@ fn a_primary_whose_agent_stands_still_is_silent_and_a_standby_is_open_again() {
     // The path begins with the name of this program, and a test's name does not.
     let name = NAME.split_once("::").map_or(NAME, |(_, name)| name);
     if let Err(missing) = alone(|| run_inside(name)) {
-        terminal::skipped(format!("the kernel fence's live test needs {missing}"));
+        skip(&format!("the kernel fence's live test needs {missing}"));
     }
 }
 

@@ -24,8 +24,9 @@ fn scripts() -> Vec<PathBuf> {
     let mut found: Vec<PathBuf> = std::fs::read_dir(folder)
         .expect("the folder of scripts")
         .map(|entry| entry.expect("an entry").path())
-        .filter(|path| path.to_string_lossy().contains(&wanted))
+        .filter(|path| path.file_name().expect("a name").to_string_lossy().contains(&wanted))
         .collect();
+    assert!(!found.is_empty(), "SCRIPT={wanted} matches no script: give a part of a name in tests/scripts");
     found.sort();
     found
 }

@@ -8,6 +8,7 @@ mod own_authority;
 mod revocations;
 mod rights;
 mod scram;
+mod wire;
 
 use rcgen::{CertificateParams, CertificateRevocationListParams, ExtendedKeyUsagePurpose, Issuer, KeyPair};
 use regent_core::ids::NodeId;

@@ -10,7 +10,7 @@ const SMALL: u64 = 32 << 20;
 /// A disk, with the directory that it is mounted in.
 fn disk() -> Option<(tempfile::TempDir, Disk)> {
     if let Some(why) = Disk::unavailable() {
-        crate::terminal::skipped(why);
+        regent_test_support::skip(&why);
         return None;
     }
     let dir = tempfile::tempdir().unwrap();

@@ -166,7 +166,9 @@ async fn an_agent_locks_its_code_in_memory() {
     let privileges = Command::new("setpriv").args(["--dump", "--dump"]).output().unwrap().stdout;
     let privileges = String::from_utf8_lossy(&privileges);
     if !privileges.lines().any(|line| line.starts_with("Effective") && line.contains("ipc_lock")) {
-        return eprintln!("skipped: without CAP_IPC_LOCK, the usual limit for locked memory is too low");
+        return regent_test_support::skip(
+            "without CAP_IPC_LOCK, the usual limit for locked memory is too low",
+        );
     }
     let bench = Bench::new();
     let memory = in_memory();

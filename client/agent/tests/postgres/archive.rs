@@ -172,7 +172,7 @@ async fn a_restore_has_what_the_lost_primary_had_not_archived() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_has_everything_from_an_archive_that_goes_by_the_marks_of_the_archiver() {
     if Command::new("pgbackrest").arg("version").output().is_err() {
-        println!("skipped: `apt-get install pgbackrest` gets the program");
+        regent_test_support::skip("`apt-get install pgbackrest` gets the program");
         return;
     }
     let bench = Bench::new();

@@ -20,7 +20,7 @@ const NEW_NAMESPACE: [&str; 4] = ["--pid", "--fork", "--mount-proc", "--kill-chi
 async fn as_process_1_the_agent_reaps_orphans_forwards_the_log_and_stops_postgres() {
     if !Command::new("unshare").args(NEW_NAMESPACE).arg("true").status().is_ok_and(|status| status.success())
     {
-        return eprintln!("skipped: a PID namespace needs root and `unshare`");
+        return regent_test_support::skip("a PID namespace needs root and `unshare`");
     }
     let bench = Bench::new();
     let a = bench.initialised("a").await;

@@ -9,6 +9,7 @@ use regent_agent::fence::{Fence, Place};
 use regent_core::message::{KernelFence, Role};
 use regent_core::time::Time;
 use regent_gate::boottime_ns;
+use regent_test_support::skip;
 use std::ffi::OsStr;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -30,26 +31,22 @@ const STAND_IN: &str = "REGENT_TEST_FENCED_PORT";
 
 // ---------- helpers ----------
 
-/// Writes to stderr directly, because the output of a test that passes is not shown.
-fn skipped(why: &str) {
-    let _ = writeln!(std::io::stderr(), "skipped: a test of the kernel fence: {why}");
-}
-
 /// Runs a test in a network namespace of its own, and on its own thread, because a namespace belongs to a
 /// thread.
 fn alone(test: fn()) {
     let has = |program| Command::new(program).arg("-V").output().is_ok();
     if !nix::unistd::geteuid().is_root() || !has("nft") || !has("ip") {
-        return skipped("it needs root, nft and ip");
+        return skip("it needs root, nft and ip");
     }
     let inside = std::thread::spawn(move || {
-        if let Err(error) = unshare(CloneFlags::CLONE_NEWNET) {
-            return skipped(&format!("it needs a network namespace: {error}"));
-        }
+        unshare(CloneFlags::CLONE_NEWNET)?;
         assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status().unwrap().success());
         test();
+        nix::Result::Ok(())
     });
-    inside.join().unwrap();
+    if let Err(error) = inside.join().unwrap() {
+        skip(&format!("it needs a network namespace: {error}"));
+    }
 }
 
 fn place(port: u16) -> Place {
@@ -307,7 +304,7 @@ fn a_user_without_the_right_to_change_the_kernels_tables_is_told_so() {
         return;
     }
     if !succeeds("nft", &["-v"]) || !succeeds("unshare", &["--user", "true"]) {
-        return skipped("it needs nft and user namespaces");
+        return skip("it needs nft and user namespaces");
     }
     // Root in a user namespace of its own has no power over the network outside of it.
     let mut inside = Command::new("unshare");

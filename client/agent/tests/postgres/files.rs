@@ -77,11 +77,9 @@ async fn an_unreadable_file_is_reported_and_costs_no_full_copy() {
 fn each_file_system_that_is_nearly_full_is_reported_once() {
     let bench = Bench::new();
     // Only this thread and those of its runtime see the mounts, which end with them.
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            if let Err(error) = unshare(CloneFlags::CLONE_NEWNS) {
-                return eprintln!("skipped: no file system can be mounted: {error}");
-            }
+    let mounted = std::thread::scope(|scope| {
+        let inside = scope.spawn(|| {
+            unshare(CloneFlags::CLONE_NEWNS)?;
             mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)
                 .unwrap();
             for (name, size) in [("a", "size=128M"), ("a/pg_wal", "size=10M"), ("a/pg_tblspc/1", "size=127M")]
@@ -93,6 +91,11 @@ fn each_file_system_that_is_nearly_full_is_reported_once() {
             let warning = runtime.block_on(bench.server("a").low_disks(&bench.path("a/pg_wal"))).unwrap();
             assert_eq!(warning.matches("MiB free").count(), 2, "{warning}");
             assert!(warning.contains("10 MiB free") && warning.contains("127 MiB free"), "{warning}");
+            nix::Result::Ok(())
         });
+        inside.join().unwrap()
     });
+    if let Err(error) = mounted {
+        regent_test_support::skip(&format!("no file system can be mounted: {error}"));
+    }
 }

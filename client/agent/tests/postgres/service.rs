@@ -186,7 +186,7 @@ async fn a_database_that_was_sorted_elsewhere_or_lacks_its_locale_is_named() {
     let create =
         "create database shop template template0 locale_provider icu icu_locale 'de' encoding 'UTF8'";
     if connect(&a).await.batch_execute(create).await.is_err() {
-        return println!("skipped: this PostgreSQL has no databases that ICU sorts");
+        return regent_test_support::skip("this PostgreSQL has no databases that ICU sorts");
     }
     let service = service_of(&a).await;
     assert!(service.missorted.is_empty() && service.parameters.contains_key("version of ICU"), "{service:?}");

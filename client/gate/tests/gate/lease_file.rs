@@ -157,7 +157,7 @@ fn a_full_tmpfs_is_an_error() {
     });
     match opened {
         Ok(opened) => assert!(matches!(opened, Err(GateError::NoRoom { .. })), "{opened:?}"),
-        Err(error) => eprintln!("skipped: no file system can be mounted: {error}"),
+        Err(error) => skip(&format!("no file system can be mounted: {error}")),
     }
 }
 

@@ -10,7 +10,7 @@ async fn a_changed_link_starts_at_once_and_another_subscription_waits() {
     server.lease().open_until(1, until(LONG));
     let client = server.connect().await;
     if number(&client, "SELECT current_setting('server_version_num')::bigint").await < 160_000 {
-        return eprintln!("skipped: only PostgreSQL 16 and later let a link start at once");
+        return skip("only PostgreSQL 16 and later let a link start at once");
     }
     let starts = |name: &str| server.log().matches(&format!("subscription \"{name}\" has started")).count();
     let nowhere = format!("host={}", server.dir.path().join("missing").display());

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 mod absence;
 mod agents;
-#[path = "../common/mod.rs"]
+mod clones;
 mod common;
 mod confirm;
 mod deletion;
@@ -62,6 +62,7 @@ mod stray;
 mod subscriber;
 mod switchover;
 mod tags;
+mod tails;
 mod terms;
 mod timeline;
 mod unanswered;

@@ -8,7 +8,6 @@
 //! The tests need root and a loop device. Without these they are skipped, and the output names each skipped
 //! test.
 
-use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::fd::AsRawFd;
@@ -37,7 +36,7 @@ struct Mount {
 
 impl Mount {
     /// `None`, with the reason on stderr, if the file cannot be mounted.
-    fn new(test: &str, megabytes: u64) -> Option<Self> {
+    fn new(megabytes: u64) -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let (image, at) = (dir.path().join("image"), dir.path().join("mnt"));
         fs::create_dir(&at).unwrap();
@@ -46,7 +45,7 @@ impl Mount {
         let made =
             run(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&mount.image)).and_then(|()| mount.mount());
         if let Err(why) = made {
-            skipped(test, format!("it needs root and a loop device: {why}"));
+            regent_test_support::skip(&format!("it needs root and a loop device: {why}"));
             return None;
         }
         Some(mount)
@@ -85,12 +84,6 @@ impl Drop for Mount {
         // A failure here is ignored, because it would hide the one that matters.
         let _ = run(Command::new("umount").arg("-l").arg(&self.at));
     }
-}
-
-/// Reports a test that is not possible here. The message appears although the output of a passing test is
-/// hidden: the test runner captures only `eprintln!`.
-fn skipped(test: &str, why: impl Display) {
-    let _ = writeln!(std::io::stderr(), "skipped: {test}: {why}");
 }
 
 fn run(command: &mut Command) -> Result<(), String> {
@@ -167,22 +160,9 @@ fn missing(dir: &Path, last: usize) -> Result<usize, StartError> {
 }
 
 #[test]
-#[ignore = "the child of the next test"]
-fn a_skipped_test() {
-    skipped("a_skipped_test", "as an example");
-}
-
-#[test]
-fn a_skip_is_reported_although_the_test_passes() {
-    let output = test_alone("a_skipped_test").env_remove("RUST_TEST_NOCAPTURE").output().unwrap();
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && stderr.contains("skipped: a_skipped_test: as an example"), "{stderr}");
-}
-
-#[test]
 fn what_was_acknowledged_survives_a_power_cut() {
     for size in [200, 20_000] {
-        let Some(mount) = Mount::new("what_was_acknowledged_survives_a_power_cut", 256) else { return };
+        let Some(mount) = Mount::new(256) else { return };
         for round in 0..8 {
             let last = write_and_kill(&mount.data(), Durability::Full, size, 10 + 7 * round);
             mount.cut_power();
@@ -196,8 +176,7 @@ fn what_was_acknowledged_survives_a_power_cut() {
 #[test]
 fn a_power_cut_shows_a_missing_fdatasync_and_values_that_are_not_split() {
     for (durability, size) in [(Durability::FlushOnly, 200), (Durability::WholeValues, 20_000)] {
-        let test = "a_power_cut_shows_a_missing_fdatasync_and_values_that_are_not_split";
-        let Some(mount) = Mount::new(test, 256) else { return };
+        let Some(mount) = Mount::new(256) else { return };
         let last = write_and_kill(&mount.data(), durability, size, 50);
         mount.cut_power();
         match missing(&mount.data(), last) {
@@ -213,8 +192,7 @@ fn a_power_cut_shows_a_missing_fdatasync_and_values_that_are_not_split() {
 
 #[test]
 fn a_full_disk_ends_the_process_by_name_and_it_starts_again_when_there_is_room() {
-    let test = "a_full_disk_ends_the_process_by_name_and_it_starts_again_when_there_is_room";
-    let Some(mount) = Mount::new(test, 32) else { return };
+    let Some(mount) = Mount::new(32) else { return };
     let ballast = mount.at.join("ballast");
     fs::write(&ballast, vec![1; 8 << 20]).unwrap();
     let started = Instant::now();

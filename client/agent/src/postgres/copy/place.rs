@@ -186,7 +186,7 @@ mod tests {
                 assert!(matches!(at, Err(PostgresError::MountPoint(_))), "{at:?}");
                 below.unwrap();
             }
-            Err(error) => eprintln!("skipped: no directory can be mounted: {error}"),
+            Err(error) => regent_test_support::skip(&format!("no directory can be mounted: {error}")),
         }
     }
 }
