@@ -24,17 +24,17 @@ scrape_configs:
           cluster: prod
           region: us-east
         targets:
-          - 10.1.0.10:7408
-          - 10.1.0.20:8008
+          - 192.0.2.10:7408
+          - 192.0.2.15:8008
       - labels:
           cluster: prod
           region: us-west
         targets:
-          - 10.2.0.10:7408
-          - 10.2.0.20:8008
+          - 192.0.2.20:7408
+          - 192.0.2.25:8008
       - labels:
           cluster: prod
           region: eu-west
         targets:
-          - 10.3.0.10:7408
-          - 10.3.0.20:8008
+          - 192.0.2.30:7408
+          - 192.0.2.35:8008

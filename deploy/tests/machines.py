@@ -106,7 +106,7 @@ def connect(name: str, address: str) -> None:
     shell(f"""
         ip netns add {name}
         ip link add name {name} up master switch type veth peer name eth0 netns {name}
-        ip -n {name} address add {address}/8 dev eth0
+        ip -n {name} address add {address}/24 dev eth0
         ip -n {name} link set eth0 up
         ip -n {name} link set lo up
     """)

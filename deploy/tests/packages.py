@@ -12,7 +12,7 @@ from pathlib import Path
 from machines import Machine, commands, connect, expect, isolated, overlay, promotions, say, shell, until
 
 DEBIAN, PACKAGES, UPGRADES = map(Path, sys.argv[1:])
-HOSTS = {"us-east": "10.1.0.10", "us-west": "10.2.0.10", "eu-west": "10.3.0.10"}
+HOSTS = {"us-east": "192.0.2.10", "us-west": "192.0.2.20", "eu-west": "192.0.2.30"}
 PROCESSES = "systemctl show -P MainPID regentd regent-agent regent-proxy; head -1 /var/lib/postgresql/orders/postmaster.pid"
 machines: dict[str, Machine] = {}
 
@@ -25,7 +25,7 @@ def boot(name: str, root: Path) -> None:
 
 def create_machines() -> None:
     shell("ssh-keygen -q -t ed25519 -N '' -f id_ed25519")
-    for name, address in (HOSTS | {"admin": "10.0.0.1"}).items():
+    for name, address in (HOSTS | {"admin": "192.0.2.1"}).items():
         connect(name, address)
         root = overlay(DEBIAN, name)
         shell(f"""

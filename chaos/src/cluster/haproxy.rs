@@ -33,10 +33,10 @@ impl HaProxy {
         for (to, postgres) in cluster.postgres_seen_from(region).into_iter().enumerate() {
             let agent = cluster.link(region, to, cluster.http(to, Process::Agent))?;
             addresses.push((
-                format!("10.{}.0.20:5432 check port 8008", to + 1),
+                format!("192.0.2.{}5:5432 check port 8008", to + 1),
                 format!("{postgres} check addr {} port {}", agent.ip(), agent.port()),
             ));
-            addresses.push((format!("10.{}.0.20:5432", to + 1), postgres.to_string()));
+            addresses.push((format!("192.0.2.{}5:5432", to + 1), postgres.to_string()));
         }
         let mut config = EXAMPLE.to_owned();
         for (example, real) in addresses {

@@ -14,7 +14,7 @@ from statistics import median
 
 from lab import REGIONS, ROOT, Process, run, start, until, until_logged, write
 
-API = "api.geo.example.com"
+API = "api.geo.shop.example"
 REGENT = "192.0.2.54"
 GDNSD = "192.0.2.53"
 UNBOUND = "192.0.2.55"
@@ -47,13 +47,13 @@ def start_regent(keys: str = "", listen: str = REGENT) -> Process:
     regions = ", ".join(f'{{ region = "{name}", addresses = "{ip}" }}' for name, ip in zip(REGIONS, ADDRESSES))
     file = write("dns.toml", f"""{keys}
         listen = "{listen}"
-        zone = "geo.example.com"
-        name_servers = ["ns1.example.com"]
+        zone = "geo.shop.example"
+        name_servers = ["ns1.shop.example"]
         locations = "city.mmdb"
         regions.us-east = {{ latitude = 39.0, longitude = -77.5 }}
         regions.us-west = {{ latitude = 45.8, longitude = -119.7 }}
         regions.eu-west = {{ latitude = 53.3, longitude = -6.3 }}
-        names = [{{ name = "api", check = "http://api.example.com/healthz", regions = [{regions}] }}]""")
+        names = [{{ name = "api", check = "http://api.shop.example/healthz", regions = [{regions}] }}]""")
     run("regent-dns", "--config", file, "--check")
     process = start("dns", "regent-dns", "--config", file)
     until_answer(REGENT, EUROPE)
@@ -76,22 +76,22 @@ def answers() -> None:
     """Most of the cases are those of RFC 8906."""
     prepare()
     server = start_regent(listen="0.0.0.0, 0::0")
-    zone = "geo.example.com"
+    zone = "geo.shop.example"
     for arguments, expected in [
-        (f"aPi.GEO.example.com {PARIS}", rf"qr aa rd;.*100.0/24/24.*aPi.GEO.example.com.\s3\sIN\sA\s{EUROPE}"),
+        (f"aPi.GEO.shop.example {PARIS}", rf"qr aa rd;.*100.0/24/24.*aPi.GEO.shop.example.\s3\sIN\sA\s{EUROPE}"),
         (f"{API} +tcp +noedns +norecurse", rf"qr aa;.*ADDITIONAL: 0.*{EAST}"),
         (f"{API} -b 127.0.0.1", EAST),
         (f"{API} AAAA", "NOERROR.*ANSWER: 0, AUTHORITY: 1"),
         (f"{API} ANY", "RFC8482"),
         (f"x.{API}", "NXDOMAIN.*SOA"),
-        (f"{zone} NS", "ns1.example.com"),
+        (f"{zone} NS", "ns1.shop.example"),
         (f"{zone} TYPE1000", "NOERROR.*ANSWER: 0"),
         (f"{zone} SOA +zflag +ednsflags=0x40 +ednsopt=100", "qr aa rd; QUERY: 1, ANSWER: 1.*flags:; udp: 1232\n;; Q"),
         (f"{zone} SOA +edns=1 +noednsnegotiation", "BADVERS.*ANSWER: 0.*version: 0"),
         (f"{zone} SOA +dnssec", "NOERROR.*flags: do;"),
         (f"{zone} +opcode=15 +header-only +noedns", "NOTIMP"),
         (f"{zone} AXFR", "Transfer failed"),
-        ("example.com", "REFUSED.*flags: qr rd;"),
+        ("shop.example", "REFUSED.*flags: qr rd;"),
         ("version.bind CH TXT", "REFUSED"),
     ]:
         output = dig(REGENT, *arguments.split())
@@ -117,13 +117,13 @@ def start_unbound() -> None:
         module-config: "subnetcache iterator"
         send-client-subnet: {REGENT}
         local-zone: "." refuse
-        local-zone: "geo.example.com." transparent
+        local-zone: "geo.shop.example." transparent
     stub-zone:
-        name: "geo.example.com."
+        name: "geo.shop.example."
         stub-addr: {REGENT}
     """))
     until_answer(UNBOUND, EUROPE)
-    assert "REFUSED" in dig(UNBOUND, "example.com")
+    assert "REFUSED" in dig(UNBOUND, "shop.example")
 
 
 def outage() -> None:

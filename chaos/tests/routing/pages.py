@@ -28,7 +28,7 @@ WRITES_PER_SECOND = 180
 ROWS = 2500
 BOUND = 4
 VARNISH = "http://127.0.0.1:6081/"
-PRIMARY = "primary.orders.geo.example.com"
+PRIMARY = "primary.orders.geo.shop.example"
 
 
 class Session:

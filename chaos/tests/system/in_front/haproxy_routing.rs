@@ -79,7 +79,7 @@ fn until(what: &str, holds: impl Fn() -> bool) {
 fn start() -> (HaProxy, SocketAddr, SocketAddr) {
     let mut config = include_str!("../../../../deploy/monitoring/haproxy.cfg").to_owned();
     for number in 1..=3 {
-        let example = format!("10.{number}.0.20:5432");
+        let example = format!("192.0.2.{number}5:5432");
         let check = format!("{example} check port {}", serve(number, agent).port());
         config = config.replace(&format!("{example} check port 8008"), &check);
         config = config.replace(&example, &serve(number, server).to_string());

@@ -38,8 +38,8 @@ impl Prometheus {
         config =
             config.replace("/etc/prometheus/regent", &cluster.certificates().directory().to_string_lossy());
         for to in 0..cluster.regions() {
-            for (example, which) in [("10:7408", Process::Node), ("20:8008", Process::Agent)] {
-                let example = format!("10.{}.0.{example}", to + 1);
+            for (example, which) in [("0:7408", Process::Node), ("5:8008", Process::Agent)] {
+                let example = format!("192.0.2.{}{example}", to + 1);
                 ensure!(config.contains(&example), "deploy/monitoring/prometheus.yml has no {example}");
                 config = config.replace(&example, &cluster.http(to, which).to_string());
             }
