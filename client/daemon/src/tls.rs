@@ -47,18 +47,28 @@ impl Connector {
         {
             return Err(format!("{} has no valid certificate", file.display()));
         }
-        let provider = aws_lc_rs::default_provider();
         let mode = parameters.sslmode;
-        let verifier = Verifier { roots, mode, algorithms: provider.signature_verification_algorithms };
-        let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_no_client_auth();
-        config.resumption = Resumption::disabled();
-        Ok(Connector { tls: Arc::new(config).into(), mode })
+        Ok(Connector { tls: connector(Checks::Libpq(roots, mode))?, mode })
     }
+}
+
+/// For looking at a server's certificate, even one that rustls cannot use, such as X.509 version 1. It checks nothing,
+/// so no data may be sent over it.
+pub fn inspector() -> Result<TlsConnector, String> {
+    connector(Checks::Nothing)
+}
+
+fn connector(checks: Checks) -> Result<TlsConnector, String> {
+    let provider = aws_lc_rs::default_provider();
+    let verifier = Verifier { checks, algorithms: provider.signature_verification_algorithms };
+    let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
+        .with_safe_default_protocol_versions()
+        .map_err(|error| error.to_string())?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_no_client_auth();
+    config.resumption = Resumption::disabled();
+    Ok(Arc::new(config).into())
 }
 
 pub fn read(file: &Path) -> Result<Vec<u8>, String> {
@@ -74,12 +84,17 @@ pub fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String>
         .ok_or_else(|| format!("{} has no certificate in PEM format", file.display()))
 }
 
-/// Checks as libpq does: the chain if there are roots, and the name with `verify-full`. The handshake's signature is
-/// always checked, because channel binding relies on it.
+#[derive(Debug)]
+enum Checks {
+    Nothing,
+    /// The chain if there are roots, and the name with `verify-full`. The handshake's signature is always checked,
+    /// because channel binding relies on it.
+    Libpq(RootCertStore, SslMode),
+}
+
 #[derive(Debug)]
 struct Verifier {
-    roots: RootCertStore,
-    mode: SslMode,
+    checks: Checks,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -92,17 +107,18 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        let Checks::Libpq(roots, mode) = &self.checks else { return Ok(ServerCertVerified::assertion()) };
         let parsed = ParsedCertificate::try_from(certificate)?;
-        if !self.roots.is_empty() || self.mode >= SslMode::VerifyCa {
+        if !roots.is_empty() || *mode >= SslMode::VerifyCa {
             verify_server_cert_signed_by_trust_anchor(
                 &parsed,
-                &self.roots,
+                roots,
                 intermediates,
                 now,
                 self.algorithms.all,
             )?;
         }
-        if self.mode == SslMode::VerifyFull {
+        if *mode == SslMode::VerifyFull {
             verify_server_name(&parsed, name)?;
         }
         Ok(ServerCertVerified::assertion())
@@ -114,7 +130,10 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        match self.checks {
+            Checks::Nothing => Ok(HandshakeSignatureValid::assertion()),
+            Checks::Libpq(..) => verify_tls12_signature(message, certificate, signature, &self.algorithms),
+        }
     }
 
     fn verify_tls13_signature(
@@ -123,7 +142,10 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        match self.checks {
+            Checks::Nothing => Ok(HandshakeSignatureValid::assertion()),
+            Checks::Libpq(..) => verify_tls13_signature(message, certificate, signature, &self.algorithms),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

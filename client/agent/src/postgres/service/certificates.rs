@@ -4,18 +4,14 @@
 //! The server is asked for its own certificate as a client would ask. Its file may have been renewed without a reload.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use regent_core::postgres::service::Tls;
 use regent_core::status::days;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 
 use crate::postgres::encoding::os_string;
 use crate::postgres::files::off_thread;
@@ -134,7 +130,7 @@ async fn shake_hands(host: &str, port: u16) -> Option<Handshake> {
         b'N' => return Some(Handshake::Refused),
         _ => return None,
     }
-    let connector = TlsConnector::from(Arc::new(any_certificate()?));
+    let connector = regent_daemon::tls::inspector().ok()?;
     let Ok(mut stream) = connector.connect(ServerName::try_from("postgres").ok()?, stream).await else {
         return Some(Handshake::Accepted(None));
     };
@@ -144,53 +140,6 @@ async fn shake_hands(host: &str, port: u16) -> Option<Handshake> {
     let _ = stream.shutdown().await;
     let _ = stream.read(&mut [0]).await;
     Some(Handshake::Accepted(validity))
-}
-
-/// TLS that checks nothing. No data is sent over it.
-fn any_certificate() -> Option<ClientConfig> {
-    let provider = rustls::crypto::aws_lc_rs::default_provider();
-    let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms.supported_schemes()));
-    let config =
-        ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions();
-    Some(config.ok()?.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
-}
-
-#[derive(Debug)]
-struct AnyCertificate(Vec<SignatureScheme>);
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.clone()
-    }
 }
 
 #[cfg(test)]
