@@ -19,7 +19,7 @@ macro_rules! config {
         #[serde(deny_unknown_fields)]
         pub struct Config {
             $($fields)*
-            cluster: Option<String>,
+            pub(crate) cluster: Option<String>,
             #[serde(default)]
             pub(crate) nodes: Vec<$crate::Node>,
             #[serde(default)]

@@ -9,7 +9,7 @@ pub mod tls;
 
 pub use keys::{Common, Node, duration, read_token};
 pub use nodes::{NoRoutes, Nodes, Unions, union_routes};
-pub use program::{Daemon, Finding, run};
+pub use program::{Daemon, Finding, MOST_HTTP_CONNECTIONS, run};
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};

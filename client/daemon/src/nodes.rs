@@ -5,6 +5,7 @@ use crate::{Common, Node, Task, now, spawn};
 use futures::stream::{FuturesUnordered, StreamExt};
 use regent_client::{Client, Error, GroupName, NodeId, Options, Overview, Tls, UnionName, UnionRoutes};
 use regent_config::Problems;
+use regent_proto::http::Tokens;
 use regent_proto::transport::{Dialer, Limits, follow_revocations, warn_rarely};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -90,7 +91,19 @@ impl Node {
 }
 
 impl Nodes {
-    pub(crate) fn new(common: &Common, tls: Option<Tls>) -> Result<Nodes, Problems> {
+    /// Reads the certificates too.
+    pub fn load(common: &Common) -> Result<Nodes, Problems> {
+        let places = &common.places;
+        let files = common.tls.files().map_err(|missing| places.problem(missing.key, missing.to_string()))?;
+        Nodes::new(
+            common,
+            files.map(Tls::load).transpose().map_err(|error| places.problem("", error.to_string()))?,
+        )
+    }
+
+    pub fn new(common: &Common, tls: Option<Tls>) -> Result<Nodes, Problems> {
+        Tokens::check(common.http_token_file.as_deref(), tls.is_some())
+            .map_err(|error| common.places.problem("", error.to_string()))?;
         let mut sources = Vec::new();
         for node in &common.nodes {
             let client = Node::client(std::slice::from_ref(node), tls.as_ref())
@@ -98,6 +111,11 @@ impl Nodes {
             sources.push(Source { node: node.clone(), client, cluster: common.cluster.clone() });
         }
         Ok(Nodes { tls, sources })
+    }
+
+    /// One for each node.
+    pub fn clients(&self) -> Vec<Client> {
+        self.sources.iter().map(|source| source.client.clone()).collect()
     }
 
     /// The first answer of any node. It lacks the groups that do not exist, and may have further ones.
@@ -110,8 +128,7 @@ impl Nodes {
     }
 
     pub async fn ask_union(&self, union: &UnionName) -> Result<UnionRoutes, String> {
-        let clients: Vec<_> = self.sources.iter().map(|source| source.client.clone()).collect();
-        union_routes(&clients, union).await.map_err(|failure| failure.why)
+        union_routes(&self.clients(), union).await.map_err(|failure| failure.why)
     }
 
     /// Passes on each answer with the time at which it was requested. Answers come in any order, and include the

@@ -8,15 +8,14 @@ use regent_proto::transport::HttpPort;
 use regent_runtime::signal::Signals;
 use regent_runtime::{log, version};
 use std::io::Write;
-use std::net::Ipv4Addr;
-use std::path::Path;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// Bad usage or configuration.
 const EXIT_USAGE: u8 = 2;
-const MOST_HTTP_CONNECTIONS: usize = 64;
+pub const MOST_HTTP_CONNECTIONS: usize = 64;
 
 /// A line of `--check`: what was found, or what is wrong.
 pub type Finding = Result<String, String>;
@@ -24,10 +23,12 @@ pub type Finding = Result<String, String>;
 pub trait Daemon: Sized {
     const PROGRAM: &'static str;
     const HTTP_PORT: u16;
+    /// Where the configuration comes from, at the start and at each reload.
+    type Source: ?Sized;
     type Config: Clone + Into<Common>;
     type Site: Site;
 
-    fn load(file: &Path) -> Result<Self::Config, Problems>;
+    fn load(source: &Self::Source) -> Result<Self::Config, Problems>;
 
     fn check(config: Self::Config, nodes: Nodes) -> impl Future<Output = Result<Vec<Finding>, Problems>>;
 
@@ -38,42 +39,55 @@ pub trait Daemon: Sized {
     fn reload(&mut self, config: Self::Config, nodes: Nodes) -> Result<(), Problems>;
 
     fn site(&self) -> Arc<Self::Site>;
+
+    fn worker_threads() -> usize {
+        2
+    }
+
+    /// Where the HTTP port is, unless `http_listen` has an address.
+    fn http_host(&self) -> IpAddr {
+        Ipv4Addr::LOCALHOST.into()
+    }
+
+    /// Words problems for the way in which the configuration was given.
+    fn reword(problems: Problems) -> Problems {
+        problems
+    }
+
+    /// Finishes its work before the process ends. A second signal cuts this short.
+    fn drain(&self) -> impl Future<Output = ()> {
+        std::future::ready(())
+    }
 }
 
-pub fn run<D: Daemon>(file: &Path, is_check: bool) -> ExitCode {
-    try_run::<D>(file, is_check).unwrap_or_else(|problems| {
-        log::print(D::PROGRAM, &problems);
+pub fn run<D: Daemon>(source: &D::Source, is_check: bool) -> ExitCode {
+    try_run::<D>(source, is_check).unwrap_or_else(|problems| {
+        log::print(D::PROGRAM, &D::reword(problems));
+        log::flush();
         ExitCode::from(EXIT_USAGE)
     })
 }
 
-fn try_run<D: Daemon>(file: &Path, is_check: bool) -> Result<ExitCode, Problems> {
-    let config = D::load(file)?;
+fn try_run<D: Daemon>(source: &D::Source, is_check: bool) -> Result<ExitCode, Problems> {
+    let config = D::load(source)?;
     let common: Common = config.clone().into();
     // hickory warns of each malformed query.
     let filter = log::filter_from("REGENT_LOG").unwrap_or_else(|| "info".to_owned()) + ",hickory_proto=off";
     let _log = log::init(D::PROGRAM, common.log_format, &filter);
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(D::worker_threads()).enable_all().build();
     let runtime =
         runtime.map_err(|error| common.places.problem("", format!("cannot start threads: {error}")))?;
     let result = runtime.block_on(async {
-        let nodes = Nodes::new(&common, load_tls(&common)?)?;
+        let nodes = Nodes::load(&common)?;
         if is_check {
             return Ok(report(D::PROGRAM, &Box::pin(D::check(config, nodes)).await?));
         }
-        serve::<D>(file, config, nodes).await
+        serve::<D>(source, config, nodes).await
     });
     // A lookup of a host name may hang.
     runtime.shutdown_background();
     result
-}
-
-fn load_tls(common: &Common) -> Result<Option<Tls>, Problems> {
-    let places = &common.places;
-    let files = common.tls.files().map_err(|missing| places.problem(missing.key, missing.to_string()))?;
-    Tokens::check(common.http_token_file.as_deref(), files.is_some())
-        .map_err(|error| places.problem("", error.to_string()))?;
-    Ok(files.map(Tls::load).transpose().map_err(|error| places.problem("", error.to_string()))?)
 }
 
 fn report(program: &str, findings: &[Finding]) -> ExitCode {
@@ -86,27 +100,39 @@ fn report(program: &str, findings: &[Finding]) -> ExitCode {
     if findings.iter().all(Result::is_ok) { ExitCode::SUCCESS } else { ExitCode::from(EXIT_USAGE) }
 }
 
-async fn serve<D: Daemon>(file: &Path, config: D::Config, nodes: Nodes) -> Result<ExitCode, Problems> {
+async fn serve<D: Daemon>(source: &D::Source, config: D::Config, nodes: Nodes) -> Result<ExitCode, Problems> {
     let mut stop = Signals::stop();
     let mut hangup = Signals::reload();
     tracing::info!("{} {} starts", D::PROGRAM, version::FULL);
     let common: Common = config.clone().into();
     let tls = nodes.tls.clone();
     let mut daemon = D::start(config, nodes)?;
-    let _http = spawn("HTTP", serve_http(daemon.site(), common.clone(), tls.clone(), D::HTTP_PORT));
+    let address = common.http_listen.addresses(&[daemon.http_host()], D::HTTP_PORT).pop();
+    let _http =
+        address.map(|address| spawn("HTTP", serve_http(daemon.site(), common.clone(), tls.clone(), address)));
     loop {
         tokio::select! {
-            () = stop.recv() => return Ok(ExitCode::SUCCESS),
-            () = hangup.recv() => match reload(&mut daemon, file, &common, tls.clone()) {
+            () = stop.recv() => break,
+            () = hangup.recv() => match reload(&mut daemon, source, &common, tls.clone()) {
                 Ok(()) => tracing::info!("the configuration was reloaded"),
                 Err(problems) => tracing::error!("the configuration was not reloaded: {problems}"),
             },
         }
     }
+    tokio::select! {
+        () = daemon.drain() => {}
+        () = stop.recv() => {}
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
-fn reload<D: Daemon>(daemon: &mut D, file: &Path, old: &Common, tls: Option<Tls>) -> Result<(), Problems> {
-    let config = D::load(file)?;
+fn reload<D: Daemon>(
+    daemon: &mut D,
+    source: &D::Source,
+    old: &Common,
+    tls: Option<Tls>,
+) -> Result<(), Problems> {
+    let config = D::load(source)?;
     let new: Common = config.clone().into();
     if let Some(key) = old.needs_restart(&new) {
         return Err(new.places.problem(key, "this change needs a restart").into());
@@ -114,9 +140,7 @@ fn reload<D: Daemon>(daemon: &mut D, file: &Path, old: &Common, tls: Option<Tls>
     daemon.reload(config, Nodes::new(&new, tls)?)
 }
 
-async fn serve_http(site: Arc<impl Site>, common: Common, tls: Option<Tls>, usual_port: u16) {
-    let addresses = common.http_listen.addresses(&[Ipv4Addr::LOCALHOST.into()], usual_port);
-    let Some(&address) = addresses.first() else { return };
+async fn serve_http(site: Arc<impl Site>, common: Common, tls: Option<Tls>, address: SocketAddr) {
     let access = Access { tls, tokens: Tokens::default() };
     let _tokens = common.http_token_file.map(|file| spawn("HTTP tokens", access.tokens.clone().follow(file)));
     let port = HttpPort::open(address).await;

@@ -191,6 +191,7 @@ impl NameServer {
 impl Daemon for NameServer {
     const PROGRAM: &'static str = "regent-dns";
     const HTTP_PORT: u16 = 6482;
+    type Source = Path;
     type Config = Config;
     type Site = Shared;
 

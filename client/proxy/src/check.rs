@@ -3,16 +3,16 @@
 use crate::config::Config;
 use crate::control::{Instance, PATIENCE, explain};
 use crate::wire::{Failure, Wire};
-use crate::{Settings, discovery, load_tls, now};
+use crate::{Settings, discovery, hba, now};
 use regent_config::Problems;
+use regent_daemon::{Finding, Nodes};
 use regent_proxy_core::topology::{Role, Roster};
 use tokio::time::timeout;
 
 /// One line for each instance: what was found, or what is wrong.
-pub async fn check(config: Config) -> Result<Vec<Result<String, String>>, Problems> {
-    let tls = load_tls(&config)?;
+pub(crate) async fn check(config: Config, nodes: &Nodes) -> Result<Vec<Finding>, Problems> {
     crate::generation::open(&config)?;
-    let settings = Settings::load(config, tls.as_ref())?;
+    let settings = Settings::load(config, nodes)?;
     let mut lines = Vec::new();
     let mut groups: Vec<_> = settings.config.groups.iter().map(|group| group.name.clone()).collect();
     for union in &settings.config.unions {
@@ -43,11 +43,14 @@ pub async fn check(config: Config) -> Result<Vec<Result<String, String>>, Proble
         for (name, member) in &roster.members {
             let instance = Instance::new(name.clone(), member.address.clone());
             let subject = format!("group {group}, instance {name} at {}", member.address);
-            lines.push(match timeout(PATIENCE, visit(&instance, &roster, &settings)).await {
-                Ok(Ok(finding)) => Ok(format!("{subject}: {finding}")),
-                Ok(Err(failure)) => Err(format!("{subject}: {}", explain(&failure))),
-                Err(_) => Err(format!("{subject}: it does not answer")),
-            });
+            match timeout(PATIENCE, visit(&instance, &roster, &settings)).await {
+                Ok(Ok((finding, warnings))) => {
+                    lines.push(Ok(format!("{subject}: {finding}")));
+                    lines.extend(warnings.iter().map(|warning| Ok(format!("warning: {subject}: {warning}"))));
+                }
+                Ok(Err(failure)) => lines.push(Err(format!("{subject}: {}", explain(&failure)))),
+                Err(_) => lines.push(Err(format!("{subject}: it does not answer"))),
+            }
         }
     }
     for peer in &settings.config.peers {
@@ -61,7 +64,12 @@ pub async fn check(config: Config) -> Result<Vec<Result<String, String>>, Proble
     Ok(lines)
 }
 
-async fn visit(instance: &Instance, roster: &Roster, settings: &Settings) -> Result<String, Failure> {
+/// Returns what was found, and warnings.
+async fn visit(
+    instance: &Instance,
+    roster: &Roster,
+    settings: &Settings,
+) -> Result<(String, Vec<String>), Failure> {
     let mut wire = instance.open_control(settings).await?;
     if let Some(error) = wire.query("SELECT regent_proxy.verifier('')").await?.error {
         return Err(error.into());
@@ -72,7 +80,8 @@ async fn visit(instance: &Instance, roster: &Roster, settings: &Settings) -> Res
         }
         None => "its gate is too old for sessions to move",
     };
-    Ok(format!("{role}, {}", if wire.is_encrypted() { "with TLS" } else { "without TLS" }))
+    let warnings = hba::warnings(wire.query(hba::RULES).await?, &settings.config);
+    Ok((format!("{role}, {}", if wire.is_encrypted() { "with TLS" } else { "without TLS" }), warnings))
 }
 
 pub(crate) fn role_name(role: Role) -> &'static str {

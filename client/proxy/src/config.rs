@@ -2,14 +2,14 @@
 
 use ipnet::IpNet;
 use regent_client::{GroupName, RegionName, UnionName};
-use regent_config::{Document, Examples, HttpListen, Places, Problem, Problems};
+use regent_config::{Document, Examples, HttpListen, Problem, Problems};
+use regent_daemon::duration;
 pub(crate) use regent_daemon::tls::SslMode;
 use regent_daemon::tls::UpstreamParameters;
-use regent_daemon::{Node, duration};
-use regent_proto::transport::{TlsKeys, TlsMode, is_address};
-use regent_proxy_core::Tier;
+use regent_proto::transport::is_address;
+use regent_proxy_core::startup::LONGEST_NAME;
 use regent_proxy_core::union::{Port, Timeouts};
-use regent_runtime::log;
+use regent_proxy_core::{Tier, access};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +22,8 @@ pub const EXAMPLES: Examples = &[
     ("region", "\"eu-west\""),
     ("nodes", "[[nodes]] with address = \"10.1.0.10:7400\""),
     ("nodes.address", "\"10.1.0.10:7400\""),
+    ("access", "[[access]] with action = \"allow\" and roles = [\"app\"]"),
+    ("access.action", "\"allow\""),
     ("groups", "[[groups]] with name = \"orders\" and strong = \":6432\""),
     ("groups.name", "\"orders\""),
     ("groups.strong", "\":6432\""),
@@ -39,19 +41,13 @@ const DEFAULT_REGION_TIMEOUT: Duration = Duration::from_millis(300);
 const REGION_TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(3600);
 const DEFAULT_HOLD: Duration = Duration::from_secs(5);
 
-/// It has no `Debug`, because it has a password.
-#[derive(Clone, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Config {
-    /// If set, nodes of another cluster are ignored.
-    pub(crate) cluster: Option<String>,
+regent_daemon::config! {
     pub(crate) region: RegionName,
     #[serde(default = "host_name")]
     pub(crate) name: String,
     /// Of the role `regent_proxy`.
     #[serde(default)]
     pub(crate) password: String,
-    pub(crate) nodes: Vec<Node>,
     #[serde(default)]
     pub(crate) groups: Vec<GroupConfig>,
     #[serde(default)]
@@ -64,7 +60,9 @@ pub struct Config {
     pub(crate) peers: Vec<String>,
     /// Where clients may connect from, beside loopback.
     #[serde(default, deserialize_with = "networks")]
-    networks: Vec<IpNet>,
+    pub(crate) networks: Vec<IpNet>,
+    #[serde(default, deserialize_with = "access_rules")]
+    pub(crate) access: Vec<access::Rule>,
     /// Lets other machines connect without TLS.
     #[serde(default)]
     pub(crate) insecure: bool,
@@ -74,22 +72,10 @@ pub struct Config {
     #[serde(default)]
     pub(crate) upstream_parameters: UpstreamParameters,
     pub(crate) latency_samples: Option<crate::samples::SamplesConfig>,
-    #[serde(default)]
-    pub log_format: log::Format,
-    #[serde(default)]
-    pub(crate) http_listen: HttpListen,
-    pub(crate) http_token_file: Option<PathBuf>,
     /// Where forced failovers are remembered.
     pub(crate) state_dir: Option<PathBuf>,
-    tls: Option<TlsMode>,
-    tls_ca: Option<PathBuf>,
-    tls_cert: Option<PathBuf>,
-    tls_key: Option<PathBuf>,
-    tls_revoked: Option<PathBuf>,
     client_tls_cert: Option<PathBuf>,
     client_tls_key: Option<PathBuf>,
-    #[serde(skip)]
-    pub(crate) places: Places,
 }
 
 #[derive(Clone, Deserialize)]
@@ -119,6 +105,25 @@ pub(crate) struct UnionConfig {
     hold: Option<Duration>,
     #[serde(default, deserialize_with = "duration")]
     region_timeout: Option<Duration>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AccessConfig {
+    action: Action,
+    #[serde(default, deserialize_with = "rule_networks")]
+    networks: Vec<IpNet>,
+    #[serde(default, deserialize_with = "rule_names")]
+    roles: Vec<String>,
+    #[serde(default, deserialize_with = "rule_names")]
+    databases: Vec<String>,
+}
+
+#[derive(PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Action {
+    Allow,
+    Reject,
 }
 
 /// What happens to a session whose acknowledged commit was lost in a failover.
@@ -205,7 +210,11 @@ impl Config {
     fn problems(&self) -> Vec<Problem> {
         let upstream = &self.upstream_parameters;
         let rules = [
-            (self.nodes.is_empty(), "nodes", "name at least one node"),
+            (
+                self.nodes.is_empty(),
+                "nodes",
+                "name at least one node, like [[nodes]] with address = \"10.1.0.10:7400\"",
+            ),
             (
                 self.groups.is_empty() && self.unions.is_empty(),
                 "groups",
@@ -294,12 +303,6 @@ impl Config {
         problems
     }
 
-    pub(crate) fn tls_keys(&self) -> TlsKeys {
-        let [ca, cert, key, revoked] =
-            [&self.tls_ca, &self.tls_cert, &self.tls_key, &self.tls_revoked].map(Clone::clone);
-        TlsKeys { mode: self.tls, ca, cert, key, revoked }
-    }
-
     /// The configuration key, the certificate and the private key with which the proxy proves itself to clients.
     pub(crate) fn client_certificate(&self) -> Option<(&'static str, &PathBuf, &PathBuf)> {
         match &self.client_tls_cert {
@@ -333,10 +336,6 @@ impl Config {
             ("groups", ports != new_ports),
             ("region", self.region != new.region),
             ("state_dir", self.state_dir != new.state_dir),
-            ("tls", self.tls_keys() != new.tls_keys()),
-            ("log_format", self.log_format != new.log_format),
-            ("http_listen", self.http_listen != new.http_listen),
-            ("http_token_file", self.http_token_file != new.http_token_file),
         ];
         keys.into_iter().find_map(|(key, differs)| differs.then_some(key))
     }
@@ -352,4 +351,39 @@ fn networks<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<IpNet>, D::Error> 
         network.map_err(|_| D::Error::custom(format!("expected networks like \"10.0.0.0/8\", got {text:?}")))
     });
     networks.collect()
+}
+
+fn access_rules<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<access::Rule>, D::Error> {
+    let rules =
+        Vec::deserialize(from)?.into_iter().map(|AccessConfig { action, networks, roles, databases }| {
+            access::Rule { is_allowed: action == Action::Allow, networks, roles, databases }
+        });
+    Ok(rules.collect())
+}
+
+fn rule_networks<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<IpNet>, D::Error> {
+    at_least_one(networks(from)?)
+}
+
+/// A pattern of `pg_hba.conf`, or a name that PostgreSQL would cut, would silently match nobody.
+fn rule_names<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    let names = regent_config::list(from)?;
+    for name in &names {
+        let is_pattern = name.starts_with(['+', '@', '/'])
+            || ["all", "*", "sameuser", "samerole"].contains(&name.as_str());
+        if is_pattern || !(1..=LONGEST_NAME).contains(&name.len()) {
+            return Err(D::Error::custom(format!(
+                "expected exact names of 1 to {LONGEST_NAME} bytes, got {name:?}. To match all, leave the key out"
+            )));
+        }
+    }
+    at_least_one(names)
+}
+
+/// A list that a template has left empty must not open a rule to everybody.
+fn at_least_one<T, E: Error>(items: Vec<T>) -> Result<Vec<T>, E> {
+    if items.is_empty() {
+        return Err(E::custom("the list is empty. To match all, leave the key out"));
+    }
+    Ok(items)
 }

@@ -5,9 +5,9 @@ use crate::doubts::{self, Item};
 use crate::group::Group;
 use crate::scram::Secret;
 use crate::union::Reserve;
-use crate::upstream::{Proof, log_in};
 use crate::wire::{Failure, Reply, Wire};
 use crate::{ROLE, Settings, now};
+use regent_pgwire::login::{Proof, log_in};
 use regent_proxy_core::position::Lineage;
 use regent_proxy_core::startup::Startup;
 use regent_proxy_core::topology::{HEARTBEAT, Name, Observation, Role};
@@ -43,6 +43,8 @@ pub(crate) struct Instance {
     pub has_reports: AtomicBool,
     /// Why the control connection does not work.
     pub problem: Mutex<Option<String>>,
+    /// About its `pg_hba.conf` and the setup SQL.
+    pub warnings: Mutex<Vec<String>>,
     /// Asks for an observation now.
     pub wanted: Notify,
     /// Tells of each observation, and of the end of the control connection.
@@ -60,6 +62,7 @@ impl Instance {
             logins: Semaphore::new(MOST_LOGINS),
             has_reports: AtomicBool::new(true),
             problem: Mutex::default(),
+            warnings: Mutex::default(),
             wanted: Notify::new(),
             observed: watch::Sender::new(()),
             reserve: Reserve::default(),
@@ -134,9 +137,13 @@ pub(crate) fn explain(failure: &Failure) -> String {
 }
 
 pub(crate) async fn run(group: Arc<Group>, instance: Arc<Instance>) {
+    tokio::join!(crate::hba::follow(&group, &instance), stay_connected(&group, &instance));
+}
+
+async fn stay_connected(group: &Group, instance: &Instance) {
     loop {
         let asked = now();
-        let Err(failure) = Control::run(&group, &instance).await;
+        let Err(failure) = Control::run(group, instance).await;
         instance.set_problem(Some(explain(&failure)));
         // A server that is out of connections, or has a new password for the proxy, still serves its sessions.
         let is_running = matches!(&failure, Failure::Refused(error) if error.code == "53300" || error.code.starts_with("28"));

@@ -4,7 +4,7 @@ use crate::config::Config;
 use crate::group::Group;
 use crate::{Shared, now};
 use futures::stream::{FuturesUnordered, StreamExt};
-use regent_client::{Client, GroupName, GroupStatus, Mode, RegionName, Tls};
+use regent_client::{Client, GroupName, GroupStatus, Mode, RegionName};
 use regent_proto::transport::warn_rarely;
 use regent_proxy_core::topology::{HEARTBEAT, Member, Roster};
 use regent_runtime::lock::Lock;
@@ -17,11 +17,6 @@ use tokio_util::task::AbortOnDropHandle;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// After this many questions, all nodes are asked again: a nearer one may be back.
 const ROUNDS_PER_CHOICE: u64 = 30;
-
-/// One for each node.
-pub(crate) fn clients(config: &Config, tls: Option<&Tls>) -> Result<Vec<Client>, String> {
-    config.nodes.chunks(1).map(|node| regent_daemon::Node::client(node, tls)).collect()
-}
 
 /// Asks all of these nodes. Returns the first answer, and the index of its node.
 pub(crate) async fn ask_all(

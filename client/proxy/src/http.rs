@@ -6,9 +6,8 @@ use crate::statistics::DESTINATIONS;
 use crate::union::Union;
 use crate::{Shared, now};
 use regent_proto::http::metrics::Scrape;
-use regent_proto::http::{Access, Answer, Request, Site, StatusCode, Tokens, document, verdict};
+use regent_proto::http::{Answer, Request, Site, StatusCode, document, verdict};
 use regent_proto::rights::Server;
-use regent_proto::transport::HttpPort;
 use regent_proxy_core::Tier;
 use regent_proxy_core::union::Port;
 use regent_runtime::lock::Lock;
@@ -17,9 +16,6 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
-
-const USUAL_PORT: u16 = 6480;
-pub(crate) const MOST_CONNECTIONS: usize = 64;
 
 pub(crate) struct ProxySite {
     pub shared: Arc<Shared>,
@@ -45,20 +41,6 @@ impl ProxySite {
         let members = self.unions.iter().flat_map(|union| union.groups());
         let others = members.filter(|member| !self.groups.iter().any(|group| group.name == member.name));
         self.groups.iter().cloned().chain(others).collect()
-    }
-
-    /// Listens on the address of the first strong port, unless `http_listen` has one.
-    pub async fn serve(self: Arc<Self>) {
-        let config = self.shared.settings().config.clone();
-        let hosts: Vec<_> = config.ports().into_iter().map(|(_, address)| address.ip()).collect();
-        let Some(&address) = config.http_listen.addresses(&hosts, USUAL_PORT).first() else { return };
-        let access = Access { tls: self.shared.tls.clone(), tokens: Tokens::default() };
-        if let Some(file) = config.http_token_file {
-            self.shared.spawn("HTTP tokens", access.tokens.clone().follow(file));
-        }
-        let port = HttpPort::open(address).await;
-        tracing::info!("health checks and metrics are served on {}", port.address().unwrap_or(address));
-        port.answer(self.clone(), access, MOST_CONNECTIONS, self.shared.end.clone()).await;
     }
 
     /// A failover leaves it healthy: a load balancer would otherwise end the sessions that are about to move.
@@ -194,6 +176,7 @@ fn group_status(group: &Group) -> Value {
             "round_trip_ms": server.map(|server| server.round_trip.as_micros() as f64 / 1e3),
             "staleness_ms": topology.staleness(&instance.name, now()).map(|age| age.as_millis() as u64),
             "problem": *instance.problem.locked(),
+            "warnings": *instance.warnings.locked(),
         })
     });
     json!({

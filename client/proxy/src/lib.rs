@@ -12,34 +12,39 @@ mod discovery;
 mod doubts;
 mod generation;
 mod group;
+mod hba;
 mod http;
 mod login;
 mod peers;
+mod places;
+mod program;
 mod relay;
 mod router;
 mod samples;
-mod scram;
+mod standing;
 mod statistics;
 mod tls;
 mod union;
 mod upstream;
-mod wire;
 
-pub use check::check;
 pub use config::{Config, EXAMPLES};
+pub use program::main;
 
 use group::{Group, Section};
 use http::ProxySite;
 use login::{Login, Visitor};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use places::{MOST_STRANGERS, Places};
 use regent_client::{Client, Tls};
 use regent_config::Problems;
-use regent_proto::http::Tokens;
+use regent_daemon::{MOST_HTTP_CONNECTIONS, Nodes, now};
+use regent_pgwire::{scram, wire};
 use regent_proto::http::metrics::Durations;
 use regent_proto::scram::{ITERATIONS, Key, Verifier};
 use regent_proto::transport::warn_rarely;
 use regent_proxy_core::notice::Notice;
 use regent_proxy_core::statements::Texts;
+use regent_proxy_core::throttle::Throttle;
 use regent_proxy_core::topology::Roster;
 use regent_proxy_core::union::Membership;
 use regent_proxy_core::{Tier, Time};
@@ -48,8 +53,8 @@ use regent_runtime::lock::Lock;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock, Mutex};
-use std::time::{Duration, Instant, SystemTime};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
 use tls::{Acceptor, Connector};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -72,11 +77,6 @@ const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(10);
 pub struct Limits {
     pub waiting_sessions: usize,
     pub waiting_bytes: usize,
-}
-
-fn now() -> Time {
-    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-    START.elapsed()
 }
 
 fn shutting_down(code: &str) -> Notice {
@@ -110,13 +110,11 @@ struct Settings {
 }
 
 impl Settings {
-    fn load(config: Config, tls: Option<&Tls>) -> Result<Settings, Problems> {
+    fn load(config: Config, nodes: &Nodes) -> Result<Settings, Problems> {
         let places = &config.places;
-        Tokens::check(config.http_token_file.as_deref(), tls.is_some())
-            .map_err(|error| places.problem("", error.to_string()))?;
         let (to_clients, upstream) = Settings::read_certificates(&config)?;
         Ok(Settings {
-            nodes: discovery::clients(&config, tls).map_err(|why| places.problem("nodes", why))?,
+            nodes: nodes.clients(),
             name_servers: samples::NameServers::load(&config)
                 .map_err(|why| places.problem("latency_samples", why))?,
             to_clients,
@@ -140,14 +138,6 @@ impl Settings {
     }
 }
 
-fn load_tls(config: &Config) -> Result<Option<Tls>, Problems> {
-    let files = config
-        .tls_keys()
-        .files()
-        .map_err(|missing| config.places.problem(missing.key, missing.to_string()))?;
-    Ok(files.map(Tls::load).transpose().map_err(|error| config.places.problem("", error.to_string()))?)
-}
-
 /// What all groups share.
 struct Shared {
     settings: Mutex<Arc<Settings>>,
@@ -164,7 +154,8 @@ struct Shared {
     samples: samples::Samples,
     waiting: Semaphore,
     waiting_bytes: Semaphore,
-    logins: Arc<Semaphore>,
+    places: Places,
+    throttle: Mutex<Throttle>,
     sessions: TaskTracker,
     most_connections: usize,
     is_draining: AtomicBool,
@@ -177,7 +168,8 @@ impl Shared {
         let logins = MOST_LOGINS.min(descriptors / 16);
         // Control connections, peers, nodes and HTTP keep theirs, however many clients come.
         let reserved = logins
-            + http::MOST_CONNECTIONS
+            + MOST_STRANGERS
+            + MOST_HTTP_CONNECTIONS
             + 32 * (1 + settings.config.groups.len() + 2 * settings.config.unions.len());
         let help = "How long transactions waited for a server or for replay, unless their session stayed at the primary.";
         Shared {
@@ -193,7 +185,8 @@ impl Shared {
             samples: samples::Samples::default(),
             waiting: Semaphore::new(limits.waiting_sessions),
             waiting_bytes: Semaphore::new(limits.waiting_bytes),
-            logins: Arc::new(Semaphore::new(logins)),
+            places: Places::new(logins),
+            throttle: Mutex::default(),
             sessions: TaskTracker::new(),
             most_connections: descriptors.saturating_sub(reserved),
             is_draining: AtomicBool::new(false),
@@ -285,8 +278,12 @@ impl Proxy {
     }
 
     pub fn with_limits(config: Config, limits: Limits) -> Result<Proxy, Problems> {
-        let tls = load_tls(&config)?;
-        let settings = Settings::load(config.clone(), tls.as_ref())?;
+        let nodes = Nodes::load(&config.clone().into())?;
+        Proxy::open(config, nodes, limits)
+    }
+
+    fn open(config: Config, nodes: Nodes, limits: Limits) -> Result<Proxy, Problems> {
+        let settings = Settings::load(config.clone(), &nodes)?;
         let mut ports = Vec::new();
         for (key, address) in config.ports() {
             ports.push(listen(address).map_err(|error| {
@@ -297,7 +294,7 @@ impl Proxy {
             })?);
         }
         let generations = generation::open(&settings.config)?;
-        let shared = Arc::new(Shared::new(settings, tls, limits, generations));
+        let shared = Arc::new(Shared::new(settings, nodes.tls, limits, generations));
         let groups = config.groups.iter().enumerate();
         let groups: Arc<[_]> = groups
             .map(|(index, group)| {
@@ -330,14 +327,13 @@ impl Proxy {
             unions.push(union);
         }
         let site = Arc::new(ProxySite { shared: shared.clone(), groups, unions });
-        shared.spawn("HTTP", site.clone().serve());
         shared.spawn("latency samples", samples::send(shared.clone()));
         shared.spawn("certificates", shared.clone().follow_certificates());
         Ok(Proxy { site, addresses, revocations: discovery::revocations(&shared) })
     }
 
     /// Learns the instances from the nodes from now on.
-    pub fn follow_nodes(&self) {
+    fn follow_nodes(&self) {
         for group in self.site.groups.iter() {
             self.site.shared.spawn("discovery", discovery::follow(group.clone()));
         }
@@ -373,11 +369,16 @@ impl Proxy {
 
     /// Takes over the whole configuration, or nothing of it.
     pub fn reload(&mut self, config: Config) -> Result<(), Problems> {
+        let nodes = Nodes::new(&config.clone().into(), self.site.shared.tls.clone())?;
+        self.reload_with(config, &nodes)
+    }
+
+    fn reload_with(&mut self, config: Config, nodes: &Nodes) -> Result<(), Problems> {
         let shared = &self.site.shared;
         if let Some(key) = shared.settings().config.needs_restart(&config) {
             return Err(config.places.problem(key, "this change needs a restart of the proxy").into());
         }
-        let settings = Arc::new(Settings::load(config, shared.tls.as_ref())?);
+        let settings = Arc::new(Settings::load(config, nodes)?);
         *shared.settings.locked() = settings.clone();
         for group in self.site.groups.iter() {
             group.peers.configure(group, &settings.config.peers);
@@ -442,8 +443,9 @@ async fn accept(listener: TcpListener, entrance: Entrance, groups: Arc<[Arc<Grou
         };
         let shared = &group.shared;
         samples::measure(shared, &stream, client.ip().to_canonical());
-        let permit = shared.logins.clone().acquire_owned().await;
         let address = client.ip().to_canonical();
+        let is_in_networks = shared.settings().config.admits(address);
+        let Some(permit) = shared.places.take(is_in_networks).await else { continue };
         let login = Login { group: group.clone(), seat, port, address, settings: shared.settings() };
         let span = tracing::error_span!("session", %client, user = Empty, database = Empty, application_name = Empty);
         let login = Box::pin(login.run(stream).instrument(span));

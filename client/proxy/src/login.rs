@@ -1,25 +1,28 @@
 //! From an accepted connection to a session: TLS, the startup packet, authentication, and the first server.
 
 use crate::cancel::{self, Cancel};
-use crate::control::explain;
+use crate::control::{Instance, explain};
 use crate::group::Group;
 use crate::relay::Relay;
 use crate::router::{PAUSE, Router, Want};
 use crate::scram::{self, Secret};
+use crate::standing::Standing;
 use crate::statistics::count;
 use crate::tls::{ALPN, Acceptor};
 use crate::union::Seat;
-use crate::upstream::{Account, Link, Method, NEEDS_SCRAM};
+use crate::upstream::{Account, Link};
 use crate::wire::{Failure, Wire};
-use crate::{Settings, now, peers, shutting_down};
+use crate::{ROLE, Settings, now, peers, shutting_down};
+use regent_pgwire::login::{Method, NEEDS_SCRAM, ask_method};
 use regent_proto::scram::Verifier;
 use regent_proto::transport::warn_rarely;
 use regent_proxy_core::frame::{message, split_string};
 use regent_proxy_core::notice::Notice;
 use regent_proxy_core::session::{Demand, Session};
-use regent_proxy_core::startup::{Greeting, Startup};
+use regent_proxy_core::startup::{Greeting, LONGEST_NAME, Startup};
 use regent_proxy_core::topology::{Name, Topology};
-use regent_proxy_core::{Side, Tier};
+use regent_proxy_core::{Side, Tier, access};
+use regent_runtime::lock::Lock;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -29,12 +32,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::either::Either;
 use tracing::Span;
 
-/// The time for a client's own part of the login.
-const PATIENCE: Duration = Duration::from_secs(15);
 /// The first byte of a TLS handshake. No valid startup packet begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// PostgreSQL cuts role names and `application_name` to this length.
-const LONGEST_NAME: usize = 63;
 /// If this machine is lost, the server releases the locks of its sessions after 11 s instead of two hours.
 const KEEPALIVES: [(&str, &str); 3] =
     [("tcp_keepalives_idle", "5"), ("tcp_keepalives_interval", "2"), ("tcp_keepalives_count", "3")];
@@ -56,41 +55,73 @@ pub(crate) struct Login {
 impl Login {
     /// `None` if the connection has been dealt with.
     pub async fn run(mut self, stream: TcpStream) -> Option<Visitor> {
-        let (mut client, greeting) = timeout(PATIENCE, self.greet(stream)).await.ok()?.ok()?;
-        let failure = match greeting.and_then(|greeting| self.check(&client, greeting)) {
+        let shared = self.group.shared.clone();
+        let (client, greeting) = shared.places.limit(Box::pin(self.greet(stream))).await.ok()?.ok()?;
+        let error = match greeting.and_then(|greeting| self.check(&client, greeting)) {
             Ok(Greeting::Cancel { key, is_forwarded }) => {
-                let _ = timeout(PATIENCE, cancel::handle(&self.group.shared, key, is_forwarded)).await;
+                let _ = shared.places.limit(Box::pin(cancel::handle(&shared, key, is_forwarded))).await;
                 return None;
             }
-            Ok(Greeting::Login(startup)) if startup.mentions(peers::PARAMETER) => {
-                match self.authenticate(&mut client, &startup, self.settings.verifier.clone()).await {
-                    Ok(_) => {
-                        return client
-                            .send(&scram::request(scram::OK, &[]))
-                            .await
-                            .ok()
-                            .map(|()| Visitor::Peer(client));
-                    }
-                    Err(failure) => failure,
-                }
-            }
-            Ok(Greeting::Login(startup)) => match Box::pin(self.start_session(&mut client, startup)).await {
-                Ok((session, router, cancel)) => {
-                    return Some(Visitor::Client(Box::new(Relay::new(client, session, router, cancel))));
-                }
-                Err(failure) => failure,
-            },
-            Ok(Greeting::Tls | Greeting::Gss) => {
-                Notice::violation("encryption was negotiated already").into()
-            }
-            Err(error) => error.into(),
+            Ok(Greeting::Login(startup)) => return self.log_in(client, startup).await,
+            Ok(Greeting::Tls | Greeting::Gss) => Notice::violation("encryption was negotiated already"),
+            Err(error) => error,
         };
-        if let Failure::Refused(error) = failure {
-            warn_rarely(format!("login from {} failed: {error}", self.address));
-            count(&self.group.statistics.errors, &error.code);
-            let _ = timeout(PATIENCE, client.send(&error.fatal().encode())).await;
-        }
+        warn_rarely(format!("login from {} failed: {error}", self.address));
+        self.refuse(client, error).await;
         None
+    }
+
+    async fn log_in(&mut self, mut client: Wire, startup: Startup) -> Option<Visitor> {
+        let is_peer = startup.mentions(peers::PARAMETER);
+        let role = if is_peer { ROLE.as_bytes() } else { startup.user() }.to_vec();
+        let delay = self.group.shared.throttle.locked().delay(self.address, &role, now());
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
+        let outcome = if is_peer {
+            self.authenticate(&mut client, &startup, self.settings.verifier.clone()).await.map(|_| None)
+        } else {
+            Box::pin(self.start_session(&mut client, startup)).await.map(Some)
+        };
+        if outcome.is_ok() {
+            self.group.shared.throttle.locked().succeed(self.address, &role);
+        }
+        match outcome {
+            Ok(Some((session, router, cancel))) => {
+                Some(Visitor::Client(Box::new(Relay::new(client, session, router, cancel))))
+            }
+            Ok(None) => {
+                client.send(&scram::request(scram::OK, &[])).await.ok().map(|()| Visitor::Peer(client))
+            }
+            Err(Failure::Refused(error)) => {
+                sleep(self.note_failure(&role, &error)).await;
+                self.refuse(client, error).await;
+                None
+            }
+            Err(Failure::Io(_)) => None,
+        }
+    }
+
+    /// Logs it, and returns how long the refusal has to wait.
+    fn note_failure(&self, role: &[u8], error: &Notice) -> Duration {
+        let line = format!("login from {} failed: {error}", self.address);
+        // Class 28 is "invalid authorization". An outage is no fault of the client.
+        if !error.code.starts_with("28") {
+            warn_rarely(line);
+            return Duration::ZERO;
+        }
+        let mut throttle = self.group.shared.throttle.locked();
+        if throttle.take_line(now()) {
+            tracing::warn!("{line}");
+        } else {
+            warn_rarely("too many logins fail to log each; regent_proxy_errors_total counts them".to_owned());
+        }
+        throttle.fail(self.address, role, now())
+    }
+
+    async fn refuse(&self, mut client: Wire, error: Notice) {
+        count(&self.group.statistics.errors, &error.code);
+        let _ = self.group.shared.places.limit(client.send(&error.fatal().encode())).await;
     }
 
     async fn greet(&self, stream: TcpStream) -> io::Result<(Wire, Result<Greeting, Notice>)> {
@@ -160,8 +191,9 @@ impl Login {
         mut startup: Startup,
     ) -> Result<(Session, Router, Cancel), Failure> {
         for name in ["user", "database", "application_name"] {
-            Span::current().record(name, &*String::from_utf8_lossy(cut(startup.get(name), LONGEST_NAME)));
+            Span::current().record(name, &*String::from_utf8_lossy(startup.name(name)));
         }
+        access::check(&self.settings.config.access, self.address, &startup)?;
         if self.group.shared.is_draining() {
             return Err(shutting_down("57P03").into());
         }
@@ -174,7 +206,7 @@ impl Login {
             client.send(&negotiation).await?;
         }
         let hold = self.seat.as_ref().map_or_else(|| self.group.config().hold(), Seat::hold);
-        let verifier = timeout(hold, self.find_verifier(startup.get("user"))).await.map_err(|_| {
+        let standing = timeout(hold, self.find_standing(&startup)).await.map_err(|_| {
             if let Some(seat) = &self.seat {
                 return seat.unreachable();
             }
@@ -182,7 +214,7 @@ impl Login {
                 format!("regent-proxy has no usable connection to any instance of group {}", self.group.name);
             Notice::error("57P03", message, "The proxy's log and `regent-proxy --check` say why.")
         })?;
-        let secret = match verifier {
+        let secret = match standing.verifier.clone() {
             Some(verifier) => Some(self.authenticate(client, &startup, verifier).await?),
             None => None,
         };
@@ -191,9 +223,21 @@ impl Login {
         let mut router = Router::new(self.group.clone(), self.seat.clone(), self.account(startup, secret));
         let demand = Demand { tier: self.port, after: None, hash: 0, is_failed: false };
         let want = Want { demand, settings: None, pin: None, bytes: 0, avoided: Vec::new() };
+        if router.account.secret.is_some()
+            && let Some(primary) = self.judge(&standing)
+        {
+            let opening = Box::pin(Link::open(&self.group, primary, &router.account, Side::Reader, None));
+            match timeout(hold, opening).await.map_err(|_| router.timed_out(Tier::Strong))? {
+                Ok(link) => link.close(),
+                Err(Failure::Io(error)) => return Err(interrupted(&error).into()),
+                Err(refusal) => return Err(refusal),
+            }
+        }
         let side = match router.account.secret {
-            Some(_) => timeout(hold, router.find(want)).await.map_err(|_| router.timed_out(self.port))??,
-            None => Box::pin(self.pass_through(client, &mut router, &want)).await?,
+            Some(_) => {
+                timeout(hold, router.find_first(want)).await.map_err(|_| router.timed_out(self.port))??
+            }
+            None => Box::pin(self.pass_through(client, &mut router, &want, &standing)).await?,
         };
         if let Some(seat) = &self.seat {
             seat.check_database(&router.account.startup)?;
@@ -202,7 +246,7 @@ impl Login {
             router.link(Some(side)).ok_or_else(|| io::Error::other("the server connection is gone"))?;
         let cancel = Cancel::register(self.group.shared.clone(), link.welcome.key);
         cancel.aim_at(Some(link));
-        session.attach(side, link.id, link.has_reports);
+        session.attach(side, link.id, link.gate);
         client.send(&self.welcome(&mut session, link, &cancel)).await?;
         router.account.tier.get_or_init(|| session.reports().tier.name());
         Ok((session, router, cancel))
@@ -220,8 +264,15 @@ impl Login {
                 .concat();
             startup.set("application_name", name);
         }
-        let expects_scram = self.reserved_verifier(startup.get("user")).is_some().into();
-        Account { startup, port: self.port, secret, expects_scram, tier: Default::default() }
+        let expects_scram = self.reserved_verifier(startup.user()).is_some().into();
+        Account {
+            startup,
+            port: self.port,
+            secret,
+            expects_scram,
+            tier: Default::default(),
+            defaults: Default::default(),
+        }
     }
 
     fn welcome(&self, session: &mut Session, link: &mut Link, cancel: &Cancel) -> Vec<u8> {
@@ -241,39 +292,36 @@ impl Login {
         messages.concat()
     }
 
-    /// The primary has the newest passwords. The read ports ask nearby, because they log in nearby.
-    fn verifier_source(&self, topology: &Topology, avoided: &[Name]) -> Option<Name> {
-        let primary = topology
-            .ready()
-            .filter(|name| (self.port == Tier::Strong || !avoided.is_empty()) && !avoided.contains(name));
-        primary.or_else(|| topology.nearest_server(avoided)).cloned()
+    /// The primary, if a standby could admit a login that the primary refuses. The login then goes there first.
+    fn judge(&self, standing: &Standing) -> Option<Arc<Instance>> {
+        if self.port != Tier::Strong && standing.is_doubtful { self.group.ready_instance() } else { None }
     }
 
     /// In a union, asks whichever region the port leads to.
-    async fn find_verifier(&mut self, user: &[u8]) -> Option<Verifier> {
+    async fn find_standing(&mut self, startup: &Startup) -> Standing {
         while let Some(seat) = &mut self.seat {
             self.group = seat.follow().await;
             let seat = seat.clone();
-            if let Some(verifier) = self.reserved_verifier(user) {
-                return Some(verifier);
+            if let Some(verifier) = self.reserved_verifier(startup.user()) {
+                return Standing { verifier: Some(verifier), ..Standing::default() };
             }
             tokio::select! {
-                verifier = self.verifier(user) => return verifier,
+                standing = self.standing(startup) => return standing,
                 () = seat.until_displaced() => {}
             }
         }
-        self.verifier(user).await
+        self.standing(startup).await
     }
 
     fn reserved_verifier(&self, user: &[u8]) -> Option<Verifier> {
         self.seat.as_ref().and_then(|_| self.group.ready_instance())?.reserve.verifier(user)
     }
 
-    async fn verifier(&self, user: &[u8]) -> Option<Verifier> {
-        let sql = verifier_query(user);
+    async fn standing(&self, startup: &Startup) -> Standing {
+        let sql = Standing::query(startup, self.port);
         let mut avoided = Vec::new();
         loop {
-            let source = self.verifier_source(&self.group.topology(), &avoided);
+            let source = verifier_source(&self.group.topology(), &avoided);
             let Some(instance) = source.as_ref().and_then(|name| self.group.instance(name)) else {
                 avoided.clear();
                 sleep(PAUSE).await;
@@ -281,19 +329,11 @@ impl Login {
             };
             let reply = tokio::select! {
                 reply = instance.query(sql.clone()) => reply,
-                () = self.group.until(|topology| self.verifier_source(topology, &avoided) != source) => continue,
+                () = self.group.until(|topology| verifier_source(topology, &avoided) != source) => continue,
             };
-            match reply.map(|reply| (reply.error, reply.rows.concat())) {
-                // A standby may not have a new role yet.
-                Some((None, stored))
-                    if stored.is_empty()
-                        && avoided.is_empty()
-                        && self.group.topology().ready().is_some_and(|primary| *primary != instance.name) => {
-                }
-                Some((None, stored)) => return Verifier::parse(&stored),
-                // The name is not valid in the server's encoding.
-                Some((Some(error), _)) if error.code.starts_with("22") => return None,
-                Some((Some(error), _)) => {
+            match reply.map(Standing::read) {
+                Some(Ok(standing)) => return standing,
+                Some(Err(error)) => {
                     warn_rarely(format!(
                         "instance {} cannot check passwords: {}",
                         instance.name,
@@ -312,7 +352,10 @@ impl Login {
         startup: &Startup,
         verifier: Verifier,
     ) -> Result<Secret, Failure> {
-        timeout(PATIENCE, scram::accept(client, verifier))
+        self.group
+            .shared
+            .places
+            .limit(Box::pin(scram::accept(client, verifier)))
             .await??
             .ok_or_else(|| wrong_password(startup).into())
     }
@@ -323,6 +366,7 @@ impl Login {
         client: &mut Wire,
         router: &mut Router,
         want: &Want<'_>,
+        standing: &Standing,
     ) -> Result<Side, Failure> {
         // Such a session has one connection for good, so on the causal port that must be to the primary.
         let tier = if self.port == Tier::Eventual { Tier::Eventual } else { Tier::Strong };
@@ -339,29 +383,69 @@ impl Login {
                 None => sleep(PAUSE).await,
             }
         };
-        match timeout(PATIENCE, Link::open(&self.group, instance, &router.account, side, Some(client)))
-            .await?
-        {
-            // The server trusts the address of the proxy, which says nothing about a client on another machine.
-            Ok(link) if link.welcome.method == Method::Trust && !self.address.is_loopback() => link.close(),
-            Ok(link) => {
+        let instance = self.judge(standing).unwrap_or(instance);
+        let opening = Box::pin(self.open_relayed(client, instance, &router.account, side, standing));
+        let opened = self.group.shared.places.limit(opening).await?;
+        match opened {
+            Ok(Some(link)) => {
                 router.links[side as usize] = Some(link);
                 return Ok(side);
             }
+            Ok(None) => {}
             Err(Failure::Refused(error)) if error.code == NEEDS_SCRAM => {}
             Err(Failure::Io(error)) if !client.has_ended() => {
-                return Err(Notice::unavailable(format!("the login at PostgreSQL failed: {error}")).into());
+                return Err(interrupted(&error).into());
             }
             Err(failure) => return Err(failure),
         }
         let startup = &router.account.startup;
         warn_rarely(
-            "a role does not exist, has no SCRAM password, or is too privileged for the proxy".to_owned(),
+            "a role does not exist, has no valid SCRAM password, or is too privileged for the proxy"
+                .to_owned(),
         );
-        self.authenticate(client, startup, scram::decoy(startup.get("user"), &self.group.shared.decoy_seed))
+        self.authenticate(client, startup, scram::decoy(startup.user(), &self.group.shared.decoy_seed))
             .await?;
         Err(wrong_password(startup).into())
     }
+
+    /// `None` if the server would not authenticate the client.
+    async fn open_relayed(
+        &self,
+        client: &mut Wire,
+        instance: Arc<Instance>,
+        account: &Account,
+        side: Side,
+        standing: &Standing,
+    ) -> Result<Option<Link>, Failure> {
+        // A server that trusts the proxy's address knows nothing about a client on another machine, yet it would act on
+        // its options at once. A server that asks for a password ignores them until it has the right one.
+        let can_be_trusted = self.address.is_loopback() && !standing.is_expired;
+        if !can_be_trusted {
+            let server = instance.connect(&self.settings).await?;
+            if ask_method(server, &account.startup).await? != Method::Relayed {
+                return Ok(None);
+            }
+        }
+        let link = Link::open(&self.group, instance, account, side, Some(client)).await?;
+        // `pg_hba.conf` may have been reloaded in between.
+        if !can_be_trusted && link.welcome.method == Method::Trust {
+            link.close();
+            return Ok(None);
+        }
+        Ok(Some(link))
+    }
+}
+
+/// A standby may not know of a new password yet, so it is asked only if the primary cannot be.
+fn verifier_source(topology: &Topology, avoided: &[Name]) -> Option<Name> {
+    match topology.ready() {
+        Some(primary) if !avoided.contains(primary) => Some(primary.clone()),
+        _ => topology.nearest_server(avoided).cloned(),
+    }
+}
+
+fn interrupted(error: &io::Error) -> Notice {
+    Notice::unavailable(format!("the login at PostgreSQL failed: {error}"))
 }
 
 async fn encrypt(client: Wire, acceptor: &Acceptor, is_direct: bool) -> io::Result<Wire> {
@@ -376,14 +460,9 @@ async fn encrypt(client: Wire, acceptor: &Acceptor, is_direct: bool) -> io::Resu
     Ok(Wire::encrypted(stream, acceptor.binding.clone()))
 }
 
-pub(crate) fn verifier_query(user: &[u8]) -> String {
-    let hex: Vec<String> = cut(user, LONGEST_NAME).iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("SELECT regent_proxy.verifier(pg_catalog.decode('{}', 'hex'))", hex.concat())
-}
-
 fn wrong_password(startup: &Startup) -> Notice {
-    let user = String::from_utf8_lossy(cut(startup.get("user"), LONGEST_NAME));
-    let hint = "Check the password. Superusers and replication roles must connect to PostgreSQL directly.";
+    let user = String::from_utf8_lossy(startup.user());
+    let hint = "Check the password. Superusers, replication roles and roles that can become one must connect to PostgreSQL directly.";
     Notice::error("28P01", format!("password authentication failed for user \"{user}\""), hint)
 }
 

@@ -3,9 +3,9 @@
 
 use crate::group::Group;
 use crate::scram::Secret;
-use crate::upstream::{Proof, log_in};
 use crate::wire::{Failure, Wire};
 use crate::{ROLE, now};
+use regent_pgwire::login::{Proof, log_in};
 use regent_proto::transport::warn_rarely;
 use regent_proxy_core::Time;
 use regent_proxy_core::frame::{message, split_string};

@@ -45,7 +45,7 @@ impl NameServers {
         if let Some(url) = urls.iter().find(|url| !url.is_confidential()) {
             return Err(format!("{url} would get the token unencrypted. Use https"));
         }
-        let trust = Trust::load(config.tls_keys().ca.as_deref())?;
+        let trust = Trust::load(config.tls_ca.as_deref())?;
         Ok(Some(NameServers { urls, token: read_token(&token_file)?, trust }))
     }
 

@@ -2,16 +2,15 @@
 
 pub(crate) use regent_daemon::tls::Connector;
 use regent_daemon::tls::{certificates, read};
+use regent_pgwire::wire::channel_binding;
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
-use sha2::{Digest, Sha256, Sha384, Sha512};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio_rustls::TlsAcceptor;
-use x509_parser::oid_registry as oid;
 
 pub(crate) const ALPN: &[u8] = b"postgresql";
 
@@ -48,21 +47,5 @@ impl Acceptor {
         config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(Acceptor { tls: Arc::new(config).into(), binding, expiry })
-    }
-}
-
-/// `tls-server-end-point` of RFC 5929. `None` if the signature algorithm names no single hash function.
-pub(crate) fn channel_binding(certificate: &[u8]) -> Option<Vec<u8>> {
-    let algorithm = x509_parser::parse_x509_certificate(certificate).ok()?.1.signature_algorithm.algorithm;
-    if [oid::OID_PKCS1_SHA1WITHRSA, oid::OID_PKCS1_SHA256WITHRSA, oid::OID_SIG_ECDSA_WITH_SHA256]
-        .contains(&algorithm)
-    {
-        Some(Sha256::digest(certificate).to_vec())
-    } else if [oid::OID_PKCS1_SHA384WITHRSA, oid::OID_SIG_ECDSA_WITH_SHA384].contains(&algorithm) {
-        Some(Sha384::digest(certificate).to_vec())
-    } else if [oid::OID_PKCS1_SHA512WITHRSA, oid::OID_SIG_ECDSA_WITH_SHA512].contains(&algorithm) {
-        Some(Sha512::digest(certificate).to_vec())
-    } else {
-        None
     }
 }

@@ -1,126 +1,21 @@
-//! Logging in at PostgreSQL, and the server connections of sessions.
+//! The server connections of sessions.
 
 use crate::control::Instance;
 use crate::group::Group;
 use crate::now;
-use crate::scram::{self, Attempt, Secret};
+use crate::scram::Secret;
 use crate::wire::{Failure, Reply, Wire};
-use regent_proxy_core::frame::{message, two_strings};
+use regent_pgwire::login::{Method, Proof, Welcome, log_in};
+use regent_proxy_core::frame::message;
 use regent_proxy_core::notice::Notice;
-use regent_proxy_core::startup::{CancelKey, Greeting, Startup};
+use regent_proxy_core::session::Gate;
+use regent_proxy_core::startup::Startup;
 use regent_proxy_core::{Side, Tier, Time};
 use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Waker};
-
-/// PostgreSQL sends about twenty at login.
-const MOST_MESSAGES: usize = 256;
-
-/// How the proxy answers a server that asks for a password.
-pub(crate) enum Proof<'a> {
-    /// With `is_expected`, SCRAM starts before the server asks for it, which saves a round trip.
-    Scram {
-        secret: &'a Secret,
-        is_expected: bool,
-    },
-    /// The client answers. SCRAM cannot be relayed, because it is bound to the TLS connection.
-    Client(&'a mut Wire),
-    None,
-}
-
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Method {
-    #[default]
-    Trust,
-    Scram,
-    Relayed,
-}
-
-/// What a server says at login.
-#[derive(Default)]
-pub(crate) struct Welcome {
-    pub method: Method,
-    pub key: CancelKey,
-    /// The tags and bodies of its `ParameterStatus` and `NoticeResponse` messages.
-    pub messages: Vec<(u8, Vec<u8>)>,
-}
-
-impl Welcome {
-    fn parameter(&self, name: &str) -> &str {
-        let mut pairs =
-            self.messages.iter().filter(|(tag, _)| *tag == b'S').map(|(_, body)| two_strings(body));
-        pairs
-            .find(|(key, _)| *key == name.as_bytes())
-            .and_then(|(_, value)| str::from_utf8(value).ok())
-            .unwrap_or_default()
-    }
-}
-
-/// The SQLSTATE with which [`log_in`] fails if the server wants SCRAM and the client has not been asked anything.
-pub(crate) const NEEDS_SCRAM: &str = "28RG0";
-
-pub(crate) async fn log_in(
-    server: &mut Wire,
-    startup: Startup,
-    mut proof: Proof<'_>,
-) -> Result<Welcome, Failure> {
-    let (attempt, first) = Attempt::start(server);
-    let is_expected = matches!(proof, Proof::Scram { is_expected: true, .. });
-    server
-        .send(&[&Greeting::Login(startup).encode()[..], if is_expected { &first[..] } else { &[] }].concat())
-        .await?;
-    let mut attempt = Some(attempt);
-    let mut welcome = Welcome::default();
-    loop {
-        let (tag, body) = match &mut proof {
-            // GSSAPI decides by itself whether a message needs a response.
-            Proof::Client(client) if welcome.method == Method::Relayed => tokio::select! {
-                message = server.receive() => message?,
-                response = scram::response(client) => {
-                    server.send(&message(b'p', &[&response?])).await?;
-                    continue;
-                }
-            },
-            _ => server.receive().await?,
-        };
-        match (tag, body.get(3).copied(), &mut proof) {
-            (b'R', Some(scram::SASL), Proof::Scram { secret, .. }) => {
-                if !is_expected {
-                    server.send(&first).await?;
-                }
-                attempt
-                    .take()
-                    .ok_or_else(|| io::Error::other("the server asks twice"))?
-                    .finish(server, secret)
-                    .await?;
-                welcome.method = Method::Scram;
-            }
-            (b'R' | b'Z', ..) if is_expected && welcome.method != Method::Scram => {
-                return Err(io::Error::other("the server did not ask for SCRAM").into());
-            }
-            (b'R', Some(scram::OK), _) => proof = Proof::None,
-            (b'R', Some(scram::SASL), Proof::Client(_)) => {
-                return Err(Notice::error(NEEDS_SCRAM, "", "").into());
-            }
-            (b'R', _, Proof::Client(client)) => {
-                client.send(&message(b'R', &[&body])).await?;
-                welcome.method = Method::Relayed;
-            }
-            (b'R', ..) => {
-                let message = "the server asks for another authentication method than this session has used";
-                let hint = "In pg_hba.conf of every instance, use scram-sha-256 for roles that have a SCRAM password.";
-                return Err(Notice::error("28000", message, hint).into());
-            }
-            (b'E', ..) => return Err(Notice::decode(&body).into()),
-            (b'K', ..) => welcome.key = body.try_into().unwrap_or_default(),
-            (b'Z', ..) => return Ok(welcome),
-            _ if welcome.messages.len() < MOST_MESSAGES => welcome.messages.push((tag, body)),
-            _ => return Err(io::Error::other("the server does not finish the login").into()),
-        }
-    }
-}
 
 /// What opens a server connection for a client.
 pub(crate) struct Account {
@@ -131,6 +26,8 @@ pub(crate) struct Account {
     pub expects_scram: AtomicBool,
     /// The tier at the first login. Later ones keep it, whatever `ALTER ROLE` has set since.
     pub tier: OnceLock<&'static str>,
+    /// Likewise, the gate's report of all role and database defaults.
+    pub defaults: OnceLock<String>,
 }
 
 /// A server connection of a session.
@@ -141,7 +38,7 @@ pub(crate) struct Link {
     pub instance: Arc<Instance>,
     pub opened: Time,
     pub established: Time,
-    pub has_reports: bool,
+    pub gate: Gate,
     /// The `ReadyForQuery` messages that the session has not seen.
     pub hidden_answers: u64,
     /// The value of `regent.settings` on this connection.
@@ -168,6 +65,7 @@ impl Link {
             startup.set("regent.report", account.port.name());
             startup.set("regent.session", format!("{id:016x}"));
             startup.set("regent.read_only", if side == Side::Reader { "on" } else { "off" });
+            startup.set("regent_proxy.defaults", account.defaults.get().map_or("?", String::as_str));
             if let Some(tier) = account.tier.get() {
                 startup.set("regent.consistency", tier);
             }
@@ -195,6 +93,14 @@ impl Link {
                 group.topology().roster().check_identity(&instance.name, system, name, remark == "restored");
             identity.map_err(io::Error::other)?;
         }
+        let gate = match welcome.parameter("regent.checks") {
+            "" if has_reports => Gate::Reports,
+            "" => Gate::Silent,
+            _ => Gate::ChecksDescriptions,
+        };
+        if gate == Gate::ChecksDescriptions {
+            account.defaults.get_or_init(|| welcome.parameter("regent.defaults").to_owned());
+        }
         let settings = welcome.parameter("regent.settings").to_owned();
         Ok(Link {
             wire,
@@ -202,7 +108,7 @@ impl Link {
             instance,
             opened,
             established: now(),
-            has_reports,
+            gate,
             hidden_answers: 1,
             settings,
             welcome,
@@ -219,7 +125,7 @@ impl Link {
         if self.settings == settings {
             return Ok(());
         }
-        if !self.has_reports || settings.contains(['\'', '\\']) {
+        if self.gate == Gate::Silent || settings.contains(['\'', '\\']) {
             return Err(Notice::cannot_move("The next server's gate cannot restore its settings.").into());
         }
         if let Some(error) = self.query(&format!("SET regent.settings = '{settings}'")).await?.error {

@@ -35,8 +35,14 @@ use regent_runtime::lock::Lock;
 use source::Sources;
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+/// Runs or checks the purger. It is neither async nor generic, so `main.rs` compiles none of it again.
+pub fn run(file: &Path, is_check: bool) -> ExitCode {
+    regent_daemon::run::<Purger>(file, is_check)
+}
 
 #[derive(Clone, Default, PartialEq, Eq)]
 enum Role {
@@ -117,6 +123,7 @@ impl Drop for Purger {
 impl Daemon for Purger {
     const PROGRAM: &'static str = "regent-purge";
     const HTTP_PORT: u16 = 6481;
+    type Source = Path;
     type Config = Config;
     type Site = Shared;
 

@@ -28,7 +28,7 @@ struct Flags {
 fn main() -> ExitCode {
     let flags = Flags::parse();
     if flags.print_sql.is_empty() {
-        return regent_daemon::run::<Purger>(&flags.config.unwrap_or_default(), flags.check);
+        return regent_purge::run(&flags.config.unwrap_or_default(), flags.check);
     }
     let password = std::env::var("REGENT_PASSWORD").ok().filter(|password| !password.is_empty());
     let written = std::io::stdout().write_all(setup_sql(&flags.print_sql, password.as_deref()).as_bytes());

@@ -1,17 +1,19 @@
 //! A PostgreSQL connection that can also stream a slot, which `tokio-postgres` cannot.
 
 use crate::config::Config;
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use bytes::{Buf, Bytes, BytesMut};
-use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
 use postgres_protocol::message::backend::Header;
 use postgres_protocol::message::frontend;
 use regent_daemon::Stream;
-use regent_daemon::tls::{Connector, SslMode};
-use rustls::pki_types::ServerName;
+use regent_daemon::tls::Connector;
+use regent_pgwire::login::{Proof, log_in};
+use regent_pgwire::scram::Secret;
+use regent_pgwire::wire::{self, Failure};
+use regent_proxy_core::notice::Notice;
+use regent_proxy_core::startup::Startup;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -47,35 +49,17 @@ pub(crate) struct Wire {
 
 impl Wire {
     pub async fn connect(address: &str, config: &Config, purpose: Purpose) -> Result<Wire> {
-        let stream = timeout(PATIENCE, Box::pin(open(address, config))).await.ok().context(SILENT)??;
-        let mut wire = Wire { stream, input: BytesMut::new(), output: BytesMut::new() };
-        let replication = if purpose == Purpose::Replication { "database" } else { "off" };
-        let more = [("database", config.database.as_str()), ("replication", replication)];
-        frontend::startup_message(PARAMETERS.into_iter().chain(more), &mut wire.output)?;
-        timeout(PATIENCE, wire.log_in(&config.password)).await.ok().context(SILENT)??;
-        Ok(wire)
-    }
-
-    async fn log_in(&mut self, password: &str) -> Result<()> {
-        let mut scram = ScramSha256::new(password.as_bytes(), ChannelBinding::unsupported());
-        loop {
-            self.flush().await?;
-            match self.receive().await? {
-                (b'Z', _) => return Ok(()),
-                // AuthenticationOk, SASL, SASLContinue and SASLFinal.
-                (b'R', mut body) => match body.try_get_u32()? {
-                    0 => {}
-                    10 => frontend::sasl_initial_response(SCRAM_SHA_256, scram.message(), &mut self.output)?,
-                    11 => {
-                        scram.update(&body)?;
-                        frontend::sasl_response(scram.message(), &mut self.output)?;
-                    }
-                    12 => scram.finish(&body)?,
-                    _ => bail!("unsupported authentication method. Use scram-sha-256 for regent_purge"),
-                },
-                _ => {}
-            }
-        }
+        let connector = Connector::load(&config.upstream_parameters).map_err(anyhow::Error::msg)?;
+        let connection = match Box::pin(open(address, &connector, config, purpose)).await {
+            Ok(connection) => connection,
+            Err(Failure::Io(error)) => return Err(error.into()),
+            Err(Failure::Refused(error)) => return Err(server_error(error)),
+        };
+        Ok(Wire {
+            input: BytesMut::from(&connection.input[..]),
+            stream: Box::new(connection.socket),
+            output: BytesMut::new(),
+        })
     }
 
     /// The rows of a quick query. A null is empty.
@@ -116,7 +100,7 @@ impl Wire {
             {
                 let body = self.input.split_to(1 + header.len() as usize).freeze().slice(5..);
                 return if header.tag() == b'E' {
-                    Err(server_error(&body))
+                    Err(server_error(Notice::decode(&body)))
                 } else {
                     Ok((header.tag(), body))
                 };
@@ -132,21 +116,22 @@ impl Wire {
     }
 }
 
-async fn open(address: &str, config: &Config) -> Result<Box<dyn Stream>> {
-    let connector = Connector::load(&config.upstream_parameters).map_err(anyhow::Error::msg)?;
-    let mut tcp = TcpStream::connect(address).await?;
-    tcp.set_nodelay(true)?;
-    if connector.mode != SslMode::Disable {
-        let mut request = BytesMut::new();
-        frontend::ssl_request(&mut request);
-        tcp.write_all(&request).await?;
-        if tcp.read_u8().await? == b'S' {
-            let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-            return Ok(Box::new(connector.tls.connect(ServerName::try_from(host.to_owned())?, tcp).await?));
-        }
-        ensure!(connector.mode == SslMode::Prefer, "the server has no TLS, which sslmode requires");
-    }
-    Ok(Box::new(tcp))
+async fn open(
+    address: &str,
+    connector: &Connector,
+    config: &Config,
+    purpose: Purpose,
+) -> Result<wire::Wire, Failure> {
+    let plain = wire::Wire::connect(address).await?;
+    let mut connection = timeout(PATIENCE, plain.secure(address, connector)).await??;
+    let mut startup = Startup::default();
+    PARAMETERS.iter().for_each(|(name, value)| startup.set(name, value));
+    startup.set("database", config.database.as_str());
+    startup.set("replication", if purpose == Purpose::Replication { "database" } else { "off" });
+    let secret = Secret::Password(config.password.clone());
+    timeout(PATIENCE, log_in(&mut connection, startup, Proof::Scram { secret: &secret, is_expected: false }))
+        .await??;
+    Ok(connection)
 }
 
 /// The first `N` columns.
@@ -160,11 +145,8 @@ fn columns<const N: usize>(row: &[u8]) -> Option<[String; N]> {
     Some(values)
 }
 
-fn server_error(body: &[u8]) -> anyhow::Error {
-    let fields = String::from_utf8_lossy(body);
-    let [code, message, hint] = ['C', 'M', 'H']
-        .map(|kind| fields.split('\0').find_map(|field| field.strip_prefix(kind)).unwrap_or_default());
-    match (code, hint) {
+fn server_error(Notice { code, message, hint, .. }: Notice) -> anyhow::Error {
+    match (code.as_str(), hint.as_str()) {
         ("28P01", _) => {
             anyhow!("{message}. Check REGENT_PASSWORD; `regent-purge --print-sql` creates the role")
         }

@@ -3,17 +3,21 @@
 //! - [`topology`] turns the answers of the gates into the server that a transaction may use.
 //! - [`session`] follows one client's conversation with PostgreSQL. It knows what is in flight, and so what the client
 //!   must be told when the server is lost.
+//! - [`access`], [`hba`] and [`throttle`] say who may log in, and how soon after a failure.
 //! - [`position`] compares WAL positions across timelines.
 //! - [`union`] chooses among the regions of a union, each of which has a topology.
 //!
 //! `docs/internals/proxy.md` has the rules and their safety arguments. Left out on purpose: an SQL parser (the gate
 //! reports what a statement did), pooling, and caching.
 
+pub mod access;
 pub mod buffer;
+mod description;
 mod exchange;
 pub mod frame;
 #[doc(hidden)]
 pub mod fuzz;
+pub mod hba;
 mod mutant;
 pub mod notice;
 pub mod position;
@@ -22,6 +26,7 @@ pub mod session;
 mod sql;
 pub mod startup;
 pub mod statements;
+pub mod throttle;
 pub mod topology;
 pub mod union;
 

@@ -3,8 +3,10 @@
 use crate::frame::{message, split_string};
 use crate::notice::Notice;
 
-/// PostgreSQL's `MAX_STARTUP_PACKET_LENGTH`.
-const LONGEST: usize = 10_000;
+/// PostgreSQL's `MAX_STARTUP_PACKET_LENGTH`, and the length itself.
+const LONGEST: usize = 10_004;
+/// PostgreSQL cuts the names of roles and databases, and `application_name`, to this length.
+pub const LONGEST_NAME: usize = 63;
 const VERSION: u32 = 3 << 16;
 const CANCEL: u32 = 80_877_102;
 const TLS: u32 = 80_877_103;
@@ -98,6 +100,43 @@ impl Startup {
     /// Empty if the parameter is missing.
     pub fn get(&self, name: &str) -> &[u8] {
         self.parameters.iter().find(|(key, _)| key == name.as_bytes()).map_or(&[], |(_, value)| value)
+    }
+
+    /// As much of a parameter as PostgreSQL keeps of a name.
+    pub fn name(&self, parameter: &str) -> &[u8] {
+        let value = self.get(parameter);
+        &value[..value.len().min(LONGEST_NAME)]
+    }
+
+    /// The role that PostgreSQL will look up.
+    pub fn user(&self) -> &[u8] {
+        self.name("user")
+    }
+
+    /// The database that PostgreSQL will look up.
+    pub fn database(&self) -> &[u8] {
+        if self.get("database").is_empty() { self.user() } else { self.name("database") }
+    }
+
+    /// Only the user and the database.
+    pub fn identity(&self) -> Startup {
+        let mut identity = Startup::default();
+        identity.set("user", self.user());
+        identity.set("database", self.database());
+        identity
+    }
+
+    /// The bytes for a server. It would answer too many by hanging up, which looks like a crash.
+    pub fn packet(self) -> Result<Vec<u8>, Notice> {
+        let packet = Greeting::Login(self).encode();
+        if packet.len() <= LONGEST {
+            return Ok(packet);
+        }
+        let message = format!(
+            "the startup packet is too long: with Regent's own parameters it has {} bytes, and PostgreSQL accepts {LONGEST}",
+            packet.len()
+        );
+        Err(Notice::error("54000", message, "Shorten `options`, and use SET or ALTER ROLE for the rest."))
     }
 
     /// Sets the parameter last, so that it overrides `options` and other spellings.

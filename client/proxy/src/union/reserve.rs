@@ -2,7 +2,7 @@
 //! commit in flight will have to reconnect, and without them its login would take five round trips, or seven with TLS.
 
 use crate::control::Instance;
-use crate::login::verifier_query;
+use crate::standing::Standing;
 use crate::upstream::Account;
 use crate::wire::{Failure, Wire};
 use crate::{Settings, now};
@@ -29,7 +29,7 @@ struct Stock {
     /// Nobody has logged in on them.
     wires: Vec<AbortOnDropHandle<Result<Wire, Failure>>>,
     /// By role.
-    verifiers: BTreeMap<Vec<u8>, Shared<oneshot::Receiver<String>>>,
+    verifiers: BTreeMap<Vec<u8>, Shared<oneshot::Receiver<Option<Verifier>>>>,
 }
 
 #[derive(Default)]
@@ -48,11 +48,10 @@ impl Reserve {
             .wires
             .push(AbortOnDropHandle::new(tokio::spawn(async move { server.connect(&settings).await })));
         if account.expects_scram.load(Relaxed) {
-            let user = account.startup.get("user");
-            stock
-                .verifiers
-                .entry(user.to_vec())
-                .or_insert_with(|| fetch(instance.clone(), verifier_query(user)).shared());
+            let user = account.startup.user();
+            stock.verifiers.entry(user.to_vec()).or_insert_with(|| {
+                fetch(instance.clone(), Standing::query(&account.startup, account.port)).shared()
+            });
         }
     }
 
@@ -68,12 +67,15 @@ impl Reserve {
     /// Only of roles whose last login used SCRAM.
     pub fn verifier(&self, user: &[u8]) -> Option<Verifier> {
         let stored = self.0.locked().as_ref()?.verifiers.get(user)?.clone();
-        Verifier::parse(&stored.now_or_never()?.ok()?)
+        stored.now_or_never()?.ok()?
     }
 }
 
-fn fetch(instance: Arc<Instance>, sql: String) -> oneshot::Receiver<String> {
+fn fetch(instance: Arc<Instance>, sql: String) -> oneshot::Receiver<Option<Verifier>> {
     let (sender, receiver) = oneshot::channel();
-    tokio::spawn(async move { sender.send(instance.query(sql).await.unwrap_or_default().rows.concat()) });
+    tokio::spawn(async move {
+        let reply = instance.query(sql).await.unwrap_or_default();
+        drop(sender.send(Standing::read(reply).unwrap_or_default().verifier));
+    });
     receiver
 }

@@ -3,13 +3,18 @@
 
 #![allow(clippy::unwrap_used)] // clippy.toml allows it in tests, but not in their helpers
 
+mod access;
+mod differential;
 mod failover;
 mod lab;
 mod limits;
 mod login;
+mod program;
+mod one_session;
 mod protocol;
 mod raw;
 mod reads;
+mod rules;
 mod samples;
 mod union;
 

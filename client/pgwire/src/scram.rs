@@ -13,8 +13,8 @@ use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 /// The kinds of the message `Authentication`.
-pub(crate) const OK: u8 = 0;
-pub(crate) const SASL: u8 = 10;
+pub const OK: u8 = 0;
+const SASL: u8 = 10;
 const CONTINUE: u8 = 11;
 const FINAL: u8 = 12;
 
@@ -26,23 +26,29 @@ const MOST_ITERATIONS: u32 = 10_000_000;
 
 /// What logs a role in.
 #[derive(Clone)]
-pub(crate) enum Secret {
+pub enum Secret {
     Password(String),
     Keys(Verifier, Key),
 }
 
-pub(crate) fn request(kind: u8, data: &[u8]) -> Vec<u8> {
+pub fn request(kind: u8, data: &[u8]) -> Vec<u8> {
     message(b'R', &[&[0, 0, 0, kind], data])
 }
 
+/// Whether this body of an `Authentication` message asks for SCRAM. OAuth uses SASL too.
+pub(crate) fn is_requested(body: &[u8]) -> bool {
+    body.strip_prefix(&[0, 0, 0, SASL])
+        .is_some_and(|names| names.split(|byte| *byte == 0).any(|name| name == PLAIN))
+}
+
 /// A verifier that no password satisfies. Its salt is constant for a role, so it does not reveal that none exists.
-pub(crate) fn decoy(user: &[u8], seed: &Key) -> Verifier {
+pub fn decoy(user: &[u8], seed: &Key) -> Verifier {
     let salt = mac(seed, &[user])[..16].to_vec();
     Verifier { iterations: ITERATIONS, salt, stored_key: rand::random(), server_key: rand::random() }
 }
 
 /// Authenticates a client, up to but without `AuthenticationOk`. `None` if its password is wrong.
-pub(crate) async fn accept(client: &mut Wire, verifier: Verifier) -> Result<Option<Secret>, Failure> {
+pub async fn accept(client: &mut Wire, verifier: Verifier) -> Result<Option<Secret>, Failure> {
     let plus = if client.binding.is_some() { [PLUS, b"\0"].concat() } else { Vec::new() };
     client.send(&request(SASL, &[&plus, PLAIN, b"\0\0"].concat())).await?;
     let first = response(client).await?;

@@ -1,14 +1,13 @@
 //! A connection to a client or a server, with or without TLS.
 
-use crate::config::SslMode;
-use crate::statistics::Counted;
-use crate::tls::{Connector, channel_binding};
+use regent_daemon::tls::{Connector, SslMode};
 use regent_proto::transport::Host;
 use regent_proxy_core::buffer::Buffer;
 use regent_proxy_core::frame::{self, Frame, LONGEST_KEPT};
 use regent_proxy_core::notice::Notice;
 use regent_proxy_core::startup::Greeting;
 use rustls::pki_types::ServerName;
+use sha2::{Digest, Sha256, Sha384, Sha512};
 use socket2::{SockRef, TcpKeepalive};
 use std::future::poll_fn;
 use std::mem::MaybeUninit;
@@ -21,6 +20,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
+use x509_parser::oid_registry as oid;
 
 const READ_SIZE: usize = 32 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,11 +29,27 @@ const KEEPALIVE: Duration = Duration::from_secs(5);
 static OPEN: AtomicU64 = AtomicU64::new(0);
 
 /// The number of connections in this process.
-pub(crate) fn open_count() -> usize {
+pub fn open_count() -> usize {
     OPEN.load(Ordering::Relaxed) as usize
 }
 
-pub(crate) enum Failure {
+/// One of [`OPEN`], until it is dropped.
+struct Counted;
+
+impl Counted {
+    fn new() -> Counted {
+        OPEN.fetch_add(1, Ordering::Relaxed);
+        Counted
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        OPEN.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+pub enum Failure {
     Io(io::Error),
     /// An error of the server, or one for the client.
     Refused(Notice),
@@ -68,18 +84,18 @@ impl fmt::Display for Failure {
 
 /// The answer to one of the proxy's own queries.
 #[derive(Default)]
-pub(crate) struct Reply {
+pub struct Reply {
     /// The first column of each row. NULL is empty.
     pub rows: Vec<String>,
     pub error: Option<Notice>,
 }
 
-pub(crate) struct Wire {
+pub struct Wire {
     pub socket: Either<TcpStream, Box<TlsStream<TcpStream>>>,
     pub input: Buffer,
     /// What SCRAM binds to: the hash of the server's certificate.
     pub binding: Option<Vec<u8>>,
-    _counted: Counted<'static>,
+    _counted: Counted,
 }
 
 impl Wire {
@@ -93,7 +109,7 @@ impl Wire {
             socket: Either::Left(stream),
             input: Buffer::default(),
             binding: None,
-            _counted: Counted::new(&OPEN),
+            _counted: Counted::new(),
         })
     }
 
@@ -102,7 +118,7 @@ impl Wire {
             socket: Either::Right(Box::new(stream.into())),
             input: Buffer::default(),
             binding,
-            _counted: Counted::new(&OPEN),
+            _counted: Counted::new(),
         }
     }
 
@@ -224,4 +240,20 @@ fn read_into(
     }
     into.push(space.filled());
     Poll::Ready(Ok(()))
+}
+
+/// `tls-server-end-point` of RFC 5929. `None` if the signature algorithm names no single hash function.
+pub fn channel_binding(certificate: &[u8]) -> Option<Vec<u8>> {
+    let algorithm = x509_parser::parse_x509_certificate(certificate).ok()?.1.signature_algorithm.algorithm;
+    if [oid::OID_PKCS1_SHA1WITHRSA, oid::OID_PKCS1_SHA256WITHRSA, oid::OID_SIG_ECDSA_WITH_SHA256]
+        .contains(&algorithm)
+    {
+        Some(Sha256::digest(certificate).to_vec())
+    } else if [oid::OID_PKCS1_SHA384WITHRSA, oid::OID_SIG_ECDSA_WITH_SHA384].contains(&algorithm) {
+        Some(Sha384::digest(certificate).to_vec())
+    } else if [oid::OID_PKCS1_SHA512WITHRSA, oid::OID_SIG_ECDSA_WITH_SHA512].contains(&algorithm) {
+        Some(Sha512::digest(certificate).to_vec())
+    } else {
+        None
+    }
 }

@@ -1,0 +1,62 @@
+//! What a server's catalog says about a login.
+
+use crate::wire::Reply;
+use regent_proto::scram::Verifier;
+use regent_proxy_core::Tier;
+use regent_proxy_core::notice::Notice;
+use regent_proxy_core::startup::Startup;
+
+#[derive(Default)]
+pub(crate) struct Standing {
+    /// `None` if the proxy cannot check the password itself.
+    pub verifier: Option<Verifier>,
+    pub is_expired: bool,
+    /// The server may refuse the login even with the right password, and a standby may not know that yet.
+    pub is_doubtful: bool,
+}
+
+impl Standing {
+    /// It needs only the setup SQL of 1.0.0. The statements are separate, because some sites revoke access to these
+    /// catalogs. Names are compared as bytes where they need not be valid in the server's encoding.
+    pub fn query(startup: &Startup, port: Tier) -> String {
+        let user = bytea(startup.user());
+        let is_role =
+            format!("rolname = pg_catalog.convert_from({user}, pg_catalog.getdatabaseencoding())::name");
+        let mut sql = format!(
+            "SELECT regent_proxy.verifier({user}); \
+             SELECT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE {is_role} AND rolvaliduntil < pg_catalog.now())"
+        );
+        if port != Tier::Strong {
+            sql += &format!(
+                "; SELECT EXISTS (SELECT FROM pg_catalog.pg_roles r, pg_catalog.pg_database d \
+                 WHERE {is_role} AND pg_catalog.namesend(datname) = {} AND rolcanlogin AND datallowconn \
+                 AND rolconnlimit <> 0 AND datconnlimit <> 0 \
+                 AND pg_catalog.has_database_privilege(r.oid, d.oid, 'CONNECT'))",
+                bytea(startup.database())
+            );
+        }
+        sql
+    }
+
+    pub fn read(reply: Reply) -> Result<Standing, Notice> {
+        let rows = reply.rows;
+        if let Some(error) = reply.error {
+            let is_invalid_name = error.code.starts_with("22");
+            let is_catalog_closed = error.code == "42501" && !rows.is_empty();
+            if !is_invalid_name && !is_catalog_closed {
+                return Err(error);
+            }
+        }
+        let is_expired = rows.get(1).is_some_and(|row| row == "t");
+        Ok(Standing {
+            verifier: if is_expired { None } else { rows.first().and_then(|row| Verifier::parse(row)) },
+            is_expired,
+            is_doubtful: is_expired || rows.get(2).is_none_or(|row| row != "t"),
+        })
+    }
+}
+
+fn bytea(bytes: &[u8]) -> String {
+    let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("pg_catalog.decode('{}', 'hex')", hex.concat())
+}
