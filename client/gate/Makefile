@@ -3,6 +3,7 @@
 MODULE_big = regent_gate
 OBJS = regent_gate.o lease.o callers.o confirm.o bound.o origin.o restored.o start.o commits.o agent_wal.o subscription.o link.o wait.o hooks.o read_only.o
 OBJS += position.o reports.o tiers.o pins.o settings.o sessions.o outcomes.o wal_scan.o
+OBJS += refusals.o descriptions.o defaults.o leftovers.o
 OBJS += ddl.o ddl_describe.o ddl_replay.o
 EXTENSION = regent
 DATA = regent--1.0.sql

@@ -9,10 +9,12 @@
 #include "access/xact.h"
 #include "access/xlog.h"
 #include "catalog/objectaccess.h"
+#include "catalog/pg_class.h"
 #include "catalog/pg_subscription.h"
 #include "executor/executor.h"
 #include "executor/instrument.h"
 #include "miscadmin.h"
+#include "storage/ipc.h"
 #include "tcop/utility.h"
 
 #include "ddl.h"
@@ -76,7 +78,11 @@ needed_by_standbys(void)
 static void
 before_commit(void)
 {
+	if (!proc_exit_inprogress)
+		repeat_refusal();
 	seal_schema_changes();
+	if (serves_proxy())
+		list_temporary_objects();
 	write_for_agent();
 	settings_before_commit();
 	if (TransactionIdIsValid(GetTopTransactionIdIfAny()) && commits_are_gated())
@@ -108,6 +114,7 @@ at_transaction_event(XactEvent event, void *arg)
 			before_commit();
 			break;
 		case XACT_EVENT_PRE_PREPARE:
+			repeat_refusal();
 			settings_before_commit();
 			if (commits_are_gated())
 			{
@@ -135,6 +142,9 @@ at_transaction_event(XactEvent event, void *arg)
 			wait_no_longer();
 			break;
 		case XACT_EVENT_ABORT:
+			if (!is_proxied())
+				forget_refusal();
+			note_custom_names();
 			commit_ends(InvalidXLogRecPtr);
 			pins_at_end(false);
 			wait_no_longer();
@@ -142,6 +152,15 @@ at_transaction_event(XactEvent event, void *arg)
 		default:
 			break;
 	}
+}
+
+static void
+at_subtransaction_event(SubXactEvent event, SubTransactionId own, SubTransactionId parent, void *arg)
+{
+	if (event != SUBXACT_EVENT_ABORT_SUB)
+		return;
+	note_custom_names();
+	note_channel(NULL, true);	/* an UNLISTEN may be undone */
 }
 
 /*
@@ -181,9 +200,9 @@ is_two_phase(Node *stmt)
 }
 
 static bool
-is_commit_prepared(Node *stmt)
+is_transaction_command(Node *stmt, TransactionStmtKind kind)
 {
-	return IsA(stmt, TransactionStmt) && ((TransactionStmt *) stmt)->kind == TRANS_STMT_COMMIT_PREPARED;
+	return IsA(stmt, TransactionStmt) && ((TransactionStmt *) stmt)->kind == kind;
 }
 
 /* Utility statements that send data to the client without the executor. */
@@ -202,13 +221,20 @@ gate_ProcessUtility(PlannedStmt *pstmt, const char *queryString,
 					QueryEnvironment *queryEnv, DestReceiver *dest, QueryCompletion *qc)
 {
 	/* Read these first: the statement may free itself, as a procedure that commits does. */
-	bool		commit_prepared = is_commit_prepared(pstmt->utilityStmt);
+	bool		commit_prepared = is_transaction_command(pstmt->utilityStmt, TRANS_STMT_COMMIT_PREPARED);
+	bool		is_failed_commit = IsAbortedTransactionBlockState() &&
+		(is_transaction_command(pstmt->utilityStmt, TRANS_STMT_COMMIT) ||
+		 is_transaction_command(pstmt->utilityStmt, TRANS_STMT_PREPARE));
 	bool		reads = reads_beside_executor(pstmt->utilityStmt);
 	NodeTag		tag = nodeTag(pstmt->utilityStmt);
 	bool		is_tracked = is_proxied() && context != PROCESS_UTILITY_SUBCOMMAND;
 	ProcessUtility_hook_type next = prev_ProcessUtility ? prev_ProcessUtility : standard_ProcessUtility;
 
 	note_busy(true);
+	is_in_block |= is_transaction_command(pstmt->utilityStmt, TRANS_STMT_BEGIN) ||
+		is_transaction_command(pstmt->utilityStmt, TRANS_STMT_START);
+	if (is_transaction_command(pstmt->utilityStmt, TRANS_STMT_ROLLBACK))
+		forget_refusal();
 	if (is_tracked && restore_settings(pstmt->utilityStmt))
 		return;
 	if (is_tracked)
@@ -239,6 +265,9 @@ gate_ProcessUtility(PlannedStmt *pstmt, const char *queryString,
 
 	if (is_tracked)
 		pins_after_utility(tag);
+	/* PostgreSQL answers the COMMIT of a failed transaction without an error. */
+	if (has_unsent_refusal() || (is_failed_commit && is_proxied()))
+		repeat_refusal();
 	if (commit_prepared && commits_are_gated())
 	{
 		commit_ends(flushed_here());
@@ -261,7 +290,7 @@ gate_ProcessUtility(PlannedStmt *pstmt, const char *queryString,
  * Rows may be on their way already; a refused read gets no CommandComplete.  So
  * the check is at the end of the run and not in ExecutorEnd, which the extended
  * protocol calls after CommandComplete.  No later check is needed: the read took
- * effect at its snapshot.
+ * effect at its snapshot.  The outermost run's check covers the nested ones.
  */
 static void
 gate_ExecutorRun(QueryDesc *queryDesc, ScanDirection direction, uint64 count
@@ -270,15 +299,29 @@ gate_ExecutorRun(QueryDesc *queryDesc, ScanDirection direction, uint64 count
 #endif
 )
 {
-	ExecutorRun_hook_type next = prev_ExecutorRun ? prev_ExecutorRun : standard_ExecutorRun;
+	static int	depth = 0;
+	volatile ExecutorRun_hook_type next = prev_ExecutorRun ? prev_ExecutorRun : standard_ExecutorRun;
 
 	before_read();
-	next(queryDesc, direction, count
+	refuse_local_tables(queryDesc->plannedstmt->rtable);
+	depth++;
+	PG_TRY();
+	{
+		next(queryDesc, direction, count
 #if PG_VERSION_NUM < 180000
-		 ,execute_once
+			 ,execute_once
 #endif
-		);
-	if (reads_are_gated())
+			);
+	}
+	PG_FINALLY();
+	{
+		depth--;
+	}
+	PG_END_TRY();
+	note_read();
+	if (has_unsent_refusal())
+		repeat_refusal();
+	if (depth == 0 && reads_are_gated())
 		require_lease("read");
 }
 
@@ -288,6 +331,8 @@ gate_object_access(ObjectAccessType access, Oid classId, Oid objectId, int subId
 	/* Thousands of temporary tables take seconds, and the commit would be refused afterwards. */
 	if (access == OAT_DROP && commits_are_gated() && ends_behind_closed_gate())
 		require_lease("removal of temporary tables");
+	if (access == OAT_DROP && classId == RelationRelationId && subId == 0)
+		note_dropped_relation(objectId);
 	if (access == OAT_POST_ALTER && classId == SubscriptionRelationId)
 		forget_attempts_of_link(objectId);
 	if (access == OAT_FUNCTION_EXECUTE && is_proxied())
@@ -306,4 +351,5 @@ look_hooks(void)
 	prev_ProcessUtility = ProcessUtility_hook;
 	ProcessUtility_hook = gate_ProcessUtility;
 	RegisterXactCallback(at_transaction_event, NULL);
+	RegisterSubXactCallback(at_subtransaction_event, NULL);
 }

@@ -58,6 +58,7 @@ typedef struct Trace
 {
 	uint64		session;		/* hash key */
 	uint64		committed_count;
+	uint64		recent;			/* bit N: committed_count - N has committed */
 	XLogRecPtr	committed_end;
 	uint64		unknown_count;
 } Trace;
@@ -77,6 +78,9 @@ typedef struct Search
 } Search;
 
 static char *ask = NULL;
+
+/* Proxies of 1.0 accept nothing behind the position of a commit. */
+static bool is_itemized = false;
 
 /* For the SHOW that is running. */
 static char *answer = NULL;
@@ -156,9 +160,12 @@ static void
 visit_commit(Search *search, TransactionId xid, XLogRecPtr end)
 {
 	Marker	   *marker = hash_search(search->markers, &xid, HASH_FIND, NULL);
+	uint64		distance;
 
 	if (marker == NULL)
 		return;
+	distance = marker->count - marker->trace->committed_count;
+	marker->trace->recent = 1 | (distance < 64 ? marker->trace->recent << distance : 0);
 	marker->trace->committed_count = marker->count;
 	marker->trace->committed_end = end;
 	if (!marker->is_complete)
@@ -278,6 +285,7 @@ outcome_word(const Question *question, HTAB *traces, List *history, XLogRecPtr c
 {
 	Trace	   *trace = hash_search(traces, &question->session, HASH_FIND, NULL);
 	Position	commit;
+	char		items[64 + 1] = "";
 
 	if (question->outcome == OUTCOME_PENDING)
 		return "pending";
@@ -288,7 +296,10 @@ outcome_word(const Question *question, HTAB *traces, List *history, XLogRecPtr c
 	if (trace->committed_end > confirmed)
 		return "pending";
 	commit = (Position) {tliOfPointInHistory(trace->committed_end - 1, history), trace->committed_end};
-	return psprintf("committed@" POSITION_FORMAT, POSITION_ARGS(commit));
+	if (is_itemized && trace->committed_count - question->count < 64)
+		for (int i = 0, last = trace->committed_count - question->count; i <= last; i++)
+			items[i] = (trace->recent >> (last - i)) & 1 ? '+' : '-';
+	return psprintf("committed@" POSITION_FORMAT "%s", POSITION_ARGS(commit), items);
 }
 
 /* In the order of a commit's second check: first the standbys, then the lease. */
@@ -358,6 +369,8 @@ define_outcomes(void)
 {
 	static char *outcomes;
 
+	DefineCustomBoolVariable("regent_proxy.itemize", "Outcomes say which exchanges of a pipeline have committed.",
+							 NULL, &is_itemized, false, PGC_USERSET, UNLISTED, NULL, NULL, NULL);
 	DefineCustomStringVariable("regent.ask", "The commits whose outcomes regent-proxy wants to know.",
 							   NULL, &ask, "", PGC_USERSET, UNLISTED, NULL, NULL, NULL);
 	DefineCustomStringVariable("regent.outcomes", "The outcomes of the commits in regent.ask.",

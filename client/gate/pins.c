@@ -24,10 +24,11 @@ enum
 	PIN_PREPARE = 1 << 4,
 	PIN_LOAD = 1 << 5,
 	PIN_SETTINGS = 1 << 6,
-	PIN_OTHER = 1 << 7
+	PIN_OTHER = 1 << 7,
+	PIN_DEFAULTS = 1 << 8
 };
 
-static const char *const pin_names[] = {"temp", "cursor", "listen", "lock", "prepare", "load", "settings", "other"};
+static const char *const pin_names[] = {"temp", "cursor", "listen", "lock", "prepare", "load", "settings", "other", "defaults"};
 
 static int	pins = 0;
 static int	reported_pins = 0;
@@ -67,11 +68,18 @@ pins_before_function(Oid function)
 		case 3089 ... 3096:		/* pg_[try_]advisory_xact_lock[_shared] */
 			break;
 		default:
+			refuse_local_function(function);
 			return;
 	}
 	refuse_if_read_only("take an advisory lock");
 	if (is_session_lock)
 		pins |= PIN_LOCK;
+}
+
+void
+pin_by_defaults(void)
+{
+	pins |= PIN_DEFAULTS;
 }
 
 static void
@@ -109,6 +117,7 @@ pins_before_utility(Node *stmt)
 	switch (nodeTag(stmt))
 	{
 		case T_VariableSetStmt:
+			note_custom_name(((VariableSetStmt *) stmt)->name);
 			if (((VariableSetStmt *) stmt)->is_local)
 				break;
 			if (((VariableSetStmt *) stmt)->args == NIL)
@@ -121,7 +130,8 @@ pins_before_utility(Node *stmt)
 				unpin_at_commit(PIN_TEMP);
 			if (((DiscardStmt *) stmt)->target == DISCARD_ALL)
 			{
-				unpin_at_commit(PIN_TEMP | PIN_LISTEN | PIN_PREPARE);
+				unpin_at_commit(PIN_TEMP | PIN_PREPARE);
+				note_channel(NULL, false);
 				note_reset();
 			}
 			break;
@@ -132,10 +142,10 @@ pins_before_utility(Node *stmt)
 		case T_ListenStmt:
 			refuse_if_read_only("execute LISTEN");
 			pin(PIN_LISTEN, "execute LISTEN");
+			note_channel(((ListenStmt *) stmt)->conditionname, true);
 			break;
 		case T_UnlistenStmt:
-			if (((UnlistenStmt *) stmt)->conditionname == NULL)
-				unpin_at_commit(PIN_LISTEN);
+			note_channel(((UnlistenStmt *) stmt)->conditionname, false);
 			break;
 		case T_NotifyStmt:
 			refuse_if_read_only("send a notification");
@@ -190,6 +200,10 @@ pins_at_end(bool is_commit)
 {
 	if (is_commit)
 		pins = pins_after_commit();
+	if (settle_temporary_objects(is_commit))
+		pins &= ~PIN_TEMP;
+	if (settle_channels(is_commit))
+		pins &= ~PIN_LISTEN;
 	if (is_commit && (ending_pins & PIN_PREPARE))
 		prepared_count = 0;
 	ending_pins = 0;

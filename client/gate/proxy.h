@@ -8,8 +8,12 @@
  *	position.c		regent.position and regent.lineage
  *	reports.c		the messages before ReadyForQuery
  *	tiers.c			strong, causal and eventual, and what each refuses
+ *	refusals.c		exception handlers cannot hide a refusal
  *	pins.c			session state that cannot move
- *	settings.c		session settings, which can
+ *	leftovers.c		when temporary objects and channels are gone
+ *	settings.c		session settings, which can move
+ *	defaults.c		the role and database defaults of the first login
+ *	descriptions.c	the types of a prepared statement that has moved
  *	sessions.c		the proxied sessions of this server, in shared memory
  *	outcomes.c		commit markers, and whether a commit in flight took effect
  *	wal_scan.c		reads this server's WAL across timelines
@@ -50,6 +54,7 @@ extern void define_position(void);
 /* ---------- reports.c ---------- */
 
 extern uint64 ready_count;
+extern bool is_in_block;
 
 extern void start_reports(void);
 extern bool is_proxied(void);
@@ -72,13 +77,44 @@ extern char *read_after;
 extern Tier session_tier(void);
 extern const char *tier_name(Tier tier);
 extern bool reads_need_primary(void);
+extern bool is_causal_reader(void);
+extern void refuse_local_function(Oid function);
+extern void refuse_local_tables(List *range_table);
 extern void refuse_if_read_only(const char *what);
 extern void refuse_causal_pin(const char *what);
 extern bool is_from_login(GucSource source);
 extern void define_tiers(void);
 
+/* ---------- refusals.c ---------- */
+
+extern void watch_refusals(void);
+extern void doom_transaction(void);
+extern bool has_unsent_refusal(void);
+extern void repeat_refusal(void);
+extern void forget_refusal(void);
+extern void replace_by_refusal(const char **body, size_t *length);
+
+/* ---------- descriptions.c ---------- */
+
+extern void check_description(char type, const char *body, size_t length);
+
+/* ---------- defaults.c ---------- */
+
+extern const char *login_defaults;
+
+extern void define_defaults(void);
+
+/* ---------- leftovers.c ---------- */
+
+extern void list_temporary_objects(void);
+extern void note_dropped_relation(Oid relation);
+extern bool settle_temporary_objects(bool is_commit);
+extern void note_channel(const char *name, bool is_wanted);
+extern bool settle_channels(bool is_commit);
+
 /* ---------- pins.c ---------- */
 
+extern void pin_by_defaults(void);
 extern void pins_before_function(Oid function);
 extern void pins_before_utility(Node *stmt);
 extern void pins_after_utility(NodeTag tag);
@@ -90,6 +126,16 @@ extern const char *changed_pins(bool is_idle);
 
 #define SETTINGS_SIZE 8192
 
+typedef struct Assignment
+{
+	char	   *name;
+	char	   *value;
+} Assignment;
+
+extern bool append_assignment(char *buffer, int *length, const char *name, const char *value);
+extern List *parse_assignments(char *text);
+extern void note_custom_name(const char *name);
+extern void note_custom_names(void);
 extern void note_set(void);
 extern void note_reset(void);
 extern void settings_before_commit(void);

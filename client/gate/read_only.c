@@ -114,7 +114,7 @@ find_setting(const char *name)
 	struct config_generic **all = get_guc_variables();
 
 	for (int i = 0; i < GetNumConfigOptions(); i++)
-		if (strcmp(all[i]->name, name) == 0)
+		if (pg_strcasecmp(all[i]->name, name) == 0)
 			found = all[i];
 #endif
 	return found;

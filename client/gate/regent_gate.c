@@ -171,6 +171,7 @@ _PG_init(void)
 	ddl_hooks();
 	define_position();
 	define_tiers();
+	define_defaults();
 	define_sessions();
 	define_outcomes();
 	union_hooks();

@@ -1,5 +1,6 @@
 /*
- * reports.c - ParameterStatus messages for the proxy, just before ReadyForQuery.
+ * reports.c - ParameterStatus messages for the proxy.  A position precedes whatever
+ * tells the client of it.  The others come just before ReadyForQuery.
  *
  * PostgreSQL has no hook there, so the gate wraps the function that sends
  * messages.  A report must never turn a commit into an error: nothing on this
@@ -9,6 +10,7 @@
 
 #include "gate_port.h"
 
+#include "access/xact.h"
 #include "access/xlog.h"
 #include "libpq/libpq.h"
 #include "storage/ipc.h"
@@ -19,10 +21,13 @@
 /* ReadyForQuery messages sent so far.  The proxy counts them too. */
 uint64		ready_count = 0;
 
+/* From BEGIN until the session is idle.  IsTransactionBlock() is also true within an exception handler. */
+bool		is_in_block = false;
+
 static const PQcommMethods *socket_methods = NULL;
 
 static Position last_commit;
-static bool has_committed = false;	/* since the last ReadyForQuery */
+static bool has_committed = false;	/* since the last message */
 static bool has_read = false;	/* likewise, and since last_commit */
 
 /* Login triggers and the cleanup at exit are no statements of the proxy's client. */
@@ -86,6 +91,7 @@ report_server(void)
 	report("regent.server", text);
 }
 
+/* In a union the proxy takes regent.seen for a write, so strong reads have their own name. */
 static void
 report_seen(void)
 {
@@ -93,8 +99,15 @@ report_seen(void)
 	Position	seen = visible_position();
 
 	if (seen.lsn != reported.lsn || seen.timeline != reported.timeline)
-		report_position("regent.seen", seen);
+		report_position(session_tier() == TIER_CAUSAL ? "regent.seen" : "regent.learned", seen);
 	reported = seen;
+}
+
+/* A standby runs no serializable transaction. */
+static Tier
+routed_tier(void)
+{
+	return session_tier() == TIER_CAUSAL && DefaultXactIsoLevel == XACT_SERIALIZABLE ? TIER_STRONG : session_tier();
 }
 
 static void
@@ -108,11 +121,13 @@ before_ready(bool is_idle)
 	{
 		register_session();
 		report_server();
+		report("regent.checks", "descriptions");
+		report("regent.defaults", login_defaults);
 		note_set();				/* for login triggers */
 	}
-	if (tier != session_tier())
+	if (tier != routed_tier())
 	{
-		tier = session_tier();
+		tier = routed_tier();
 		report("regent.tier", tier_name(tier));
 	}
 	if (is_login || strcmp(after, read_after) != 0)
@@ -120,22 +135,33 @@ before_ready(bool is_idle)
 		strlcpy(after, read_after, sizeof(after));
 		report("regent.after", after);
 	}
-	if (has_read && tier == TIER_CAUSAL)
-		report_seen();
 	if (is_idle)
 		report("regent.settings", changed_settings());
 	report("regent.bound", changed_pins(is_idle));
 	note_busy(!is_idle);
-	has_committed = false;
-	has_read = false;
+	is_in_block = !is_idle;
+	if (is_idle)
+		forget_refusal();
+	watch_refusals();
 }
 
 static int
 put_message(char type, const char *body, size_t length)
 {
-	/* An error may be the last message of the session, so a commit is reported before it as well. */
-	if (has_committed && (type == 'Z' || type == 'E'))
+	/* Notifications, errors, notices and parsed statements also tell of other sessions' commits. */
+	bool		is_news = has_read || type == 'A' || type == 'E' || type == 'N' || type == '1';
+
+	if ((type == 'D' || type == 'd') && has_unsent_refusal())
+		return 0;
+	check_description(type, body, length);
+	if (has_committed)
 		report_position("regent.commit", last_commit);
+	if (is_news && (session_tier() == TIER_STRONG || session_tier() == TIER_CAUSAL))
+		report_seen();
+	has_committed = false;
+	has_read = false;
+	if (type == 'E')
+		replace_by_refusal(&body, &length);
 	if (type == 'Z')
 		before_ready(length == 1 && body[0] == 'I');
 	return socket_methods->putmessage(type, body, length);

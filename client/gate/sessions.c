@@ -30,6 +30,7 @@ typedef enum Activity
 typedef struct ProxiedSession
 {
 	pg_atomic_uint64 id;
+	pg_atomic_uint64 idle_since;	/* the end of its last transaction */
 	pg_atomic_uint32 pid;		/* 0 = no id; written after it */
 	pg_atomic_uint32 activity;
 } ProxiedSession;
@@ -110,6 +111,8 @@ note_busy(bool is_busy)
 
 	if (!serves_proxy() || activity == noted)
 		return;
+	if (noted == ACTIVITY_BUSY)
+		pg_atomic_write_u64(&own_entry->idle_since, boottime_ns());
 	noted = activity;
 	pg_atomic_write_u32(&own_entry->activity, activity);
 }
@@ -127,6 +130,18 @@ show_proxied(void)
 		highest = Max(highest, activity);
 	}
 	return names[highest];
+}
+
+/* Not a fourth value of regent.proxied, which older agents would take for "none". */
+static const char *
+show_draining(void)
+{
+	uint64		now = boottime_ns();
+
+	for (int i = 0; sessions != NULL && i < MaxConnections; i++)
+		if (pg_atomic_read_u64(&sessions[i].idle_since) + 300 * NS_PER_MS > now)
+			return "on";
+	return "off";
 }
 
 /* Returns whether a backend with this id still exists. */
@@ -165,6 +180,7 @@ sessions_startup(void)
 	for (int i = 0; !found && i < MaxConnections; i++)
 	{
 		pg_atomic_init_u64(&sessions[i].id, 0);
+		pg_atomic_init_u64(&sessions[i].idle_since, 0);
 		pg_atomic_init_u32(&sessions[i].pid, 0);
 		pg_atomic_init_u32(&sessions[i].activity, ACTIVITY_NONE);
 	}
@@ -186,7 +202,10 @@ void
 define_sessions(void)
 {
 	static char *proxied;
+	static char *draining;
 
+	DefineCustomStringVariable("regent.draining", "Whether a transaction of a proxy has just ended.",
+							   NULL, &draining, "", PGC_INTERNAL, UNLISTED, NULL, NULL, show_draining);
 	DefineCustomStringVariable("regent.proxied", "Whether proxies are connected, and have open transactions.",
 							   NULL, &proxied, "", PGC_INTERNAL, UNLISTED, NULL, NULL, show_proxied);
 	DefineCustomStringVariable("regent.session", "The id that regent-proxy has given this connection.",

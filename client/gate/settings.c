@@ -9,14 +9,21 @@
 
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
+#include "tcop/tcopprot.h"
+#include "tcop/utility.h"
 #include "utils/builtins.h"
 #include "utils/guc_tables.h"
+#include "utils/varlena.h"
 
 #include "gate.h"
 #include "proxy.h"
 
 #define MOST_SETTINGS 512
 #define PLAIN_CHARACTERS "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_.+/:-"
+
+/* Stands in the list like a setting, which is all that it is to an older gate. */
+#define EMPTY_NAMES "regent_proxy.empty"
+#define MOST_NAMES 64
 
 typedef struct config_generic Setting;
 
@@ -31,6 +38,10 @@ static bool may_have_set = false;
 static bool may_have_reset = false;
 
 static bool is_unreported = false;
+
+/* A custom setting exists from its first use on, and is empty after a reset or a rollback. */
+static char custom_names[MOST_NAMES][2 * NAMEDATALEN];
+static int	custom_count = 0;
 
 /* ---------- finding the session's own settings ---------- */
 
@@ -105,6 +116,29 @@ find_own(OwnSettings *own)
 }
 
 void
+note_custom_name(const char *name)
+{
+	if (name == NULL || strchr(name, '.') == NULL || custom_count == MOST_NAMES)
+		return;
+	for (int i = 0; i < custom_count; i++)
+		if (pg_strcasecmp(custom_names[i], name) == 0)
+			return;
+	strlcpy(custom_names[custom_count++], name, sizeof(custom_names[0]));
+	may_have_set = true;
+}
+
+/* Before values of set_config() may be undone. */
+void
+note_custom_names(void)
+{
+	OwnSettings own;
+
+	if (may_have_set && find_own(&own))
+		for (int i = 0; i < own.count; i++)
+			note_custom_name(own.items[i]->name);
+}
+
+void
 note_set(void)
 {
 	may_have_set = true;
@@ -113,6 +147,7 @@ note_set(void)
 void
 note_reset(void)
 {
+	note_custom_names();
 	may_have_set = true;
 	may_have_reset = true;
 }
@@ -125,6 +160,7 @@ settings_before_commit(void)
 
 	if (!may_have_set)
 		return;
+	note_custom_names();
 	if (may_have_reset || !find_own(&own))
 	{
 		is_unreported = true;
@@ -186,13 +222,34 @@ append_encoded(char *buffer, int *length, const char *text, char terminator)
 	return true;
 }
 
+bool
+append_assignment(char *buffer, int *length, const char *name, const char *value)
+{
+	return append_encoded(buffer, length, name, '=') && append_encoded(buffer, length, value, ',');
+}
+
+static bool
+append_empty_names(char *buffer, int *length)
+{
+	for (int i = 0; i < custom_count; i++)
+	{
+		const char *name = custom_names[i];
+		const char *value = GetConfigOption(name, true, false);
+
+		if ((GetConfigOptionFlags(name, true) & GUC_CUSTOM_PLACEHOLDER) && (value == NULL || *value == '\0') &&
+			!append_assignment(buffer, length, EMPTY_NAMES, name))
+			return false;
+	}
+	return true;
+}
+
 static bool
 encode_settings(char *buffer)
 {
 	OwnSettings own;
 	int			length = 0;
 
-	if (!find_own(&own))
+	if (!find_own(&own) || !append_empty_names(buffer, &length))
 		return false;
 	qsort(own.items, own.count, sizeof(Setting *), compare_for_replay);
 	for (int i = 0; i < own.count; i++)
@@ -206,7 +263,7 @@ encode_settings(char *buffer)
 		/* In older minor versions the text outlives SET SESSION AUTHORIZATION and DISCARD ALL. */
 		if (is_named(setting, "role") && !OidIsValid(GetCurrentRoleId()))
 			value = "none";
-		if (!append_encoded(buffer, &length, setting->name, '=') || !append_encoded(buffer, &length, value, ','))
+		if (!append_assignment(buffer, &length, setting->name, value))
 			return false;
 	}
 	buffer[Max(length - 1, 0)] = '\0';
@@ -265,11 +322,77 @@ decode(char *text)
 	return text;
 }
 
-/* With the checks of SET.  NULL resets. */
-static void
-set_as_user(const char *name, const char *value)
+List *
+parse_assignments(char *text)
 {
-	(void) set_config_option(name, value, superuser() ? PGC_SUSET : PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SET, true, 0, false);
+	List	   *assignments = NIL;
+
+	while (text != NULL && *text != '\0')
+	{
+		Assignment *item = palloc(sizeof(Assignment));
+
+		item->value = strsep(&text, ",");
+		item->name = decode(strsep(&item->value, "="));
+		if (item->value == NULL)
+			refuse_malformed();
+		decode(item->value);
+		assignments = lappend(assignments, item);
+	}
+	return assignments;
+}
+
+/* As a statement, so that extensions which audit or forbid SET see it.  The parser would cut a long name. */
+static void
+run_set(const char *text, char *name)
+{
+	PlannedStmt *plan = makeNode(PlannedStmt);
+
+	plan->commandType = CMD_UTILITY;
+	plan->utilityStmt = linitial_node(RawStmt, pg_parse_query(text))->stmt;
+	castNode(VariableSetStmt, plan->utilityStmt)->name = name;
+	ProcessUtility(plan, text,
+#if PG_VERSION_NUM >= 140000
+				   false,
+#endif
+				   PROCESS_UTILITY_QUERY, NULL, NULL, None_Receiver, NULL);
+}
+
+/* SET would quote a whole list as one name, so it gets each by itself. */
+static char *
+arguments_of_set(const Assignment *item)
+{
+	char	   *arguments = NULL;
+	List	   *names;
+	ListCell   *cell;
+
+	if (!(GetConfigOptionFlags(item->name, true) & GUC_LIST_QUOTE) ||
+		!SplitIdentifierString(pstrdup(item->value), ',', &names) || names == NIL)
+		return quote_literal_cstr(item->value);
+	foreach(cell, names)
+	{
+		char	   *name = quote_literal_cstr(lfirst(cell));
+
+		arguments = arguments == NULL ? name : psprintf("%s, %s", arguments, name);
+	}
+	return arguments;
+}
+
+static void
+set_as_user(const Assignment *item)
+{
+	GucContext	context = superuser() ? PGC_SUSET : PGC_USERSET;
+
+	if (strcmp(item->name, EMPTY_NAMES) == 0)
+	{
+		/* Checking a value creates the setting. */
+		(void) set_config_option(item->value, "", context, PGC_S_TEST, GUC_ACTION_SET, false, DEBUG5, false);
+		note_custom_name(item->value);
+		return;
+	}
+	run_set(psprintf("SET %s TO %s", quote_identifier(item->name), arguments_of_set(item)), item->name);
+	/* The same list, in the spelling that the session had. */
+	if (GetConfigOptionFlags(item->name, true) & GUC_LIST_QUOTE)
+		SetConfigOption(item->name, item->value, context, PGC_S_SESSION);
 }
 
 /* Runs the statement if it is SET regent.settings.  After an error the rollback undoes all of it. */
@@ -277,24 +400,17 @@ bool
 restore_settings(Node *stmt)
 {
 	VariableSetStmt *set = (VariableSetStmt *) stmt;
-	char	   *rest;
+	List	   *assignments;
+	ListCell   *cell;
 
 	if (!IsA(stmt, VariableSetStmt) || set->kind != VAR_SET_VALUE || set->is_local ||
 		pg_strcasecmp(set->name, "regent.settings") != 0)
 		return false;
-	rest = ExtractSetVariableArgs(set);
-	note_reset();
-	set_as_user("session_authorization", NULL);
-	set_as_user("role", NULL);
-	ResetAllOptions();
-	while (rest != NULL && *rest != '\0')
-	{
-		char	   *value = strsep(&rest, ",");
-		char	   *name = strsep(&value, "=");
-
-		if (value == NULL)
-			refuse_malformed();
-		set_as_user(decode(name), decode(value));
-	}
+	assignments = parse_assignments(ExtractSetVariableArgs(set));
+	run_set("RESET session_authorization", "session_authorization");
+	run_set("RESET role", "role");
+	run_set("RESET ALL", NULL);
+	foreach(cell, assignments)
+		set_as_user(lfirst(cell));
 	return true;
 }

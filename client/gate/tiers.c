@@ -7,8 +7,10 @@
  */
 #include "postgres.h"
 
+#include "catalog/pg_class.h"
 #include "miscadmin.h"
 #include "replication/walsender.h"
+#include "utils/fmgrtab.h"
 
 #include "proxy.h"
 
@@ -58,6 +60,12 @@ reads_need_primary(void)
 	return session_tier() == TIER_STRONG || (session_tier() == TIER_CAUSAL && !is_for_reads);
 }
 
+bool
+is_causal_reader(void)
+{
+	return session_tier() == TIER_CAUSAL && is_for_reads;
+}
+
 static void
 refuse_on_read_connection(const char *what)
 {
@@ -84,8 +92,42 @@ refuse_if_read_only(const char *what)
 void
 refuse_causal_pin(const char *what)
 {
-	if (session_tier() == TIER_CAUSAL && is_for_reads)
+	if (is_causal_reader())
 		refuse_on_read_connection(what);
+}
+
+/*
+ * What is not replicated must come from the primary, where the session writes.  A
+ * transaction block cannot be sent on, so it gets the standby's answer.
+ */
+void
+refuse_local_function(Oid function)
+{
+	/* Beginnings of the names in C, which are the same for all overloads. */
+	static const char *const names[] = {
+		"currval", "lastval", "pg_backend_pid", "pg_blocking_pids", "pg_cancel_backend", "pg_get_replication_slots",
+		"pg_lock_status", "pg_reload_conf", "pg_sequence_last_value", "pg_stat_", "pg_terminate_backend"
+	};
+
+	if (!is_causal_reader() || is_in_block || function > fmgr_last_builtin_oid ||
+		fmgr_builtin_oid_index[function] == InvalidOidBuiltinMapping)
+		return;
+	for (int i = 0; i < lengthof(names); i++)
+		if (strncmp(fmgr_builtins[fmgr_builtin_oid_index[function]].funcName, names[i], strlen(names[i])) == 0)
+			refuse_on_read_connection("use the state of the server");
+}
+
+/* A standby has sequences up to 32 values ahead. */
+void
+refuse_local_tables(List *range_table)
+{
+	ListCell   *cell;
+
+	if (!is_causal_reader() || is_in_block)
+		return;
+	foreach(cell, range_table)
+		if (lfirst_node(RangeTblEntry, cell)->relkind == RELKIND_SEQUENCE)
+			refuse_on_read_connection("read a sequence");
 }
 
 /* For check hooks.  A value in a configuration file would apply to every client. */

@@ -270,6 +270,8 @@ require_lease(const char *what)
 	}
 	pg_atomic_fetch_add_u64(&counters->refused, 1);
 	count_for_agent(COUNTED_REFUSED);
+	if (!is_proxied() && IsSubTransaction())
+		doom_transaction();
 	ereport(is_former_primary() ? FATAL : ERROR,
 			(errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
 			 errmsg("%s refused: this server holds no lease to be primary", what),

@@ -50,7 +50,10 @@ pub(crate) fn question(items: &[Item]) -> String {
         .iter()
         .map(|item| format!("{}/{:016x}/{}", item.since, item.connection, item.answers))
         .collect();
-    format!("SET regent.ask = '{}'; SHOW regent.outcomes; SHOW regent.lineage", items.join(" "))
+    format!(
+        "SET regent_proxy.itemize = on; SET regent.ask = '{}'; SHOW regent.outcomes; SHOW regent.lineage",
+        items.join(" ")
+    )
 }
 
 impl Doubts {
@@ -81,11 +84,10 @@ impl Doubts {
         let Some(Lineage { timeline, .. }) = lineage else { return };
         let mut entries = self.0.locked();
         for (item, word) in items.iter().zip(answer.split(' ')) {
-            let outcome = match word {
-                "pending" => continue,
-                "absent" => Some(Outcome::Absent),
-                word => word.strip_prefix("committed@").and_then(Position::parse).map(Outcome::Committed),
-            };
+            if word == "pending" {
+                continue;
+            }
+            let outcome = Outcome::parse(word);
             if let Some(entry) = entries.remove(item) {
                 let _ = entry.verdict.send(Verdict { outcome, timeline });
             }

@@ -7,10 +7,11 @@ use crate::peers::Peers;
 use crate::statistics::Statistics;
 use crate::{Shared, now};
 use regent_client::GroupName;
+use regent_proxy_core::Time;
 use regent_proxy_core::topology::{Name, Roster, Topology};
 use regent_runtime::lock::Lock;
 use regent_runtime::version;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -21,6 +22,8 @@ use tokio_util::task::AbortOnDropHandle;
 pub(crate) const TICK: Duration = Duration::from_millis(10);
 /// How many texts are remembered as needing the primary.
 const MOST_WRITES: usize = 4096;
+/// And for how long: a function may write only now and then.
+const WRITE_MEMORY: Duration = Duration::from_secs(60);
 
 /// With the task of its control connection.
 type Watched = (Arc<Instance>, AbortOnDropHandle<()>);
@@ -44,8 +47,8 @@ pub(crate) struct Group {
     section: Section,
     topology: Mutex<Topology>,
     instances: Mutex<BTreeMap<Name, Watched>>,
-    /// Hashes of statements that look like reads, and that a standby has refused.
-    writes: Mutex<BTreeSet<u64>>,
+    /// Hashes of statements that look like reads, and that a standby has refused, and when.
+    writes: Mutex<BTreeMap<u64, Time>>,
 }
 
 impl Group {
@@ -145,7 +148,7 @@ impl Group {
     }
 
     pub fn is_write(&self, hash: u64) -> bool {
-        self.writes.locked().contains(&hash)
+        self.writes.locked().get(&hash).is_some_and(|refused| now() < *refused + WRITE_MEMORY)
     }
 
     pub fn note_write(&self, hash: u64) {
@@ -153,7 +156,7 @@ impl Group {
         if writes.len() >= MOST_WRITES {
             writes.clear();
         }
-        writes.insert(hash);
+        writes.insert(hash, now());
     }
 
     /// The primary's agent reads this in `pg_stat_activity` for `regent status`. No part of it can have a quote.

@@ -11,7 +11,7 @@ use regent_proxy_core::position::Position;
 use regent_proxy_core::reads::Preference;
 use regent_proxy_core::session::Demand;
 use regent_proxy_core::topology::{Name, Phase, Topology};
-use regent_proxy_core::{Side, Tier};
+use regent_proxy_core::{Side, Tier, Time};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,6 +24,8 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 /// How long the primary may take to flush a position that `regent.after` names. An asynchronous commit needs up to
 /// three times `wal_writer_delay`.
 const FLUSH_TIME: Duration = Duration::from_millis(600);
+/// How long causal reads stay on the primary after a standby has refused the login.
+const REFUSAL_MEMORY: Duration = Duration::from_secs(10);
 const FAIL_TRANSACTION: &str = "BEGIN; SHOW \"regent-proxy: this transaction was lost with its server\"";
 
 #[derive(Clone)]
@@ -57,6 +59,8 @@ pub(crate) struct Router {
     /// A login at the likely next primary. It takes several round trips, and survives the promotion.
     advance: Option<(Name, Opening)>,
     seed: u64,
+    /// A standby has refused the login, for example after a password change.
+    shuns_standbys_until: Time,
     /// Why the last attempt failed.
     failure: Option<Failure>,
 }
@@ -70,6 +74,7 @@ impl Router {
             links: [None, None],
             advance: None,
             seed: rand::random(),
+            shuns_standbys_until: Time::ZERO,
             failure: None,
         }
     }
@@ -85,6 +90,25 @@ impl Router {
         } else {
             self.find_in_group(want).await
         }
+    }
+
+    /// A causal session logs in at the primary if it can. It then has that server's process id and role defaults,
+    /// and can still write after its password has been set again.
+    pub async fn find_first(&mut self, want: Want<'_>) -> Result<Side, Notice> {
+        let group = self.group.clone();
+        let primary = group.topology().ready().cloned();
+        if let (Tier::Causal, Some(server)) = (want.demand.tier, primary) {
+            let choice = Choice { side: Side::Primary, server, required: None };
+            tokio::select! {
+                connected = Box::pin(self.connect(&choice, None)) => match connected {
+                    Ok(()) => return Ok(Side::Primary),
+                    Err(Failure::Refused(error)) if !is_transient(&error) => return Err(error.fatal()),
+                    Err(_) => {}
+                },
+                () = group.until(|topology| topology.ready() != Some(&choice.server)) => {}
+            }
+        }
+        self.find(want).await
     }
 
     /// Closes the connections to any other group. Nothing may be in flight.
@@ -121,7 +145,14 @@ impl Router {
                     Err(Failure::Refused(error)) if choice.side == Side::Primary && !is_transient(&error) => {
                         return Err(error.fatal());
                     }
-                    Err(failure) => self.failure = Some(failure),
+                    Err(failure) => {
+                        if choice.side == Side::Reader
+                            && matches!(&failure, Failure::Refused(error) if !is_transient(error))
+                        {
+                            self.shuns_standbys_until = now() + REFUSAL_MEMORY;
+                        }
+                        self.failure = Some(failure);
+                    }
                 }
                 want.avoided.push(choice.server);
                 continue;
@@ -129,6 +160,7 @@ impl Router {
             // A standby may merely lack a new role or database, but every server has been tried now.
             if let Some(Failure::Refused(error)) = &self.failure
                 && (!is_transient(error) || error.code == "53300" && want.settings.is_none())
+                && (want.demand.tier == Tier::Eventual || self.links[Side::Primary as usize].is_none())
             {
                 return Err(error.clone().fatal());
             }
@@ -151,7 +183,11 @@ impl Router {
     pub fn timed_out(&self, tier: Tier) -> Notice {
         let config = self.group.config();
         let hold = humantime::format_duration(self.hold());
-        let server = if tier == Tier::Strong { "primary" } else { "server for this read" };
+        let server = match tier {
+            Tier::Strong if self.group.topology().ready().is_some() => "primary that admits this session",
+            Tier::Strong => "primary",
+            _ => "server for this read",
+        };
         let error = Notice::unavailable(format!("group {} has had no {server} for {hold}", config.name));
         match (&self.failure, config.max_staleness, self.group.topology().freshest(now())) {
             (_, Some(limit), Some((age, name))) if tier == Tier::Eventual && age > limit => error
@@ -224,6 +260,7 @@ impl Router {
         let preference = Preference { current, avoided: &want.avoided, seed: self.seed };
         let reader = match required {
             _ if tier == Tier::Eventual => topology.eventual_server(limit, preference, now()),
+            _ if now() < self.shuns_standbys_until => None,
             Some(required) if is_causal => topology.causal_standby(required, preference, now()),
             _ => None,
         };
@@ -270,6 +307,13 @@ impl Router {
     }
 
     async fn connect(&mut self, choice: &Choice, settings: Option<&str>) -> Result<(), Failure> {
+        // After a promotion, unused read connections would take the places that the same sessions need to write.
+        if choice.side == Side::Primary
+            && let Some(reader) =
+                self.links[Side::Reader as usize].take_if(|link| link.instance.name == choice.server)
+        {
+            reader.close();
+        }
         let mut link =
             self.links[choice.side as usize].take().and_then(|link| self.keep_if_usable(link, choice));
         if link.is_none()

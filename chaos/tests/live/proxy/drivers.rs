@@ -128,6 +128,9 @@ async fn start_all(
     let mut drivers = vec![
         Driver::spawn("pgjdbc", dir, "java", "Writer.java", &jdbc)?,
         Driver::spawn("node-postgres", dir, "node", "writer.cjs", &url)?,
+        Driver::spawn("postgres.js", dir, "node", "pipelining.cjs", &url)?,
+        Driver::spawn("pdo", dir, "php", "writer.php", &url)?,
+        Driver::spawn("asyncpg", dir, "python3", "async_writer.py", &url)?,
         Driver::spawn("pgbouncer", dir, "python3", "writer.py", &account.url(&[pgbouncer]))?,
     ];
     for name in ["psycopg", "copy", "pipeline", "sqlalchemy"] {

@@ -26,6 +26,8 @@ impl Answer {
         let text = String::from_utf8_lossy(body);
         let fields: Vec<&str> = text.split('\0').collect();
         match kind {
+            // It comes whenever anything has written WAL. The proxy's tests depend on it.
+            b'S' if fields[0] == "regent.learned" => {}
             b'S' => self
                 .reports
                 .extend(fields[0].strip_prefix("regent.").map(|name| (name.into(), fields[1].into()))),

@@ -112,6 +112,10 @@ async fn pins_last_as_long_as_their_causes() {
         ("UNLISTEN a", None),
         ("BEGIN; SAVEPOINT s; UNLISTEN *; ROLLBACK TO s; COMMIT", None),
         ("UNLISTEN *; RESET ALL", Some("")),
+        ("LISTEN a; UNLISTEN a; CREATE TEMP TABLE x (v serial PRIMARY KEY, w text) ON COMMIT DROP", None),
+        ("LISTEN a; CREATE TEMP TABLE x () ON COMMIT DROP; CREATE TEMP TABLE y ()", Some("temp,listen")),
+        ("BEGIN; UNLISTEN a; DROP TABLE y; ROLLBACK", None),
+        ("UNLISTEN a; DROP TABLE y", Some("")),
         ("BEGIN; SELECT pg_advisory_lock(1); PREPARE p AS SELECT; PREPARE q AS SELECT", Some("lock,prepare")),
         ("ROLLBACK; DEALLOCATE p", None),
         ("SELECT pg_advisory_unlock(1); DEALLOCATE q", Some("")),
@@ -134,10 +138,10 @@ async fn settings_move_to_another_session_whole_or_not_at_all() {
     for transient in [
         "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT set_config('my.tenant', '1', true); SET LOCAL ROLE clerk",
         "COMMIT AND CHAIN",
-        "SET work_mem = '9MB'; ROLLBACK",
     ] {
         assert!(old.run(transient).await.reports.is_empty(), "{transient}");
     }
+    assert_eq!(old.run("SET work_mem = '9MB'; ROLLBACK").await.report("settings"), Some("regent_proxy.empty=my.tenant"));
     old.run("CREATE FUNCTION f(v text) RETURNS text LANGUAGE plpgsql AS $$ BEGIN RETURN set_config('my.tenant', v, false); END $$").await;
     assert_eq!(old.run("SELECT f('1')").await.report("settings"), Some("my.tenant=1"));
     assert_eq!(old.run("SELECT f('é,''=%')").await.report("settings"), Some("my.tenant=%C3%A9%2C%27%3D%25"));
@@ -161,9 +165,9 @@ async fn settings_move_to_another_session_whole_or_not_at_all() {
     }
     let show = "SHOW role; SHOW timezone; SHOW search_path; SHOW work_mem; SHOW my.tenant; SHOW lock_timeout";
     assert_eq!(new.value(show).await, old.value(show).await);
-    assert_eq!(new.run("SET regent.settings = ''").await.report("settings"), Some(""));
+    assert_eq!(new.run("SET regent.settings = ''").await.report("settings"), Some("regent_proxy.empty=my.tenant"));
     assert_eq!(new.value("SHOW role").await, "none");
-    assert!(matches!(old.run("DISCARD ALL").await.report("settings"), Some("" | "role=none")));
+    assert!(matches!(old.run("DISCARD ALL").await.report("settings"), Some("regent_proxy.empty=my.tenant" | "regent_proxy.empty=my.tenant,role=none")));
 }
 
 #[tokio::test]

@@ -12,8 +12,8 @@ use std::collections::VecDeque;
 
 /// With more changes of kind than this, an exchange counts as a script.
 const MOST_KINDS: usize = 16;
-/// The worst that a statement or portal of unknown text can be.
-const UNKNOWN: Statement = Statement { kind: Kind::Script { may_begin: false }, text: None };
+/// The rest of a `Parse` that cannot fail, even in a failed transaction.
+const EMPTY: &[u8] = b"\0\0\0";
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Ending {
@@ -65,6 +65,14 @@ pub(crate) struct Exchange {
     pub has_reported_commit: bool,
     /// Whether the client has been sent an error for it.
     pub has_failed: bool,
+    /// Whether the first statement that it executes rolls the whole transaction back.
+    pub starts_with_rollback: bool,
+    /// The first half of the answer to a `Describe` of the proxy.
+    pub parameter_types: Option<Vec<u8>>,
+    /// The client's last message is held until the proxy has compared a description, because the gate cannot.
+    pub awaits_description: bool,
+    /// That comparison has failed.
+    pub has_changed_type: bool,
     /// The last portal that was bound.
     portal: Option<(Vec<u8>, Statement)>,
 }
@@ -75,7 +83,10 @@ pub(crate) struct Context<'a> {
     pub earlier: &'a VecDeque<Exchange>,
     /// `None` in a preview, which sends nothing.
     pub side: Option<Side>,
+    pub checks_descriptions: bool,
     pub to_server: &'a mut Buffer,
+    /// What the server gets after the client's message.
+    pub trailer: Vec<u8>,
 }
 
 impl Exchange {
@@ -92,6 +103,21 @@ impl Exchange {
         self.kinds.is_empty() && !self.needs_server
     }
 
+    /// Whether the client has all the answers so far, and has not sent `Sync`.
+    pub fn is_paused(&self) -> bool {
+        self.ending == Ending::Open && self.unanswered == 0
+    }
+
+    /// Whether it has bound or executed anything.
+    pub fn has_run(&self) -> bool {
+        !self.kinds.is_empty() || self.portal.is_some()
+    }
+
+    /// Whether the unnamed statement is gone after this, if its remaining steps fail.
+    pub fn destroys_unnamed(&self) -> bool {
+        self.ending == Ending::Query || self.steps.iter().any(|step| step.redefines(b""))
+    }
+
     /// Notes a message. Whatever the server needs before it goes to `context.to_server`.
     pub fn add(&mut self, frame: Frame<'_>, context: &mut Context<'_>) {
         let body = frame.body();
@@ -102,15 +128,18 @@ impl Exchange {
             (b'H', _) => self.has_flush = true,
             (b'Q', _) => {
                 let text = split_string(body).0;
-                let kind = if frame.rest > 0 { sql::script(text) } else { sql::classify_query(text) };
+                let parts = if frame.rest > 0 { None } else { sql::split(text) };
+                let kind =
+                    if let Some([one]) = parts.as_deref() { sql::classify(one) } else { sql::script(text) };
+                self.deallocate(&parts.unwrap_or_default(), context);
                 if context.side.is_none() {
                     self.hash = statements::hash(text);
                 }
-                self.execute(kind, text, context);
+                self.execute(kind, text);
                 self.ending = Ending::Query;
             }
             (b'F', _) => {
-                self.execute(Kind::Write, &[], context);
+                self.execute(Kind::Write, &[]);
                 self.ending = Ending::Query;
             }
             _ => self.add_extended(frame, context),
@@ -122,32 +151,42 @@ impl Exchange {
         match (frame.tag, frame.body()) {
             (b'P', body) => {
                 let (name, text) = split_string(body);
+                let name = key(name);
                 let statement = if frame.rest == 0 {
-                    Statement {
-                        kind: sql::classify(split_string(text).0),
-                        text: context.statements.texts.keep(text),
-                    }
+                    Statement::new(sql::classify(split_string(text).0), context.statements.texts.keep(text))
                 } else {
-                    UNKNOWN
+                    Statement::unknown()
                 };
                 self.refer_to(&statement);
-                self.steps.push_back(Step::Parse(key(name).to_vec(), statement));
+                if !name.is_empty() {
+                    self.occupy(name, context);
+                }
+                self.steps.push_back(Step::Parse(name.to_vec(), statement.clone()));
+                if context.side.is_some() && statement.text.is_some() {
+                    context.trailer = self.describe(name, statement);
+                }
             }
             (b'B', body) => {
                 let (portal, name) = two_strings(body);
                 self.portal = Some((portal.to_vec(), self.provide(key(name), context)));
             }
-            (b'D', [b'S', name @ ..]) => drop(self.provide(key(split_string(name).0), context)),
+            (b'D', [b'S', name @ ..]) => {
+                self.provide(key(split_string(name).0), context);
+                self.steps.push_back(Step::Shown);
+            }
             (b'D', _) => self.needs_server |= self.portal.is_none(),
             (b'C', [b'S', name @ ..]) => {
                 self.steps.push_back(Step::Close(key(split_string(name).0).to_vec()))
             }
-            (b'C', _) => self.steps.push_back(Step::ClosePortal),
+            (b'C', _) => self.steps.push_back(Step::Shown),
             (_, body) => {
                 let portal = self.portal.as_ref().filter(|(name, _)| name == split_string(body).0);
-                let statement = portal.map_or(UNKNOWN, |(_, statement)| statement.clone());
-                let text = statement.text.as_ref().map_or(&[][..], |text| &text.bytes);
-                self.execute(statement.kind, text, context);
+                let statement = portal.map_or_else(Statement::unknown, |(_, statement)| statement.clone());
+                let text = statement.text.as_ref().map_or(&[][..], |text| split_string(&text.bytes).0);
+                if statement.kind == Kind::Deallocate {
+                    self.deallocate(&[text], context);
+                }
+                self.execute(statement.kind, text);
             }
         }
     }
@@ -170,7 +209,10 @@ impl Exchange {
                     let is_certain = is_own || stored.is_none_or(|(old, _)| old.kind == new.kind);
                     return is_certain.then(|| (new.clone(), false));
                 }
-                Step::Close(key) | Step::Deallocate(key) if key == name => return None,
+                step if step.redefines(name) => return None,
+                Step::Describe(key, statement) if key == name && is_own => {
+                    return Some((statement.clone(), false));
+                }
                 Step::Restore(key) if key == name && is_own => {
                     return stored.map(|(old, _)| (old.clone(), false));
                 }
@@ -180,39 +222,111 @@ impl Exchange {
         stored.map(|(statement, is_missing)| (statement.clone(), is_missing))
     }
 
+    /// Whether the message must wait for the answers to earlier exchanges: they decide whether a statement that the
+    /// server may lack still exists.
+    pub fn must_wait(&self, frame: Frame<'_>, context: &Context<'_>) -> bool {
+        if context.earlier.is_empty() || self.ending != Ending::Open {
+            return false;
+        }
+        let names = match (frame.tag, frame.body()) {
+            (b'P', [0, ..]) => return false,
+            (b'P', name) | (b'D', [b'S', name @ ..]) => vec![split_string(name).0.to_vec()],
+            (b'B', body) => vec![two_strings(body).1.to_vec()],
+            (b'Q', text) => {
+                deallocations(&sql::split(split_string(text).0).unwrap_or_default()).flatten().collect()
+            }
+            (b'E', _) => {
+                let text = self.portal.as_ref().and_then(|(_, statement)| statement.text.as_ref());
+                deallocations(text.map(|text| split_string(&text.bytes).0).as_slice()).flatten().collect()
+            }
+            _ => return false,
+        };
+        names.iter().any(|name| self.is_uncertain(key(name), context))
+    }
+
+    fn is_uncertain(&self, name: &[u8], context: &Context<'_>) -> bool {
+        let Some((_, is_missing)) = context.statements.get(name, context.side) else { return false };
+        is_missing
+            && !self.steps.iter().any(|step| step.redefines(name))
+            && context.earlier.iter().any(|exchange| {
+                name.is_empty() && exchange.destroys_unnamed()
+                    || exchange.steps.iter().any(|step| {
+                        step.redefines(name) || matches!(step, Step::Displace(key) if key == name)
+                    })
+            })
+    }
+
     /// Prepares the statement again if the server lacks it.
     fn provide(&mut self, name: &[u8], context: &mut Context<'_>) -> Statement {
-        let (statement, is_missing) = self.look_up(name, context).unwrap_or((UNKNOWN, false));
+        let (statement, is_missing) =
+            self.look_up(name, context).unwrap_or_else(|| (Statement::unknown(), false));
         if is_missing && let Some(text) = &statement.text {
-            self.prepare(name, &text.bytes, Step::Restore(name.to_vec()), context.to_server);
+            self.restore(name, &statement, &text.bytes, context);
         }
         self.refer_to(&statement);
         statement
     }
 
+    /// The statement gets its parameter types, and its result type is compared before it can run.
+    fn restore(&mut self, name: &[u8], statement: &Statement, text: &[u8], context: &mut Context<'_>) {
+        let limit = statement.oid_limit;
+        let description = statement.description.get();
+        let text = description.map_or_else(|| text.to_vec(), |description| description.typed(text, limit));
+        match description {
+            Some(description) if !description.can_change(limit) => {
+                return self.prepare(name, &text, Step::Restore(name.to_vec()), context.to_server);
+            }
+            Some(description) if context.checks_descriptions => {
+                self.prepare(name, &description.expectation(limit), Step::Hidden, context.to_server);
+            }
+            Some(_) => self.awaits_description = true,
+            None => {}
+        }
+        self.prepare(name, &text, Step::Hidden, context.to_server);
+        context.to_server.push(&self.describe(name, statement.clone()));
+        if self.awaits_description {
+            context.to_server.push(&message(b'H', &[]));
+        }
+    }
+
+    fn describe(&mut self, name: &[u8], statement: Statement) -> Vec<u8> {
+        self.steps.push_back(Step::Describe(name.to_vec(), statement));
+        message(b'D', &[b"S", name, b"\0"])
+    }
+
+    /// For a message that needs only the name to exist. After a failure the server would skip a `Query`.
+    fn occupy(&mut self, name: &[u8], context: &mut Context<'_>) {
+        if self.look_up(name, context).is_some_and(|(_, is_missing)| is_missing) {
+            self.prepare(name, EMPTY, Step::Hidden, context.to_server);
+        }
+    }
+
     fn prepare(&mut self, name: &[u8], text: &[u8], step: Step, to_server: &mut Buffer) {
-        self.close(name, to_server);
+        self.displace(name, to_server);
         to_server.push(&message(b'P', &[name, b"\0", text]));
         self.steps.push_back(step);
     }
 
-    pub fn close(&mut self, name: &[u8], to_server: &mut Buffer) {
+    pub fn displace(&mut self, name: &[u8], to_server: &mut Buffer) {
         to_server.push(&message(b'C', &[b"S", name, b"\0"]));
-        self.steps.push_back(Step::Hidden);
+        self.steps.push_back(Step::Displace(name.to_vec()));
     }
 
-    fn execute(&mut self, kind: Kind, text: &[u8], context: &mut Context<'_>) {
-        self.needs_server |= !matches!(kind, Kind::Commit | Kind::Rollback);
-        if kind == Kind::Deallocate
-            && let Some(name) = sql::deallocated(split_string(text).0)
-        {
-            let name = key(&name);
-            if self.look_up(name, context).is_some_and(|(_, is_missing)| is_missing) {
-                // An empty query cannot fail. After a failure the server would skip the client's `Query`.
-                self.prepare(name, b"\0\0\0", Step::Hidden, context.to_server);
-            }
-            self.steps.push_back(Step::Deallocate(name.to_vec()));
+    /// `statements` are those of one message.
+    fn deallocate(&mut self, statements: &[&[u8]], context: &mut Context<'_>) {
+        let names: Vec<_> = deallocations(statements).collect();
+        names.iter().flatten().for_each(|name| self.occupy(key(name), context));
+        for name in names {
+            self.steps
+                .push_back(name.map_or(Step::DeallocateAll, |name| Step::Deallocate(key(&name).to_vec())));
         }
+    }
+
+    fn execute(&mut self, kind: Kind, text: &[u8]) {
+        self.needs_server |= !matches!(kind, Kind::Commit | Kind::Rollback);
+        self.starts_with_rollback |= self.kinds.is_empty()
+            && matches!(kind, Kind::Rollback | Kind::Script { .. })
+            && sql::starts_with_rollback(text);
         match (&self.kinds[..], kind) {
             ([.., Kind::Query | Kind::Write, Kind::Query | Kind::Write], Kind::Query | Kind::Write) => {}
             (kinds, _) if kinds.len() < MOST_KINDS => self.kinds.push(kind),
@@ -253,4 +367,12 @@ impl Exchange {
         has_implicit_transaction |= self.kinds.is_empty() && self.portal.is_some() && !*is_in_block;
         if has_implicit_transaction { commits.max(Commits::AtEnd) } else { commits }
     }
+}
+
+/// The name that each `DEALLOCATE` frees, or `None` for all.
+fn deallocations(statements: &[&[u8]]) -> impl Iterator<Item = Option<Vec<u8>>> {
+    statements
+        .iter()
+        .filter(|text| sql::classify(text) == Kind::Deallocate)
+        .map(|text| sql::deallocated(text))
 }

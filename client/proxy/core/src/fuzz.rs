@@ -3,7 +3,7 @@
 use crate::frame::Frame;
 use crate::notice::Notice;
 use crate::position::{Lineage, Position};
-use crate::session::{Admission, Event, Next, Outcome, Session};
+use crate::session::{Admission, Event, Gate, Next, Outcome, Session};
 use crate::startup::Greeting;
 use crate::statements::Texts;
 use crate::{Side, Tier};
@@ -40,14 +40,18 @@ fn play(session: &mut Session, line: &[u8], id: u64) -> Result<(), Notice> {
         }
         _ => {
             let is_committed = session.lose()?.is_some() && line.len() % 2 == 1;
-            let outcome =
-                if is_committed { Outcome::Committed(Position::default()) } else { Outcome::Absent };
+            let outcome = if is_committed {
+                Outcome::Committed(Position::default(), std::num::NonZero::new(id % 8))
+            } else {
+                Outcome::Absent
+            };
             session.recover(outcome, None)?;
         }
     }
     let admission = Admission { is_open: true, position: Some(Position::default()) };
     while let Next::Route(demand) = session.forward(admission)? {
-        session.attach(if demand.tier == Tier::Strong { Side::Primary } else { Side::Reader }, id, true);
+        let gate = if id.is_multiple_of(2) { Gate::Reports } else { Gate::ChecksDescriptions };
+        session.attach(if demand.tier == Tier::Strong { Side::Primary } else { Side::Reader }, id, gate);
         session.admit();
     }
     Ok(())

@@ -10,6 +10,10 @@ pub(crate) enum Mutant {
     CommitPresumedAborted,
     /// A refused procedure runs again although it has committed a part.
     PartialCommitRepeated,
+    /// A lost transaction is failed only once, and its `COMMIT` then gets no error.
+    LossReportedOnce,
+    /// Behind an older gate, a statement runs although its result type has changed.
+    DescriptionIgnored,
     /// A standby on an abandoned timeline counts if its LSN is high enough.
     LsnComparedAlone,
     /// A lost position with a higher LSN displaces the required position.

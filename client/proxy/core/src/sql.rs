@@ -1,7 +1,7 @@
 //! What the first words of a statement say about its effect on a transaction.
 //!
-//! String literals are never parsed, because their syntax depends on settings and on the encoding. Every doubt leads
-//! to the more careful answer: a semicolon inside a literal makes a statement count as a script.
+//! The syntax of string literals depends on settings and on the encoding. Every doubt leads to the more careful
+//! answer: a text whose literals could end in two places counts as a script.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -14,6 +14,7 @@ pub(crate) enum Kind {
     RollbackToSavepoint,
     /// `SET`, `RESET`, `SHOW`, `DISCARD`.
     Setting,
+    /// Also `DISCARD ALL`.
     Deallocate,
     /// Looks like a read, but may call a function that writes.
     Query,
@@ -29,23 +30,55 @@ pub(crate) enum Kind {
     TwoPhase,
 }
 
-/// The text of a `Query` message, which may have several statements.
-pub(crate) fn classify_query(text: &[u8]) -> Kind {
-    match text.iter().position(|byte| *byte == b';') {
-        // What looks like a comment behind it may be the rest of a literal.
-        Some(end) if text[end..].iter().any(|byte| *byte != b';' && !byte.is_ascii_whitespace()) => {
-            script(text)
-        }
-        _ => classify(text),
+/// The statements of a `Query` message, or `None` if a setting or the encoding decides where they end.
+pub(crate) fn split(text: &[u8]) -> Option<Vec<&[u8]>> {
+    let first_end = text.iter().position(|byte| *byte == b';').unwrap_or(text.len());
+    if text[first_end..].iter().all(|byte| *byte == b';' || byte.is_ascii_whitespace()) {
+        return Some(vec![text]);
     }
+    let mut statements = Vec::new();
+    let mut words = Words(text);
+    let mut start = 0;
+    while let Some(token) = words.token() {
+        let end = text.len() - words.0.len();
+        match token {
+            b";" => statements.push(&text[std::mem::replace(&mut start, end)..end]),
+            b"'" if words.skip_past(b"'")?.ends_with(b"\\") => return None,
+            [b'$', rest @ ..] if rest.contains(&b'$') => {
+                let tag = &token[..rest.iter().position(|byte| *byte == b'$')? + 2];
+                let begin = end - token.len();
+                // In some encodings, the byte before it may be the second half of a letter.
+                if !text[begin.saturating_sub(2)..begin + tag.len()].is_ascii() {
+                    return None;
+                }
+                words.0 = &text[begin + tag.len()..];
+                words.skip_past(tag)?;
+            }
+            [b'$', ..] if !token.is_ascii() => return None,
+            _ => {}
+        }
+    }
+    statements.push(&text[start..]);
+    statements.retain(|statement| Words(statement).next().is_some());
+    Some(statements)
 }
 
 /// For a text that may have several statements, or of which only the beginning is known.
 pub(crate) fn script(text: &[u8]) -> Kind {
     // In a function body, `BEGIN` starts no transaction.
     let before_bodies = text.split(|byte| *byte == b'$').next().unwrap_or_default();
-    let mut parts = before_bodies.split(|byte| *byte == b';');
-    Kind::Script { may_begin: parts.any(|part| matches!(classify(part), Kind::Begin { .. })) }
+    let parts = split(text).unwrap_or_else(|| before_bodies.split(|byte| *byte == b';').collect());
+    Kind::Script { may_begin: parts.iter().any(|part| matches!(classify(part), Kind::Begin { .. })) }
+}
+
+/// Whether its first statement rolls the whole transaction back.
+pub(crate) fn starts_with_rollback(text: &[u8]) -> bool {
+    let mut words = Words(text);
+    let mut space = [0; 16];
+    matches!(lower_case(words.next().unwrap_or_default(), &mut space), b"rollback" | b"abort")
+        && !std::iter::from_fn(|| words.token())
+            .take_while(|word| *word != b";")
+            .any(|word| word.eq_ignore_ascii_case(b"to") || word.eq_ignore_ascii_case(b"prepared"))
 }
 
 /// The text of one statement.
@@ -66,6 +99,7 @@ pub(crate) fn classify(text: &[u8]) -> Kind {
         b"commit" | b"end" | b"rollback" | b"abort" => Kind::Script { may_begin: false },
         // Drivers ask this to find out whether they have reached the primary.
         b"show" if words.has("transaction_read_only") => Kind::Write,
+        b"discard" if words.has("all") => Kind::Deallocate,
         b"set" | b"reset" | b"show" | b"discard" => Kind::Setting,
         b"deallocate" => Kind::Deallocate,
         b"call" | b"do" | b"vacuum" | b"analyze" | b"analyse" | b"cluster" | b"reindex" | b"repack" => {
@@ -82,7 +116,8 @@ pub(crate) fn classify(text: &[u8]) -> Kind {
     }
 }
 
-/// The name in `DEALLOCATE [PREPARE] name`. Some drivers close statements of the extended protocol in this way.
+/// The name in `DEALLOCATE [PREPARE] name`, or `None` for all. Some drivers close statements of the extended protocol
+/// in this way.
 pub(crate) fn deallocated(text: &[u8]) -> Option<Vec<u8>> {
     match Words(text).last()? {
         [b'"', name @ .., b'"'] => Some(name.to_vec()),
@@ -138,16 +173,19 @@ impl<'a> Words<'a> {
             }
         }
     }
-}
 
-impl<'a> Iterator for Words<'a> {
-    type Item = &'a [u8];
+    /// Returns what precedes `end`.
+    fn skip_past(&mut self, end: &[u8]) -> Option<&'a [u8]> {
+        let length = self.0.windows(end.len()).position(|window| window == end)?;
+        Some(&self.advance(Some(length + end.len()))[..length])
+    }
 
-    fn next(&mut self) -> Option<&'a [u8]> {
+    /// The next word or semicolon.
+    fn token(&mut self) -> Option<&'a [u8]> {
         loop {
             match self.0 {
                 [] => return None,
-                [b' ' | b'\t'..=b'\r' | b';', rest @ ..] => self.0 = rest,
+                [b' ' | b'\t'..=b'\r', rest @ ..] => self.0 = rest,
                 [b'/', b'*', ..] => self.skip_comment(),
                 [b'-', b'-', ..] => {
                     self.advance(self.0.iter().position(|byte| matches!(byte, b'\n' | b'\r')));
@@ -161,6 +199,14 @@ impl<'a> Iterator for Words<'a> {
                 }
             }
         }
+    }
+}
+
+impl<'a> Iterator for Words<'a> {
+    type Item = &'a [u8];
+
+    fn next(&mut self) -> Option<&'a [u8]> {
+        std::iter::from_fn(|| self.token()).find(|word| *word != b";")
     }
 }
 

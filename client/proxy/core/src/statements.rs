@@ -1,11 +1,12 @@
-//! The prepared statements of the extended protocol. The proxy keeps their texts, and prepares each one again on
-//! whichever server connection first needs it.
+//! The prepared statements of the extended protocol. The proxy keeps their texts and types, and prepares each one
+//! again on whichever server connection first needs it.
 
 use crate::Side;
+use crate::description::{Description, FIRST_LOCAL_OID};
 use crate::sql::Kind;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 /// The memory for the texts of all sessions. A session with a text that did not fit cannot move.
 const MOST_BYTES: usize = 64 << 20;
@@ -74,25 +75,63 @@ pub(crate) fn key(name: &[u8]) -> &[u8] {
 pub(crate) struct Statement {
     pub kind: Kind,
     pub text: Option<Arc<Text>>,
+    /// By the first server that has parsed it.
+    pub description: Arc<OnceLock<Description>>,
+    /// Its type OIDs below this one are valid on the current server.
+    pub oid_limit: u32,
+}
+
+impl Statement {
+    pub fn new(kind: Kind, text: Option<Arc<Text>>) -> Statement {
+        Statement { kind, text, description: Arc::default(), oid_limit: u32::MAX }
+    }
+
+    /// The worst that a statement or portal of unknown text can be.
+    pub fn unknown() -> Statement {
+        Statement::new(Kind::Script { may_begin: false }, None)
+    }
 }
 
 /// A message that changes the prepared statements if it succeeds.
 pub(crate) enum Step {
     Parse(Vec<u8>, Statement),
     Close(Vec<u8>),
-    /// Changes nothing, but has the same reply as `Close`.
-    ClosePortal,
+    /// Changes nothing, but has the same reply as a message of the proxy.
+    Shown,
     Deallocate(Vec<u8>),
     DeallocateAll,
     /// The proxy prepares a statement again. The client does not see the reply.
     Restore(Vec<u8>),
+    /// The proxy asks for a statement's types, to keep or to compare them.
+    Describe(Vec<u8>, Statement),
+    /// The proxy closes a statement, and may then give its name to another.
+    Displace(Vec<u8>),
     /// Another message of the proxy.
     Hidden,
 }
 
+impl Step {
+    /// Whether it changes what the name means to the client.
+    pub fn redefines(&self, name: &[u8]) -> bool {
+        match self {
+            Step::Parse(key, _) | Step::Close(key) | Step::Deallocate(key) => key == name,
+            Step::DeallocateAll => !name.is_empty(),
+            _ => false,
+        }
+    }
+}
+
+/// What a server has under a statement's name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Presence {
+    Nothing,
+    Anything,
+    Statement,
+}
+
 struct Entry {
     statement: Statement,
-    is_on: [bool; 2],
+    presence: [Presence; 2],
 }
 
 /// The statements that the client believes it has.
@@ -112,7 +151,10 @@ impl Statements {
     /// The statement, and whether this side lacks it.
     pub fn get(&self, name: &[u8], side: Option<Side>) -> Option<(&Statement, bool)> {
         let entry = self.entries.get(name)?;
-        Some((&entry.statement, side.is_some_and(|side| !entry.is_on[side as usize])))
+        Some((
+            &entry.statement,
+            side.is_some_and(|side| entry.presence[side as usize] != Presence::Statement),
+        ))
     }
 
     pub fn count(&self) -> usize {
@@ -128,48 +170,56 @@ impl Statements {
         match step {
             Step::Parse(name, statement) => {
                 self.remove(&name, side);
-                self.entries
-                    .insert(name, Entry { statement, is_on: Side::BOTH.map(|one| Some(one) == side) });
+                let presence = Side::BOTH
+                    .map(|one| if Some(one) == side { Presence::Statement } else { Presence::Nothing });
+                self.entries.insert(name, Entry { statement, presence });
             }
             Step::Close(name) | Step::Deallocate(name) => self.remove(&name, side),
             Step::DeallocateAll => {
                 let names: Vec<_> = self.entries.keys().filter(|name| !name.is_empty()).cloned().collect();
                 names.iter().for_each(|name| self.remove(name, side));
             }
-            Step::Restore(name) => {
-                if let (Some(entry), Some(side)) = (self.entries.get_mut(&name), side) {
-                    entry.is_on[side as usize] = true;
-                }
-            }
-            Step::ClosePortal | Step::Hidden => {}
+            Step::Restore(name) | Step::Describe(name, _) => self.mark(&name, side, Presence::Statement),
+            Step::Displace(name) => self.mark(&name, side, Presence::Anything),
+            Step::Shown | Step::Hidden => {}
         }
     }
 
     /// The server may have made this step, but the client will never hear of it.
     pub fn undo(&mut self, step: Step, side: Side) {
         match step {
-            Step::Parse(name, _) | Step::Close(name) | Step::Deallocate(name) | Step::Restore(name) => {
-                if let Some(entry) = self.entries.get_mut(&name) {
-                    entry.is_on[side as usize] = false;
-                }
+            Step::Parse(name, _) | Step::Close(name) | Step::Deallocate(name) | Step::Displace(name) => {
+                self.mark(&name, Some(side), Presence::Nothing);
                 self.stale[side as usize].push(name);
             }
-            Step::DeallocateAll => self.forget(side),
-            Step::ClosePortal | Step::Hidden => {}
+            Step::DeallocateAll => self.mark_all(side, Presence::Anything),
+            Step::Restore(_) | Step::Describe(..) | Step::Shown | Step::Hidden => {}
         }
     }
 
     /// This side has no statements.
     pub fn forget(&mut self, side: Side) {
-        self.entries.values_mut().for_each(|entry| entry.is_on[side as usize] = false);
+        self.mark_all(side, Presence::Nothing);
         self.stale[side as usize].clear();
     }
 
     /// Any `Query`, also one of the proxy, destroys the unnamed statement.
     pub fn forget_unnamed(&mut self, side: Side) {
-        if let Some(entry) = self.entries.get_mut(&[][..]) {
-            entry.is_on[side as usize] = false;
+        self.mark(b"", Some(side), Presence::Anything);
+    }
+
+    pub fn change_region(&mut self) {
+        self.entries.values_mut().for_each(|entry| entry.statement.oid_limit = FIRST_LOCAL_OID);
+    }
+
+    fn mark(&mut self, name: &[u8], side: Option<Side>, presence: Presence) {
+        if let (Some(entry), Some(side)) = (self.entries.get_mut(name), side) {
+            entry.presence[side as usize] = presence;
         }
+    }
+
+    fn mark_all(&mut self, side: Side, presence: Presence) {
+        self.entries.values_mut().for_each(|entry| entry.presence[side as usize] = presence);
     }
 
     pub fn take_stale(&mut self, side: Side) -> Vec<Vec<u8>> {
@@ -179,8 +229,9 @@ impl Statements {
     fn remove(&mut self, name: &[u8], side: Option<Side>) {
         let Some(entry) = self.entries.remove(name) else { return };
         for other in Side::BOTH {
-            if Some(other) != side && entry.is_on[other as usize] {
-                self.stale[other as usize].push(name.to_vec());
+            let stale = &mut self.stale[other as usize];
+            if Some(other) != side && entry.presence[other as usize] != Presence::Nothing {
+                stale.push(name.to_vec());
             }
         }
     }

@@ -17,6 +17,7 @@ use regent_proxy_core::topology::Name;
 use regent_proxy_core::{Side, Tier, Time};
 use std::future::{pending, poll_fn};
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
@@ -49,6 +50,8 @@ struct Attempt {
 enum Task {
     Route(Demand),
     Recover(Option<Box<Notice>>),
+    /// The primary ends the connection that a session keeps while it reads elsewhere.
+    Inspect,
     End,
 }
 
@@ -114,6 +117,7 @@ impl Relay {
             match poll_fn(|cx| self.pump(cx)).await? {
                 Task::Route(demand) => Box::pin(self.route(demand).instrument(span.clone())).await?,
                 Task::Recover(error) => Box::pin(self.recover(error).instrument(span.clone())).await?,
+                Task::Inspect => Box::pin(self.inspect_primary()).await?,
                 Task::End => return Ok(()),
             }
         }
@@ -205,6 +209,12 @@ impl Relay {
                 }
             }));
         }
+        if self.session.side() == Some(Side::Reader)
+            && let Some(link) = self.router.link(Some(Side::Primary))
+            && pin!(link.wire.fill()).poll(cx).is_ready()
+        {
+            return Poll::Ready(Ok(Some(Task::Inspect)));
+        }
         if !self.session.can_read_client() {
             return Poll::Pending;
         }
@@ -219,6 +229,9 @@ impl Relay {
             if let Some(seat) = &mut self.router.seat {
                 seat.note_commit();
             }
+        }
+        if let Some(position) = self.session.take_learned() {
+            self.group.topology().require(position);
         }
         while let Some(code) = self.session.take_code() {
             count(&self.group.statistics.errors, code);
@@ -285,6 +298,9 @@ impl Relay {
         }
         let mut avoided = Vec::new();
         match self.attempt.refusal.take() {
+            Some((Refusal::MayNeedPrimary, _)) => {
+                demand = Demand { tier: Tier::Strong, after: None, ..demand }
+            }
             Some((Refusal::NeedsPrimary, _)) => self.group.note_write(self.attempt.hash),
             Some((Refusal::RecoveryConflict, server)) => avoided.push(server),
             Some((Refusal::NoLease, _)) => sleep(PAUSE).await,
@@ -344,7 +360,7 @@ impl Relay {
     fn attach(&mut self, side: Side, tier: Tier) {
         let Some(link) = &mut self.router.links[side as usize] else { return };
         link.welcome.messages = Vec::new();
-        self.session.attach(side, link.id, link.has_reports);
+        self.session.attach(side, link.id, link.gate);
         self.cancel.aim_at(Some(link));
         let topology = self.group.topology();
         let destination = match topology.roster().members.get(&link.instance.name) {

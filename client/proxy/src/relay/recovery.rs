@@ -51,11 +51,8 @@ impl Relay {
         let item = self.session.lose().map(|doubt| doubt.map(|doubt| Item::new(doubt, &link)));
         let instance = link.instance.clone();
         drop(link);
-        // `pg_terminate_backend` sends the same error as a shutdown, and must neither be hidden nor undone.
-        if let Some(error) = error.filter(|error| error.code == "57P01")
-            && timeout(SURVIVAL_PATIENCE, survives(&self.group, &instance)).await == Ok(true)
-        {
-            return Err((*error).into());
+        if let Some(error) = error {
+            check_termination(*error, &self.group, &instance).await?;
         }
         let outcome = match item? {
             Some(item) => self.find_outcome(item).await?,
@@ -71,6 +68,17 @@ impl Relay {
         self.attempt.has_lost_server = had_work;
         self.attempt.deadline = None;
         self.group.statistics.moved.fetch_add(1, Relaxed);
+        Ok(())
+    }
+
+    /// The client knows the primary's process id, so terminating that process ends the session.
+    pub(super) async fn inspect_primary(&mut self) -> Result<(), Notice> {
+        let Some(mut link) = self.router.links[Side::Primary as usize].take() else { return Ok(()) };
+        while let Ok(Ok((tag, body))) = timeout(SHUTDOWN_SPREAD, link.wire.receive()).await {
+            if tag == b'E' {
+                return check_termination(Notice::decode(&body), &self.group, &link.instance).await;
+            }
+        }
         Ok(())
     }
 
@@ -105,7 +113,8 @@ impl Relay {
             timeout(SURVIVAL_PATIENCE, self.group.until(|topology| topology.lineage().timeline >= timeline))
                 .await;
         self.check_verdict()?;
-        self.attempt.absent_on = (outcome == Outcome::Absent).then_some(timeline);
+        // Of a pipeline, what follows the last commit runs again.
+        self.attempt.absent_on = Some(timeline);
         Ok(outcome)
     }
 
@@ -120,6 +129,14 @@ impl Relay {
             _ => Ok(()),
         }
     }
+}
+
+/// `pg_terminate_backend` sends the same error as a shutdown, and must neither be hidden nor undone.
+async fn check_termination(error: Notice, group: &Group, instance: &Instance) -> Result<(), Notice> {
+    if error.code == "57P01" && timeout(SURVIVAL_PATIENCE, survives(group, instance)).await == Ok(true) {
+        return Err(error);
+    }
+    Ok(())
 }
 
 /// Whether a server that has just ended a session goes on as before.

@@ -48,7 +48,7 @@ async fn sessions_move_with_their_state_unless_they_are_pinned() {
     assert_eq!(driver.query_one(&statement, &[]).await.unwrap().get::<_, &str>(0), "b");
     for (sql, expected) in [
         ("SELECT 1", "40001 ZE"),
-        ("SELECT 1", "25P02 ZE"),
+        ("SELECT 1", "40001 ZE"),
         ("ROLLBACK", "ROLLBACK ZI"),
         ("TABLE t", "SELECT ZI"),
     ] {

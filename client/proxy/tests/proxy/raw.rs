@@ -76,7 +76,7 @@ impl Raw {
         }
     }
 
-    async fn receive(&mut self) -> Option<(u8, Vec<u8>)> {
+    pub async fn receive(&mut self) -> Option<(u8, Vec<u8>)> {
         let tag = self.stream.read_u8().await.ok()?;
         let mut body = vec![0; self.stream.read_u32().await.ok()? as usize - 4];
         self.stream.read_exact(&mut body).await.ok()?;

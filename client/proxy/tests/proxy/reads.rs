@@ -9,7 +9,7 @@ use serde_json::json;
 
 const LATEST: &str = "SELECT max(v) FROM t";
 
-async fn until_at(session: &mut Raw, server: &str) {
+pub async fn until_at(session: &mut Raw, server: &str) {
     eventually(server, async || session.sql(WHERE).await == format!("={server} SELECT ZI")).await;
 }
 

@@ -1,11 +1,10 @@
 //! From the server to the client.
 
-use super::{Session, Transaction};
+use super::prepared::changed_result_type;
+use super::{Gate, Session, Transaction};
 use crate::exchange::Ending;
-use crate::frame::{Frame, field, split_string, two_strings};
-use crate::mutant::{self, Mutant};
+use crate::frame::{Frame, field, split_string};
 use crate::notice::Notice;
-use crate::position::Position;
 use crate::sql::Kind;
 use crate::statements::Step;
 use crate::{Side, Tier};
@@ -17,7 +16,10 @@ const LONGEST_HELD: usize = 16 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     NoLease,
+    /// No standby can run this text.
     NeedsPrimary,
+    /// The error may be due to the standby, so the primary has the last word.
+    MayNeedPrimary,
     RecoveryConflict,
 }
 
@@ -69,6 +71,12 @@ impl Session {
             }
             _ => self.release(0),
         }
+        // Statements that were only prepared move with the session, so what follows them can be sent again.
+        if let Some(exchange) =
+            self.flights.front_mut().filter(|exchange| exchange.is_paused() && !exchange.has_run())
+        {
+            exchange.copy = Some(Vec::new());
+        }
         Ok(event)
     }
 
@@ -84,6 +92,8 @@ impl Session {
             // The warning of a crash or an immediate shutdown.
             b'N' if frame.rest == 0 && matches!(field(body, b'C'), b"57P01" | b"57P02") => return None,
             b'1' | b'3' if frame.rest == 0 && !self.complete_step() => return None,
+            b't' if frame.rest == 0 && !self.take_parameter_types(body) => return None,
+            b'T' | b'n' if frame.rest == 0 && !self.take_columns(body) => return None,
             b'C' => self.complete_command(split_string(body).0),
             b'G' => self.start_copy(),
             _ => {}
@@ -94,10 +104,15 @@ impl Session {
             exchange.unanswered = exchange.unanswered.saturating_sub(1);
         }
         self.hold(frame.bytes);
-        if frame.rest > 0 || matches!(frame.tag, b'N' | b'A' | b'G') {
+        // After a notice, a causal read may still turn out to need the primary.
+        if frame.rest > 0 || matches!(frame.tag, b'A' | b'G') || frame.tag == b'N' && !self.is_causal_read() {
             self.release(0);
         }
         None
+    }
+
+    fn is_causal_read(&self) -> bool {
+        self.side == Some(Side::Reader) && self.reports.tier == Tier::Causal
     }
 
     fn hold(&mut self, message: &[u8]) {
@@ -124,55 +139,6 @@ impl Session {
         self.to_client.retract(std::mem::take(&mut self.held).bytes);
     }
 
-    /// Notes the body of a `ParameterStatus`. Returns whether the client gets it.
-    pub fn take_parameter(&mut self, body: &[u8]) -> bool {
-        let (name, value) = two_strings(body);
-        let value = str::from_utf8(value).unwrap_or_default();
-        match name {
-            b"regent.commit" => {
-                self.reports.last_commit = Position::parse(value).max(self.reports.last_commit);
-                self.position = self.position.max(self.reports.last_commit);
-                if let Some(exchange) = self.flights.front_mut() {
-                    exchange.has_reported_commit = !mutant::on(Mutant::PartialCommitRepeated);
-                }
-                return self.shows_commits;
-            }
-            b"regent.seen" => self.position = self.position.max(Position::parse(value)),
-            b"regent.after" => self.reports.after = Position::parse(value),
-            b"regent.bound" => value.clone_into(&mut self.reports.pins),
-            b"regent.settings" => value.clone_into(&mut self.reports.settings),
-            b"regent.tier" => {
-                self.reports.tier =
-                    Tier::ALL.into_iter().find(|tier| tier.name() == value).unwrap_or(Tier::Strong);
-            }
-            b"default_transaction_read_only" => self.reports.is_read_only = value == "on",
-            // Clients choose a host by it, so it describes the port and not the server.
-            b"in_hot_standby" => return false,
-            _ => {}
-        }
-        !name.starts_with(b"regent.")
-    }
-
-    /// Returns whether the reply is to a message of the client.
-    fn complete_step(&mut self) -> bool {
-        let Some(exchange) = self.flights.front_mut() else { return true };
-        let Some(step) = exchange.steps.get(exchange.completed) else { return true };
-        exchange.completed += 1;
-        !matches!(step, Step::Restore(_) | Step::Hidden)
-    }
-
-    fn complete_command(&mut self, tag: &[u8]) {
-        let Some(exchange) = self.flights.front_mut() else { return };
-        match (tag, exchange.steps.get(exchange.completed)) {
-            (b"DEALLOCATE", Some(Step::Deallocate(_))) => {}
-            (b"DEALLOCATE ALL" | b"DISCARD ALL", _) => {
-                exchange.steps.insert(exchange.completed, Step::DeallocateAll)
-            }
-            _ => return,
-        }
-        exchange.completed += 1;
-    }
-
     /// During `COPY FROM STDIN` the server ignores `Sync`, and the client sends another one after the data.
     fn start_copy(&mut self) {
         let Some(exchange) = self.flights.front_mut().filter(|exchange| exchange.unanswered > 0) else {
@@ -194,6 +160,7 @@ impl Session {
         if let Some(next) = next {
             exchange.ending = next.ending;
             exchange.unanswered += next.unanswered;
+            exchange.awaits_description = next.awaits_description;
             exchange.kinds.extend(next.kinds);
             exchange.steps.extend(next.steps);
         }
@@ -219,7 +186,13 @@ impl Session {
         {
             self.join_next(Ending::Skipping);
         }
+        if let Some(exchange) = self.flights.front_mut() {
+            exchange.awaits_description = false;
+        }
         match (refusal, self.flights.front()) {
+            (_, Some(exchange)) if exchange.has_changed_type && frame.rest == 0 => {
+                self.pass_error(&changed_result_type())
+            }
             (Some(refusal), Some(exchange)) if exchange.is_complete() => {
                 self.held.refusal = Some((refusal, frame.bytes.to_vec()));
             }
@@ -234,11 +207,10 @@ impl Session {
     fn refusal(&self, error: &[u8]) -> Option<Refusal> {
         let is_reader = self.side == Some(Side::Reader);
         match field(error, b'C') {
-            _ if !self.has_reports => None,
+            _ if self.gate == Gate::Silent => None,
             b"25006" if field(error, b'R') == b"require_lease" => Some(Refusal::NoLease),
-            b"25006" | b"0A000" | b"55000" if is_reader && self.reports.tier == Tier::Causal => {
-                Some(Refusal::NeedsPrimary)
-            }
+            b"25006" if self.is_causal_read() => Some(Refusal::NeedsPrimary),
+            b"0A000" | b"55000" | b"XX000" if self.is_causal_read() => Some(Refusal::MayNeedPrimary),
             b"40001" if is_reader && field(error, b'R') != b"exec_stmt_raise" => {
                 Some(Refusal::RecoveryConflict)
             }
@@ -288,6 +260,7 @@ impl Session {
                 self.pass_error(&error);
             } else if is_alone && is_allowed && exchange.copy.is_some() {
                 self.drop_held();
+                self.parameters.settle();
                 self.take_back();
                 return Some(Event::Refused(refusal));
             } else {
@@ -296,7 +269,12 @@ impl Session {
         }
         self.hold(frame.bytes);
         self.release(0);
-        self.flights.pop_front();
+        if self.flights.pop_front().is_some_and(|exchange| exchange.destroys_unnamed()) {
+            self.statements.apply(Step::Close(Vec::new()), self.side);
+        }
+        if transaction == Transaction::Idle {
+            self.parameters.settle();
+        }
         self.transaction = transaction;
         None
     }

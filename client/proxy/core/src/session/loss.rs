@@ -4,12 +4,14 @@
 //! or else the next primary's gate.
 
 use super::requests::Mode;
-use super::{Demand, Next, Session, Transaction};
-use crate::exchange::{Commits, Exchange};
+use super::{Demand, Gate, Next, Session, Transaction};
+use crate::exchange::{Commits, Ending, Exchange};
 use crate::frame::{Frame, message};
+use crate::mutant::{self, Mutant};
 use crate::notice::Notice;
 use crate::position::Position;
 use crate::sql::Kind;
+use crate::statements::Step;
 use crate::{Side, Tier};
 
 /// Without a server whose memory sets a limit, a session may prepare only up to this many statements.
@@ -28,7 +30,25 @@ pub struct Doubt {
 pub enum Outcome {
     /// Nothing in flight has committed, or ever will.
     Absent,
-    Committed(Position),
+    /// The position is that of the last commit.
+    Committed(Position, Option<Survivors>),
+}
+
+/// Bit N is set if exchange N of those in flight has committed.
+pub type Survivors = std::num::NonZeroU64;
+
+impl Outcome {
+    /// A word of `regent.outcomes`, like `committed@5:0/3A01F28+-+`. Older gates send no signs.
+    pub fn parse(word: &str) -> Option<Outcome> {
+        if word == "absent" {
+            return Some(Outcome::Absent);
+        }
+        let text = word.strip_prefix("committed@")?;
+        let position = text.trim_end_matches(['+', '-']);
+        let bits =
+            text[position.len()..].bytes().rev().fold(0, |bits, sign| bits << 1 | u64::from(sign == b'+'));
+        Some(Outcome::Committed(Position::parse(position)?, Survivors::new(bits)))
+    }
 }
 
 impl Session {
@@ -39,6 +59,8 @@ impl Session {
         self.to_server.clear();
         self.from_server.clear();
         self.input.is_rest_discarded = true;
+        self.stream_rest();
+        self.roll_back_parameters();
         if self.input.mode == Mode::Admitted {
             self.input.mode = Mode::Normal;
         }
@@ -53,11 +75,11 @@ impl Session {
             return Err(Notice::unknown_outcome("The server was lost in the middle of a message."));
         }
         let commits = self.possible_commits().into_iter().max().unwrap_or(Commits::Nothing);
-        if commits == Commits::Nothing || self.side == Some(Side::Reader) && self.has_reports {
+        if commits == Commits::Nothing || self.side == Some(Side::Reader) && self.gate != Gate::Silent {
             return Ok(None);
         }
         match self.flights.front().and_then(|exchange| exchange.since) {
-            Some(since) if self.has_reports => {
+            Some(since) if self.gate != Gate::Silent => {
                 Ok(Some(Doubt { since, answers: self.connections[Side::Primary as usize].answers }))
             }
             _ => Err(Notice::unknown_outcome("The gate of that server did not report its position.")),
@@ -68,13 +90,28 @@ impl Session {
     pub fn recover(&mut self, outcome: Outcome, veto: Option<Notice>) -> Result<(), Notice> {
         match (outcome, self.obstacle()) {
             (Outcome::Absent, Some(pins)) => return Err(Notice::pinned(pins)),
-            (Outcome::Committed(_), Some(pins)) if self.commits_atomically() => {
+            (Outcome::Committed(..), Some(pins)) if self.commits_atomically() => {
                 let detail = Notice::pinned(pins).detail;
                 let hint = "Do not run it again. Reconnect, and set up the session again.".to_owned();
                 return Err(Notice { detail, hint, ..Notice::result_lost().fatal() });
             }
             (Outcome::Absent, None) => self.roll_back(veto),
-            (Outcome::Committed(position), _) => self.confirm(position)?,
+            (Outcome::Committed(position, Some(survivors)), None)
+                if self.is_pipeline_of_singles(survivors) =>
+            {
+                self.note_commit(position);
+                for index in 0..=survivors.ilog2() {
+                    let has_survived = survivors.get() >> index & 1 == 1;
+                    self.fail_flights(
+                        1,
+                        &if has_survived { Notice::result_lost() } else { Notice::rolled_back() },
+                    );
+                }
+                // A query without a commit may have set what the rest depends on, such as a tenant.
+                let has_gap = survivors.count_ones().get() <= survivors.ilog2();
+                self.roll_back(veto.or_else(|| has_gap.then(Notice::rolled_back)));
+            }
+            (Outcome::Committed(position, _), _) => self.confirm(position)?,
         }
         self.take_back();
         Ok(())
@@ -104,17 +141,40 @@ impl Session {
             && self.flights.iter().skip(1).all(|exchange| exchange.copy.is_some())
     }
 
+    /// Whether several exchanges are in flight, and each up to the last survivor is an ordinary autocommit statement.
+    fn is_pipeline_of_singles(&self, survivors: Survivors) -> bool {
+        let count = survivors.ilog2() as usize + 1;
+        self.transaction == Transaction::Idle
+            && !self.commits_atomically()
+            && count <= self.flights.len()
+            && self.flights.range(..count).all(|exchange| {
+                exchange.is_complete()
+                    && exchange.kinds.iter().all(|kind| matches!(kind, Kind::Query | Kind::Write))
+            })
+            && !(self.flights[0].has_failed && survivors.get() & 1 == 1)
+    }
+
+    fn note_commit(&mut self, position: Position) {
+        self.reports.last_commit = Some(position);
+        self.position = self.position.max(Some(position));
+        if self.shows_commits {
+            self.to_client
+                .push(&message(b'S', &[b"regent.commit\0", position.to_string().as_bytes(), b"\0"]));
+        }
+    }
+
     fn confirm(&mut self, position: Position) -> Result<(), Notice> {
         if !self.commits_atomically() {
             return Err(Notice::unknown_outcome(
                 "Several commits were in flight, and at least one has survived.",
             ));
         }
-        self.reports.last_commit = Some(position);
-        self.position = self.position.max(Some(position));
-        if self.shows_commits {
-            self.to_client
-                .push(&message(b'S', &[b"regent.commit\0", position.to_string().as_bytes(), b"\0"]));
+        self.note_commit(position);
+        // The client has had the answer to its `COMMIT`, and only its `Sync` is missing.
+        if self.flights.front().is_some_and(Exchange::is_paused) {
+            self.flights.clear();
+            self.transaction = Transaction::Idle;
+            return Ok(());
         }
         self.transaction = Transaction::Committed { is_in_block: self.transaction.is_in_block() };
         if self.flights.front().is_some_and(|exchange| exchange.copy.is_none() || !exchange.is_complete()) {
@@ -140,9 +200,21 @@ impl Session {
 
     fn fail_flights(&mut self, count: usize, error: &Notice) {
         for _ in 0..count {
-            if let Some(exchange) = self.flights.pop_front() {
-                self.fail(&exchange, error);
+            match self.flights.pop_front() {
+                Some(exchange) if exchange.is_paused() => self.fail_later(&exchange, error),
+                Some(exchange) => self.fail(&exchange, error),
+                None => {}
             }
+        }
+    }
+
+    /// Drivers close a connection on which an error arrives unasked.
+    fn fail_later(&mut self, exchange: &Exchange, error: &Notice) {
+        let mut is_in_block = self.transaction.is_in_block();
+        exchange.commits(&mut is_in_block);
+        self.transaction = if is_in_block { Transaction::Lost } else { Transaction::Idle };
+        if !is_in_block {
+            self.owed_error = Some(Box::new(error.clone()));
         }
     }
 
@@ -177,6 +249,15 @@ impl Session {
             exchange.commits(&mut is_in_block);
         }
         self.transaction = if is_in_block { Transaction::Abandoned } else { Transaction::Idle };
+        // `Close` cannot fail in PostgreSQL, so drivers may use the name again.
+        for step in &exchange.steps {
+            if let Step::Close(name) = step {
+                self.statements.apply(Step::Close(name.clone()), None);
+            }
+        }
+        if exchange.destroys_unnamed() {
+            self.statements.apply(Step::Close(Vec::new()), None);
+        }
         self.warn();
         if !exchange.has_failed {
             self.say(error);
@@ -194,8 +275,7 @@ impl Session {
         if self.expects_more(&exchange) || !self.can_read_server() {
             return Ok(Some(Next::Wait));
         }
-        let is_simple = exchange.is_complete()
-            && !exchange.needs_server
+        let is_simple = !exchange.needs_server
             && length <= self.from_client.len()
             && (exchange.steps.is_empty() || self.statements.count() < MOST_STATEMENTS);
         match (self.transaction, &exchange.kinds[..]) {
@@ -205,7 +285,11 @@ impl Session {
             }
             (Transaction::Committed { .. }, _) => self.reject(&Notice::result_lost())?,
             (_, [Kind::Rollback]) if is_simple => self.imitate(exchange, length, "ROLLBACK")?,
-            (Transaction::Lost, _) | (_, [Kind::RollbackToSavepoint, ..]) => {
+            // The application may have ignored every error so far, so above all its `COMMIT` needs one.
+            (transaction, _)
+                if !exchange.starts_with_rollback
+                    && (transaction == Transaction::Lost || !mutant::on(Mutant::LossReportedOnce)) =>
+            {
                 self.reject(&Notice::rolled_back())?
             }
             _ => {
@@ -238,9 +322,12 @@ impl Session {
             self.to_client.push(&reply);
             messages = &messages[frame.bytes.len() + frame.rest..];
         }
-        exchange.steps.into_iter().for_each(|step| self.statements.apply(step, None));
+        if exchange.is_complete() {
+            self.say_ready();
+        }
+        let unnamed = (exchange.ending == Ending::Query).then(|| Step::Close(Vec::new()));
+        exchange.steps.into_iter().chain(unnamed).for_each(|step| self.statements.apply(step, None));
         self.discard(length);
-        self.say_ready();
         Ok(())
     }
 }

@@ -6,6 +6,8 @@
 
 mod answers;
 mod loss;
+mod parameters;
+mod prepared;
 mod requests;
 
 pub use answers::{Event, Refusal};
@@ -32,7 +34,7 @@ enum Transaction {
     Failed,
     /// It was lost with its server, and the client does not know yet.
     Lost,
-    /// The client knows that it has failed. No server has it.
+    /// The client has been sent an error for it, which it may have ignored. No server has it.
     Abandoned,
     /// The next exchange that does anything was committed before its server was lost.
     Committed {
@@ -52,6 +54,14 @@ impl Transaction {
     fn is_in_block(self) -> bool {
         self.status() != b'I'
     }
+}
+
+/// What the gate of a connection does for the proxy. Each includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Gate {
+    Silent,
+    Reports,
+    ChecksDescriptions,
 }
 
 /// What the gate has reported about a session.
@@ -92,10 +102,17 @@ pub struct Session {
     reports: Reports,
     /// A pin that the gate does not know of.
     own_pin: Option<&'static str>,
-    has_reports: bool,
+    gate: Gate,
     shows_commits: bool,
     /// The highest position that the shell has not taken yet.
     position: Option<Position>,
+    /// The same for strong reads.
+    learned: Option<Position>,
+    parameters: parameters::Parameters,
+    /// Messages that precede the next answer.
+    corrections: Vec<u8>,
+    /// The answer to the next exchange, because the client waited for none when its implicit transaction was lost.
+    owed_error: Option<Box<Notice>>,
     warning: Option<Notice>,
     codes: Vec<String>,
 }
@@ -125,9 +142,13 @@ impl Session {
                 last_commit: None,
             },
             own_pin: None,
-            has_reports: true,
+            gate: Gate::Reports,
             shows_commits,
             position: None,
+            learned: None,
+            parameters: parameters::Parameters::default(),
+            corrections: Vec::new(),
+            owed_error: None,
             warning: None,
             codes: Vec::new(),
         }
@@ -143,7 +164,7 @@ impl Session {
     }
 
     /// Makes the connection with this id the current one. Nothing may be in flight.
-    pub fn attach(&mut self, side: Side, id: u64, has_reports: bool) {
+    pub fn attach(&mut self, side: Side, id: u64, gate: Gate) {
         if self.connections[side as usize].id != id {
             self.connections[side as usize] = Connection { id, answers: 0 };
             self.statements.forget(side);
@@ -152,10 +173,10 @@ impl Session {
         if self.side != Some(side) {
             self.statements.forget_unnamed(side);
         }
-        if !has_reports {
+        if gate == Gate::Silent {
             self.pin("a gate of an older release");
         }
-        self.has_reports = has_reports;
+        self.gate = gate;
         self.side = Some(side);
     }
 
@@ -187,6 +208,7 @@ impl Session {
     /// It goes on in another region of a union, where its positions mean nothing. An error is fatal.
     pub fn change_region(&mut self) -> Result<(), Notice> {
         self.reports.last_commit = None;
+        self.statements.change_region();
         self.obstacle().map_or(Ok(()), |pins| Err(Notice::pinned(pins)))
     }
 
@@ -231,6 +253,11 @@ impl Session {
         self.position.take()
     }
 
+    /// The same for a strong read, which no other region of a union has to wait for.
+    pub fn take_learned(&mut self) -> Option<Position> {
+        self.learned.take()
+    }
+
     /// The SQLSTATE of an error or warning that the proxy has sent, for metrics.
     pub fn take_code(&mut self) -> Option<String> {
         self.codes.pop()
@@ -253,6 +280,7 @@ impl Session {
     }
 
     fn warn(&mut self) {
+        self.to_client.push(&std::mem::take(&mut self.corrections));
         if let Some(warning) = self.warning.take() {
             self.say(&warning);
         }

@@ -1,6 +1,6 @@
 //! From the client to the server.
 
-use super::{Session, Transaction};
+use super::{Gate, Session, Transaction};
 use crate::exchange::{Context, Ending, Exchange};
 use crate::frame::{Frame, LONGEST_KEPT};
 use crate::notice::Notice;
@@ -36,7 +36,7 @@ pub struct Demand {
     pub after: Option<Position>,
     /// Identifies the text of a causal read, in case standbys refuse it.
     pub hash: u64,
-    /// The server must first be put into a failed transaction, which is what the client believes it has.
+    /// The server must first be put into a failed transaction, which the client is about to roll back.
     pub is_failed: bool,
 }
 
@@ -64,6 +64,9 @@ impl Session {
     /// Moves messages from `from_client` to `to_server`. An error is fatal.
     pub fn forward(&mut self, admission: Admission) -> Result<Next, Notice> {
         loop {
+            if self.flights.back().is_some_and(|exchange| exchange.awaits_description) {
+                return Ok(Next::Wait);
+            }
             self.stream_rest();
             let Some(frame) = Frame::of_client(&self.from_client)? else { return Ok(Next::Wait) };
             let tag = frame.tag;
@@ -73,7 +76,11 @@ impl Session {
                 b'X' => return Ok(Next::Terminate),
                 _ if self.input.mode == Mode::Skipping => self.skip(tag, length),
                 b'd' | b'c' | b'f' => self.pass_copy_data(tag, length),
-                _ if is_continued => self.send()?,
+                _ if is_continued => {
+                    if !self.send(admission)? {
+                        return Ok(Next::Wait);
+                    }
+                }
                 b'H' => self.discard(length),
                 _ => {
                     if let Some(next) = self.start_exchange(admission)? {
@@ -87,7 +94,7 @@ impl Session {
     /// Lets the next exchange go to the current connection.
     pub fn admit(&mut self) {
         self.input.mode = Mode::Admitted;
-        if self.transaction == Transaction::Abandoned {
+        if matches!(self.transaction, Transaction::Lost | Transaction::Abandoned) {
             self.transaction = Transaction::Failed;
         }
         self.warn();
@@ -96,6 +103,9 @@ impl Session {
     /// `None` if it has made progress.
     fn start_exchange(&mut self, admission: Admission) -> Result<Option<Next>, Notice> {
         let is_admitted = std::mem::take(&mut self.input.mode) == Mode::Admitted;
+        if let Some(error) = self.owed_error.take() {
+            return self.reject(&error).map(|()| None);
+        }
         if self.flights.is_empty() && !is_admitted {
             match self.transaction {
                 Transaction::Open | Transaction::Failed => {}
@@ -107,7 +117,7 @@ impl Session {
         }
         let mut exchange = Exchange::new(self.input.offset, admission.position);
         for name in self.side.map(|side| self.statements.take_stale(side)).unwrap_or_default() {
-            exchange.close(&name, &mut self.to_server);
+            exchange.displace(&name, &mut self.to_server);
         }
         self.flights.push_back(exchange);
         Ok(None)
@@ -122,19 +132,31 @@ impl Session {
             || self.side == Some(Side::Primary) && admission.is_open && self.flights.len() < MOST_FLIGHTS
     }
 
-    fn send(&mut self) -> Result<(), Notice> {
+    /// Returns whether the next message could be sent.
+    fn send(&mut self, admission: Admission) -> Result<bool, Notice> {
         let (Some(frame), Some(mut exchange)) =
             (Frame::of_client(&self.from_client)?, self.flights.pop_back())
         else {
-            return Ok(());
+            return Ok(false);
         };
         let mut context = Context {
             statements: &self.statements,
             earlier: &self.flights,
             side: self.side,
+            checks_descriptions: self.gate == Gate::ChecksDescriptions,
             to_server: &mut self.to_server,
+            trailer: Vec::new(),
         };
+        if exchange.must_wait(frame, &context) {
+            self.flights.push_back(exchange);
+            return Ok(false);
+        }
+        // It may have paused for hours, and the gate reads only so much WAL.
+        if exchange.is_paused() && !exchange.has_run() {
+            exchange.since = admission.position.or(exchange.since);
+        }
         exchange.add(frame, &mut context);
+        let trailer = context.trailer;
         self.input.rest = frame.bytes.len() + frame.rest;
         self.input.is_rest_discarded = false;
         self.input.offset += self.input.rest as u64;
@@ -144,10 +166,14 @@ impl Session {
             copy => *copy = None,
         }
         self.flights.push_back(exchange);
-        Ok(())
+        if !trailer.is_empty() {
+            self.stream_rest();
+            self.to_server.push(&trailer);
+        }
+        Ok(true)
     }
 
-    fn stream_rest(&mut self) {
+    pub(super) fn stream_rest(&mut self) {
         let count = self.input.rest.min(self.from_client.len());
         if !self.input.is_rest_discarded {
             self.to_server.push(&self.from_client[..count]);
@@ -190,7 +216,9 @@ impl Session {
             statements: &self.statements,
             earlier: &self.flights,
             side: None,
+            checks_descriptions: false,
             to_server: &mut self.to_server,
+            trailer: Vec::new(),
         };
         let mut length = 0;
         while !exchange.is_complete()
@@ -222,7 +250,7 @@ impl Session {
             return Ok(Some(primary));
         }
         // A session must be able to replace an impossible position.
-        let is_setting = exchange.kinds.iter().all(|kind| *kind == Kind::Setting);
+        let is_setting = exchange.kinds.iter().all(|kind| matches!(kind, Kind::Setting | Kind::Deallocate));
         let after = if is_setting { None } else { self.reports.after };
         Ok(Some(Demand { tier, after, hash: exchange.hash, is_failed: false }))
     }

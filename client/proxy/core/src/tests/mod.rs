@@ -9,7 +9,12 @@ use crate::mutant::{ACTIVE, Mutant};
 
 #[test]
 fn each_mutant_is_caught() {
-    let tests: [(Mutant, fn()); 12] = [
+    let tests: [(Mutant, fn()); 14] = [
+        (Mutant::LossReportedOnce, sessions::a_lost_transaction_fails_until_it_ends),
+        (
+            Mutant::DescriptionIgnored,
+            sessions::behind_an_older_gate_nothing_runs_before_its_description_is_compared,
+        ),
         (Mutant::ClosedGateUsed, topology::transactions_wait_until_the_next_gate_is_open),
         (Mutant::ConnectionsBelongToEpoch, topology::connections_belong_to_an_instance),
         (Mutant::CommitPresumedAborted, sessions::whatever_may_commit_is_in_doubt),

@@ -1,6 +1,6 @@
 use crate::frame::{Frame, field, message, query};
 use crate::position::Position;
-use crate::session::{Admission, Event, Next, Outcome, Refusal, Session};
+use crate::session::{Admission, Event, Gate, Next, Outcome, Refusal, Session};
 use crate::statements::Texts;
 use crate::{Side, Tier};
 
@@ -8,7 +8,7 @@ fn send(session: &mut Session, bytes: &[u8]) {
     session.from_client.push(bytes);
     let admission = Admission { is_open: true, position: Some(Position::default()) };
     while let Next::Route(_) = session.forward(admission).unwrap() {
-        session.attach(Side::Primary, 1, true);
+        session.attach(Side::Primary, 1, Gate::Reports);
         session.admit();
     }
 }
@@ -37,7 +37,10 @@ fn output(session: &mut Session) -> String {
 fn session(is_in_block: bool) -> Session {
     let mut session = Session::new(Tier::Strong, Texts::default(), false);
     send(&mut session, &[message(b'P', &[b"s\0COMMIT\0\0\0"]), message(b'S', &[])].concat());
-    answer(&mut session, &[(b'1', ""), (b'Z', if is_in_block { "T" } else { "I" })]);
+    answer(
+        &mut session,
+        &[(b'1', ""), (b't', "\0\0"), (b'n', ""), (b'Z', if is_in_block { "T" } else { "I" })],
+    );
     output(&mut session);
     session
 }
@@ -56,6 +59,12 @@ pub fn whatever_may_commit_is_in_doubt() {
         (true, query("SELECT ';--'; COMMIT"), true),
         (true, [query("ROLLBACK"), query("INSERT")].concat(), true),
         (true, query("SELECT CASE WHEN a THEN 1 END"), false),
+        (true, query("SELECT ';', \"a;'\", $$;'$$, $x$ $$; $x$ /* ; */; -- ;"), false),
+        (true, query("SELECT E'\\''; COMMIT; --'"), true),
+        (true, query("SELECT '\\'; COMMIT; --'"), true),
+        (true, query("SELECT 1 a$$; COMMIT; --$$"), true),
+        (true, query("SELECT $a$x$a$; COMMIT; --$a$"), true),
+        (true, message(b'Q', &[b"SELECT 1 \x83|$$; COMMIT; --$$\0"]), true),
         (true, query("CALL p()"), false),
         (true, query("PREPARE TRANSACTION 'x'"), true),
         (false, query("COMMIT PREPARED 'x'"), true),
@@ -71,7 +80,7 @@ pub fn whatever_may_commit_is_in_doubt() {
 
 #[test]
 fn the_client_is_told_what_the_gate_has_found() {
-    let committed = Outcome::Committed(Position::default());
+    let committed = Outcome::Committed(Position::default(), None);
     let close = [message(b'C', &[b"Sx\0"]), message(b'S', &[])].concat();
     for (is_in_block, bytes, outcome, expected) in [
         (true, prepared_commit(), committed, "2 C ZI"),
@@ -86,6 +95,14 @@ fn the_client_is_told_what_the_gate_has_found() {
         ),
         (false, query("INSERT"), committed, "RG002 ZI"),
         (false, query("INSERT"), Outcome::Absent, ""),
+        (false, query("INSERT ';'"), committed, "RG002 ZI"),
+        (
+            false,
+            query("INSERT").repeat(3),
+            Outcome::parse("committed@1:0/1-++").unwrap(),
+            "40001 ZI RG002 ZI RG002 ZI",
+        ),
+        (false, query("CALL p()").repeat(2), Outcome::parse("committed@1:0/1++").unwrap(), "08007"),
         (false, query("CALL p()"), committed, "08007"),
         (false, query("INSERT").repeat(2), committed, "08007"),
     ] {
@@ -171,4 +188,55 @@ fn a_prepared_transaction_is_never_called_rolled_back() {
     send(&mut session, &[]);
     answer(&mut session, &[(b'E', "VERROR\0C25006\0Rrequire_lease\0\0"), (b'Z', "I")]);
     assert_eq!(output(&mut session), "25006 ZI");
+}
+
+fn lose(session: &mut Session) {
+    session.lose().unwrap();
+    session.recover(Outcome::Absent, None).unwrap();
+}
+
+#[test]
+pub fn a_lost_transaction_fails_until_it_ends() {
+    let mut session = session(true);
+    lose(&mut session);
+    for (sql, expected) in
+        [("DEALLOCATE s", "40001 ZE"), ("SELECT 1; COMMIT", "40001 ZE"), ("COMMIT", "40001 ZI")]
+    {
+        send(&mut session, &query(sql));
+        assert_eq!(output(&mut session), expected, "{sql}");
+    }
+}
+
+#[test]
+fn an_error_waits_for_a_request() {
+    let mut session = session(false);
+    let insert = [message(b'P', &[b"\0INSERT\0\0\0"]), message(b'B', &[&[0; 8]]), message(b'E', &[&[0; 5]])];
+    send(&mut session, &[insert.concat(), message(b'H', &[])].concat());
+    answer(&mut session, &[(b'1', ""), (b't', "\0\0"), (b'n', ""), (b'2', ""), (b'C', "INSERT\0")]);
+    lose(&mut session);
+    assert_eq!(output(&mut session), "1 2 C");
+    send(&mut session, &message(b'S', &[]));
+    assert_eq!(output(&mut session), "40001 ZI");
+}
+
+#[test]
+pub fn behind_an_older_gate_nothing_runs_before_its_description_is_compared() {
+    let column = |oid| format!("\0\x01v\0{}{oid}{}", "\0".repeat(9), "\0".repeat(8));
+    let run =
+        [message(b'B', &[b"\0r\0\0\0\0\0\0\0"]), message(b'E', &[&[0; 5]]), message(b'S', &[])].concat();
+    for (oid, before) in [('a', Vec::new()), ('b', message(b'C', &[b"Sr\0"]))] {
+        let mut session = session(false);
+        send(&mut session, &[message(b'P', &[b"r\0INSERT RETURNING\0\0\0"]), message(b'S', &[])].concat());
+        answer(&mut session, &[(b'1', ""), (b't', "\0\0"), (b'T', &column('a')), (b'Z', "I")]);
+        session.attach(Side::Primary, 2, Gate::Reports);
+        send(&mut session, &run);
+        assert!(session.to_server.ends_with(&message(b'H', &[])));
+        answer(&mut session, &[(b'3', ""), (b'1', ""), (b't', "\0\0"), (b'T', &column(oid))]);
+        send(&mut session, &[]);
+        assert_eq!(*session.to_server, [&before[..], &run].concat());
+        if !before.is_empty() {
+            answer(&mut session, &[(b'3', ""), (b'E', "VERROR\0C26000\0\0"), (b'Z', "I")]);
+            assert_eq!(output(&mut session), "1 ZI 0A000 ZI");
+        }
+    }
 }
