@@ -138,6 +138,9 @@ impl World {
             ["postgres", who, "has", "an", "archive"] => self.postgres(who).has_archive = true,
             ["proxied", "sessions", "of", who, "are", "idle"] => self.postgres(who).proxied = Proxied::Idle,
             ["proxied", "sessions", "of", who, "are", "busy"] => self.postgres(who).proxied = Proxied::Busy,
+            ["proxied", "sessions", "of", who, "are", "draining"] => {
+                self.postgres(who).proxied = Proxied::Draining;
+            }
             ["postgres", who, "writes", "a", "megabyte"] => self.postgres(who).lsn += 1_000_000,
             ["postgres", who, "breaks"] => self.postgres(who).broken = true,
             ["postgres", who, "hangs"] => self.postgres(who).hung = true,

@@ -242,6 +242,7 @@ mutants! {
     StopsUninspected: "A restart stops a PostgreSQL that does not start again, if its files were changed a moment before.",
     StopUnannounced: "A planned stop closes the gate without telling the proxies, and their transactions fail.",
     DistantProxyUnawaited: "A planned stop closes the gate while the last transaction of a distant proxy is on its way.",
+    BacklogUnawaited: "A planned stop aborts short transactions that a saturated server is still finishing.",
     LongTransactionAwaited: "Proxies hold all new transactions while a planned stop waits for a long one.",
     OldRequestRepeated: "A switchover that was called off is carried out when its node leads Raft again.",
     RestartLosesSlots: "A primary whose restart takes long steps down, although its subscribers lose their slots by that.",

@@ -23,9 +23,8 @@ const TABLES: &str = "
     ALTER TABLE pgbench_tellers ADD PRIMARY KEY (tid);
     CREATE TABLE pgbench_history(tid int, bid int, aid int, delta int, mtime timestamp)";
 
-/// `-L` skips the transactions that fell due during a pause. Catching up on them saturates a small machine, and
-/// transactions then take longer than the 200 ms that the next planned change waits for.
-const OPTIONS: &str = "-c 50 -R 50 -L 100 -M extended";
+/// After each pause pgbench catches up, which saturates a small machine during the next planned change.
+const OPTIONS: &str = "-c 50 -R 100 -M extended";
 
 /// 50 clients of tpcb-like.
 struct Load {

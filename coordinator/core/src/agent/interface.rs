@@ -197,6 +197,8 @@ pub enum Proxied {
     Idle,
     /// At least one has an open transaction.
     Busy,
+    /// The same, and another transaction has just ended.
+    Draining,
 }
 
 /// What the shell sees of PostgreSQL.

@@ -156,6 +156,7 @@ select r.recovering,
     as subscribers,
   current_setting('synchronous_standby_names') as synchronous,
   current_setting('regent.proxied', true) as proxied,
+  current_setting('regent.draining', true) is not distinct from 'on' as draining,
   extract(epoch from pg_conf_load_time())::float8 as loaded
 from (select pg_is_in_recovery() as recovering offset 0) r
 left join pg_stat_wal_receiver w on true";
@@ -234,6 +235,7 @@ impl Server {
         }
         seen.synchronous = Some(row.column("synchronous"));
         seen.proxied = match row.column::<Option<String>>("proxied").as_deref() {
+            Some("busy") if row.column("draining") => Proxied::Draining,
             Some("busy") => Proxied::Busy,
             Some("idle") => Proxied::Idle,
             _ => Proxied::None,

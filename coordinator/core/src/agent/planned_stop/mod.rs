@@ -176,7 +176,7 @@ pub(super) struct PlannedStop {
     /// The instance that is asked how far it has flushed.
     asked: Option<Upstream>,
     /// When proxies were told to hold new transactions.
-    announced: Option<Time>,
+    announced: Option<proxies::Announcement>,
 }
 
 impl PlannedStop {

@@ -16,8 +16,16 @@ use std::time::Duration;
 const LAST_ARRIVAL: Duration = Duration::from_millis(200);
 /// That transaction gets 200 ms.
 const LONGEST_WAIT: Duration = LAST_ARRIVAL.saturating_add(Duration::from_millis(200));
-/// An announcement expires by itself, in case the agent dies or the successor falls behind again.
-const EXPIRY: Duration = LONGEST_WAIT.saturating_add(Duration::from_millis(300));
+/// On a saturated server short transactions take longer. They are awaited as long as they keep ending.
+const LONGEST_DRAIN: Duration = Duration::from_millis(2000);
+/// An announcement expires this long after its wait, by itself, in case the agent dies or the successor falls behind again.
+const EXPIRY: Duration = Duration::from_millis(300);
+
+#[derive(Clone, Copy, Hash, Debug)]
+pub(super) struct Announcement {
+    since: Time,
+    until: Time,
+}
 
 impl PlannedStop {
     /// Call this once the gate could close. Announces the stop, and returns whether it may close now.
@@ -27,14 +35,24 @@ impl PlannedStop {
         if seen.proxied == Proxied::None || !has_time || mutant::on(Mutant::StopUnannounced) {
             return true;
         }
-        let Some(since) = self.announced.filter(|since| now < *since + EXPIRY) else {
-            self.announced = Some(now);
-            out.push(Effect::Moving { until: Some(now + EXPIRY) });
+        let Some(Announcement { since, until }) = self.announced.filter(|last| now < last.until) else {
+            self.announce(now, LONGEST_WAIT, out);
             return false;
         };
+        let is_draining = seen.proxied == Proxied::Draining && !mutant::on(Mutant::BacklogUnawaited);
+        if is_draining && now >= since + LAST_ARRIVAL && until < since + LONGEST_DRAIN {
+            self.announce(since, LONGEST_DRAIN, out);
+        }
+        let wait = if is_draining { LONGEST_DRAIN } else { LONGEST_WAIT };
         let has_all_arrived = seen.at >= since + LAST_ARRIVAL || mutant::on(Mutant::DistantProxyUnawaited);
-        let is_overdue = now >= since + LONGEST_WAIT && !mutant::on(Mutant::LongTransactionAwaited);
+        let is_overdue = now >= since + wait && !mutant::on(Mutant::LongTransactionAwaited);
         (has_all_arrived && seen.proxied == Proxied::Idle) || is_overdue
+    }
+
+    fn announce(&mut self, since: Time, wait: Duration, out: &mut Output) {
+        let until = since + wait + EXPIRY;
+        self.announced = Some(Announcement { since, until });
+        out.push(Effect::Moving { until: Some(until) });
     }
 
     /// Ends the announcement once the gate has closed, which holds the proxies by itself, or the stop is called off.
