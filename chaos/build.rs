@@ -6,6 +6,10 @@ use std::process::Command;
 const PLAYED: [&str; 2] = ["../coordinator/core/src", "world/src"];
 
 fn main() {
+    println!("cargo::rerun-if-env-changed=REGENT_BUILD_COMMIT");
+    if let Some(commit) = std::env::var("REGENT_BUILD_COMMIT").ok().filter(|commit| !commit.is_empty()) {
+        return println!("cargo::rustc-env=REGENT_REVISION={commit}");
+    }
     // A commit is a line in this log.
     if let Some(log) = git(&["rev-parse", "--git-path", "logs/HEAD"]) {
         println!("cargo::rerun-if-changed={log}");

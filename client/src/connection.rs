@@ -12,12 +12,14 @@ use crate::error::{Error, Tried};
 use crate::fault::{Verdict, judge, judge_connection};
 use crate::wire::{Attempt, Fault};
 use async_stream::stream;
+use futures::future::BoxFuture;
 use futures::stream::SelectAll;
 use futures::{Stream, StreamExt};
 use regent_core::ids::NodeId;
 use regent_core::process::address::{NotAnAddress, address};
 use regent_core::time::in_words;
 use regent_proto::transport::{Dialer, Limits, Target};
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -31,6 +33,24 @@ use tonic::transport::Channel;
 const HEAD_START_PARTS: u32 = 10;
 /// Longer than a healthy node in another region needs.
 const LONGEST_HEAD_START: Duration = Duration::from_millis(500);
+
+type Answer = Box<dyn Any + Send>;
+type Call<'a> = dyn Fn(Attempt) -> BoxFuture<'static, Result<Answer, Fault>> + Sync + 'a;
+
+enum Effect {
+    Read,
+    Write,
+}
+
+fn erase<T: Any + Send>(
+    call: impl Future<Output = Result<T, Fault>> + Send + 'static,
+) -> BoxFuture<'static, Result<Answer, Fault>> {
+    Box::pin(async { Ok(Box::new(call.await?) as Answer) })
+}
+
+fn restore<T: Any>(answer: Answer) -> T {
+    *answer.downcast().expect("the answer comes from the call that was given")
+}
 
 /// The time limits of a client.
 #[derive(Debug, Clone)]
@@ -112,10 +132,30 @@ impl Connection {
     }
 
     /// A call that changes nothing. The nodes are asked again and again until the deadline.
-    pub async fn read<T, F>(&self, call: impl Fn(Attempt) -> F) -> Result<T, Error>
+    pub async fn read<T: Any + Send, F>(&self, call: impl Fn(Attempt) -> F + Sync) -> Result<T, Error>
     where
-        F: Future<Output = Result<T, Fault>>,
+        F: Future<Output = Result<T, Fault>> + Send + 'static,
     {
+        self.run(Effect::Read, &|attempt| erase(call(attempt))).await.map(restore)
+    }
+
+    /// A call that changes something. It is carried out at most once.
+    pub async fn write<T: Any + Send, F>(&self, call: impl Fn(Attempt) -> F + Sync) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Fault>> + Send + 'static,
+    {
+        self.run(Effect::Write, &|attempt| erase(call(attempt))).await.map(restore)
+    }
+
+    /// Neither generic nor `async`, so the retries are compiled once, and not for each call in each program.
+    fn run<'a>(&'a self, effect: Effect, call: &'a Call<'a>) -> BoxFuture<'a, Result<Answer, Error>> {
+        match effect {
+            Effect::Read => Box::pin(self.repeat(call)),
+            Effect::Write => Box::pin(self.send_once(call)),
+        }
+    }
+
+    async fn repeat(&self, call: &Call<'_>) -> Result<Answer, Error> {
         let mut failures = Failures::new(self);
         let attempt = |index: usize, limit: Duration| self.links[index].attempt(limit, &call);
         let mut attempts = self.attempts(Instant::now() + self.timeout(), Duration::ZERO, &attempt);
@@ -128,11 +168,7 @@ impl Connection {
         Err(failures.into_error())
     }
 
-    /// A call that changes something. It is carried out at most once.
-    pub async fn write<T, F>(&self, call: impl Fn(Attempt) -> F) -> Result<T, Error>
-    where
-        F: Future<Output = Result<T, Fault>>,
-    {
+    async fn send_once(&self, call: &Call<'_>) -> Result<Answer, Error> {
         let begun = Instant::now();
         let deadline = begun + self.timeout();
         let mut failures = Failures::new(self);

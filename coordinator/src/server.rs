@@ -11,6 +11,7 @@ use crate::unions::UnionAgents;
 use crate::watch::Hub;
 use crate::{http, membership};
 use futures::FutureExt;
+use futures::future::LocalBoxFuture;
 use futures::future::{Fuse, FusedFuture};
 use regent_core::ids::NodeId;
 use regent_proto::transport::{Dialer, Tls};
@@ -59,7 +60,17 @@ pub async fn bind(config: &Config) -> Result<TcpListener, ServeError> {
 }
 
 /// Runs a node until `stop`. Then it hands the Raft leadership over, ends the streams and flushes everything.
-pub async fn run(config: Config, listener: TcpListener, stop: CancellationToken) -> Result<(), ServeError> {
+///
+/// An `async fn` would be compiled in each program that awaits it, with its own copy of Raft and the RPC server.
+pub fn run(
+    config: Config,
+    listener: TcpListener,
+    stop: CancellationToken,
+) -> LocalBoxFuture<'static, Result<(), ServeError>> {
+    Box::pin(run_node(config, listener, stop))
+}
+
+async fn run_node(config: Config, listener: TcpListener, stop: CancellationToken) -> Result<(), ServeError> {
     let dialer = security::dialer(&config)?;
     security::allow(&config).await?;
     let (audit, audit_writer) = open_audit(&config)?;

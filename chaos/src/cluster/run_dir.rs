@@ -68,7 +68,11 @@ impl Programs {
     pub fn require(&self, name: &str) -> anyhow::Result<PathBuf> {
         let program = self.bin_dir.join(name);
         if !program.exists() {
-            let profile = if self.bin_dir.ends_with("release") { " --release" } else { "" };
+            let profile = match self.bin_dir.file_name().and_then(|name| name.to_str()) {
+                Some("release") => " --release",
+                Some("optimized") => " --profile optimized",
+                _ => "",
+            };
             bail!("{} is missing: run `cargo build --workspace --bins{profile}`", program.display());
         }
         Ok(program)

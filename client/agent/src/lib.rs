@@ -221,7 +221,12 @@ fn now() -> Time {
 ///
 /// A running PostgreSQL is left running, unless another instance had to take over first, or a container ends with
 /// the agent. Its gate closes by itself when the lease ends, and the next start of the agent finds it.
-pub async fn run(mut config: Config) -> Result<(), AgentError> {
+pub fn run(config: Config) -> futures::future::LocalBoxFuture<'static, Result<(), AgentError>> {
+    // An `async fn` would be compiled in each program that awaits it.
+    Box::pin(run_agent(config))
+}
+
+async fn run_agent(mut config: Config) -> Result<(), AgentError> {
     let hangups = Signals::reload(); // from here on, it does not end the process
     config.remember_peers()?;
     if config.is_exposed() {

@@ -114,7 +114,7 @@ fn main() -> ExitCode {
         return checked(&path, &runtime.block_on(check(config)));
     }
     match flags.command {
-        None => match runtime.block_on(Box::pin(run(config))) {
+        None => match runtime.block_on(run(config)) {
             // PostgreSQL stays up. Work on it that is still under way ends with this process.
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => fail(&error, 1),

@@ -30,13 +30,20 @@ pub use regent_status::Terminal;
 
 use args::Args;
 use clap::Parser;
+use futures::future::LocalBoxFuture;
 use std::ffi::OsString;
 
 /// Runs the command that the arguments name. Returns the exit code of the process.
-pub async fn run<S: Into<OsString> + Clone>(
-    args: impl IntoIterator<Item = S>,
-    mut session: Session<'_>,
-) -> Exit {
+pub async fn run<S: Into<OsString>>(args: impl IntoIterator<Item = S>, session: Session<'_>) -> Exit {
+    boxed_run(args.into_iter().map(Into::into).collect(), session).await
+}
+
+/// Neither generic nor `async`, so the commands are compiled once for the program and its tests.
+fn boxed_run(args: Vec<OsString>, session: Session<'_>) -> LocalBoxFuture<'_, Exit> {
+    Box::pin(parse_and_run(args, session))
+}
+
+async fn parse_and_run(args: Vec<OsString>, mut session: Session<'_>) -> Exit {
     let args = match Args::try_parse_from(args) {
         Ok(args) => args,
         Err(error) => return session.usage(&error),

@@ -181,9 +181,9 @@ impl Target {
     ///
     /// # Errors
     /// No such node answers there.
-    pub async fn connect(&self) -> Result<Channel, Error> {
-        // On the heap: it is large, and inside every call of a client.
-        Box::pin(self.endpoint.connect_with_connector(service_fn(self.opener()))).await
+    pub fn connect(&self) -> Pin<Box<dyn Future<Output = Result<Channel, Error>> + Send + '_>> {
+        // On the heap: it is large, and inside every call of a client. As `dyn`, it is compiled only here.
+        Box::pin(self.endpoint.connect_with_connector(service_fn(self.opener())))
     }
 
     pub fn connect_lazily(&self) -> Channel {

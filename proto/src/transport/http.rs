@@ -5,7 +5,9 @@ use super::accept::{GREETING, HANDSHAKE, InProgress, in_time};
 use super::log;
 use super::tls::Tls;
 use super::trust::identity_of;
-use crate::http::{Access, Site, Visitor, respond};
+use crate::http::{Access, Answer, Site, Visitor, respond};
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -13,6 +15,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -29,6 +32,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const LAST_ANSWERS: Duration = Duration::from_millis(250);
 /// The most bytes of the head of a request.
 const LONGEST_REQUEST: usize = 16 << 10;
+
+type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+type Responder =
+    Arc<dyn Fn(Arc<Visitor>, Request<Incoming>) -> Boxed<Result<Answer, Infallible>> + Send + Sync>;
 
 /// A port for HTTP. It can be passed to another process, and no connection is refused meanwhile.
 pub struct HttpPort(std::net::TcpListener);
@@ -60,6 +67,17 @@ impl HttpPort {
     /// Answers requests until `end`. With more than `most` connections, one is cut off for each new one: visitors that
     /// send nothing must not keep health checks out.
     pub async fn answer<S: Site>(&self, site: Arc<S>, access: Access, most: usize, end: CancellationToken) {
+        let tls = access.tls.clone();
+        let shared = Arc::new((site, access));
+        let responder: Responder = Arc::new(move |visitor, request| {
+            let shared = shared.clone();
+            let (head, body) = request.into_parts();
+            Box::pin(async move { Ok(respond(&*shared.0, &shared.1, &visitor, head, body).await) })
+        });
+        self.accept(responder, tls, most, end).await;
+    }
+
+    async fn accept(&self, responder: Responder, tls: Option<Tls>, most: usize, end: CancellationToken) {
         let listener = match self.0.try_clone().and_then(TcpListener::from_std) {
             Ok(listener) => listener,
             Err(error) => {
@@ -71,7 +89,7 @@ impl HttpPort {
         while let Some(accepted) = end.run_until_cancelled(listener.accept()).await {
             match accepted {
                 Ok((stream, _)) => {
-                    let task = tasks.spawn(visit(stream, site.clone(), access.clone()));
+                    let task = tasks.spawn(boxed_visit(stream, responder.clone(), tls.clone()));
                     connections.add(task.abort_handle(), most);
                     // The connection that was cut off returns its descriptor only when its task runs.
                     tokio::task::yield_now().await;
@@ -101,50 +119,43 @@ impl From<OwnedFd> for HttpPort {
     }
 }
 
+/// Neither generic nor `async`, so the HTTP server is compiled once for all programs.
+fn boxed_visit(stream: TcpStream, responder: Responder, tls: Option<Tls>) -> Boxed<io::Result<()>> {
+    Box::pin(visit(stream, responder, tls))
+}
+
 /// Errors are not logged: load balancers and port scans leave at any moment, and a refused certificate has its own line.
-async fn visit<S: Site>(stream: TcpStream, site: Arc<S>, access: Access) -> io::Result<()> {
+async fn visit(stream: TcpStream, responder: Responder, tls: Option<Tls>) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let address = stream.peer_addr()?.ip();
     let mut first = [0];
     in_time(stream.peek(&mut first)).await?;
-    match access.tls.clone() {
-        Some(tls) if first[0] == GREETING => visit_encrypted(stream, &tls, site, access).await,
-        _ => converse(stream, Visitor::Plain(address), site, access).await,
+    match tls {
+        Some(tls) if first[0] == GREETING => visit_encrypted(stream, &tls, responder).await,
+        _ => converse(stream, Visitor::Plain(address), responder).await,
     }
 }
 
-async fn visit_encrypted<S: Site>(
-    stream: TcpStream,
-    tls: &Tls,
-    site: Arc<S>,
-    access: Access,
-) -> io::Result<()> {
+async fn visit_encrypted(stream: TcpStream, tls: &Tls, responder: Responder) -> io::Result<()> {
     tls.keep_looking();
     let credentials = tls.credentials();
     let stream = Box::pin(in_time(TlsAcceptor::from(credentials.http.clone()).accept(stream))).await?;
     let Some(chain) = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec) else {
-        return converse(stream, Visitor::Encrypted(None), site, access).await;
+        return converse(stream, Visitor::Encrypted(None), responder).await;
     };
     let identity = identity_of(&chain).map_err(|refusal| io::Error::other(refusal.to_string()))?;
     let registration = tls.register(&credentials, chain, None, &identity);
     let visitor = Visitor::Encrypted(Some(Arc::new(identity)));
-    registration.end.run_until_cancelled(converse(stream, visitor, site, access)).await.unwrap_or(Ok(()))
+    registration.end.run_until_cancelled(converse(stream, visitor, responder)).await.unwrap_or(Ok(()))
 }
 
-async fn converse<S: Site>(
+async fn converse(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     visitor: Visitor,
-    site: Arc<S>,
-    access: Access,
+    responder: Responder,
 ) -> io::Result<()> {
-    let shared = Arc::new((site, access, visitor));
-    let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
-        let (shared, (head, body)) = (shared.clone(), request.into_parts());
-        async move {
-            let (site, access, visitor) = &*shared;
-            Ok::<_, Infallible>(respond(&**site, access, visitor, head, body).await)
-        }
-    });
+    let visitor = Arc::new(visitor);
+    let service = service_fn(move |request| responder(visitor.clone(), request));
     let mut builder = http1::Builder::new();
     // Some checks close their sending half after the request.
     builder
