@@ -17,11 +17,10 @@ concurrency:
 
 env:
   CARGO_INCREMENTAL: "0"
-  CARGO_PROFILE_DEV_DEBUG: "false"
 
 # The tests create namespaces, mounts and firewall rules, so their containers are privileged.
 jobs:
-  short:
+  ci:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
@@ -32,7 +31,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/prepare
-      - run: deploy/test
+      - run: .ci/run
 
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
