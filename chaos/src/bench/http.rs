@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::bail;
 use serde::Serialize;
 
 use super::fleet;
@@ -68,7 +68,7 @@ async fn visit(nodes: &[SocketAddr]) -> anyhow::Result<()> {
     for node in nodes {
         wait::until("waiting for HTTP", START, async || http::ask(*node, "GET", "/liveness").await).await?;
     }
-    let (mut events, mut nowhere) = (http::request(nodes[0], "GET", "/events").await?, tokio::io::sink());
+    let (mut events, mut nowhere) = (http::stream(nodes[0], "GET", "/events").await?, tokio::io::sink());
     tokio::select! {
         failed = scrape(nodes) => failed,
         _ = tokio::io::copy(&mut events, &mut nowhere) => bail!("the node has ended the events of its page"),
@@ -80,8 +80,8 @@ async fn scrape(nodes: &[SocketAddr]) -> anyhow::Result<()> {
     loop {
         ticks.tick().await;
         for node in nodes {
-            let (status, body) = http::ask(*node, "GET", "/metrics").await?;
-            ensure!(status == 200, "{node} has answered a scrape with {status}: {body}");
+            tokio::io::copy(&mut http::stream(*node, "GET", "/metrics").await?, &mut tokio::io::sink())
+                .await?;
         }
     }
 }

@@ -43,6 +43,7 @@ async fn keep_asking(
 fn checks_follow_the_roles_and_a_restart_of_an_agent_closes_no_port() {
     play(async |stage| {
         pass(stage, "/", &[HOME]).await?;
+        http::stream(stage.cluster.http(HOME, Process::Agent), "OPTIONS", "/").await?;
         pass(stage, "/replica?lag=16MB", &[1, 2]).await?;
         pass(stage, "/readiness", &[0, 1, 2]).await?;
         let (status, _) = http::ask(stage.cluster.http(HOME, Process::Agent), "GET", "/metrics").await?;

@@ -6,13 +6,11 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, ensure};
-use regent_chaos::cluster::processes;
 use regent_chaos::cluster::superuser::as_superuser;
 use regent_chaos::cluster::topology::instance;
+use regent_chaos::cluster::{http, processes};
 use regent_chaos::wait::{self, Wait};
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::{FAR, HOME, LONG, NEAR, SYNC, with_proxy};
@@ -137,15 +135,9 @@ async fn create_note(address: SocketAddr, id: u32) -> anyhow::Result<String> {
 /// Returns the text at `pointer` in the data of the response.
 async fn post(address: SocketAddr, query: &str, pointer: &str) -> anyhow::Result<String> {
     let body = json!({ "query": query }).to_string();
-    let request = format!(
-        "POST /graphql HTTP/1.0\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
-        body.len()
-    );
-    let mut stream = TcpStream::connect(address).await?;
-    stream.write_all(request.as_bytes()).await?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await?;
-    let answer: Value = serde_json::from_str(response.split_once("\r\n\r\n").context("no response")?.1)?;
+    let headers = [("content-type", "application/json".to_owned())];
+    let response = http::client(address, "/graphql", LONG)?.send("POST", &headers, body).await;
+    let answer: Value = serde_json::from_slice(response.map_err(anyhow::Error::msg)?.body())?;
     ensure!(answer["errors"].is_null(), "{query}: {answer}");
     let text = answer["data"].pointer(pointer).and_then(Value::as_str);
     text.map(str::to_owned).with_context(|| format!("{query}: {answer}"))
