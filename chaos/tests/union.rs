@@ -3,12 +3,16 @@
 
 #![allow(clippy::unwrap_used, reason = "a test ends where it cannot go on")]
 
+#[path = "union/commands.rs"]
+mod commands;
 #[path = "union/django.rs"]
 mod django;
 #[path = "union/members.rs"]
 mod members;
 #[path = "union/proxy.rs"]
 mod proxy;
+#[path = "union/sample.rs"]
+mod sample;
 #[path = "union/upgrade.rs"]
 mod upgrade;
 
@@ -36,19 +40,39 @@ mod on_stage {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_database_becomes_a_union_under_load_and_survives_a_failover_in_a_region_that_is_cut_off() {
-        run(whole_database).await;
+        run(layout(), whole_database).await;
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn single_tables_are_refused_shared_and_unshared() {
-        run(table_by_table).await;
+        run(without_failover(), table_by_table).await;
     }
 
-    async fn run(play: impl AsyncFnOnce(&mut Stage) -> anyhow::Result<()>) {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn rules_change_home_moves_and_a_removed_region_is_salvaged() {
+        run(without_failover(), crate::commands::rules_and_regions).await;
+    }
+
+    mod quick {
+        #[tokio::test(flavor = "multi_thread")]
+        async fn a_union_merges_concurrent_writes_and_restores_rejected_ones() {
+            super::run(super::without_failover(), crate::commands::rejected_writes).await;
+        }
+    }
+
+    fn layout() -> Layout {
+        let round_trips = RoundTrips::even(3, Duration::from_millis(2)).unwrap();
+        Layout { login: LinkLogin::Certificate, ..Layout::new(round_trips) }
+    }
+
+    /// Its lease outlasts the stalls of a busy machine.
+    fn without_failover() -> Layout {
+        Layout { ttl_ms: 4000, ..layout() }
+    }
+
+    async fn run(layout: Layout, play: impl AsyncFnOnce(&mut Stage) -> anyhow::Result<()>) {
         static ONE_CLUSTER: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
         let _turn = ONE_CLUSTER.lock().await;
-        let round_trips = RoundTrips::even(3, Duration::from_millis(2)).unwrap();
-        let layout = Layout { login: LinkLogin::Certificate, ..Layout::new(round_trips) };
         Stage::run(layout, async move |stage| if_supported(stage, play).await).await.unwrap();
     }
 
@@ -59,13 +83,15 @@ mod on_stage {
         let version = stage.psql(stage.primary(1).await?, "postgres", "show server_version_num").await?;
         if version.parse::<u32>()? < 150_000 {
             stage.create_database(1).await?;
-            return says(
+            says(
                 stage,
                 "union create shop --database shop --groups shop-us-east,shop-us-west",
                 6,
                 "a union needs 15",
             )
-            .await;
+            .await?;
+            regent_test_support::skip("a union needs PostgreSQL 15");
+            return Ok(());
         }
         Box::pin(play(stage)).await
     }
@@ -89,6 +115,7 @@ mod on_stage {
                 .await?;
             ensure!(counts == "{30000,30000}", "the stock in {} is {counts}", REGIONS[region]);
         }
+        Box::pin(crate::commands::unshare_with_a_write_in_transit(stage)).await?;
         says(stage, "union delete shop", 6, "still shares tables").await?;
         says(stage, "union unshare shop stock --wait 2m", 0, "its rules again: count=counter").await?;
         end(stage, "union delete shop").await
@@ -130,7 +157,7 @@ mod on_stage {
         end(stage, "union delete shop --force").await
     }
 
-    async fn says(stage: &Stage, arguments: &str, code: i32, part: &str) -> anyhow::Result<()> {
+    pub async fn says(stage: &Stage, arguments: &str, code: i32, part: &str) -> anyhow::Result<()> {
         let answer = stage.regent(arguments).await?;
         ensure!(
             answer.code == code && answer.text.contains(part),

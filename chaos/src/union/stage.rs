@@ -35,6 +35,8 @@ pub struct Layout {
     pub has_fourth_region: bool,
     pub login: LinkLogin,
     pub has_logical_wal: bool,
+    /// Load takes both processors of a small machine, and a lease has to last through that.
+    pub ttl_ms: u32,
     /// The programs of a release, with which all regions begin.
     pub older: Option<Programs>,
 }
@@ -76,6 +78,7 @@ impl Layout {
             has_fourth_region: false,
             login: LinkLogin::Password,
             has_logical_wal: true,
+            ttl_ms: 1000,
             older: None,
         }
     }
@@ -104,7 +107,7 @@ impl Stage {
         play: impl AsyncFnOnce(&mut Stage) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         let mut stage = Box::new(Stage::start(&layout)?);
-        let prepared = Box::pin(stage.prepare_groups()).await;
+        let prepared = Box::pin(stage.prepare_groups(layout.ttl_ms)).await;
         stage.cluster.keeping_logs(prepared)?;
         let result = Box::pin(play(&mut stage)).await;
         if result.is_err() {
@@ -138,14 +141,14 @@ impl Stage {
         Ok(Stage { cluster, machines, members: ALL.to_vec(), groups })
     }
 
-    async fn prepare_groups(&self) -> anyhow::Result<()> {
+    async fn prepare_groups(&self, ttl_ms: u32) -> anyhow::Result<()> {
         for region in 0..self.cluster.regions() {
             let electorate =
                 self.cluster.node_ids(region).iter().map(u64::to_string).collect::<Vec<_>>().join(",");
-            // Load takes both processors of a small machine, and a lease has to last through that.
             let create = format!(
-                "group create {0} --first {0}-a --electorate {electorate} --ttl-ms 1000 --suspicion-ms 1200",
-                group(region)
+                "group create {0} --first {0}-a --electorate {electorate} --ttl-ms {ttl_ms} --suspicion-ms {1}",
+                group(region),
+                ttl_ms + 200
             );
             until("the group is made", async || {
                 let answer = self.regent(&create).await?;

@@ -20,6 +20,7 @@ mod moved;
 mod planned;
 mod processes;
 mod proxy;
+mod quick;
 mod rejoined;
 mod restarted;
 mod role;

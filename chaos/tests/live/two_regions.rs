@@ -48,11 +48,23 @@ fn a_lost_region_is_replaced_by_command_and_comes_back() {
 #[test]
 #[ignore = "takes half a minute"]
 fn a_region_that_kept_running_is_fenced_on_contact() {
-    let lost = drill(Nodes::TwoInEast, async |drill| {
+    replace_a_running_region(Nodes::TwoInEast);
+}
+
+#[test]
+fn a_region_that_kept_running_is_fenced_on_contact_with_one_node_each() {
+    replace_a_running_region(Nodes::OneEach);
+}
+
+fn replace_a_running_region(nodes: Nodes) {
+    let lost = drill(nodes, async |drill| {
         drill.set_layout().await?;
         drill.cluster.cut(&Ways::Around(WEST))?;
         ensure!(drill.regent(WEST, 0, WITHOUT_EAST).await?.contains("KEEPS ACCEPTING"));
-        drill.regent(EAST, 0, "group create discarded").await?;
+        // Only a majority can still change its log.
+        if matches!(nodes, Nodes::TwoInEast) {
+            drill.regent(EAST, 0, "group create discarded").await?;
+        }
         drill.cluster.kill_process(WEST, Process::Node)?;
         drill.cluster.start_process(WEST, Process::Node)?;
         drill.until_writing(EAST, EAST).await?;
@@ -143,7 +155,6 @@ fn two_forced_sides_stop_until_one_is_chosen() {
 }
 
 #[test]
-#[ignore = "takes half a minute"]
 fn a_majority_forces_a_failover_and_two_survivors_found_a_generation() {
     drill(Nodes::TwoInEast, async |drill| {
         drill.set_layout().await?;

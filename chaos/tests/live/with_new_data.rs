@@ -2,6 +2,7 @@
 //! discard rows on purpose, so each test has a cluster of its own.
 
 use std::fs;
+use std::process::Command;
 use std::time::Instant;
 
 use anyhow::Context;
@@ -73,8 +74,10 @@ fn a_standby_is_reinitialized_and_the_group_restored() {
 }
 
 #[test]
-#[ignore = "slow: deploy/test repairs"]
 fn a_point_in_time_is_restored_despite_a_crash_and_a_lost_region() {
+    if Command::new("pgbackrest").arg("version").output().is_err() {
+        return regent_test_support::skip("pgbackrest is not installed");
+    }
     administer(async |admin| {
         admin.step(HOME, "archive").await?;
         admin.step(HOME, "back_up_and_drop").await?;
@@ -92,7 +95,7 @@ fn a_point_in_time_is_restored_despite_a_crash_and_a_lost_region() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL 17 and 18: deploy/test repairs"]
+#[ignore = "needs PostgreSQL 17 and 18: deploy/test major"]
 fn postgres_is_upgraded_after_failed_attempts() {
     administer(async |admin| {
         let gate =
