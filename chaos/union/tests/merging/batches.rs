@@ -1,6 +1,6 @@
 //! Tokens, causal order and the set-wise apply. `batches.txt` has more cases. `REGENT_TEST_SEEDS` is the number of runs.
 
-use crate::regions::{ALL, Regions, answer};
+use crate::regions::{ALL, Kind, Regions, answer};
 use crate::server::Server;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -8,8 +8,10 @@ use rand::{Rng, SeedableRng};
 use serde_json::json;
 
 pub async fn with_table<'a>(server: &'a Server, definition: &str, rules: &str) -> Regions<'a> {
-    let mut regions = Regions::new(server, None).await;
-    regions.switch().await;
+    add_table(Regions::new(server, None).await, definition, rules).await
+}
+
+async fn add_table<'a>(mut regions: Regions<'a>, definition: &str, rules: &str) -> Regions<'a> {
     for region in ALL {
         assert_eq!(regions.sql(region, &format!("create table item {definition}")).await, "");
     }
@@ -50,7 +52,10 @@ async fn a_client_that_commits_during_the_set_wise_apply_keeps_its_write() {
     let Some(server) = Server::start().await else { return };
     let table = "(id int primary key, stock int not null); insert into item select generate_series(1, 5), 0";
     let mut regions = with_table(&server, table, "stock=counter").await;
-    assert_eq!(regions.sql(2, "alter function regent.replace_1 set lock_timeout = 0").await, "");
+    assert_eq!(
+        answer(&regions.region(2).worker, "alter function regent.replace_1 set lock_timeout = 0").await,
+        ""
+    );
     // First without a shadow, and then with one.
     for expected in ["105", "210"] {
         regions.sql(1, "update item set stock = stock + 1").await;
@@ -123,9 +128,18 @@ fn random_statement(random: &mut StdRng) -> String {
     }
 }
 
-/// Each delivery is tried with joins alone, rolled back, and then applied as usual.
 #[tokio::test]
 async fn the_set_wise_apply_gives_the_rows_and_losses_of_single_joins() {
+    compare_applies(Kind::Recommended).await;
+}
+
+#[tokio::test]
+async fn the_set_wise_apply_does_so_for_a_plain_table_where_updates_win() {
+    compare_applies(Kind::Plain).await;
+}
+
+/// Each delivery is tried with joins alone, rolled back, and then applied as usual.
+async fn compare_applies(kind: Kind) {
     const TABLE: &str = "(id int primary key, name text, high int, stock int not null default 0, tags text[] not null default '{}',
         options jsonb not null default '{}'); insert into item select generate_series(1, 35)";
     const ONLY_JOINS: &str =
@@ -136,7 +150,8 @@ async fn the_set_wise_apply_gives_the_rows_and_losses_of_single_joins() {
     let Some(server) = Server::start().await else { return };
     for seed in seeds() {
         let mut random = StdRng::seed_from_u64(seed);
-        let mut regions = with_table(&server, TABLE, "high=max stock=counter tags=set options=map").await;
+        let empty = Regions::of_kind(&server, kind, None).await;
+        let mut regions = add_table(empty, TABLE, "high=max stock=counter tags=set options=map").await;
         for step in 0..60 {
             let [from, to] = ALL.choose_multiple_array(&mut random).unwrap();
             assert_eq!(regions.sql(random.random_range(1..=3), &random_statement(&mut random)).await, "");

@@ -1,6 +1,6 @@
 //! Random writes, links, lost slots and failovers. `REGENT_TEST_SEEDS` is the number of runs.
 
-use crate::regions::{ALL, Regions};
+use crate::regions::{ALL, Kind, Regions};
 use crate::server::Server;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -29,20 +29,28 @@ fn random_write(random: &mut StdRng) -> String {
 
 #[tokio::test]
 async fn the_regions_become_equal_and_count_each_increment_that_has_left_its_region() {
+    run(Kind::Recommended, 2).await;
+}
+
+#[tokio::test]
+async fn so_do_plain_tables_before_during_and_after_the_switch_to_batches() {
+    run(Kind::Format1, 4).await;
+}
+
+async fn run(kind: Kind, default_seeds: u64) {
     let Some(server) = Server::start().await else { return };
-    for seed in 0..std::env::var("REGENT_TEST_SEEDS").map_or(4, |seeds| seeds.parse().unwrap()) {
-        let (mut random, mut regions) = (StdRng::seed_from_u64(seed), Regions::new(&server, None).await);
+    for seed in 0..std::env::var("REGENT_TEST_SEEDS").map_or(default_seeds, |seeds| seeds.parse().unwrap()) {
+        let (mut random, mut regions) =
+            (StdRng::seed_from_u64(seed), Regions::of_kind(&server, kind, None).await);
         for region in ALL {
             regions.sql(region, TABLES).await;
         }
-        for (table, rules) in
-            [("account", "balance=counter"), ("users", "users_email_key=first tags=set"), ("post", "")]
-        {
-            regions.share(table, rules).await.unwrap();
-        }
+        let tables =
+            [("account", "balance=counter"), ("users", "users_email_key=first tags=set"), ("post", "")];
+        regions.share_tables(&tables).await.unwrap();
         let (mut total, mut standby, mut timeline) = (0, None, 1);
-        // A third of the runs keeps format 1, and in another third the regions switch whenever they can.
-        if seed % 3 == 0 {
+        // A third of the runs in format 1 keeps it, and in another third the regions switch whenever they can.
+        if kind == Kind::Format1 && seed % 3 == 0 {
             regions.switch().await;
         }
         let readable = if seed % 3 == 2 { 1 } else { 2 };

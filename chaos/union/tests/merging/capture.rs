@@ -1,7 +1,7 @@
 //! Triggers make random writes in the middle of random statements. `REGENT_TEST_SEEDS` is the number of runs.
 
 use crate::locks::with_items;
-use crate::regions::{ALL, Regions, answer};
+use crate::regions::{ALL, Kind, Regions, answer};
 use crate::server::Server;
 
 /// Each of 150 groups has four keys, and three rows from before the sharing.
@@ -38,18 +38,15 @@ const ROWS: &str = "select * from item order by team, id";
 async fn other_regions_get_the_rows_as_they_were_committed() {
     let Some(server) = Server::start().await else { return };
     for seed in
-        0..std::env::var("REGENT_TEST_SEEDS").map_or(2, |seeds| seeds.parse::<u32>().unwrap().min(100))
+        0..std::env::var("REGENT_TEST_SEEDS").map_or(3, |seeds| seeds.parse::<u32>().unwrap().min(100))
     {
-        let mut regions = Regions::new(&server, None).await;
+        let rules = if seed % 2 == 0 { "stock=counter tags=set" } else { "stock=counter" };
+        let kind = if seed % 3 == 2 { Kind::Plain } else { Kind::Recommended };
+        let mut regions = Regions::of_kind(&server, kind, None).await;
         for region in ALL {
             assert_eq!(regions.sql(region, &format!("{TABLE}; select setseed(0.{seed}{region})")).await, "");
         }
-        regions.switch().await;
-        if seed % 2 == 0 {
-            regions.share("item", "stock=counter tags=set").await.unwrap();
-        } else {
-            regions.share_all(&[r#"{"rules": {"item": {"stock": "counter"}}}"#]).await.unwrap();
-        }
+        regions.share("item", rules).await.unwrap();
         for region in [1, 3] {
             let writes = "select count(stir(n % 150 + 1)) from generate_series(1, 200) n";
             assert_eq!(regions.sql(region, writes).await, "200");
@@ -65,7 +62,7 @@ async fn other_regions_get_the_rows_as_they_were_committed() {
 #[tokio::test]
 async fn serializable_inserts_of_different_keys_do_not_conflict() {
     let Some(server) = Server::start().await else { return };
-    let regions = with_items(&server, 0, None).await;
+    let regions = with_items(&server, Kind::Recommended, 0, None).await;
     let other = server.connect(&regions.region(1).name).await;
     for step in [
         "begin isolation level serializable",
@@ -78,9 +75,18 @@ async fn serializable_inserts_of_different_keys_do_not_conflict() {
     }
 }
 
-/// Each statement runs with PL/pgSQL alone, is rolled back, and then runs as usual.
 #[tokio::test]
 async fn the_gate_records_what_the_trigger_would() {
+    compare_captures(Kind::Recommended).await;
+}
+
+#[tokio::test]
+async fn the_gate_does_so_for_a_plain_table_which_omits_large_values() {
+    compare_captures(Kind::Plain).await;
+}
+
+/// Each statement runs with PL/pgSQL alone, is rolled back, and then runs as usual.
+async fn compare_captures(kind: Kind) {
     const TABLE: &str = "create table item (id int, zone char(3) default 'a', gone int, stock numeric not null default 1.50, a bool, b inet,
         at timestamptz, body text, high int, primary key (zone, id)); alter table item drop gone; insert into item values (1), (2);
         set datestyle = german; set track_functions = pl";
@@ -90,11 +96,10 @@ async fn the_gate_records_what_the_trigger_would() {
             from jsonb_array_elements_text(content -> 't') as stamp)::text from regent.outbox
         union all select to_jsonb(s) - 'stamps', null from regent.shadow_1 s order by 1";
     let Some(server) = Server::start().await else { return };
-    let mut regions = Regions::new(&server, None).await;
+    let mut regions = Regions::of_kind(&server, kind, None).await;
     for region in ALL {
         assert_eq!(regions.sql(region, TABLE).await, "");
     }
-    regions.switch().await;
     regions.share("item", "stock=counter a=lww:pair b=lww:pair high=max").await.unwrap();
     for (region, statement, is_usual) in [
         (1, "insert into item (id, a, at) values (3, true, '2020-01-02')", true),
@@ -105,7 +110,7 @@ async fn the_gate_records_what_the_trigger_would() {
             "update item set a = true, stock = 0, body = (select string_agg(md5(n::text), '') from generate_series(1, 200) n)",
             true,
         ),
-        (2, "update item set high = 5", false),
+        (2, "update item set high = 5", kind == Kind::Recommended),
         (2, "update item set id = 4 where id = 3; insert into item values (3)", false),
     ] {
         let write = format!("select set_config('test.began', regent.clock()::text, true); {statement}");

@@ -1,49 +1,74 @@
 //! Plays the cases of `cases.txt`, with the right rules and with wrong ones. `CASE` selects by parts of names, like `a|b`.
 
-use crate::regions::{ALL, Mutant, Regions, answer};
+use crate::regions::{ALL, Kind, Mutant, Regions, answer};
 use crate::server::Server;
+use serde_json::json;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-const CASES: &[&str] = &[
-    include_str!("cases.txt"),
-    include_str!("batches.txt"),
-    include_str!("members.txt"),
-    include_str!("storage.txt"),
-    include_str!("home.txt"),
-    include_str!("schema.txt"),
-];
+static FILES: LazyLock<[String; 6]> = LazyLock::new(|| {
+    ["cases.txt", "batches.txt", "members.txt", "storage.txt", "home.txt", "schema.txt"].map(read)
+});
 
-/// The name and the lines of each case.
-fn cases() -> impl Iterator<Item = (&'static str, &'static str)> {
-    CASES
-        .iter()
-        .flat_map(|file| file.split("\n== ").skip(1))
-        .map(|case| case.split_once('\n').unwrap())
-        .flat_map(|(name, lines)| {
-            [Some(lines), lines.strip_prefix("both formats\n")]
-                .into_iter()
-                .flatten()
-                .map(move |lines| (name, lines))
-        })
+#[derive(Clone, Copy)]
+struct Case {
+    name: &'static str,
+    kind: Kind,
+    lines: &'static str,
 }
 
-fn is_selected(name: &str) -> bool {
-    std::env::var("CASE").unwrap_or_default().split('|').any(|part| name.contains(part))
+/// At run time, so that an edit needs no build.
+pub fn read(file: &str) -> String {
+    std::fs::read_to_string(format!("{}/tests/merging/{file}", env!("CARGO_MANIFEST_DIR"))).expect(file)
+}
+
+/// Each case, once for each of its kinds.
+fn cases() -> Vec<Case> {
+    let mut cases = Vec::new();
+    for text in FILES.iter().flat_map(|file| file.split("\n== ").skip(1)) {
+        let (name, body) = text.split_once('\n').unwrap();
+        let (kinds, lines) =
+            body.strip_prefix("as ").and_then(|rest| rest.split_once('\n')).unwrap_or(("recommended", body));
+        for word in kinds.split(", ") {
+            let kind = match word {
+                "recommended" => Kind::Recommended,
+                "plain" => Kind::Plain,
+                "format 1" => Kind::Format1,
+                _ => panic!("case `{name}`: `{word}` is not one of recommended, plain and format 1"),
+            };
+            cases.push(Case { name, kind, lines });
+        }
+    }
+    cases
+}
+
+/// Whether `CASE` selects this case. `None` if it is not set.
+fn is_selected(name: &str) -> Option<bool> {
+    let parts = std::env::var("CASE").ok()?;
+    for part in parts.split('|') {
+        assert!(
+            cases().iter().any(|case| case.name.contains(part)),
+            "CASE: no case has `{part}` in its name. The names follow `==` in tests/merging/*.txt"
+        );
+    }
+    Some(parts.split('|').any(|part| name.contains(part)))
+}
+
+async fn play(server: &Server, case: Case, mutant: Option<Mutant>) -> Result<(), String> {
+    let mut regions = Regions::of_kind(server, case.kind, mutant).await;
+    play_lines(&mut regions, case.lines).await?;
+    regions.remove().await;
+    Ok(())
 }
 
 /// Returns the first line that fails, and why.
-async fn play(server: &Server, case: &str, mutant: Option<Mutant>) -> Result<(), String> {
-    let mut regions = Regions::new(server, mutant).await;
-    let mut lines = case.lines().filter(|line| !line.is_empty()).peekable();
-    if lines.next_if(|line| ["format 1", "both formats"].contains(line)).is_none() {
-        regions.switch().await;
-    }
+pub async fn play_lines(regions: &mut Regions<'_>, text: &str) -> Result<(), String> {
+    let mut lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
     let mut standby = Vec::new();
     while let Some(line) = lines.next() {
         let expected = lines.next_if(|next| next.starts_with("= ")).map(|next| &next[2..]);
-        step(&mut regions, line, expected, &mut standby).await.map_err(|why| format!("{line}\n  {why}"))?;
+        step(regions, line, expected, &mut standby).await.map_err(|why| format!("{line}\n  {why}"))?;
     }
-    regions.remove().await;
     Ok(())
 }
 
@@ -60,13 +85,20 @@ async fn step(
     }
     let number = |word: &str| word.parse::<u8>().unwrap();
     match line.split_whitespace().collect::<Vec<_>>()[..] {
-        ["share", "all", ref options @ ..] => match (regions.share_all(options).await, expected) {
-            (Ok(()), None) => {}
-            (Err(error), Some(part)) if error.to_string().contains(part.trim_start_matches("ERROR: ")) => {}
-            (result, _) => return Err(format!("it answers {result:?}")),
-        },
-        ["share", table, ref rules @ ..] => {
-            regions.share(table, &rules.join(" ")).await.map_err(|error| error.to_string())?
+        ["share", "all", ref words @ ..] => {
+            let options = if words.is_empty() { json!({}) } else { words.join(" ").parse().unwrap() };
+            match (regions.share_all(options).await, expected) {
+                (Ok(()), None) => {}
+                (Err(error), Some(part))
+                    if error.to_string().contains(part.trim_start_matches("ERROR: ")) => {}
+                (result, _) => return Err(format!("it answers {result:?}")),
+            }
+        }
+        ["share", ref words @ ..] => {
+            let list = words.join(" ");
+            let tables: Vec<_> =
+                list.split(", ").map(|table| table.split_once(' ').unwrap_or((table, ""))).collect();
+            regions.share_tables(&tables).await.map_err(|error| error.to_string())?
         }
         [from, ">", to] => drop(regions.carry(number(from), number(to)).await),
         [from, ">>", to] => {
@@ -131,19 +163,21 @@ async fn each_slow_case_ends_as_it_says() {
 }
 
 async fn play_on_two_servers(is_slow: bool) {
-    let [even, odd] = [0, 1].map(|first| {
-        cases().filter(move |(name, _)| name.ends_with("(slow)") == is_slow).skip(first).step_by(2)
-    });
+    let mut cases = cases();
+    cases.retain(|case| is_selected(case.name).unwrap_or(case.name.ends_with("(slow)") == is_slow));
+    assert!(!cases.is_empty(), "there is no case to play");
+    let [even, odd] = [0, 1].map(|first| cases.iter().copied().skip(first).step_by(2));
     let (even, odd) = tokio::join!(play_all(even), play_all(odd));
     let failures = [even, odd].concat();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 /// Returns the failures.
-async fn play_all(cases: impl Iterator<Item = (&'static str, &'static str)>) -> Vec<String> {
+async fn play_all(cases: impl Iterator<Item = Case>) -> Vec<String> {
     let Some(server) = Server::start().await else { return Vec::new() };
     let mut failures = Vec::new();
-    for (name, case) in cases.filter(|(name, _)| is_selected(name)) {
+    for case in cases {
+        let name = format!("{} ({:?})", case.name, case.kind);
         let start = Instant::now();
         let result = play(&server, case, None).await;
         println!("{:.1?}: {name}: {result:?}", start.elapsed());
@@ -319,8 +353,8 @@ async fn each_wrong_rule_is_noticed() {
 
 pub async fn notice_all(mutants: &[(&str, Mutant, &str)]) {
     let Some(server) = Server::start().await else { return };
-    for &(what, mutant, name) in mutants.iter().filter(|(_, _, name)| is_selected(name)) {
-        let (_, case) = cases().find(|(other, _)| *other == name).unwrap();
+    for &(what, mutant, name) in mutants.iter().filter(|(_, _, name)| is_selected(name).unwrap_or(true)) {
+        let case = cases().into_iter().find(|case| case.name == name).unwrap();
         assert!(play(&server, case, Some(mutant)).await.is_err(), "not noticed: {what}");
     }
 }
@@ -328,26 +362,34 @@ pub async fn notice_all(mutants: &[(&str, Mutant, &str)]) {
 #[tokio::test]
 async fn a_table_is_an_ordinary_one_in_a_restored_dump_and_after_it_was_unshared() {
     let Some(server) = Server::start().await else { return };
-    let mut regions = Regions::new(&server, None).await;
-    for region in ALL {
-        regions.sql(region, "create table item (id serial primary key, high int)").await;
+    for kind in [Kind::Recommended, Kind::Plain] {
+        let mut regions = Regions::of_kind(&server, kind, None).await;
+        for region in ALL {
+            regions.sql(region, "create table item (id serial primary key, high int)").await;
+        }
+        regions.share("item", "high=max").await.unwrap();
+        regions.sql(1, "insert into item (high) values (5)").await;
+        let copy = regions.create_database("template0").await;
+        server.dump_into(&regions.region(1).name, &copy);
+        let copy = server.connect(&copy).await;
+        copy.batch_execute("drop schema regent cascade").await.unwrap();
+        if kind == Kind::Plain {
+            regions.region(1).agent.unshare(1).await.unwrap();
+        } else {
+            regions.region(1).agent.set_rule(&json!({"table": "item", "mode": "local"})).await.unwrap();
+        }
+        for client in [&copy, &regions.region(1).application] {
+            let ordinary = "alter table item add extra int; update item set high = 1; select high, (select count(*) from pg_trigger where tgrelid = 'item'::regclass) from item";
+            assert_eq!(answer(client, ordinary).await, "1|0");
+        }
+        regions.region(1).agent.remove().await.unwrap();
+        assert_eq!(
+            regions
+                .sql(1, "select (select count(*) from pg_publication), count(*) from pg_event_trigger")
+                .await,
+            "0|0"
+        );
     }
-    regions.share("item", "high=max").await.unwrap();
-    regions.sql(1, "insert into item (high) values (5)").await;
-    let copy = regions.create_database("template0").await;
-    server.dump_into(&regions.region(1).name, &copy);
-    let copy = server.connect(&copy).await;
-    copy.batch_execute("drop schema regent cascade").await.unwrap();
-    regions.region(1).agent.unshare(1).await.unwrap();
-    for client in [&copy, &regions.region(1).application] {
-        let ordinary = "alter table item add extra int; update item set high = 1; select high, (select count(*) from pg_trigger where tgrelid = 'item'::regclass) from item";
-        assert_eq!(answer(client, ordinary).await, "1|0");
-    }
-    regions.region(1).agent.remove().await.unwrap();
-    assert_eq!(
-        regions.sql(1, "select (select count(*) from pg_publication), count(*) from pg_event_trigger").await,
-        "0|0"
-    );
 }
 
 #[tokio::test]
@@ -355,16 +397,20 @@ async fn a_table_equals_its_restored_dump() {
     const TABLE: &str = "create table item (id int primary key, status varchar(20) check (status in ('new', 'paid')),
         n int check (n between 1 and 9 and n <> 5), is_open bool generated always as (status in ('new', '100%')) stored)";
     let Some(server) = Server::start().await else { return };
-    let mut regions = Regions::new(&server, None).await;
-    let original = regions.create_database("template0").await;
-    server.connect(&original).await.batch_execute(TABLE).await.unwrap();
-    regions.sql(1, TABLE).await;
-    for region in [2, 3] {
-        server.dump_into(&original, &regions.region(region).name);
+    for (kind, difference) in
+        [(Kind::Recommended, "its constraints differ in r2"), (Kind::Plain, "`CHECK ((id > 0))` in r2")]
+    {
+        let mut regions = Regions::of_kind(&server, kind, None).await;
+        let original = regions.create_database("template0").await;
+        server.connect(&original).await.batch_execute(TABLE).await.unwrap();
+        regions.sql(1, TABLE).await;
+        for region in [2, 3] {
+            server.dump_into(&original, &regions.region(region).name);
+        }
+        regions.sql(2, "alter table item add constraint other check (id > 0)").await;
+        let refusal = regions.share("item", "").await.unwrap_err().to_string();
+        assert!(refusal.contains(difference), "{refusal}");
+        regions.sql(2, "alter table item drop constraint other").await;
+        regions.share("item", "").await.unwrap();
     }
-    regions.sql(2, "alter table item add constraint other check (id > 0)").await;
-    let refusal = regions.share("item", "").await.unwrap_err().to_string();
-    assert!(refusal.contains("`CHECK ((id > 0))` in r2"), "{refusal}");
-    regions.sql(2, "alter table item drop constraint other").await;
-    regions.share("item", "").await.unwrap();
 }

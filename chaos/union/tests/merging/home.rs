@@ -5,6 +5,7 @@ use crate::server::Server;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
+use serde_json::json;
 use std::collections::BTreeSet;
 
 const TABLES: &str = "
@@ -56,11 +57,10 @@ async fn all_regions_end_with_the_rows_of_home_and_no_insert_vanishes_unrecorded
     for seed in 0..std::env::var("REGENT_TEST_SEEDS").map_or(2, |seeds| seeds.parse().unwrap()) {
         let mut random = StdRng::seed_from_u64(seed);
         let mut regions = Regions::new(&server, None).await;
-        regions.switch().await;
         for region in ALL {
             assert_eq!(regions.sql(region, TABLES).await, "");
         }
-        regions.share_all(if seed % 2 == 0 { &["deletes_win"] } else { &[] }).await.unwrap();
+        regions.share_all(json!({"deletes_win": seed % 2 == 0})).await.unwrap();
         let mut expected = BTreeSet::new();
         let mut standby = None;
         for step in 0..200 {

@@ -1,6 +1,6 @@
 //! States for rows that a client or another link has locked.
 
-use crate::regions::{ALL, Mutant, Regions, answer, apply};
+use crate::regions::{ALL, Kind, Mutant, Regions, answer, apply};
 use crate::server::Server;
 use std::time::{Duration, Instant};
 
@@ -14,8 +14,8 @@ pub async fn until(what: &str, condition: impl AsyncFn() -> bool) {
     }
 }
 
-pub async fn with_items(server: &Server, count: u32, mutant: Option<Mutant>) -> Regions<'_> {
-    let mut regions = Regions::new(server, mutant).await;
+pub async fn with_items(server: &Server, kind: Kind, count: u32, mutant: Option<Mutant>) -> Regions<'_> {
+    let mut regions = Regions::of_kind(server, kind, mutant).await;
     for region in ALL {
         regions.sql(region, "create table item (id int primary key, name text)").await;
         regions.sql(region, &format!("insert into item select generate_series(1, {count})")).await;
@@ -24,7 +24,7 @@ pub async fn with_items(server: &Server, count: u32, mutant: Option<Mutant>) -> 
     regions
 }
 
-/// Returns the answer with which a region sends a write again that region 2 has missed.
+/// Returns the answer with which a region sends a write again that region 2 has missed. Only format 1 has answers.
 async fn missed_write(regions: &mut Regions<'_>, from: u8, write: &str) -> Vec<String> {
     regions.sql(from, write).await;
     regions.new_slot(from, 2).await;
@@ -35,7 +35,7 @@ async fn missed_write(regions: &mut Regions<'_>, from: u8, write: &str) -> Vec<S
 #[tokio::test]
 async fn a_locked_row_stops_no_other_one_and_the_report_names_its_client() {
     let Some(server) = Server::start().await else { return };
-    let mut regions = with_items(&server, 2, None).await;
+    let mut regions = with_items(&server, Kind::Recommended, 2, None).await;
     let client = server.connect(&regions.region(2).name).await;
     client.batch_execute("begin; select from item where id = 1 for update").await.unwrap();
     regions.sql(1, "update item set name = 'new'").await;
@@ -63,7 +63,7 @@ async fn waiting_states_are_tried_for_as_long_as_some_of_them_are_joined() {
         create function regent.retry() returns void language plpgsql as 'begin end'";
     let Some(server) = Server::start().await else { return };
     // Each locked row takes 2 ms, so these use up the time of a transaction.
-    let mut regions = with_items(&server, 55, None).await;
+    let mut regions = with_items(&server, Kind::Recommended, 55, None).await;
     let client = server.connect(&regions.region(2).name).await;
     client.batch_execute("begin; select from item for update").await.unwrap();
     regions.sql(1, "update item set name = 'new'").await;
@@ -82,13 +82,18 @@ async fn waiting_states_are_tried_for_as_long_as_some_of_them_are_joined() {
 #[tokio::test]
 async fn the_short_timeout_ends_with_the_join() {
     let Some(server) = Server::start().await else { return };
-    let mut regions = with_items(&server, 2, None).await;
-    regions.sql(2, "begin; select from item for update").await;
-    regions.sql(1, "update item set name = 'new'").await;
-    regions.region(2).worker.batch_execute("begin").await.unwrap();
-    regions.carry(1, 2).await;
-    assert_eq!(answer(&regions.region(2).worker, WAITING).await, "2");
-    assert_eq!(answer(&regions.region(2).worker, "show lock_timeout").await, "400ms");
+    for kind in [Kind::Recommended, Kind::Format1] {
+        let mut regions = with_items(&server, kind, 2, None).await;
+        regions.sql(2, "begin; select from item for update").await;
+        regions.sql(1, "update item set name = 'new'").await;
+        let rows = regions.take(1, 2).await;
+        let region = regions.region(2);
+        let applier = if kind == Kind::Format1 { &region.worker } else { region.agent.client() };
+        applier.batch_execute("begin").await.unwrap();
+        regions.deliver(2, &rows).await;
+        assert_eq!(answer(applier, WAITING).await, "2");
+        assert_eq!(answer(applier, "show lock_timeout").await, "400ms");
+    }
 }
 
 #[tokio::test]
@@ -98,7 +103,7 @@ async fn answers_with_the_same_row_take_turns() {
     let Some(server) = Server::start().await else { return };
     let no_turns = ["receive", "perform regent.wait_for_turn();", "null;"];
     for (mutant, put_aside) in [(None, "0"), (Some(no_turns), "1")] {
-        let mut regions = with_items(&server, 1, mutant).await;
+        let mut regions = with_items(&server, Kind::Format1, 1, mutant).await;
         regions.heal().await;
         let first = missed_write(&mut regions, 1, "update item set name = 'first'").await;
         let second = missed_write(&mut regions, 3, "update item set name = 'second'").await;
@@ -119,7 +124,7 @@ async fn answers_with_the_same_row_take_turns() {
 #[tokio::test]
 async fn no_waiting_state_is_tried_beside_an_answer() {
     let Some(server) = Server::start().await else { return };
-    let mut regions = with_items(&server, 2, None).await;
+    let mut regions = with_items(&server, Kind::Format1, 2, None).await;
     regions.heal().await;
     let missed = missed_write(&mut regions, 3, "update item set name = 'missed' where id = 2").await;
     regions.sql(2, "begin; select from item for update").await;

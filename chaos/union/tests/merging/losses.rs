@@ -1,6 +1,6 @@
 //! Each value is accounted for after random writes and deliveries. `REGENT_TEST_SEEDS` is the number of runs.
 
-use crate::regions::{ALL, Regions};
+use crate::regions::{ALL, Kind, Regions};
 use crate::server::Server;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -12,10 +12,20 @@ const LOST: &str = "select value from regent.conflicts, jsonb_each_text(lost)";
 
 #[tokio::test]
 async fn a_written_value_stays_or_is_overwritten_by_a_client_that_saw_it_or_is_recorded_once() {
+    account_for_values(Kind::Recommended).await;
+}
+
+/// Only single states can overtake each other.
+#[tokio::test]
+async fn the_same_holds_in_format_1() {
+    account_for_values(Kind::Format1).await;
+}
+
+async fn account_for_values(kind: Kind) {
     let Some(server) = Server::start().await else { return };
     for seed in 0..std::env::var("REGENT_TEST_SEEDS").map_or(1, |seeds| seeds.parse().unwrap()) {
         let mut random = StdRng::seed_from_u64(seed);
-        let mut regions = Regions::new(&server, None).await;
+        let mut regions = Regions::of_kind(&server, kind, None).await;
         for region in ALL {
             regions.sql(region, TABLE).await;
         }

@@ -17,5 +17,6 @@ mod migrations;
 mod model;
 mod refusals;
 mod regions;
+mod released;
 mod server;
 mod upgrade;

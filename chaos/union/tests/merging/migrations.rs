@@ -11,6 +11,7 @@ use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 use tokio_postgres::Client;
 
 /// What each does wrong, and the case that has to notice it.
@@ -112,11 +113,10 @@ impl Regions<'_> {
 
 async fn start<'a>(server: &'a Server, tables: &str, options: &Value) -> Regions<'a> {
     let mut regions = Regions::new(server, None).await;
-    regions.switch().await;
     for region in ALL {
         assert_eq!(regions.sql(region, tables).await, "");
     }
-    regions.share_all(&[&options.to_string()]).await.unwrap();
+    regions.share_all(options.clone()).await.unwrap();
     regions.rounds(1).await;
     regions
 }
@@ -231,7 +231,8 @@ async fn a_failover_at_any_point_of_a_migration_leaves_one_history() {
 }
 
 fn section(name: &str) -> Vec<&'static str> {
-    let text = include_str!("migrations.txt").split("\n== ").find_map(|text| text.strip_prefix(name));
+    static FILE: LazyLock<String> = LazyLock::new(|| crate::cases::read("migrations.txt"));
+    let text = FILE.split("\n== ").find_map(|text| text.strip_prefix(name));
     text.unwrap().trim().lines().collect()
 }
 

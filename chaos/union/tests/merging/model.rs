@@ -1,6 +1,6 @@
 //! The joins in SQL and those in Rust give the same results. `REGENT_TEST_SEEDS` is the number of rows, of 20 states each.
 
-use crate::regions::{ALL, Regions};
+use crate::regions::{ALL, Kind, Regions};
 use crate::server::Server;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -26,7 +26,7 @@ begin
     end loop;
 end $$";
 
-fn as_json(id: u64, state: &State) -> Value {
+fn as_json(kind: Kind, id: u64, state: &State) -> Value {
     let elements: Vec<&str> = state.elements().into_iter().collect();
     json!({
         "row": {
@@ -44,14 +44,23 @@ fn as_json(id: u64, state: &State) -> Value {
         "x": state.deleted,
         "t": [state.newest.0],
         "r": [state.counter, state.flag, state.map, state.set],
-        "exists": state.is_alive(),
+        "exists": if kind == Kind::Recommended { state.deleted.is_none() } else { state.is_alive() },
     })
 }
 
 #[tokio::test]
 async fn both_agree_on_random_states_in_random_order() {
+    compare_joins(Kind::Recommended).await;
+}
+
+#[tokio::test]
+async fn both_agree_for_a_plain_table_where_updates_win() {
+    compare_joins(Kind::Plain).await;
+}
+
+async fn compare_joins(kind: Kind) {
     let Some(server) = Server::start().await else { return };
-    let mut regions = Regions::new(&server, None).await;
+    let mut regions = Regions::of_kind(&server, kind, None).await;
     for region in ALL {
         regions.sql(region, TABLE).await;
     }
@@ -63,7 +72,7 @@ async fn both_agree_on_random_states_in_random_order() {
         let mut states = random_states(&mut random, 20);
         // States that are far apart mostly have different generations, and then nothing is joined.
         states.chunks_mut(2 + seed as usize % 19).for_each(|chunk| chunk.shuffle(&mut random));
-        let texts: Vec<String> = states.iter().map(|state| as_json(seed, state).to_string()).collect();
+        let texts: Vec<String> = states.iter().map(|state| as_json(kind, seed, state).to_string()).collect();
         let mut joined = State::default();
         for (state, row) in
             states.iter().zip(client.query("select public.join_all($1)", &[&texts]).await.unwrap())
@@ -71,7 +80,7 @@ async fn both_agree_on_random_states_in_random_order() {
             joined = joined.join(state);
             assert_eq!(
                 serde_json::from_str::<Value>(row.get(0)).unwrap(),
-                as_json(seed, &joined),
+                as_json(kind, seed, &joined),
                 "seed {seed}"
             );
         }

@@ -1,6 +1,6 @@
 //! What merging could break is refused, with the reason and a choice.
 
-use crate::regions::Regions;
+use crate::regions::{Kind, Regions};
 use crate::server::Server;
 
 /// What follows `create table t`, the rules, and a part of the refusal.
@@ -52,7 +52,7 @@ const REFUSED: [(&str, &str, &str); 32] = [
 #[tokio::test]
 async fn each_refusal_names_a_choice_and_changes_nothing() {
     let Some(server) = Server::start().await else { return };
-    let mut regions = Regions::new(&server, None).await;
+    let mut regions = Regions::of_kind(&server, Kind::Plain, None).await;
     let objects =
         "select (select count(*) from pg_proc), (select count(*) from pg_class), count(*) from pg_trigger";
     for (definition, rules, expected) in REFUSED {

@@ -16,6 +16,17 @@ pub const ALL: [u8; 3] = [1, 2, 3];
 /// A wrong rule: in this function, the first text is replaced by the second.
 pub type Mutant = [&'static str; 3];
 
+/// How a union sends writes, and how [`Regions::share`] shares its tables.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    /// As after `union create --from`: batches, all tables at once, home decides constraints, and deletes win.
+    Recommended,
+    /// Batches, and a plain `union share TABLE` for each table.
+    Plain,
+    /// Such tables with single states, as in 0.3.0, until [`Regions::switch`].
+    Format1,
+}
+
 pub struct Region {
     pub name: String,
     pub agent: Database,
@@ -35,12 +46,24 @@ pub struct Regions<'a> {
     pub held: Vec<String>,
     /// The last place in the sender's journal that each link has carried.
     carried: BTreeMap<(u8, u8), i64>,
+    kind: Kind,
     mutant: Option<Mutant>,
 }
 
 fn new_name() -> String {
     static LAST: AtomicU32 = AtomicU32::new(0);
     format!("region_{}", LAST.fetch_add(1, Ordering::Relaxed))
+}
+
+fn parse_rules(words: &str) -> Rules {
+    let mut rules = Rules::default();
+    for word in words.split_whitespace() {
+        match word.rsplit_once('=').expect("a rule is NAME=RULE") {
+            (name, "first") => drop(rules.first_claims.insert(name.to_owned())),
+            (name, rule) => drop(rules.columns.insert(name.to_owned(), rule.parse().unwrap())),
+        }
+    }
+    rules
 }
 
 impl Region {
@@ -64,6 +87,10 @@ impl Region {
 
 impl<'a> Regions<'a> {
     pub async fn new(server: &'a Server, mutant: Option<Mutant>) -> Regions<'a> {
+        Regions::of_kind(server, Kind::Recommended, mutant).await
+    }
+
+    pub async fn of_kind(server: &'a Server, kind: Kind, mutant: Option<Mutant>) -> Regions<'a> {
         let members = ALL.map(|number| {
             (
                 format!("g{number}").parse().unwrap(),
@@ -89,6 +116,7 @@ impl<'a> Regions<'a> {
             cuts: Vec::new(),
             held: Vec::new(),
             carried: BTreeMap::new(),
+            kind,
             mutant,
         };
         let templates = server.templates.get_or_init(|| regions.install()).await;
@@ -98,6 +126,9 @@ impl<'a> Regions<'a> {
             regions.regions.insert(number, region);
         }
         regions.mutate().await;
+        if kind != Kind::Format1 {
+            regions.switch().await;
+        }
         regions
     }
 
@@ -153,13 +184,35 @@ impl<'a> Regions<'a> {
 
     /// `rules` has words like `balance=counter` and `users_email_key=first`.
     pub async fn share(&mut self, table: &str, rules: &str) -> Result<(), Error> {
-        let mut parsed = Rules::default();
-        for (name, rule) in rules.split_whitespace().filter_map(|word| word.rsplit_once('=')) {
-            match rule {
-                "first" => drop(parsed.first_claims.insert(name.to_owned())),
-                _ => drop(parsed.columns.insert(name.to_owned(), rule.parse().unwrap())),
+        self.share_tables(&[(table, rules)]).await
+    }
+
+    /// Takes tables with their rules, parents first. In the recommended kind, all other tables become local.
+    pub async fn share_tables(&mut self, tables: &[(&str, &str)]) -> Result<(), Error> {
+        const OTHERS: &str = "select regent.full_name(relation) from regent.shareable_tables() as relation
+            where relation not in (select regent.named_relation(unnest($1::text[])))";
+        if self.kind != Kind::Recommended {
+            for (table, rules) in tables {
+                self.share_plain(table, parse_rules(rules)).await?;
             }
+            return Ok(());
         }
+        let home = self.region(1).agent.client();
+        // Tests name functions like `join_1`, so tables are numbered alike in every kind.
+        home.batch_execute("update regent.numbering set last_table = 0").await?;
+        let names: Vec<&str> = tables.iter().map(|(table, _)| *table).collect();
+        let local: Vec<String> = home.query(OTHERS, &[&names]).await?.iter().map(|row| row.get(0)).collect();
+        let mut columns = BTreeMap::new();
+        let mut first_claims = Vec::new();
+        for (table, words) in tables {
+            let rules = parse_rules(words);
+            columns.insert(table, rules.columns);
+            first_claims.extend(rules.first_claims);
+        }
+        self.share_all(json!({"rules": columns, "first": first_claims, "local": local})).await
+    }
+
+    async fn share_plain(&mut self, table: &str, parsed: Rules) -> Result<(), Error> {
         let mut answers = Vec::new();
         for member in self.union.members.values().take(2) {
             answers.push((member, self.region(member.number).agent.examine(table, &parsed).await?));
@@ -185,11 +238,8 @@ impl<'a> Regions<'a> {
         Ok(())
     }
 
-    /// `words` has `deletes_win` and the names of the tables that home owns, or the JSON for `regent.share_all`.
-    pub async fn share_all(&mut self, words: &[&str]) -> Result<(), Error> {
-        let owned: Vec<_> = words.iter().filter(|word| word.contains('.')).collect();
-        let mut options: Value = serde_json::from_str(&words.join(" "))
-            .unwrap_or_else(|_| json!({"deletes_win": words.contains(&"deletes_win"), "owned": owned}));
+    /// Takes the options of `regent.share_all`. Its defaults are those of `union create --from`.
+    pub async fn share_all(&mut self, mut options: Value) -> Result<(), Error> {
         let mut dry_run = options.clone();
         dry_run["dry_run"] = true.into();
         let others = self.members[1..].to_vec();

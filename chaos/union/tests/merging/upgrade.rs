@@ -1,7 +1,7 @@
 //! A database that a release has stored gets the present schema. `stored/` has the dumps.
 
 use crate::locks::until;
-use crate::regions::{ALL, Regions};
+use crate::regions::{ALL, Kind, Regions};
 use crate::server::Server;
 use regent_core::union::rule::{Rule, Rules};
 use regent_core::union::shape::Shape;
@@ -9,7 +9,7 @@ use regent_core::union::{SharedTable, TableTerms};
 use regent_union::REVISION;
 
 /// All objects of the schema and its triggers, with the text of each function.
-const OBJECTS: &str = "select string_agg(line, e'\n' order by line) from (
+pub const OBJECTS: &str = "select string_agg(line, e'\n' order by line) from (
     select pg_get_functiondef(oid) from pg_proc where pronamespace = 'regent'::regnamespace and proname <> 'join_state'
     union all select concat_ws(' ', table_name, ordinal_position, column_name, udt_name, is_nullable, column_default)
         from information_schema.columns where table_schema = 'regent'
@@ -19,7 +19,7 @@ const OBJECTS: &str = "select string_agg(line, e'\n' order by line) from (
 
 /// Shares the tables of the dumps without the checks that came later.
 async fn with_stored_tables(server: &Server) -> Regions<'_> {
-    let mut regions = Regions::new(server, None).await;
+    let mut regions = Regions::of_kind(server, Kind::Format1, None).await;
     for region in ALL {
         assert_eq!(regions.sql(region, include_str!("stored/tables.sql")).await, "");
     }
@@ -105,7 +105,7 @@ async fn the_functions_change_only_with_the_revision() {
             string_agg(text, e'\n' order by proname) filter (where proname ~ '_1$'))
         from pg_proc, pg_get_functiondef(oid) as text where pronamespace = 'regent'::regnamespace";
     let Some(server) = Server::start().await else { return };
-    let mut regions = Regions::new(&server, None).await;
+    let mut regions = Regions::of_kind(&server, Kind::Format1, None).await;
     for region in ALL {
         regions.sql(region, TABLE).await;
     }

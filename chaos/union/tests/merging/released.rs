@@ -1,0 +1,127 @@
+//! A change to released SQL must reach existing unions. From 1.0.0 on, `chaos/releases/VERSION` has the home region of
+//! a union that the release's programs have made, and the hashes of its SQL. No test regenerates them.
+
+use crate::cases::{play_lines, read};
+use crate::regions::{ALL, Kind, Regions};
+use crate::server::Server;
+use crate::upgrade::OBJECTS;
+use regent_test_support::root;
+use regent_union::REVISION;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::process::Command;
+
+const ADVICE: &str = "existing unions would not get this change. Leave released migrations as they are, and add a new \
+    one to MIGRATIONS in client/union/src/schema.rs. It may be empty if only functions change";
+
+/// What `OBJECTS` leaves out. The agent grants the rights of `regent_link`.
+const CONSTRAINTS_AND_RIGHTS: &str = "select string_agg(line, e'\n' order by line) from (
+    select indexdef from pg_indexes where schemaname = 'regent'
+    union all select concat_ws(' ', conrelid::regclass, pg_get_constraintdef(oid))
+        from pg_constraint where connamespace = 'regent'::regnamespace
+    union all select concat_ws(' ', name, privilege_type, grantee::regrole) from (
+        select oid::regclass::text, relowner, relacl from pg_class where relnamespace = 'regent'::regnamespace
+        union all select oid::regprocedure::text, proowner, coalesce(proacl, acldefault('f', proowner))
+            from pg_proc where pronamespace = 'regent'::regnamespace
+    ) as rights (name, owner, list), aclexplode(list) where grantee not in (owner, 'regent_link'::regrole)
+) as objects (line)";
+
+/// Each release's file of this name.
+fn samples(name: &str) -> Vec<PathBuf> {
+    let releases = std::fs::read_to_string(root().join("deploy/releases")).unwrap();
+    let versions = releases.split_whitespace().step_by(2).skip_while(|version| *version != "1.0.0");
+    let paths: Vec<_> =
+        versions.map(|version| root().join("chaos/releases").join(version).join(name)).collect();
+    assert!(!paths.is_empty(), "deploy/releases lacks 1.0.0");
+    for path in &paths {
+        assert!(path.exists(), "{} is missing: `deploy/test samples` makes it", path.display());
+    }
+    paths
+}
+
+#[test]
+fn released_migrations_never_change_and_other_files_only_with_a_new_revision() {
+    for path in samples("union.sha256") {
+        let hashes = std::fs::read_to_string(&path).unwrap();
+        let revision = hashes.matches(" migrations/").count() as i32;
+        assert!((1..=REVISION).contains(&revision), "{} has {revision} migrations", path.display());
+        for (hash, file) in hashes.lines().map(|line| line.split_once("  ").unwrap()) {
+            if revision == REVISION || file.starts_with("migrations/") {
+                let output = Command::new("sha256sum")
+                    .arg(root().join("client/union/sql").join(file))
+                    .output()
+                    .unwrap();
+                assert!(
+                    output.stdout.starts_with(hash.as_bytes()),
+                    "{file} differs from {}: {ADVICE}",
+                    path.display()
+                );
+            }
+        }
+    }
+}
+
+/// Like the one in `chaos/tests/union/sample.rs`.
+async fn new_union(server: &Server) -> Regions<'_> {
+    // The usual switch would replace a function.
+    let mut regions = Regions::of_kind(server, Kind::Format1, None).await;
+    let tables = include_str!("../../../releases/union-tables.sql");
+    for region in ALL {
+        let statements = format!("grant create on schema public to app; set role app; {tables} reset role");
+        assert_eq!(regions.sql(region, &statements).await, "");
+        regions
+            .region(region)
+            .agent
+            .client()
+            .batch_execute("select regent.switch_to_batches()")
+            .await
+            .unwrap();
+    }
+    let rules = json!({
+        "a": "lww:pair", "b": "lww:pair", "stock": "counter", "high": "max", "low": "min",
+        "tags": "set", "is_open": "flag", "options": "map",
+    });
+    let options =
+        json!({"rules": {"item": rules}, "first": ["item_code_key"], "owned": ["ledger"], "local": ["job"]});
+    regions.share_all(options).await.unwrap();
+    regions
+}
+
+async fn schema_of_home(regions: &Regions<'_>) -> String {
+    let mut schema = String::new();
+    for query in [OBJECTS, CONSTRAINTS_AND_RIGHTS] {
+        schema += regions.region(1).application.query_one(query, &[]).await.unwrap().get(0);
+        schema += "\n";
+    }
+    schema
+}
+
+#[tokio::test]
+async fn the_union_of_each_release_becomes_like_a_new_one_and_keeps_working() {
+    let Some(server) = Server::start().await else { return };
+    server.connect("postgres").await.batch_execute("create role app; create role regent_link").await.unwrap();
+    for path in samples("union.sql.gz") {
+        let mut regions = new_union(&server).await;
+        let installed = schema_of_home(&regions).await;
+        let output = Command::new("gzip").arg("-dc").arg(&path).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let dump = String::from_utf8(output.stdout).unwrap();
+        regions.restore(&format!("set session_replication_role = replica; {dump}")).await;
+        while regions.upgrade().await.unwrap() {}
+
+        let upgraded = schema_of_home(&regions).await;
+        let [new_lines, stored_lines] = [&installed, &upgraded].map(|text| BTreeSet::from_iter(text.lines()));
+        assert!(
+            upgraded == installed,
+            "{}: {ADVICE}\nonly in a new union: {:#?}\nonly in the stored one: {:#?}",
+            path.display(),
+            &new_lines - &stored_lines,
+            &stored_lines - &new_lines
+        );
+        if let Err(failure) = play_lines(&mut regions, &read("released.txt")).await {
+            panic!("{}: {failure}", path.display());
+        }
+        regions.remove().await;
+    }
+}
