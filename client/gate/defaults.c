@@ -122,7 +122,9 @@ override_default(const char *name, const char *value)
 		return;
 	if (value == NULL)
 		value = GetConfigOption(name, true, false);
-	SetConfigOption(name, pstrdup(value ? value : ""), PGC_USERSET, PGC_S_CLIENT);
+	/* PostgreSQL only warns of a default that has become invalid.  But the session must not change its role. */
+	(void) set_config_option(name, pstrdup(value ? value : ""), PGC_USERSET, PGC_S_CLIENT, GUC_ACTION_SET, true,
+							 strcmp(name, "role") == 0 ? ERROR : WARNING, false);
 }
 
 static void

@@ -290,7 +290,8 @@ gate_ProcessUtility(PlannedStmt *pstmt, const char *queryString,
  * Rows may be on their way already; a refused read gets no CommandComplete.  So
  * the check is at the end of the run and not in ExecutorEnd, which the extended
  * protocol calls after CommandComplete.  No later check is needed: the read took
- * effect at its snapshot.  The outermost run's check covers the nested ones.
+ * effect at its snapshot.  Nested runs are checked too, because an error or a
+ * notice can tell what they have read.
  */
 static void
 gate_ExecutorRun(QueryDesc *queryDesc, ScanDirection direction, uint64 count
@@ -299,29 +300,19 @@ gate_ExecutorRun(QueryDesc *queryDesc, ScanDirection direction, uint64 count
 #endif
 )
 {
-	static int	depth = 0;
-	volatile ExecutorRun_hook_type next = prev_ExecutorRun ? prev_ExecutorRun : standard_ExecutorRun;
+	ExecutorRun_hook_type next = prev_ExecutorRun ? prev_ExecutorRun : standard_ExecutorRun;
 
 	before_read();
 	refuse_local_tables(queryDesc->plannedstmt->rtable);
-	depth++;
-	PG_TRY();
-	{
-		next(queryDesc, direction, count
+	next(queryDesc, direction, count
 #if PG_VERSION_NUM < 180000
-			 ,execute_once
+		 ,execute_once
 #endif
-			);
-	}
-	PG_FINALLY();
-	{
-		depth--;
-	}
-	PG_END_TRY();
+		);
 	note_read();
 	if (has_unsent_refusal())
 		repeat_refusal();
-	if (depth == 0 && reads_are_gated())
+	if (reads_are_gated())
 		require_lease("read");
 }
 

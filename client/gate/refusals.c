@@ -48,11 +48,11 @@ is_from(const ErrorData *error, const char *name)
 static bool
 needs_primary(const ErrorData *error)
 {
-	if (!is_causal_reader() || is_from(error, "exec_stmt_raise"))
+	if ((!is_causal_reader() && session_tier() != TIER_EVENTUAL) || is_from(error, "exec_stmt_raise"))
 		return false;
 	if (error->sqlerrcode == ERRCODE_READ_ONLY_SQL_TRANSACTION)
 		return !is_in_block || !is_from(error, "PreventCommandIfReadOnly");
-	return error->message_id != NULL && strstr(error->message_id, "recovery") != NULL;
+	return is_causal_reader() && error->message_id != NULL && strstr(error->message_id, "recovery") != NULL;
 }
 
 static bool

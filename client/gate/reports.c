@@ -103,17 +103,11 @@ report_seen(void)
 	reported = seen;
 }
 
-/* A standby runs no serializable transaction. */
-static Tier
-routed_tier(void)
-{
-	return session_tier() == TIER_CAUSAL && DefaultXactIsoLevel == XACT_SERIALIZABLE ? TIER_STRONG : session_tier();
-}
-
 static void
 before_ready(bool is_idle)
 {
 	static Tier tier = TIER_NONE;
+	static bool is_serializable = false;
 	static char after[POSITION_SIZE];
 	bool		is_login = ready_count++ == 0;
 
@@ -125,10 +119,15 @@ before_ready(bool is_idle)
 		report("regent.defaults", login_defaults);
 		note_set();				/* for login triggers */
 	}
-	if (tier != routed_tier())
+	if (tier != session_tier())
 	{
-		tier = routed_tier();
+		tier = session_tier();
 		report("regent.tier", tier_name(tier));
+	}
+	if (is_serializable != (DefaultXactIsoLevel == XACT_SERIALIZABLE))
+	{
+		is_serializable = !is_serializable;
+		report("regent.serializable", is_serializable ? "on" : "off");
 	}
 	if (is_login || strcmp(after, read_after) != 0)
 	{

@@ -2,7 +2,7 @@
 "use strict";
 
 const { existsSync } = require("node:fs");
-const postgres = require("postgres");
+const { default: postgres } = require("postgres");
 
 /**
  * @param {import("postgres").Sql} sql

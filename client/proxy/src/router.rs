@@ -26,6 +26,8 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 const FLUSH_TIME: Duration = Duration::from_millis(600);
 /// How long causal reads stay on the primary after a standby has refused the login.
 const REFUSAL_MEMORY: Duration = Duration::from_secs(10);
+/// How long a causal login waits for a silent primary.
+const LOGIN_PATIENCE: Duration = Duration::from_millis(500);
 const FAIL_TRANSACTION: &str = "BEGIN; SHOW \"regent-proxy: this transaction was lost with its server\"";
 
 #[derive(Clone)]
@@ -96,7 +98,7 @@ impl Router {
     /// and can still write after its password has been set again.
     pub async fn find_first(&mut self, want: Want<'_>) -> Result<Side, Notice> {
         let group = self.group.clone();
-        let primary = group.topology().ready().cloned();
+        let primary = group.topology().primary().cloned();
         if let (Tier::Causal, Some(server)) = (want.demand.tier, primary) {
             let choice = Choice { side: Side::Primary, server, required: None };
             tokio::select! {
@@ -105,7 +107,7 @@ impl Router {
                     Err(Failure::Refused(error)) if !is_transient(&error) => return Err(error.fatal()),
                     Err(_) => {}
                 },
-                () = group.until(|topology| topology.ready() != Some(&choice.server)) => {}
+                () = until_unready(&group, &choice.server) => {}
             }
         }
         self.find(want).await
@@ -391,6 +393,14 @@ impl Router {
             message,
             "Set it to a value of regent.commit from this group, or RESET regent.after.",
         ))
+    }
+}
+
+/// Returns once the server has not been the ready primary for a while. A short silence is usual on a busy machine.
+async fn until_unready(group: &Group, server: &Name) {
+    let patience = LOGIN_PATIENCE.min(group.config().hold() / 4);
+    while timeout(patience, group.until(|topology| topology.ready() == Some(server))).await.is_ok() {
+        group.until(|topology| topology.ready() != Some(server)).await;
     }
 }
 

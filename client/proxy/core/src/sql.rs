@@ -92,7 +92,9 @@ pub(crate) fn classify(text: &[u8]) -> Kind {
         }
         b"begin" | b"start" => Kind::Begin { is_read_only: words.has("only").then_some(true) },
         b"commit" | b"rollback" if words.has("prepared") => Kind::TwoPhase,
-        b"prepare" if words.has("transaction") => Kind::TwoPhase,
+        b"prepare" if words.clone().next().is_some_and(|word| word.eq_ignore_ascii_case(b"transaction")) => {
+            Kind::TwoPhase
+        }
         b"commit" | b"end" if words.is_noise() => Kind::Commit,
         b"rollback" | b"abort" if words.is_noise() => Kind::Rollback,
         b"rollback" if words.has("to") => Kind::RollbackToSavepoint,

@@ -198,7 +198,11 @@ impl Relay {
                 return Poll::Ready(Ok(Some(Task::Recover(None))));
             }
             self.group.topology().hear(&link.instance.name, now());
-            return Poll::Ready(Ok(match self.session.receive(self.may_repeat)? {
+            let waiting = self.session.output().len();
+            let event = self.session.receive(self.may_repeat)?;
+            // What was sent again has been answered, so the rest of a pipeline gets its own second chance.
+            self.attempt.has_lost_server &= self.session.output().len() == waiting;
+            return Poll::Ready(Ok(match event {
                 None => None,
                 Some(Event::Ended) => Some(Task::End),
                 Some(Event::Interrupted(error)) => Some(Task::Recover(Some(error))),

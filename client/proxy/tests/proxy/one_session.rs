@@ -80,12 +80,19 @@ async fn what_a_standby_lacks_or_refuses_comes_from_the_primary() {
             "{sql}"
         );
     }
+    assert_eq!(lab.raw(EVENTUAL).await.sql("SELECT insist('DELETE FROM t')").await, "25006 ZI");
+    let mut strict =
+        Raw::connect_with(lab.port(CAUSAL), "-c default_transaction_isolation=serializable").await;
+    strict.sql("BEGIN READ ONLY").await;
+    assert_eq!(strict.sql(&format!("{WHERE}; COMMIT")).await, "=a SELECT COMMIT ZI");
+    strict.sql("SET default_transaction_isolation = 'read committed'").await;
+    until_at(&mut strict, "b").await;
     until_at(&mut session, "b").await;
     lab.admin(0, &format!("SELECT pg_terminate_backend({process})")).await;
     assert_eq!(session.answer().await, "57P01 closed");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_causal_session_keeps_its_defaults_and_one_place_on_each_server() {
     const STATE: &str = "SELECT concat_ws(' ', current_user, current_setting('search_path'), \
                          current_setting('work_mem'), current_setting('app.tenant'), current_setting('log_statement'))";
@@ -93,16 +100,7 @@ async fn a_causal_session_keeps_its_defaults_and_one_place_on_each_server() {
     let old = "ALTER ROLE raw SET search_path = v1, public; ALTER DATABASE postgres SET app.tenant = 7";
     lab.admin(0, old).await;
     let mut session = lab.raw(CAUSAL).await;
-    // While the primary seems silent, as on a busy machine, a login uses the standby alone.
-    let mut provisioned = lab.log_in(CAUSAL, "").await.unwrap();
-    eventually("a login at the primary", async || {
-        let name = rand::random::<u32>();
-        provisioned = lab.log_in(CAUSAL, &format!("application_name={name}")).await.unwrap();
-        lab.admin(1, &format!("SELECT count(*) FROM pg_stat_activity WHERE application_name = '{name}'"))
-            .await
-            == "0"
-    })
-    .await;
+    let provisioned = lab.log_in(CAUSAL, "").await.unwrap();
     let new = "ALTER ROLE raw SET search_path = v2; ALTER ROLE raw SET work_mem = 99; ALTER ROLE raw SET role = tenant;
                ALTER ROLE raw SET log_statement = ddl; ALTER DATABASE postgres RESET ALL; ALTER ROLE app PASSWORD 'pw'";
     lab.admin(0, new).await;

@@ -92,7 +92,7 @@ impl Session {
             // The warning of a crash or an immediate shutdown.
             b'N' if frame.rest == 0 && matches!(field(body, b'C'), b"57P01" | b"57P02") => return None,
             b'1' | b'3' if frame.rest == 0 && !self.complete_step() => return None,
-            b't' if frame.rest == 0 && !self.take_parameter_types(body) => return None,
+            b't' if !self.take_parameter_types(body) && frame.rest == 0 => return None,
             b'T' | b'n' if frame.rest == 0 && !self.take_columns(body) => return None,
             b'C' => self.complete_command(split_string(body).0),
             b'G' => self.start_copy(),

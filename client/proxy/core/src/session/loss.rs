@@ -148,8 +148,12 @@ impl Session {
             && !self.commits_atomically()
             && count <= self.flights.len()
             && self.flights.range(..count).all(|exchange| {
-                exchange.is_complete()
-                    && exchange.kinds.iter().all(|kind| matches!(kind, Kind::Query | Kind::Write))
+                // The gate counts answers, and a `COPY` or a skipped `Query` may share one with the next exchange.
+                let has_own_answer = match exchange.ending {
+                    Ending::Sync => exchange.copy_end.is_none(),
+                    ending => ending == Ending::Query && exchange.unanswered == 0,
+                };
+                has_own_answer && exchange.kinds.iter().all(|kind| matches!(kind, Kind::Query | Kind::Write))
             })
             && !(self.flights[0].has_failed && survivors.get() & 1 == 1)
     }

@@ -74,6 +74,8 @@ pub struct Reports {
     pub pins: String,
     pub after: Option<Position>,
     is_read_only: bool,
+    /// A standby runs no serializable transaction.
+    is_serializable: bool,
     last_commit: Option<Position>,
 }
 
@@ -139,6 +141,7 @@ impl Session {
                 pins: String::new(),
                 after: None,
                 is_read_only: false,
+                is_serializable: false,
                 last_commit: None,
             },
             own_pin: None,

@@ -15,7 +15,10 @@ pub(super) struct Parameters {
 
 impl Default for Parameters {
     fn default() -> Parameters {
-        Parameters { settled: vec![b"regent.settings\0\0".to_vec()], changed: Vec::new() }
+        Parameters {
+            settled: vec![b"regent.settings\0\0".to_vec(), b"regent.serializable\0off\0".to_vec()],
+            changed: Vec::new(),
+        }
     }
 }
 
@@ -75,6 +78,7 @@ impl Session {
                 self.reports.tier =
                     Tier::ALL.into_iter().find(|tier| tier.name() == value).unwrap_or(Tier::Strong);
             }
+            b"regent.serializable" => self.reports.is_serializable = value == "on",
             b"default_transaction_read_only" => self.reports.is_read_only = value == "on",
             _ => {}
         }

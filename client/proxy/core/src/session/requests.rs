@@ -266,6 +266,6 @@ impl Session {
             [] | [Kind::Query | Kind::Setting | Kind::Deallocate | Kind::Commit | Kind::Rollback] => true,
             _ => false,
         };
-        is_read && exchange.is_complete() && !exchange.lacks_text
+        is_read && exchange.is_complete() && !exchange.lacks_text && !self.reports.is_serializable
     }
 }

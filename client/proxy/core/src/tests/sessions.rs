@@ -81,6 +81,15 @@ pub fn whatever_may_commit_is_in_doubt() {
 #[test]
 fn the_client_is_told_what_the_gate_has_found() {
     let committed = Outcome::Committed(Position::default(), None);
+    let copy = [
+        (b'P', &b"\0COPY\0\0\0"[..]),
+        (b'B', &[0; 8]),
+        (b'E', &[0; 5]),
+        (b'S', b""),
+        (b'c', b""),
+        (b'S', b""),
+    ];
+    let copy = copy.map(|(tag, body)| message(tag, &[body])).concat();
     let close = [message(b'C', &[b"Sx\0"]), message(b'S', &[])].concat();
     for (is_in_block, bytes, outcome, expected) in [
         (true, prepared_commit(), committed, "2 C ZI"),
@@ -103,6 +112,7 @@ fn the_client_is_told_what_the_gate_has_found() {
             "40001 ZI RG002 ZI RG002 ZI",
         ),
         (false, query("CALL p()").repeat(2), Outcome::parse("committed@1:0/1++").unwrap(), "08007"),
+        (false, [copy, query("INSERT")].concat(), Outcome::parse("committed@1:0/1++").unwrap(), "08007"),
         (false, query("CALL p()"), committed, "08007"),
         (false, query("INSERT").repeat(2), committed, "08007"),
     ] {
@@ -199,9 +209,12 @@ fn lose(session: &mut Session) {
 pub fn a_lost_transaction_fails_until_it_ends() {
     let mut session = session(true);
     lose(&mut session);
-    for (sql, expected) in
-        [("DEALLOCATE s", "40001 ZE"), ("SELECT 1; COMMIT", "40001 ZE"), ("COMMIT", "40001 ZI")]
-    {
+    for (sql, expected) in [
+        ("DEALLOCATE s", "40001 ZE"),
+        ("PREPARE q AS TABLE transaction", "40001 ZE"),
+        ("SELECT 1; COMMIT", "40001 ZE"),
+        ("COMMIT", "40001 ZI"),
+    ] {
         send(&mut session, &query(sql));
         assert_eq!(output(&mut session), expected, "{sql}");
     }
