@@ -132,16 +132,36 @@ impl HttpClient {
         body: String,
     ) -> Result<Response<Bytes>, String> {
         let query = self.url.0.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let request = self.request(method, &format!("{}{query}", self.url.0.path()), headers, body)?;
+        Box::pin(self.deliver(request)).await.map_err(|error| root_cause(&error))
+    }
+
+    /// Requests another path of the same server. A broken connection is an error, and is not retried.
+    pub async fn send_once(&mut self, method: &str, path: &str) -> io::Result<Response<Bytes>> {
+        let request = self.request(method, path, &[], String::new()).map_err(io::Error::other)?;
+        let connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => Box::pin(self.connect()).await?,
+        };
+        timeout(self.patience, Box::pin(self.exchange(connection, request))).await?
+    }
+
+    fn request(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, String)],
+        body: String,
+    ) -> Result<Request<Full<Bytes>>, String> {
         let mut request = Request::builder()
             .method(method)
-            .uri(format!("{}{query}", self.url.0.path()))
+            .uri(path)
             .header("host", self.url.authority())
             .header("user-agent", format!("regent/{}", regent_runtime::version::RELEASE));
         for (name, value) in headers {
             request = request.header(*name, value);
         }
-        let request = request.body(Full::from(body)).map_err(|error| error.to_string())?;
-        Box::pin(self.deliver(request)).await.map_err(|error| root_cause(&error))
+        request.body(Full::from(body)).map_err(|error| error.to_string())
     }
 
     async fn deliver(&mut self, request: Request<Full<Bytes>>) -> io::Result<Response<Bytes>> {

@@ -4,15 +4,14 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use http_body_util::BodyExt;
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
+use hyper::Response;
+use regent_daemon::http::HttpClient;
+
+use crate::cluster::http;
 
 const PATIENCE: Duration = Duration::from_secs(15);
 
-pub struct Browser(SendRequest<String>);
+pub struct Browser(HttpClient);
 
 pub struct Page {
     pub price: i64,
@@ -23,11 +22,7 @@ pub struct Page {
 impl Browser {
     /// Makes a first request, which pays for the TCP handshake.
     pub async fn open(address: SocketAddr) -> anyhow::Result<Browser> {
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        tokio::spawn(connection);
-        let mut browser = Browser(sender);
+        let mut browser = Browser(http::client(address, "/", PATIENCE)?);
         browser.get("/products/1").await?;
         Ok(browser)
     }
@@ -49,12 +44,9 @@ impl Browser {
     }
 
     async fn request(&mut self, method: &str, path: &str) -> anyhow::Result<Response<String>> {
-        let request =
-            Request::builder().method(method).uri(path).header("Host", "shop").body(String::new())?;
-        self.0.ready().await?;
-        let response = tokio::time::timeout(PATIENCE, self.0.send_request(request)).await;
-        let (head, body) = response.with_context(|| format!("{method} {path}: no response"))??.into_parts();
-        let text = String::from_utf8_lossy(&body.collect().await?.to_bytes()).into_owned();
+        let response = self.0.send_once(method, path).await;
+        let (head, body) = response.with_context(|| format!("{method} {path}: no response"))?.into_parts();
+        let text = String::from_utf8_lossy(&body).into_owned();
         ensure!(head.status.is_success(), "{method} {path}: {}: {}", head.status, text.trim());
         Ok(Response::from_parts(head, text))
     }
