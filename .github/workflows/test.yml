@@ -64,5 +64,7 @@ jobs:
           deploy/setup
           bin=$(deploy/get-postgres "$MAJOR")
           echo "REGENT_PG_BIN=$bin" >>"$GITHUB_ENV"
+          # Unions need version 15, so their tests are skipped on 14.
+          if [ "$MAJOR" = 14 ]; then echo "CI=" >>"$GITHUB_ENV"; fi
       - run: deploy/test-versions "$MAJOR"
       - run: echo "$PARTS" | xargs deploy/test --long

@@ -10,6 +10,9 @@ runs:
         rustup component add clippy rustfmt
         apt-get update -q
         apt-get install -qy --no-install-recommends iproute2 procps
+    - uses: actions/setup-node@v4
+      with:
+        node-version: 22
     - uses: mamba-org/setup-micromamba@v2
       with:
         micromamba-binary-path: /usr/local/bin/micromamba

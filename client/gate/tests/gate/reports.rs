@@ -141,7 +141,10 @@ async fn settings_move_to_another_session_whole_or_not_at_all() {
     ] {
         assert!(old.run(transient).await.reports.is_empty(), "{transient}");
     }
-    assert_eq!(old.run("SET work_mem = '9MB'; ROLLBACK").await.report("settings"), Some("regent_proxy.empty=my.tenant"));
+    assert_eq!(
+        old.run("SET work_mem = '9MB'; ROLLBACK").await.report("settings"),
+        Some("regent_proxy.empty=my.tenant")
+    );
     old.run("CREATE FUNCTION f(v text) RETURNS text LANGUAGE plpgsql AS $$ BEGIN RETURN set_config('my.tenant', v, false); END $$").await;
     assert_eq!(old.run("SELECT f('1')").await.report("settings"), Some("my.tenant=1"));
     assert_eq!(old.run("SELECT f('é,''=%')").await.report("settings"), Some("my.tenant=%C3%A9%2C%27%3D%25"));
@@ -165,9 +168,15 @@ async fn settings_move_to_another_session_whole_or_not_at_all() {
     }
     let show = "SHOW role; SHOW timezone; SHOW search_path; SHOW work_mem; SHOW my.tenant; SHOW lock_timeout";
     assert_eq!(new.value(show).await, old.value(show).await);
-    assert_eq!(new.run("SET regent.settings = ''").await.report("settings"), Some("regent_proxy.empty=my.tenant"));
+    assert_eq!(
+        new.run("SET regent.settings = ''").await.report("settings"),
+        Some("regent_proxy.empty=my.tenant")
+    );
     assert_eq!(new.value("SHOW role").await, "none");
-    assert!(matches!(old.run("DISCARD ALL").await.report("settings"), Some("regent_proxy.empty=my.tenant" | "regent_proxy.empty=my.tenant,role=none")));
+    assert!(matches!(
+        old.run("DISCARD ALL").await.report("settings"),
+        Some("regent_proxy.empty=my.tenant" | "regent_proxy.empty=my.tenant,role=none")
+    ));
 }
 
 #[tokio::test]
