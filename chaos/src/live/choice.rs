@@ -57,7 +57,7 @@ pub struct Args {
     /// Run each scenario this many times, each time with the next seed
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1000))]
     pub trials: u64,
-    /// Exit with 1, not 3, if every run was skipped or invalid
+    /// Exit with 1, not 3, if every run was skipped or invalid, or with --ci if any was skipped
     #[arg(long)]
     pub require_verdict: bool,
     /// Keep the record of every run, not only of those that went wrong

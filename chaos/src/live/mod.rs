@@ -48,6 +48,10 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
         eprintln!("regent-chaos: no scenario was judged: the table above says why");
         return Ok(ExitCode::FAILURE);
     }
+    if args.require_verdict && args.ci && tally.skipped() {
+        eprintln!("regent-chaos: a scenario of CI was skipped: the table above says why");
+        return Ok(ExitCode::FAILURE);
+    }
     Ok(ExitCode::from(tally.code()))
 }
 

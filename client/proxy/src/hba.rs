@@ -91,7 +91,7 @@ fn describe(flaw: Flaw, route: &Route) -> String {
             format!("is compared with the proxy's address {proxy}, not with the client's. {REMEDY}")
         }
         Flaw::Trusting => format!(
-            "admits the proxy at {proxy} without a password, so only the proxy checks them. Use scram-sha-256"
+            "admits the proxy at {proxy} without a password, so only the proxy checks passwords. Use scram-sha-256"
         ),
     }
 }

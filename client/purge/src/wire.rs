@@ -124,6 +124,8 @@ async fn open(
 ) -> Result<wire::Wire, Failure> {
     let plain = wire::Wire::connect(address).await?;
     let mut connection = timeout(PATIENCE, plain.secure(address, connector)).await??;
+    // With channel binding, a login fails wherever TLS ends before PostgreSQL, and 1.0.0 works there.
+    connection.binding = None;
     let mut startup = Startup::default();
     PARAMETERS.iter().for_each(|(name, value)| startup.set(name, value));
     startup.set("database", config.database.as_str());
