@@ -39,7 +39,6 @@ struct Attempt {
     is_returned: bool,
     /// Until when it is sent again after its first refusal.
     deadline: Option<Time>,
-    hash: u64,
     refusal: Option<(Refusal, Name)>,
     has_lost_server: bool,
     /// The timeline whose primary has said that an earlier run did not commit.
@@ -183,7 +182,7 @@ impl Relay {
             if !is_at_primary || demand.tier != Tier::Strong || demand.is_failed || self.attempt.is_returned {
                 return Ok(next);
             }
-            self.begin_attempt(demand);
+            self.begin_attempt();
             self.admit(Tier::Strong, Destination::Primary);
         }
     }
@@ -281,9 +280,9 @@ impl Relay {
         }
     }
 
-    fn begin_attempt(&mut self, demand: Demand) {
+    fn begin_attempt(&mut self) {
         if !std::mem::take(&mut self.attempt.is_returned) {
-            self.attempt = Attempt { hash: demand.hash, ..Attempt::default() };
+            self.attempt = Attempt::default();
             self.cancel.take();
         }
     }
@@ -294,7 +293,7 @@ impl Relay {
     }
 
     async fn route(&mut self, mut demand: Demand) -> Result<(), Failure> {
-        self.begin_attempt(demand);
+        self.begin_attempt();
         let began = now();
         let mut deadline = began + self.router.hold();
         if self.attempt.refusal.is_some() {
@@ -305,7 +304,7 @@ impl Relay {
             Some((Refusal::MayNeedPrimary, _)) => {
                 demand = Demand { tier: Tier::Strong, after: None, ..demand }
             }
-            Some((Refusal::NeedsPrimary, _)) => self.group.note_write(self.attempt.hash),
+            Some((Refusal::NeedsPrimary, _)) => self.group.note_write(demand.hash),
             Some((Refusal::RecoveryConflict, server)) => avoided.push(server),
             Some((Refusal::NoLease, _)) => sleep(PAUSE).await,
             None => {}

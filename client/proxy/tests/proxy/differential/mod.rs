@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 
 /// Each pair of servers plays this many sessions. The last one meets a real failover.
 const SEEDS: u64 = 15;
+/// These have found faults that the first seeds miss.
+const KNOWN: [u64; 2] = [26_053_856_754, 36_433_777_429];
 const PIPELINES: usize = 120;
 
 /// All that may differ, by the names in the manual. Scripts do not meet those without a code.
@@ -49,7 +51,9 @@ async fn random_sessions_get_the_answers_and_rows_of_a_direct_connection() {
     if let Some(seed) = number("REGENT_TEST_SEED") {
         return play(seed..seed + 1).await;
     }
-    let Some(minutes) = number("REGENT_TEST_MINUTES") else { return play(0..SEEDS).await };
+    let Some(minutes) = number("REGENT_TEST_MINUTES") else {
+        return play(KNOWN.into_iter().chain(0..SEEDS)).await;
+    };
     let end = Instant::now() + Duration::from_secs(minutes * 60);
     while Instant::now() < end {
         let first = u64::from(rand::random::<u32>()) * SEEDS;
@@ -57,7 +61,7 @@ async fn random_sessions_get_the_answers_and_rows_of_a_direct_connection() {
     }
 }
 
-async fn play(seeds: std::ops::Range<u64>) {
+async fn play(seeds: impl Iterator<Item = u64>) {
     let mut lab = Lab::start(&[""]).await;
     // The direct connection must outlive the failover.
     let reference = Lab::start(&[]).await;
