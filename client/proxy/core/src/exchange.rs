@@ -223,7 +223,7 @@ impl Exchange {
     }
 
     /// Whether the message must wait for the answers to earlier exchanges: they decide whether a statement that the
-    /// server may lack still exists.
+    /// server may lack still exists, or which one a prepared `DEALLOCATE` frees.
     pub fn must_wait(&self, frame: Frame<'_>, context: &Context<'_>) -> bool {
         if context.earlier.is_empty() || self.ending != Ending::Open {
             return false;
@@ -245,8 +245,12 @@ impl Exchange {
     }
 
     fn is_uncertain(&self, name: &[u8], context: &Context<'_>) -> bool {
-        let Some((_, is_missing)) = context.statements.get(name, context.side) else { return false };
-        is_missing
+        let Some((stored, is_missing)) = context.statements.get(name, context.side) else { return false };
+        let may_deallocate = stored.kind == Kind::Deallocate
+            || context.earlier.iter().flat_map(|exchange| &exchange.steps).any(
+                |step| matches!(step, Step::Parse(key, new) if key == name && new.kind == Kind::Deallocate),
+            );
+        (is_missing || may_deallocate)
             && !self.steps.iter().any(|step| step.redefines(name))
             && context.earlier.iter().any(|exchange| {
                 name.is_empty() && exchange.destroys_unnamed()
