@@ -105,7 +105,13 @@ impl Exchange {
 
     /// Whether the client has all the answers so far, and has not sent `Sync`.
     pub fn is_paused(&self) -> bool {
-        self.ending == Ending::Open && self.unanswered == 0
+        self.ending == Ending::Open && self.unanswered == 0 && !self.lacks_description()
+    }
+
+    /// Whether the server has just parsed a statement of the client, and its description is still on the way.
+    pub fn lacks_description(&self) -> bool {
+        let last = self.completed.checked_sub(1).and_then(|last| self.steps.get(last));
+        matches!((last, self.steps.get(self.completed)), (Some(Step::Parse(..)), Some(Step::Describe(..))))
     }
 
     /// Whether it has bound or executed anything.

@@ -63,6 +63,8 @@ impl Session {
         }
         self.from_server = input;
         match self.flights.front() {
+            // The client must not own a statement whose types would be lost with the server.
+            Some(exchange) if exchange.lacks_description() => {}
             Some(exchange) if exchange.is_complete() => {
                 if self.held.bytes > LONGEST_HELD {
                     // Some drivers take `CommandComplete` for the commit, which comes later.

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 /// Each pair of servers plays this many sessions. The last one meets a real failover.
 const SEEDS: u64 = 15;
 /// These have found faults that the first seeds miss.
-const KNOWN: [u64; 3] = [26_053_856_754, 36_433_777_429, 47_200_639_736];
+const KNOWN: [u64; 4] = [2_367_174_399, 26_053_856_754, 36_433_777_429, 47_200_639_736];
 const PIPELINES: usize = 120;
 
 /// All that may differ, by the names in the manual. Scripts do not meet those without a code.
