@@ -7,6 +7,7 @@
 //!   [`pressure`] its processors.
 //! - [`demo`] combines all of these.
 //! - [`union`] has the processes, load and faults for several regions that write the same tables.
+//! - [`recovery`] runs and interrupts the commands for disaster recovery at random.
 //! - [`half_dead`] leaves a PostgreSQL half dead, and [`shim`] breaks what the processes rely on.
 //! - [`pgbench`] puts load on a server, and [`wait`] waits for conditions.
 //! - [`wrong_builds`] shows that the harness notices builds that are wrong.
@@ -50,6 +51,8 @@ pub mod race;
 pub mod readers;
 #[cfg(feature = "harness")]
 pub mod record;
+#[cfg(feature = "harness")]
+pub mod recovery;
 #[cfg(feature = "harness")]
 mod repeating;
 #[cfg(feature = "harness")]

@@ -13,6 +13,7 @@ use super::groups::{Group, Member};
 use super::proxy::MoreKeys;
 use super::topology::REGIONS;
 use crate::shim;
+use crate::terminal::shell_word;
 
 /// Most servers archive their WAL, and stop only when that is done. This archive keeps nothing, of which the status warns
 /// after some failovers.
@@ -130,7 +131,7 @@ impl Cluster {
              networks = [\"{networks}\"]\nreplication_password = \"demo\"\n\n\
              [postgres.parameters]\ndynamic_shared_memory_type = \"mmap\"\nwal_keep_size = \"32MB\"\n\
              min_wal_size = \"32MB\"\n{archive}",
-            archive = if self.archives { ARCHIVE } else { "" },
+            archive = self.archive_parameters(),
             bin = self.postgres_bin().display(),
             dir = member.dir.display(),
             durable = member.durable.display(),
@@ -147,6 +148,28 @@ impl Cluster {
             text += "wal_level = \"logical\"\n";
         }
         text + &here.route_table()
+    }
+
+    /// The WAL archive of all regions. No fault of a link affects it.
+    pub fn archive(&self) -> PathBuf {
+        self.run.path().join("archive")
+    }
+
+    pub fn restore_command(&self) -> String {
+        format!("cp {}/%f %p", shell_word(&self.archive().to_string_lossy()))
+    }
+
+    fn archive_parameters(&self) -> String {
+        if !self.keeps_archive {
+            return if self.archives { ARCHIVE } else { "" }.to_owned();
+        }
+        let file = format!("{}/%f", shell_word(&self.archive().to_string_lossy()));
+        // Most segments are switched early, and end with zeros.
+        let store = format!("test ! -f {file} && cp --sparse=always %p {file}.$$ && mv {file}.$$ {file}");
+        format!(
+            "archive_mode = 'on'\narchive_command = {store:?}\nrestore_command = {:?}\n",
+            self.restore_command()
+        )
     }
 
     pub(super) fn proxy_config(&self, name: &str, here: &Location, table: &str, keys: &MoreKeys) -> String {

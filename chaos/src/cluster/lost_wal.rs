@@ -14,7 +14,7 @@ use regent_core::ids::Lsn;
 
 use crate::invariants::accounted_rows::Tail;
 
-const SEGMENT: u64 = 16 * 1024 * 1024;
+pub const SEGMENT: u64 = 16 * 1024 * 1024;
 
 /// The position at which `successor` left `timeline`, from the successor's history file in `data_dir`.
 pub fn fork(data_dir: &Path, successor: u32, timeline: u32) -> anyhow::Result<u64> {
@@ -131,7 +131,7 @@ fn commit(line: &str) -> Option<(u64, u64)> {
     Some((transaction, parse_lsn(lsn.split(',').next()?)?))
 }
 
-fn parse_lsn(text: &str) -> Option<u64> {
+pub fn parse_lsn(text: &str) -> Option<u64> {
     let (high, low) = text.trim().split_once('/')?;
     Some(u64::from_str_radix(high, 16).ok()? << 32 | u64::from_str_radix(low, 16).ok()?)
 }

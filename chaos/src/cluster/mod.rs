@@ -78,6 +78,7 @@ pub struct Cluster {
     programs: Programs,
     instances: usize,
     archives: bool,
+    keeps_archive: bool,
     has_logical_wal: bool,
     serves_http: bool,
     node_regions: &'static [&'static str],
@@ -144,6 +145,8 @@ pub struct Options {
     pub further_nodes: Vec<usize>,
     /// Whether the servers archive their WAL.
     pub archives: bool,
+    /// Whether they do so into [`Cluster::archive`], from which they also restore.
+    pub keeps_archive: bool,
     /// Whether `wal_level` is `logical`.
     pub has_logical_wal: bool,
     /// Whether nodes and agents answer HTTP.
@@ -175,6 +178,7 @@ impl Options {
             node_regions: &REGIONS,
             further_nodes: Vec::new(),
             archives: false,
+            keeps_archive: false,
             has_logical_wal: false,
             http: true,
             max_connections: None,
@@ -195,6 +199,9 @@ impl Cluster {
     pub fn start(options: Options) -> anyhow::Result<Cluster> {
         let mut cluster = Cluster::make(&options)?;
         cluster.place_further_nodes(&options.further_nodes)?;
+        if options.keeps_archive {
+            cluster.run.make(&cluster.archive())?;
+        }
         if options.shim {
             cluster.install_shim()?;
         }
@@ -267,6 +274,7 @@ impl Cluster {
             programs,
             instances,
             archives: options.archives,
+            keeps_archive: options.keeps_archive,
             has_logical_wal: options.has_logical_wal,
             serves_http: options.http,
             node_regions: options.node_regions,
