@@ -5,12 +5,17 @@ use super::args::span;
 use super::exit::Exit;
 use super::planned_change::{Confirmation, PlannedChange};
 use super::print::{Failure, Outcome};
+use super::voters;
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
+use regent_client::{Error, VoterQuery};
 use regent_core::ids::{GroupName, InstanceName, Revision};
 use regent_core::log::repair::{Plan, Replacement, Request, Stage};
 use regent_core::log::replication::Policy;
+use regent_core::log::review::{Consent, Difference};
 use regent_core::log::state::Group;
 use regent_core::message::Role;
 use regent_proto::api::{GroupStatus, InstanceStatus};
+use regent_runtime::version;
 use regent_status::view::GroupView;
 use regent_status::words;
 use std::time::Duration;
@@ -41,11 +46,14 @@ pub struct RestoreArgs {
     #[arg(required_unless_present = "cancel")]
     instance: Option<InstanceName>,
     /// The unpacked backup on that host: an absolute path on the file system of data_dir. It is recovered in place, then moved.
-    #[arg(long, value_name = "DIRECTORY", required_unless_present = "cancel")]
+    #[arg(long, value_name = "DIRECTORY", required_unless_present = "cancel", value_parser = absolute)]
     from: Option<String>,
     /// Stop recovery at this time, such as '2026-11-23 14:00:00+00'. Default: the backup's own target, or the end of the WAL.
-    #[arg(long, value_name = "TIMESTAMP")]
+    #[arg(long, value_name = "TIMESTAMP", value_parser = NonEmptyStringValueParser::new())]
     target_time: Option<String>,
+    /// Proceed despite these unexpected differences, which --yes does not cover.
+    #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = one_of(Difference::OF_RESTORE))]
+    allow: Vec<Difference>,
     /// Do not ask for confirmation.
     #[arg(long, short)]
     yes: bool,
@@ -63,6 +71,9 @@ pub struct UpgradeArgs {
     /// Only run the checks on every host, including pg_upgrade --check. The group keeps serving.
     #[arg(long, visible_alias = "dry-run", conflicts_with = "cancel")]
     check: bool,
+    /// Proceed despite these unexpected differences, which --yes does not cover.
+    #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = one_of(Difference::OF_UPGRADE))]
+    allow: Vec<Difference>,
     /// Do not ask for confirmation.
     #[arg(long, short)]
     yes: bool,
@@ -78,6 +89,15 @@ struct Control {
     /// How long to wait. The request stays in effect afterwards. Default: until it is finished.
     #[arg(long, value_name = "SPAN", value_parser = span)]
     wait: Option<Duration>,
+}
+
+fn absolute(path: &str) -> Result<String, &'static str> {
+    if path.starts_with('/') { Ok(path.to_owned()) } else { Err("expected an absolute path") }
+}
+
+fn one_of(kinds: [Difference; 3]) -> impl TypedValueParser<Value = Difference> {
+    PossibleValuesParser::new(kinds.map(Difference::name))
+        .try_map(|name| Difference::named(&name).ok_or("unknown kind"))
 }
 
 /// What a command waits for.
@@ -118,9 +138,9 @@ impl PlannedChange<'_, '_> {
     }
 
     pub async fn restore(mut self, args: RestoreArgs) -> Outcome {
-        let RestoreArgs { group, instance, from, target_time, yes, control } = args;
+        let RestoreArgs { group, instance, from, target_time, allow, yes, control } = args;
         let (Some(source), Some(directory), false) = (instance, from, control.cancel) else {
-            return self.cancel_replacement(&group).await;
+            return self.cancel_replacement(&group, false).await;
         };
         let group = self.client.repairs(&group).await?;
         let plan = Plan::Restore { directory, target_time };
@@ -137,12 +157,15 @@ impl PlannedChange<'_, '_> {
             )?;
             return self.follow_repair(group, &goal, control.wait).await;
         }
-        self.replace(group, source, plan, yes, control.wait).await
+        let consent = Consent { is_confirmed: yes, allowed: allow.into_iter().collect() };
+        self.replace(group, source, plan, consent, control.wait).await
     }
 
     pub async fn upgrade(mut self, args: UpgradeArgs) -> Outcome {
-        let UpgradeArgs { group, to, check, yes, control } = args;
-        let (Some(major), false) = (to, control.cancel) else { return self.cancel_replacement(&group).await };
+        let UpgradeArgs { group, to, check, allow, yes, control } = args;
+        let (Some(major), false) = (to, control.cancel) else {
+            return self.cancel_replacement(&group, true).await;
+        };
         let group = self.client.repairs(&group).await?;
         let plan = Plan::Upgrade { major, is_check: check };
         if let Some(last) = &group.repairs.replacement
@@ -157,7 +180,8 @@ impl PlannedChange<'_, '_> {
                 group.name
             )));
         };
-        self.replace(group, source, plan, yes || check, control.wait).await
+        let consent = Consent { is_confirmed: yes || check, allowed: allow.into_iter().collect() };
+        self.replace(group, source, plan, consent, control.wait).await
     }
 
     async fn replace(
@@ -165,20 +189,89 @@ impl PlannedChange<'_, '_> {
         mut group: Group,
         source: InstanceName,
         plan: Plan,
-        yes: bool,
+        consent: Consent,
         wait: Option<Duration>,
     ) -> Outcome {
-        if group.repairs.active().is_none_or(|active| (&active.source, &active.plan) != (&source, &plan)) {
+        let is_under_way = group.repairs.active().is_some_and(|active| {
+            (&active.source, &active.plan) == (&source, &plan) && active.is_confirmed()
+        });
+        if !is_under_way {
             expect_agents(&self.repair_status(&group.name).await?, &source, &plan)?;
+            // The question comes after the comparison, but a missing terminal is an error now.
+            let yes = consent.is_confirmed || self.session.terminal.interactive;
             self.confirm(&describe(&group, &source, &plan), &(), Confirmation { dry_run: false, yes })?;
-            group = self.client.repair(&group.name, Request::Replace { source, plan }).await?;
+            let request =
+                Request::Propose { source: source.clone(), plan: plan.clone(), consent: consent.clone() };
+            group = match self.client.repair(&group.name, request).await {
+                Err(error) if is_from_old_node(&error) => {
+                    Box::pin(self.replace_with_old_nodes(&group.name, source, plan, &consent)).await?
+                }
+                answer => answer?,
+            };
         }
         let ticket = group.repairs.replacement.as_ref().map_or(Revision(0), |begun| begun.ticket);
         self.follow_repair(group, &Goal::Replacement(ticket), wait).await
     }
 
-    async fn cancel_replacement(&mut self, group: &GroupName) -> Outcome {
-        let group = self.client.repair(group, Request::CancelReplacement).await?;
+    /// While a node is of release 1.0.0, the log cannot hold a review. The question comes first then, and the source
+    /// itself refuses every unexpected difference.
+    async fn replace_with_old_nodes(
+        &mut self,
+        group: &GroupName,
+        source: InstanceName,
+        plan: Plan,
+        consent: &Consent,
+    ) -> Result<Group, Failure> {
+        if !consent.allowed.is_empty() {
+            return Err(Failure::Refused("not every node knows --allow: first upgrade regentd".to_owned()));
+        }
+        let overview = self.client.overview(std::slice::from_ref(group)).await?;
+        let release =
+            overview.processes.get(group).and_then(|processes| processes.agent_versions.get(&source));
+        if release.is_none_or(|release| release != version::RELEASE) {
+            return Err(Failure::Refused(format!(
+                "the new database could not be compared with the live one: first upgrade regent-agent of {source} to {}",
+                version::RELEASE
+            )));
+        }
+        let note = "Not every node is upgraded, so no result is shown first. An unexpected difference is still refused.";
+        self.confirm(note, &(), Confirmation { dry_run: false, yes: consent.is_confirmed })?;
+        Ok(self.client.repair(group, Request::Replace { source, plan }).await?)
+    }
+
+    fn show_review(&mut self, replacement: &Replacement) -> Result<(), Failure> {
+        let Some(review) = &replacement.review else { return Ok(()) };
+        let mut lines = Vec::new();
+        lines.extend(review.reached.iter().map(|point| format!("Recovered to: {point}")));
+        lines.extend(review.discarded.iter().map(|what| format!("To discard:   {what}")));
+        // The failure names the others.
+        for kind in replacement.allowed() {
+            lines.extend(review.unexpected.get(&kind).map(|why| format!("Allowed:      {why}")));
+        }
+        lines.iter().try_for_each(|line| self.session.remark(&words::clean(line)))
+    }
+
+    /// Anything but a yes ends the replacement.
+    async fn answer_question(&mut self, group: &GroupName, ticket: Revision) -> Result<Group, Failure> {
+        let question =
+            format!("All is ready. The next step stops the writes of {group} and replaces its database.");
+        let is_yes = self.confirm(&question, &(), Confirmation { dry_run: false, yes: false }).is_ok();
+        Ok(self.client.repair(group, Request::Answer { ticket, is_yes }).await?)
+    }
+
+    async fn cancel_replacement(&mut self, name: &GroupName, is_upgrade: bool) -> Outcome {
+        let group = match self.client.repair(name, Request::Cancel { is_upgrade }).await {
+            Err(error) if is_from_old_node(&error) => {
+                let repairs = self.client.repairs(name).await?.repairs;
+                if let Some(why) =
+                    repairs.active().and_then(|active| active.objection_to_cancel(name, is_upgrade))
+                {
+                    return Err(Failure::Refused(why));
+                }
+                self.client.repair(name, Request::CancelReplacement).await?
+            }
+            answer => answer?,
+        };
         let text = match &group.repairs.replacement {
             Some(last) if last.stage == Stage::Failed => words::clean(&last.to_string()).to_string(),
             Some(last) => format!("nothing to cancel: {last}"),
@@ -190,14 +283,35 @@ impl PlannedChange<'_, '_> {
     async fn follow_repair(&mut self, mut group: Group, goal: &Goal, wait: Option<Duration>) -> Outcome {
         let start = Instant::now();
         let mut shown = String::new();
+        let mut is_review_shown = false;
         loop {
+            if let (Goal::Replacement(ticket), Some(last)) = (goal, &group.repairs.replacement)
+                && last.ticket == *ticket
+            {
+                if !is_review_shown {
+                    self.show_review(last)?;
+                    is_review_shown = last.review.is_some();
+                }
+                if last.is_asking() {
+                    group = Box::pin(self.answer_question(&group.name, *ticket)).await?;
+                }
+            }
             let state = match self.repair_status(&group.name).await {
                 Ok(status) if status.group.revision < group.revision => State::Running(shown.clone()),
                 Ok(status) => judge(&group, &status, goal),
                 Err(error) => State::Running(error.to_string()),
             };
             match state {
-                State::Finished(text) => return self.print_repair(group, &text),
+                State::Finished(text) => {
+                    let patience = wait.map_or(voters::PATIENCE, |wait| wait.saturating_sub(start.elapsed()));
+                    // A restore can move the primary to the other of two regions.
+                    let is_replaced =
+                        matches!(goal, Goal::Replacement(ticket) if *ticket < group.repairs.replaced);
+                    let query = VoterQuery::majority(group.name.clone(), group.epoch);
+                    let is_complete =
+                        !is_replaced || voters::wait(self.client, self.session, &query, patience).await?;
+                    return self.print_repair(group, &text).map(|_| voters::exit(is_complete));
+                }
                 State::Failed(why) => return Err(Failure::Refused(why)),
                 State::Running(text) if text == shown => {}
                 State::Running(text) => {
@@ -232,6 +346,15 @@ impl PlannedChange<'_, '_> {
 
     fn print_repair(&mut self, group: Group, text: &str) -> Outcome {
         self.session.answer(&GroupView::from(&regent_proto::api::Group::from(group)), || format!("{text}\n"))
+    }
+}
+
+/// A node of 1.0.0 calls an unknown action invalid. An upgraded leader names such nodes.
+fn is_from_old_node(error: &Error) -> bool {
+    match error {
+        Error::Invalid { .. } => true,
+        Error::Outdated { instances, .. } => instances.is_empty(),
+        _ => false,
     }
 }
 
@@ -311,7 +434,7 @@ fn judge_replacement(group: &Group, status: &GroupStatus, last: &Replacement) ->
         (Stage::Done, Plan::Upgrade { is_check: true, .. }) => return State::Finished(last.to_string()),
         (Stage::Done, Plan::Restore { .. }) => "Take a new backup now.",
         (Stage::Done, Plan::Upgrade { .. }) => {
-            "Now run `vacuumdb --all --analyze-in-stages`, start a new WAL archive and take a backup: see docs/upgrade.md."
+            "Now run `vacuumdb --all --analyze-in-stages` and take a new backup: see docs/upgrade.md."
         }
         _ => return State::Running(last.to_string()),
     };

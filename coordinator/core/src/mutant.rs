@@ -11,7 +11,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 #[cfg(all(feature = "mutants", not(debug_assertions)))]
-compile_error!("the feature `mutants` is for tests alone: build without --release, or without this feature");
+compile_error!("the feature `mutants` is for tests alone: build with --profile test, or without this feature");
 
 /// Builds the enumeration, the names and the sentences from one table.
 macro_rules! mutants {
@@ -46,6 +46,9 @@ macro_rules! mutants {
 mutants! {
     // Forced failovers and two regions.
     SealedGroupPromises: "A witness goes on promising and voting in a group that is sealed for a forced failover.",
+    LeaseNotOutlasted: "A forced failover names its primary as soon as the witnesses have confirmed the seal.",
+    LaterSealEnded: "A forced failover ends the seal of a later one, whose lease it has not waited out.",
+    ObsoleteCopyAwaited: "A copy goes on although it was canceled, or its instance has to take over.",
     ForcedAtOnce: "A failover is forced before the promises to the old primary have ended.",
     GenerationNotRaised: "A primary that is forced without a majority gets an epoch that the lost side can reach.",
     OldPromisesRecounted: "An agent counts the promises of a minority as a lease once the other voters are abandoned.",
@@ -109,6 +112,9 @@ mutants! {
     SlowedIsSilent: "An overloaded witness suspects the agents that it has asked to report less often.",
     SolicitsIntoOverload: "An overloaded leader asks for votes for a primary that only waits for its lease.",
     ReportsIntoOverload: "An agent reports as often as ever while the answers come too late for a lease.",
+    FlushEndsLease: "A primary renews no lease while its agent waits for a flush.",
+    FrozenFlushRenews: "A primary renews its lease however long its agent's flush takes.",
+    PendingStateReported: "During a flush, an agent reports state that is not durable yet.",
     DeafPrimaryClaims: "A primary without a lease goes on claiming its epoch at witnesses that it does not hear.",
 
     // Taking over, stepping down, and the gate.
@@ -219,6 +225,8 @@ mutants! {
     SealedGroupVotes: "Witnesses go on promising and voting while the database of a group is replaced.",
     UpgradeMissesWrites: "The result of pg_upgrade is installed although the group may have taken writes since.",
     OutdatedDataKept: "An instance goes on with the database from before a restore or upgrade.",
+    ReplacedUnasked: "A restore or upgrade goes on although its question has no answer.",
+    DifferenceIgnored: "A confirmation also covers an unexpected difference of a restore or upgrade.",
     RepairReplayed: "A restarted agent believes a witness that has not heard of the last repair.",
     OldVotesCount: "A vote that was cast in a deleted group counts in a new group with its name.",
     OtherDeletionFrees: "The name of a deleted group is freed by what was found out about an earlier group with this name.",

@@ -8,10 +8,11 @@ use super::peers::Peers;
 use super::{Reply, reply, stopping};
 use crate::clock;
 use crate::node::Knowledge;
-use regent_core::ids::GroupName;
+use regent_core::ids::{GroupName, InstanceName};
 use regent_core::log::command::Command;
 use regent_core::log::level::{Level, check_agents};
 use regent_core::log::repair::{self, Outcome, Progress, Step};
+use regent_core::log::review::Consent;
 use regent_core::log::state::Group;
 use regent_core::time::outlived;
 use regent_proto::convert::{name, outdated};
@@ -31,8 +32,15 @@ impl Repairs for Service {
         match self.turn_to(request, <(GroupName, repair::Request)>::try_from, Peers::repairs).await? {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.repair(request).await),
             Turn::Here((group, request), deadline) => {
-                if matches!(request, repair::Request::Reinit(_) | repair::Request::Replace { .. }) {
-                    self.expect_repairing_agents(self.group(&group)?).await?;
+                let request = self.with_review(request);
+                match &request {
+                    repair::Request::Reinit(_) => {
+                        self.expect_repairing_agents(self.group(&group)?, None).await?
+                    }
+                    repair::Request::Replace { source, .. } | repair::Request::Propose { source, .. } => {
+                        self.expect_repairing_agents(self.group(&group)?, Some(source.clone())).await?;
+                    }
+                    _ => {}
                 }
                 reply(self.write_repair(&group, Step::Request(request), deadline).await?)
             }
@@ -61,9 +69,26 @@ impl Repairs for Service {
 }
 
 impl Service {
-    async fn expect_repairing_agents(&self, group: Group) -> Result<(), Status> {
+    /// The command of 1.0.0 has asked its question already.
+    fn with_review(&self, request: repair::Request) -> repair::Request {
+        match request {
+            repair::Request::Replace { source, plan } if self.raft.lowest_level() >= Level::EIGHTH => {
+                let consent = Consent { is_confirmed: true, ..Consent::default() };
+                repair::Request::Propose { source, plan, consent }
+            }
+            other => other,
+        }
+    }
+
+    async fn expect_repairing_agents(
+        &self,
+        group: Group,
+        source: Option<InstanceName>,
+    ) -> Result<(), Status> {
         let checked = self.node.ask(move |knowledge: &Knowledge, now| {
-            check_agents(Level::SIXTH, knowledge.view.group(&group.name).all_fresh(&group, now))
+            let view = knowledge.view.group(&group.name);
+            check_agents(Level::SIXTH, view.all_fresh(&group, now))?;
+            check_agents(Level::EIGHTH, source.and_then(|source| view.fresh(&group, &source, now)))
         });
         checked.await.map_err(stopping)?.map_err(|behind| outdated(&behind))
     }
@@ -116,7 +141,10 @@ fn unsettled() -> Status {
 impl Auditable for v1::RepairRequest {
     fn kept(&self) -> Value {
         let plan = self.plan.clone().and_then(|plan| repair::Plan::try_from(plan).ok());
-        json!({"group": self.group, "action": self.action().as_str_name(), "instance": self.instance, "plan": plan})
+        json!({
+            "group": self.group, "action": self.action().as_str_name(), "instance": self.instance, "plan": plan,
+            "consent": self.consent.clone().map(Consent::from), "ticket": self.ticket,
+        })
     }
 }
 

@@ -10,7 +10,50 @@ use crate::v1::replacement::Stage as WireStage;
 use crate::v1::replacement_plan::Plan as WirePlan;
 use crate::v1::report_repair_request::Outcome as WireOutcome;
 use regent_core::ids::GroupName;
-use regent_core::log::repair::{Database, Outcome, Plan, Progress, Repairs, Replacement, Request, Stage};
+use regent_core::log::repair::{
+    Database, MAX_FORMER_SYSTEMS, Outcome, Plan, Progress, Repairs, Replacement, Request, Stage,
+};
+use regent_core::log::review::{Consent, Difference, Review};
+
+impl From<Consent> for v1::ReplacementConsent {
+    fn from(consent: Consent) -> Self {
+        let allowed = consent.allowed.iter().map(|kind| kind.name().to_owned()).collect();
+        v1::ReplacementConsent { confirmed: consent.is_confirmed, allowed }
+    }
+}
+
+impl From<v1::ReplacementConsent> for Consent {
+    fn from(wire: v1::ReplacementConsent) -> Consent {
+        let allowed = wire.allowed.iter().filter_map(|name| Difference::named(name)).collect();
+        Consent { is_confirmed: wire.confirmed, allowed }
+    }
+}
+
+impl From<Review> for v1::ReplacementReview {
+    fn from(review: Review) -> Self {
+        let unexpected = review.unexpected.into_iter();
+        v1::ReplacementReview {
+            reached: review.reached.map(fitting),
+            discarded: review.discarded.map(fitting),
+            unexpected: unexpected.map(|(kind, why)| (kind.name().to_owned(), fitting(why))).collect(),
+        }
+    }
+}
+
+impl TryFrom<v1::ReplacementReview> for Review {
+    type Error = ConvertError;
+    fn try_from(wire: v1::ReplacementReview) -> Result<Review, ConvertError> {
+        // A source of a later release itself refuses a difference that is not allowed.
+        let known =
+            wire.unexpected.into_iter().filter_map(|(name, why)| Some((Difference::named(&name)?, why)));
+        let unexpected = known.map(|(kind, why)| Ok((kind, text("unexpected", why)?)));
+        Ok(Review {
+            reached: wire.reached.map(|point| text("reached", point)).transpose()?,
+            discarded: wire.discarded.map(|what| text("discarded", what)).transpose()?,
+            unexpected: unexpected.collect::<Result<_, ConvertError>>()?,
+        })
+    }
+}
 
 impl From<Plan> for v1::ReplacementPlan {
     fn from(plan: Plan) -> Self {
@@ -61,6 +104,8 @@ impl From<Replacement> for v1::Replacement {
             stage: stage.into(),
             awaited: replacement.awaited.into_iter().map(Into::into).collect(),
             failure: replacement.failure.map(fitting),
+            consent: replacement.consent.map(Into::into),
+            review: replacement.review.map(Into::into),
         }
     }
 }
@@ -83,6 +128,8 @@ impl TryFrom<v1::Replacement> for Replacement {
             stage,
             awaited: names("awaited", wire.awaited)?.into_iter().collect(),
             failure: wire.failure.map(|why| text("failure", why)).transpose()?,
+            consent: wire.consent.map(Into::into),
+            review: nested("review", wire.review)?,
         })
     }
 }
@@ -95,6 +142,7 @@ impl From<Repairs> for v1::GroupRepairs {
             outdated: repairs.outdated.into_iter().map(|(name, ticket)| (name.into(), ticket.0)).collect(),
             sealed: repairs.is_sealed,
             replacement: repairs.replacement.map(|replacement| (*replacement).into()),
+            former_systems: repairs.former_systems,
         }
     }
 }
@@ -103,6 +151,7 @@ impl TryFrom<v1::GroupRepairs> for Repairs {
     type Error = ConvertError;
     fn try_from(wire: v1::GroupRepairs) -> Result<Repairs, ConvertError> {
         at_most("outdated", wire.outdated.len(), MAX_INSTANCES)?;
+        at_most("former_systems", wire.former_systems.len(), MAX_FORMER_SYSTEMS)?;
         let outdated = wire
             .outdated
             .into_iter()
@@ -113,19 +162,31 @@ impl TryFrom<v1::GroupRepairs> for Repairs {
             is_sealed: wire.sealed,
             replaced: revision("replaced", wire.replaced)?,
             replacement: nested("replacement", wire.replacement)?.map(Box::new),
+            former_systems: wire.former_systems,
         })
     }
 }
 
 impl From<(GroupName, Request)> for v1::RepairRequest {
     fn from((group, request): (GroupName, Request)) -> Self {
+        let mut wire = v1::RepairRequest::default();
         let (action, instance, plan) = match request {
             Request::Reinit(instance) => (Action::Reinit, instance.into(), None),
             Request::CancelReinit(instance) => (Action::CancelReinit, instance.into(), None),
             Request::Replace { source, plan } => (Action::Replace, source.into(), Some(plan.into())),
             Request::CancelReplacement => (Action::CancelReplacement, String::new(), None),
+            Request::Propose { source, plan, consent } => {
+                wire.consent = Some(consent.into());
+                (Action::Propose, source.into(), Some(plan.into()))
+            }
+            Request::Answer { ticket, is_yes } => {
+                wire.ticket = ticket.0;
+                (if is_yes { Action::Confirm } else { Action::Decline }, String::new(), None)
+            }
+            Request::Cancel { is_upgrade: true } => (Action::CancelUpgrade, String::new(), None),
+            Request::Cancel { is_upgrade: false } => (Action::CancelRestore, String::new(), None),
         };
-        v1::RepairRequest { group: group.into(), action: action.into(), instance, plan }
+        v1::RepairRequest { group: group.into(), action: action.into(), instance, plan, ..wire }
     }
 }
 
@@ -140,6 +201,15 @@ impl TryFrom<v1::RepairRequest> for (GroupName, Request) {
                 plan: required("plan", nested("plan", wire.plan)?)?,
             },
             Action::CancelReplacement => Request::CancelReplacement,
+            Action::Propose => Request::Propose {
+                source: name("instance", wire.instance)?,
+                plan: required("plan", nested("plan", wire.plan)?)?,
+                consent: wire.consent.unwrap_or_default().into(),
+            },
+            Action::Confirm => Request::Answer { ticket: revision("ticket", wire.ticket)?, is_yes: true },
+            Action::Decline => Request::Answer { ticket: revision("ticket", wire.ticket)?, is_yes: false },
+            Action::CancelRestore => Request::Cancel { is_upgrade: false },
+            Action::CancelUpgrade => Request::Cancel { is_upgrade: true },
             Action::Unspecified => return Err(ConvertError::new("action", "a known action", wire.action)),
         };
         Ok((name("group", wire.group)?, request))
@@ -156,6 +226,10 @@ impl From<(GroupName, Progress)> for v1::ReportRepairRequest {
         };
         let outcome = match progress.outcome {
             Outcome::Copied => WireOutcome::Copied,
+            Outcome::Compared(review) => {
+                wire.review = Some(review.into());
+                WireOutcome::Compared
+            }
             Outcome::Checked => WireOutcome::Checked,
             Outcome::Prepared => WireOutcome::Prepared,
             Outcome::Installed(database) => {
@@ -178,6 +252,7 @@ impl TryFrom<v1::ReportRepairRequest> for (GroupName, Progress) {
     fn try_from(wire: v1::ReportRepairRequest) -> Result<Self, ConvertError> {
         let outcome = match wire.outcome() {
             WireOutcome::Copied => Outcome::Copied,
+            WireOutcome::Compared => Outcome::Compared(required("review", nested("review", wire.review)?)?),
             WireOutcome::Checked => Outcome::Checked,
             WireOutcome::Prepared => Outcome::Prepared,
             WireOutcome::Installed => Outcome::Installed(Database {

@@ -33,7 +33,12 @@ pub struct Duty {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Job {
     ReportCopy,
-    Check { major: u32, is_source: bool },
+    /// Recovers the backup of a restore, and compares the new database with the live group.
+    Compare(Plan),
+    Check {
+        major: u32,
+        is_source: bool,
+    },
     Prepare(Plan),
     Install(Plan),
 }
@@ -50,6 +55,7 @@ impl Agent {
             return (ticket == self.durable.repaired.copied).then_some(Duty { ticket, job: Job::ReportCopy });
         };
         let job = match (active.stage, &active.plan) {
+            (_, plan) if active.awaits_review_of(me) => Job::Compare(plan.clone()),
             (Stage::Checking, Plan::Upgrade { major, .. }) => {
                 Job::Check { major: *major, is_source: active.source == *me }
             }
@@ -57,6 +63,11 @@ impl Agent {
             (_, plan) => Job::Prepare(plan.clone()),
         };
         Some(Duty { ticket: active.ticket, job })
+    }
+
+    /// Whether an unfinished copy on which nobody works may be the result of `pg_upgrade`.
+    pub fn may_need_copy(&self) -> bool {
+        self.group().is_none_or(|group| group.repairs.is_sealed) || self.duty_needs_directory()
     }
 
     /// A duty that needs the data directory waits for the task that has it.

@@ -313,7 +313,7 @@ impl Command {
                 mode.level().max(if *policy == Policy::Proceed { Level::THIRD } else { Level::FIRST })
             }
             Command::Recover { .. } | Command::Rejoin { .. } => Level::SIXTH,
-            Command::Repair { .. } => Level::SIXTH,
+            Command::Repair { step, .. } => step.level(),
             Command::SetLife { .. } => Level::FOURTH,
             Command::ChangeUnion { change, .. } => change.level(),
             Command::SetNode { .. }

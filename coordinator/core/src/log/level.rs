@@ -33,8 +33,10 @@ impl Level {
     pub const SIXTH: Level = Level(5);
     /// Agents move the writes of a union in numbered batches, and its regions can change.
     pub const SEVENTH: Level = Level(6);
+    /// A restore or an upgrade is compared with the live group first.
+    pub const EIGHTH: Level = Level(7);
     /// This release.
-    pub const PRESENT: Level = Level::SEVENTH;
+    pub const PRESENT: Level = Level::EIGHTH;
 
     pub(crate) fn is_first(&self) -> bool {
         *self == Level::FIRST

@@ -4,6 +4,7 @@ pub mod command;
 pub mod level;
 pub mod repair;
 pub mod replication;
+pub mod review;
 pub mod state;
 pub mod tags;
 pub mod tail;

@@ -6,10 +6,16 @@
 //! all old epochs with the source as its primary. The other instances are *outdated* until they have copied it.
 //! Rule "A replaced database does not return" in `docs/internals/protocol/log.md`.
 
-use crate::ids::{Epoch, InstanceName, Revision};
+use super::level::Level;
+use super::review::{Consent, Difference, Review};
+use crate::ids::{Epoch, GroupName, InstanceName, Revision};
+use crate::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+
+/// How many system identifiers of replaced databases a group remembers.
+pub const MAX_FORMER_SYSTEMS: usize = 32;
 
 /// A *ticket* names a repair: it is the revision of the group at which the repair began.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
@@ -24,6 +30,9 @@ pub struct Repairs {
     pub is_sealed: bool,
     /// The last one, which may be over.
     pub replacement: Option<Box<Replacement>>,
+    /// The system identifiers of the databases that the group had before, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_systems: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -36,6 +45,11 @@ pub struct Replacement {
     pub awaited: BTreeSet<InstanceName>,
     /// Why it has failed, or why the last attempt to install did.
     pub failure: Option<String>,
+    /// `None` if it began while a node was of release 1.0.0: it is confirmed, and only the source sees the review.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consent: Option<Consent>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub review: Option<Review>,
 }
 
 /// Where the new database comes from.
@@ -67,8 +81,26 @@ pub enum Stage {
 pub enum Request {
     Reinit(InstanceName),
     CancelReinit(InstanceName),
-    Replace { source: InstanceName, plan: Plan },
+    /// `Propose` for the nodes of 1.0.0.
+    Replace {
+        source: InstanceName,
+        plan: Plan,
+    },
+    /// `Cancel` for the nodes of 1.0.0.
     CancelReplacement,
+    Propose {
+        source: InstanceName,
+        plan: Plan,
+        consent: Consent,
+    },
+    /// Answers the question of the replacement with this ticket.
+    Answer {
+        ticket: Revision,
+        is_yes: bool,
+    },
+    Cancel {
+        is_upgrade: bool,
+    },
 }
 
 /// What an agent has achieved.
@@ -83,6 +115,7 @@ pub struct Progress {
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     Copied,
+    Compared(Review),
     Checked,
     Prepared,
     Installed(Database),
@@ -110,6 +143,16 @@ pub enum Step {
     },
 }
 
+impl Step {
+    pub fn level(&self) -> Level {
+        match self {
+            Step::Request(Request::Propose { .. } | Request::Answer { .. } | Request::Cancel { .. })
+            | Step::Progress(Progress { outcome: Outcome::Compared(_), .. }) => Level::EIGHTH,
+            _ => Level::SIXTH,
+        }
+    }
+}
+
 impl Repairs {
     pub fn is_unused(&self) -> bool {
         self.changed.is_zero()
@@ -129,13 +172,71 @@ impl Repairs {
                 | (Stage::Preparing, Outcome::Prepared)
                 | (Stage::Installing, Outcome::Installed(_))
                 | (_, Outcome::Failed(_))
-        );
+        ) || (matches!(progress.outcome, Outcome::Compared(_))
+            && active.awaits_review_of(&progress.instance));
         (fits && active.ticket == progress.ticket && active.awaited.contains(&progress.instance))
             .then_some(active)
     }
 }
 
 impl Replacement {
+    pub fn is_confirmed(&self) -> bool {
+        self.consent.as_ref().is_none_or(|consent| consent.is_confirmed)
+            || mutant::on(Mutant::ReplacedUnasked)
+    }
+
+    pub fn allowed(&self) -> BTreeSet<Difference> {
+        self.consent.as_ref().map(|consent| consent.allowed.clone()).unwrap_or_default()
+    }
+
+    pub fn awaits_review_of(&self, instance: &InstanceName) -> bool {
+        self.source == *instance && self.consent.is_some() && self.review.is_none()
+    }
+
+    /// Whether only the operator's answer is missing. This is no stage, because agents of 1.0.0 refuse a group with an
+    /// unknown one.
+    pub fn is_asking(&self) -> bool {
+        matches!(self.stage, Stage::Checking | Stage::Preparing) && self.awaited.is_empty()
+    }
+
+    /// The words of the command that follows this replacement, or asks its question again.
+    pub fn command(&self, group: &GroupName) -> Vec<String> {
+        let mut words = vec!["regent".to_owned(), self.verb().to_owned(), group.to_string()];
+        match &self.plan {
+            Plan::Restore { directory, target_time } => {
+                words.extend([self.source.to_string(), "--from".to_owned(), directory.clone()]);
+                words.extend(target_time.iter().flat_map(|time| ["--target-time".to_owned(), time.clone()]));
+            }
+            Plan::Upgrade { major, is_check } => {
+                words.extend(["--to".to_owned(), major.to_string()]);
+                words.extend(is_check.then(|| "--check".to_owned()));
+            }
+        }
+        if !self.allowed().is_empty() {
+            words.extend(["--allow".to_owned(), Difference::list(&self.allowed())]);
+        }
+        words
+    }
+
+    pub fn cancel_command(&self, group: &GroupName) -> Vec<String> {
+        ["regent", self.verb(), group.as_str(), "--cancel"].map(str::to_owned).into()
+    }
+
+    /// Why `--cancel` of the other command leaves this replacement alone.
+    pub fn objection_to_cancel(&self, group: &GroupName, is_upgrade: bool) -> Option<String> {
+        (is_upgrade != matches!(self.plan, Plan::Upgrade { .. })).then(|| {
+            let command = self.cancel_command(group).join(" ");
+            format!("`regent {}` is under way in group {group}: to end that, run `{command}`", self.verb())
+        })
+    }
+
+    fn verb(&self) -> &'static str {
+        match self.plan {
+            Plan::Restore { .. } => "restore",
+            Plan::Upgrade { .. } => "upgrade",
+        }
+    }
+
     /// Whether `pg_upgrade` has the primary's data directory. Its result is void if the group takes another write.
     pub fn is_upgrading(&self) -> bool {
         self.stage == Stage::Preparing && matches!(self.plan, Plan::Upgrade { .. })
@@ -146,6 +247,7 @@ impl fmt::Display for Replacement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let source = &self.source;
         match (self.stage, &self.plan) {
+            _ if self.is_asking() => write!(f, "the {} on {source} waits for a confirmation", self.verb()),
             (Stage::Checking, _) => {
                 let names: Vec<&str> = self.awaited.iter().map(InstanceName::as_str).collect();
                 write!(f, "checking the new PostgreSQL version on {}", names.join(", "))

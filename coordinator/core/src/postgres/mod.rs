@@ -7,6 +7,7 @@ pub mod disk;
 pub mod password;
 pub mod processes;
 pub mod proxy;
+pub mod recovered;
 pub mod service;
 pub mod setup;
 pub mod subscriber;

@@ -3,6 +3,8 @@
 use super::*;
 use regent_core::agent::Job;
 use regent_core::log::repair::{Database, Outcome, Plan, Progress, Request, Stage, Step};
+use regent_core::log::review::{Consent, Difference, Review};
+use regent_core::postgres::recovered::{ArchiveEnd, Live, Wal};
 
 const UPGRADE: Plan = Plan::Upgrade { major: 18, is_check: false };
 
@@ -42,7 +44,7 @@ fn with_database() -> State {
     state
 }
 
-fn sealed() -> State {
+pub fn sealed() -> State {
     let mut state = with_database();
     replace(&mut state, "b", restore()).expect("nothing else is under way");
     tell(&mut state, "b", Outcome::Prepared);
@@ -57,14 +59,14 @@ fn reopening(state: &State) -> Step {
     }
 }
 
-fn restored() -> State {
+pub fn restored() -> State {
     let mut state = sealed();
     let step = reopening(&state);
     apply(&mut state, step).expect("it is sealed");
     state
 }
 
-fn upgrading() -> State {
+pub fn upgrading() -> State {
     let mut state = with_database();
     replace(&mut state, "a", UPGRADE).expect("nothing else is under way");
     for name in ["a", "a", "b", "c"] {
@@ -188,6 +190,7 @@ fn a_restore_ends_when_its_source_is_given_up_or_a_failover_is_forced() {
                 .apply(&Command::Recover { group: group(), step: RecoveryStep::Seal })
                 .expect("as it should be");
             let step = RecoveryStep::Force {
+                operator: String::new(),
                 sealed: logged(&state).revision,
                 epoch: Epoch(5),
                 primary: instance("c"),
@@ -201,5 +204,115 @@ fn a_restore_ends_when_its_source_is_given_up_or_a_failover_is_forced() {
         state.apply(&command).expect("as it should be");
         tell(&mut state, "b", Outcome::Prepared);
         assert_eq!((stage(&state), logged(&state).repairs.is_sealed), (Stage::Failed, false));
+    }
+}
+
+/// The source `a` has reviewed the plan, and all checks of an upgrade have passed.
+fn reviewed(plan: Plan, consent: Consent, found: &[Difference]) -> State {
+    let mut state = with_database();
+    let request = Request::Propose { source: instance("a"), plan: plan.clone(), consent };
+    apply(&mut state, Step::Request(request)).expect("nothing else is under way");
+    assert_eq!(agent_in("a", &logged(&state)).duty().map(|duty| duty.job), Some(Job::Compare(plan)));
+    let unexpected = found.iter().map(|kind| (*kind, "why".to_owned())).collect();
+    tell(&mut state, "a", Outcome::Compared(Review { unexpected, ..Review::default() }));
+    for name in ["a", "b", "c"] {
+        tell(&mut state, name, Outcome::Checked);
+    }
+    state
+}
+
+fn answer(state: &State, is_yes: bool) -> Step {
+    Step::Request(Request::Answer {
+        ticket: logged(state).repairs.replacement.expect("one was begun").ticket,
+        is_yes,
+    })
+}
+
+/// Whether writes stop if the source reports all that it can.
+fn goes_on(mut state: State) -> bool {
+    tell(&mut state, "a", Outcome::Checked);
+    tell(&mut state, "a", Outcome::Prepared);
+    logged(&state).repairs.is_sealed || logged(&state).paused.is_some()
+}
+
+#[test]
+fn an_unanswered_question_replaces_nothing() {
+    for (plan, is_yes) in [(restore(), true), (restore(), false), (UPGRADE, true), (UPGRADE, false)] {
+        let mut state = reviewed(plan, Consent::default(), &[]);
+        assert!(!goes_on(state.clone()));
+        assert!(logged(&state).repairs.active().is_some_and(|active| active.is_asking()));
+        let step = answer(&state, is_yes);
+        apply(&mut state, step.clone()).expect("it was asked");
+        assert_eq!(apply(&mut state, step), Ok(Applied::Unchanged));
+        assert!(
+            !logged(&state).repairs.is_sealed && logged(&state).paused.is_none(),
+            "the source may be lost"
+        );
+        assert_eq!((logged(&state).repairs.active().is_some(), goes_on(state)), (is_yes, is_yes));
+    }
+}
+
+#[test]
+fn a_question_that_is_taken_up_again_needs_a_new_comparison() {
+    let mut state = reviewed(restore(), Consent::default(), &[]);
+    let late = answer(&state, true);
+    let consent = Consent { is_confirmed: true, ..Consent::default() };
+    apply(&mut state, Step::Request(Request::Propose { source: instance("a"), plan: restore(), consent }))
+        .expect("the same plan");
+    assert!(apply(&mut state, late).is_err());
+    assert!(!goes_on(state.clone()), "as with an agent of 1.0.0, which compares nothing");
+    tell(&mut state, "a", Outcome::Compared(Review::default()));
+    assert!(goes_on(state));
+}
+
+#[test]
+fn a_confirmation_covers_no_unexpected_difference() {
+    for (plan, found) in [(restore(), Difference::OF_RESTORE), (UPGRADE, Difference::OF_UPGRADE)] {
+        for count in 0..=found.len() {
+            let consent = Consent { is_confirmed: true, allowed: found[..count].iter().copied().collect() };
+            assert_eq!(goes_on(reviewed(plan.clone(), consent, &found)), count == found.len());
+        }
+    }
+}
+
+#[test]
+fn canceling_a_restore_leaves_an_upgrade_alone() {
+    let mut state = upgrading();
+    let refusal = apply(&mut state, Step::Request(Request::Cancel { is_upgrade: false }))
+        .expect_err("it is no restore");
+    assert!(refusal.to_string().contains("regent upgrade") && agent_in("a", &logged(&state)).may_need_copy());
+    apply(&mut state, Step::Request(Request::Cancel { is_upgrade: true })).expect("pg_upgrade still runs");
+    assert!(stage(&state) == Stage::Failed && !agent_in("a", &logged(&state)).may_need_copy());
+}
+
+#[test]
+fn a_group_remembers_its_former_databases_once_all_nodes_do() {
+    let new = reviewed(UPGRADE, Consent { is_confirmed: true, ..Consent::default() }, &[]);
+    for (mut state, expected) in [(upgrading(), vec![]), (new, vec![7])] {
+        tell(&mut state, "a", Outcome::Prepared);
+        let database = Database { system_id: 8, timeline: 1 };
+        let step = Step::Reopen { revision: logged(&state).revision, highest: Epoch(1), database };
+        apply(&mut state, step).expect("it is sealed");
+        assert_eq!(logged(&state).repairs.former_systems, expected);
+    }
+}
+
+#[test]
+fn a_recovery_into_discarded_wal_has_not_reached_the_end_of_the_archive() {
+    let wal = Wal { timelines: vec![(1, Lsn(0)), (4, Lsn(250))], end: Lsn(280) };
+    let live = Live { instance: "a".to_owned(), is_primary: true, wal, archived: Lsn(200) };
+    for (end, is_short) in [(100, true), (200, false), (300, true)] {
+        let found = ArchiveEnd {
+            file: String::new(),
+            wanted: Lsn(end),
+            live: Some(live.clone()),
+            has_later: false,
+            is_unverified: false,
+        };
+        assert_eq!(
+            found.shortfall(&Wal { timelines: vec![(1, Lsn(0))], end: Lsn(end) }).is_some(),
+            is_short,
+            "{end}"
+        );
     }
 }

@@ -14,7 +14,7 @@ use regent_core::ids::{
 use regent_core::log::command::{Instance, Terms};
 use regent_core::log::level::Level;
 use regent_core::log::replication::{Configuration, Mode, Offer, Policy};
-use regent_core::log::state::{Change, Group, Pause};
+use regent_core::log::state::{Change, Forcing, Group, Intervention, Pause};
 use regent_core::log::tags::Tags;
 use regent_core::log::tail::Tail;
 use regent_core::majority::quorum::Electorate;
@@ -24,7 +24,7 @@ use regent_core::message::{
     ToAgent, ToNode, ToWitness,
 };
 use regent_core::postgres::access::{Access, Address, Rule};
-use regent_core::postgres::archive::Archive;
+use regent_core::postgres::archive::{Archive, ArchivedWal};
 use regent_core::postgres::proxy::Proxy;
 use regent_core::postgres::service::parameter::{Concern, Parameter, Value};
 use regent_core::postgres::service::{Service, Tls};
@@ -38,6 +38,9 @@ use std::time::Duration;
 macro_rules! sample {
     ($($type:ident)::+ { $($field:ident: $strategy:expr),+ $(,)? }) => {
         ($($strategy,)+).prop_map(|($($field,)+)| $($type)::+ { $($field),+ })
+    };
+    ($type:ident { $($field:ident: $strategy:expr),+ } and $last:ident: $last_strategy:expr) => {
+        (($($strategy,)+), $last_strategy).prop_map(|(($($field,)+), $last)| $type { $($field,)+ $last })
     };
 }
 
@@ -273,7 +276,7 @@ fn setup() -> impl Strategy<Value = Setup> {
         start_obstacles: vec(".{0,200}", 0..3),
         subscribers: vec(subscriber, 0..3),
         failover_slots: vec("[a-z_]{1,63}", 0..3)
-    })
+    } and last_archived: option::of(("[0-9A-F]{24}", any::<u64>()).prop_map(|(file, at)| ArchivedWal::new(file, at))))
     .boxed()
 }
 
@@ -554,12 +557,27 @@ pub fn to_node() -> impl Strategy<Value = ToNode> {
     ]
 }
 
+fn intervention() -> impl Strategy<Value = Intervention> {
+    let regions = btree_set("[a-z]{1,9}".prop_map(|name| RegionName::new(name).unwrap()), 0..3);
+    prop_oneof![
+        sample!(Forcing { operator: ".{0,20}", lost_regions: regions, may_split: any::<bool>() })
+            .prop_map(Intervention::Forced),
+        sample!(Intervention::Restore {
+            directory: ".{0,20}",
+            target_time: option::of(".{0,20}"),
+            reached: option::of(".{0,20}")
+        }),
+        sample!(Intervention::Upgrade { major: any::<u32>() }),
+    ]
+    .boxed()
+}
+
 pub fn change() -> impl Strategy<Value = Change> {
     let positions = btree_map(instance_name(), position(), 0..4);
     let since = any::<Index>();
-    let tails = vec(tail(), 0..3);
-    (revision(), epoch(), since, instance_name(), reason(), electorate(), positions, (any::<u64>(), tails))
-        .prop_map(|(revision, epoch, since, primary, reason, voters, positions, (at_unix_ms, tails))| {
+    let rest = (any::<u64>(), vec(tail(), 0..3), option::of(intervention()));
+    (revision(), epoch(), since, instance_name(), reason(), electorate(), positions, rest).prop_map(
+        |(revision, epoch, since, primary, reason, voters, positions, (at_unix_ms, tails, intervention))| {
             Change {
                 revision,
                 epoch,
@@ -570,8 +588,10 @@ pub fn change() -> impl Strategy<Value = Change> {
                 positions,
                 at_unix_ms,
                 tails,
+                intervention: intervention.map(Box::new),
             }
-        })
+        },
+    )
 }
 
 pub fn group() -> impl Strategy<Value = Group> {
@@ -637,6 +657,7 @@ pub fn group() -> impl Strategy<Value = Group> {
 /// Each stage of each plan, and none.
 fn repairs(revision: Revision) -> regent_core::log::repair::Repairs {
     use regent_core::log::repair::{Plan, Repairs, Replacement, Stage};
+    use regent_core::log::review::{Consent, Difference, Review};
     let stages = [Stage::Checking, Stage::Preparing, Stage::Installing, Stage::Done, Stage::Failed];
     let Some(&stage) = stages.get((revision.0 % 7) as usize) else { return Repairs::default() };
     let source = InstanceName::new("source").expect("a valid name");
@@ -646,11 +667,28 @@ fn repairs(revision: Revision) -> regent_core::log::repair::Repairs {
     };
     let failure = (stage == Stage::Failed).then(|| "no room".to_owned());
     let awaited = [source.clone()].into();
+    let consent = (stage != Stage::Done)
+        .then(|| Consent { is_confirmed: stage != Stage::Checking, allowed: Difference::OF_UPGRADE.into() });
+    let review = (stage != Stage::Checking).then(|| Review {
+        reached: Some("0/3000000".into()),
+        discarded: Some("16 KiB".into()),
+        unexpected: Difference::OF_RESTORE.map(|kind| (kind, "why".to_owned())).into(),
+    });
     Repairs {
         changed: Revision(3),
         replaced: Revision(2),
         outdated: [(source.clone(), Revision(1))].into(),
         is_sealed: stage == Stage::Installing,
-        replacement: Some(Box::new(Replacement { ticket: revision, source, plan, stage, awaited, failure })),
+        replacement: Some(Box::new(Replacement {
+            ticket: revision,
+            source,
+            plan,
+            stage,
+            awaited,
+            failure,
+            consent,
+            review,
+        })),
+        former_systems: vec![7, u64::MAX],
     }
 }

@@ -1,8 +1,11 @@
 //! The steps of a [repair](crate::log::repair) in the log.
 
-use super::{Applied, Group, Pause, Rejected, State};
+use super::{Applied, Group, Intervention, Pause, Rejected, State};
 use crate::ids::{Epoch, GroupName, InstanceName, RegionName, Revision};
-use crate::log::repair::{Database, Outcome, Plan, Progress, Replacement, Request, Stage, Step};
+use crate::log::repair::{
+    Database, MAX_FORMER_SYSTEMS, Outcome, Plan, Progress, Replacement, Request, Stage, Step,
+};
+use crate::log::review::Consent;
 use crate::majority::quorum::is_majority;
 use crate::message::Standing;
 use crate::mutant::{self, Mutant};
@@ -14,7 +17,9 @@ impl State {
         step: &Step,
         at_unix_ms: u64,
     ) -> Result<Applied, Rejected> {
-        if let (Step::Request(Request::Replace { .. }), Some(union)) = (step, self.union_of(name)) {
+        if let (Step::Request(Request::Replace { .. } | Request::Propose { .. }), Some(union)) =
+            (step, self.union_of(name))
+        {
             return refuse(format!(
                 "group {name} is in union {0}: run `regent union delete {0}` first",
                 union.name
@@ -26,7 +31,18 @@ impl State {
         match step {
             Step::Request(Request::Reinit(instance)) => group.reinit(instance)?,
             Step::Request(Request::CancelReinit(instance)) => group.cancel_reinit(instance)?,
-            Step::Request(Request::Replace { source, plan }) => group.replace(source, plan)?,
+            Step::Request(Request::Replace { source, plan }) => group.replace(source, plan, None)?,
+            Step::Request(Request::Propose { source, plan, consent }) => {
+                group.replace(source, plan, Some(consent))?
+            }
+            Step::Request(Request::Answer { ticket, is_yes }) => group.answer(*ticket, *is_yes)?,
+            Step::Request(Request::Cancel { is_upgrade }) => {
+                match group.repairs.active().and_then(|active| active.objection_to_cancel(name, *is_upgrade))
+                {
+                    Some(why) => return refuse(why),
+                    None => group.cancel_replacement()?,
+                }
+            }
             Step::Request(Request::CancelReplacement) => group.cancel_replacement()?,
             Step::Progress(progress) => group.advance(progress, is_in_union, at_unix_ms),
             Step::Reopen { revision, highest, database } => {
@@ -96,7 +112,11 @@ impl Group {
     fn expect_no_replacement(&self) -> Result<(), Rejected> {
         match self.repairs.active() {
             Some(active) => {
-                refuse(format!("group {} is busy ({active}): wait, or cancel that first", self.name))
+                let cancel = active.cancel_command(&self.name).join(" ");
+                refuse(format!(
+                    "group {} is busy ({active}): finish that first, or run `{cancel}`",
+                    self.name
+                ))
             }
             None if self.repairs.is_sealed => refuse(self.way_out_of_seal()),
             None if self.system_id.is_none() => {
@@ -119,9 +139,26 @@ impl Group {
         )
     }
 
-    fn replace(&mut self, source: &InstanceName, plan: &Plan) -> Result<(), Rejected> {
+    fn replace(
+        &mut self,
+        source: &InstanceName,
+        plan: &Plan,
+        consent: Option<&Consent>,
+    ) -> Result<(), Rejected> {
         self.instance(source)?;
-        if self.repairs.active().is_some_and(|active| (&active.source, &active.plan) == (source, plan)) {
+        if let Some(mut same) = self.repairs.active().cloned()
+            && (&same.source, &same.plan) == (source, plan)
+        {
+            if same.is_asking() {
+                // The question may be days old, so the comparison begins anew.
+                same.ticket = self.revision.next();
+                same.review = None;
+                same.awaited = [source.clone()].into();
+            }
+            if !same.is_confirmed() {
+                same.consent = consent.cloned();
+            }
+            self.repairs.replacement = Some(Box::new(same));
             return Ok(());
         }
         // The source of the last attempt may be lost for good.
@@ -150,8 +187,35 @@ impl Group {
             stage,
             awaited,
             failure: None,
+            consent: consent.cloned(),
+            review: None,
         }));
         Ok(())
+    }
+
+    /// A yes stops no writes by itself: the source must report once more, so it is alive and still has its directory.
+    fn answer(&mut self, ticket: Revision, is_yes: bool) -> Result<(), Rejected> {
+        match self.repairs.replacement.as_deref_mut() {
+            Some(asked) if asked.ticket == ticket && asked.is_asking() => {
+                if is_yes {
+                    asked.consent.get_or_insert_default().is_confirmed = true;
+                    asked.awaited = [asked.source.clone()].into();
+                } else {
+                    self.fail("it was not confirmed");
+                }
+                Ok(())
+            }
+            Some(last)
+                if last.ticket == ticket
+                    && (last.stage == Stage::Failed || (is_yes && last.is_confirmed())) =>
+            {
+                Ok(())
+            }
+            _ => refuse(format!(
+                "another command has taken over this question: see `regent status {}`",
+                self.name
+            )),
+        }
     }
 
     fn cancel_replacement(&mut self) -> Result<(), Rejected> {
@@ -176,12 +240,27 @@ impl Group {
             Outcome::Failed(why) => return self.fail(&format!("{instance}: {why}")),
             _ if has_moved => return self.fail("the primary has changed"),
             _ if is_in_union => return self.fail("the group has joined a union"),
+            Outcome::Compared(review) => {
+                next.review = Some(review.clone());
+                if let Some(why) = review.objection(&next.allowed())
+                    && !mutant::on(Mutant::DifferenceIgnored)
+                {
+                    next.end(Stage::Failed, Some(why));
+                } else if next.stage == Stage::Preparing && !next.is_confirmed() {
+                    next.awaited.clear();
+                }
+            }
+            _ if next.awaits_review_of(instance) => {
+                return self
+                    .fail(&format!("the agent of {instance} cannot compare databases: upgrade it first"));
+            }
             Outcome::Checked if next.awaited.len() > 1 => {
                 next.awaited.remove(instance);
             }
             Outcome::Checked if matches!(next.plan, Plan::Upgrade { is_check: true, .. }) => {
                 next.end(Stage::Done, None)
             }
+            _ if !next.is_confirmed() => next.awaited.clear(),
             Outcome::Checked if self.paused.is_some() => return self.fail("the group was paused"),
             Outcome::Checked => {
                 self.paused = Some(Pause { begun: self.revision.next(), lasts: None, at_unix_ms });
@@ -255,6 +334,12 @@ impl Group {
         self.offered = 0;
         self.configuration = None;
         self.paused = None;
+        // Without a consent, nodes of 1.0.0 may apply this entry too.
+        if done.consent.is_some() && self.system_id != Some(database.system_id) {
+            let former = &mut self.repairs.former_systems;
+            former.extend(self.system_id);
+            former.drain(..former.len().saturating_sub(MAX_FORMER_SYSTEMS));
+        }
         self.system_id = Some(database.system_id);
         // The next promotion must leave both the timelines of the old database and that of the new one behind.
         let ahead = database.timeline.saturating_sub(u32::try_from(self.above.ordinal()).unwrap_or(u32::MAX));
@@ -264,9 +349,18 @@ impl Group {
         self.repairs.is_sealed = false;
         self.repairs.changed = ticket;
         self.repairs.replaced = ticket;
+        let intervention = match done.plan.clone() {
+            Plan::Restore { directory, target_time, .. } => {
+                let reached = done.review.as_ref().and_then(|review| review.reached.clone());
+                Intervention::Restore { directory, target_time, reached }
+            }
+            Plan::Upgrade { major, .. } => Intervention::Upgrade { major },
+        };
         done.end(Stage::Done, None);
         self.repairs.replacement = Some(Box::new(done));
-        self.begin(&source, at_unix_ms)
+        let applied = self.begin(&source, at_unix_ms)?;
+        self.note_intervention(intervention);
+        Ok(applied)
     }
 }
 

@@ -1,0 +1,153 @@
+//! Judges a recovered backup. PostgreSQL reports success wherever its `restore_command` first fails, and also for a
+//! target time before the backup.
+
+use crate::ids::Lsn;
+use crate::log::review::{Difference, Review};
+use serde::{Deserialize, Serialize};
+
+/// Timelines and where they begin, oldest first, and the end of the last one.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Wal {
+    pub timelines: Vec<(u32, Lsn)>,
+    pub end: Lsn,
+}
+
+/// An instance with the same database as the backup.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Live {
+    pub instance: String,
+    pub is_primary: bool,
+    pub wal: Wal,
+    /// The archive should have all WAL files that begin below this.
+    pub archived: Lsn,
+}
+
+/// How a recovery without a target has ended.
+#[derive(Clone, Debug)]
+pub struct ArchiveEnd {
+    /// The last WAL file that PostgreSQL has asked for, and where that begins.
+    pub file: String,
+    pub wanted: Lsn,
+    /// From before the recovery, because the archive of a working group has no end.
+    pub live: Option<Live>,
+    /// Whether the archive returns a file after that one.
+    pub has_later: bool,
+    /// Whether nothing shows that the archive answers, or that the group has no more WAL.
+    pub is_unverified: bool,
+}
+
+/// How a recovery to a point in time has ended. All times are in microseconds since 1970.
+#[derive(Clone, Debug)]
+pub struct TimeTarget {
+    pub target: i64,
+    /// The backup began no later than this.
+    pub backup: i64,
+    pub last_commit: Option<i64>,
+    /// For each earlier restore on the way: the timeline that it has left, and the first commit that it has discarded.
+    pub branches: Vec<(u32, i64)>,
+}
+
+impl Wal {
+    pub fn timeline(&self) -> u32 {
+        self.timelines.last().map_or(1, |(timeline, _)| *timeline)
+    }
+
+    /// The timeline of a byte. The newest wins, as in PostgreSQL: after a restore, a history may name timelines that
+    /// were never reached.
+    pub fn timeline_at(&self, at: Lsn) -> u32 {
+        self.timelines.iter().rfind(|(_, begin)| *begin <= at).map_or(1, |(timeline, _)| *timeline)
+    }
+
+    /// The position up to which both have the same WAL.
+    fn shared_with(&self, other: &Wal) -> Lsn {
+        let begins = self.timelines.iter().chain(&other.timelines).map(|(_, begin)| *begin);
+        let forks = begins.filter(|at| self.timeline_at(*at) != other.timeline_at(*at));
+        forks.fold(self.end.min(other.end), Lsn::min)
+    }
+}
+
+impl ArchiveEnd {
+    pub fn shortfall(&self, reached: &Wal) -> Option<(Difference, String)> {
+        // An instance on an earlier timeline knows nothing about this one.
+        let live =
+            self.live.as_ref().filter(|live| live.is_primary || live.wal.timeline() >= reached.timeline());
+        let evidence = match live {
+            Some(live) if reached.shared_with(&live.wal) < reached.end.min(live.wal.end) => {
+                let why = format!(
+                    "the recovery has followed timeline {}, which the group left at {}, and lacks all that the group \
+                     has written since",
+                    reached.timeline(),
+                    reached.shared_with(&live.wal)
+                );
+                return Some((Difference::MissingWal, why));
+            }
+            Some(live) if self.wanted < live.archived => {
+                format!("according to {} the archive should reach {}", live.instance, live.archived)
+            }
+            _ if self.has_later => "the archive has later WAL".to_owned(),
+            _ if self.is_unverified => "the archive does not return the file before it either".to_owned(),
+            _ => return None,
+        };
+        let why = format!(
+            "the recovery stopped at the WAL file {}, but {evidence}. Check restore_command and that file, and unpack \
+             the backup again",
+            self.file
+        );
+        Some((Difference::MissingWal, why))
+    }
+}
+
+impl TimeTarget {
+    pub fn shortfall(&self) -> Option<(Difference, String)> {
+        let reached = self.last_commit.unwrap_or(self.backup);
+        let why = if self.target < reached {
+            "the target time is before the backup, which may have later changes. Use an older backup"
+                .to_owned()
+        } else {
+            let (timeline, _) = self.branches.iter().find(|(_, at)| reached < *at && *at <= self.target)?;
+            format!(
+                "the target time lies in what an earlier restore has discarded. Unpack the backup again, with \
+                 recovery_target_timeline = {timeline}"
+            )
+        };
+        Some((Difference::MissedTarget, why))
+    }
+}
+
+/// Whose database a backup is.
+#[derive(Clone, Debug)]
+pub enum Origin {
+    /// With an instance that has it, if one can be asked.
+    Present(Option<Live>),
+    /// The group had it before an upgrade or a restore.
+    Former,
+    Other {
+        system_id: u64,
+    },
+}
+
+pub fn review(reached: &Wal, last_commit: Option<&str>, origin: &Origin) -> Review {
+    let commit = last_commit.map(|time| format!(", last commit at {time}")).unwrap_or_default();
+    let discarded = match origin {
+        Origin::Present(Some(Live { instance, wal, .. })) => format!(
+            "{} KiB of WAL that {instance} has, up to {} on timeline {}, and all that follows",
+            (wal.end.0 - reached.shared_with(wal).0).div_ceil(1024),
+            wal.end,
+            wal.timeline()
+        ),
+        Origin::Present(None) => "all later changes; no instance tells how many".to_owned(),
+        Origin::Former => "the present database, in favor of one that the group had before".to_owned(),
+        Origin::Other { .. } => "the whole present database".to_owned(),
+    };
+    let mut review = Review {
+        reached: Some(format!("{} on timeline {}{commit}", reached.end, reached.timeline())),
+        discarded: Some(discarded),
+        ..Review::default()
+    };
+    if let Origin::Other { system_id } = origin {
+        let why =
+            format!("the backup is of a database that this group never had (system identifier {system_id})");
+        review.unexpected.insert(Difference::OtherDatabase, why);
+    }
+    review
+}
