@@ -50,10 +50,20 @@ back_up_and_drop() {
     if answers 'SHOW archive_mode' on; then backrest check; fi
 }
 
+# restore_at_terminal ANSWER ARGUMENTS...
+restore_at_terminal() { SHELL=$BASH script -qec "regent restore $(printf '%q ' "$GROUP" "$INSTANCE" "${@:2}")" /dev/null <<<"$1"; }
+
 restore_without_archive() {
     ends 2 'add --yes' regent restore "$GROUP" "$INSTANCE" --from "$SHARED/base"
     ends 6 overlaps regent restore "$GROUP" "$INSTANCE" --from "$PGDATA" --yes
-    regent restore "$GROUP" "$INSTANCE" --from "$SHARED/base" --yes
+    initdb --no-sync -U "$(sql 'SELECT user')" "$DIR/other"
+    ends 6 'allow other-database' regent restore "$GROUP" "$INSTANCE" --from "$DIR/other" --yes
+    ends 6 'Recovered to.*Allowed.*Go on.*not confirmed' restore_at_terminal n --from "$DIR/other" --allow other-database
+    ends 5 'not finished' restore_at_terminal '' --from "$SHARED/base" --wait 1ms
+    eventually ends 1 'waits for a confirmation' regent status "$GROUP"
+    ends 6 'regent restore.*--cancel' regent upgrade "$GROUP" --cancel
+    writes
+    ends 0 'To discard: +[0-9]+ KiB.*Go on.*is restored' restore_at_terminal y --from "$SHARED/base"
     ends 6 'finished restore' regent restore "$GROUP" "$INSTANCE" --from "$SHARED/base" --yes
     writes
 }
@@ -162,6 +172,9 @@ failed_upgrades() {
     sql "CREATE TABLESPACE space LOCATION '$DIR/space'"
     sql 'CREATE TABLE item TABLESPACE space AS SELECT generate_series(1, 100000) AS id'
     for standby in us-west eu-west; do regent instance reinit "$GROUP" "$GROUP-$standby"; done
+    sql 'CREATE UNLOGGED TABLE cache AS SELECT 1'
+    ends 6 'allow empty-unlogged.*public.cache' regent upgrade "$GROUP" --to 18 --yes
+    sql 'DROP TABLE cache'
     sql 'CREATE TABLE unfit (name regproc)'
     ends 6 'reg\* data types' regent upgrade "$GROUP" --to 18 --check
     grep -r unfit "$PGDATA.upgrade-log"
@@ -172,6 +185,7 @@ failed_upgrades() {
     is_still_old
     sql 'DROP VIEW unfit'
     begin_upgrade
+    ends 6 'regent upgrade.*--cancel' regent restore "$GROUP" --cancel
     regent upgrade "$GROUP" --cancel
     is_still_old
     regent upgrade "$GROUP" --to 18 --check
@@ -204,6 +218,9 @@ roll_back() {
     writes
     regent restore "$GROUP" "$INSTANCE" --from "$PGDATA".replaced-* --yes
     is_still_old
+    # The tablespace is free for the next upgrade, and the kept directory still has its files.
+    ends 1 '^$' compgen -G "$PGDATA/pg_tblspc/*/PG_18_*"
+    ls -d "$PGDATA".replaced-*/pg_tblspc/*/PG_18_*
 }
 
 # check CODE AGENT ARGUMENTS...: 0 is OK, 1 a warning, and 2 critical.

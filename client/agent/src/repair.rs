@@ -1,25 +1,30 @@
 //! Carries out the agent's duty in a repair, and reports the outcome until the log has it. No lease waits for this.
 
 use crate::observe::monitor::Monitor;
-use crate::postgres::{PostgresError, Server};
+use crate::postgres::{LiveGroup, PostgresError, Server, Upstream};
 use crate::{Config, with_causes};
 use regent_core::agent::{Agent, Duty, Job};
-use regent_core::log::repair::{Outcome, Progress};
+use regent_core::log::repair::{Outcome, Plan, Progress, Replacement};
+use regent_core::log::state::Group;
 use regent_proto::transport::warn_rarely;
 use regent_runtime::task;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 const REPORT_AGAIN: Duration = Duration::from_millis(500);
 const INSTALL_AGAIN: Duration = Duration::from_secs(5);
+/// The time between two looks for an abandoned copy.
+const TIDY_AGAIN: Duration = Duration::from_secs(5);
 
 pub(crate) struct Repairer {
-    queue: mpsc::UnboundedSender<(Duty, CancellationToken)>,
+    queue: mpsc::UnboundedSender<(Duty, Group, CancellationToken)>,
     /// Dropping it cancels the work, which cleans up before the next begins.
     present: Option<(Duty, DropGuard)>,
+    may_need_copy: Arc<AtomicBool>,
 }
 
 struct Worker {
@@ -36,32 +41,44 @@ impl Repairer {
     ) -> Repairer {
         let (queue, mut duties) = mpsc::unbounded_channel();
         let worker = Worker { server, monitor, configs };
+        let may_need_copy = Arc::new(AtomicBool::new(true));
+        let is_copy_kept = may_need_copy.clone();
         task::auxiliary("repairs", async move {
-            while let Some((duty, cancel)) = duties.recv().await {
-                Box::pin(worker.fulfill(duty, cancel)).await;
+            loop {
+                match timeout(TIDY_AGAIN, duties.recv()).await {
+                    Ok(Some((duty, group, cancel))) => Box::pin(worker.fulfill(duty, &group, cancel)).await,
+                    Ok(None) => return,
+                    Err(_) if is_copy_kept.load(Ordering::SeqCst) => {}
+                    Err(_) => {
+                        if let Err(error) = worker.server.remove_abandoned_copy().await {
+                            warn_rarely(format!("an unfinished copy stays: {}", with_causes(&error)));
+                        }
+                    }
+                }
             }
         });
-        Repairer { queue, present: None }
+        Repairer { queue, present: None, may_need_copy }
     }
 
     /// Call this only when the agent's record is on disk.
     pub fn follow(&mut self, agent: &Agent) {
+        self.may_need_copy.store(agent.may_need_copy(), Ordering::SeqCst);
         let duty = agent.duty();
         self.present.take_if(|(present, _)| Some(&*present) != duty.as_ref());
-        if let (None, Some(duty)) = (&self.present, duty)
+        if let (None, Some(duty), Some(group)) = (&self.present, duty, agent.group())
             && agent.may_begin_duty()
         {
             let cancel = CancellationToken::new();
-            let _ = self.queue.send((duty.clone(), cancel.clone())); // the status shows a crashed task
+            let _ = self.queue.send((duty.clone(), group.clone(), cancel.clone())); // the status shows a crashed task
             self.present = Some((duty, cancel.drop_guard()));
         }
     }
 }
 
 impl Worker {
-    async fn fulfill(&self, duty: Duty, cancel: CancellationToken) {
+    async fn fulfill(&self, duty: Duty, group: &Group, cancel: CancellationToken) {
         while !cancel.is_cancelled() {
-            let outcome = Box::pin(self.work(&duty, &cancel)).await.unwrap_or_else(|error| {
+            let outcome = Box::pin(self.work(&duty, group, &cancel)).await.unwrap_or_else(|error| {
                 let why = with_causes(&error);
                 tracing::error!("the database cannot be replaced: {why}");
                 Outcome::Failed(why)
@@ -78,18 +95,58 @@ impl Worker {
         }
     }
 
-    async fn work(&self, duty: &Duty, cancel: &CancellationToken) -> Result<Outcome, PostgresError> {
+    async fn work(
+        &self,
+        duty: &Duty,
+        group: &Group,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, PostgresError> {
         let server = &self.server;
-        match &duty.job {
-            Job::ReportCopy => Ok(Outcome::Copied),
+        let ticket = duty.ticket;
+        let live = self.live(group);
+        let allowed = group.repairs.active().map(Replacement::allowed).unwrap_or_default();
+        Ok(match &duty.job {
+            Job::ReportCopy => Outcome::Copied,
+            Job::Compare(plan) => {
+                Outcome::Compared(server.compare_replacement(plan, ticket, &live, cancel).await?)
+            }
             Job::Check { major, is_source } => {
-                server.check_upgrade(*major, *is_source, cancel).await.map(|()| Outcome::Checked)
+                server.check_upgrade(*major, *is_source, cancel).await?;
+                if *is_source {
+                    let plan = Plan::Upgrade { major: *major, is_check: true };
+                    server.expect_allowed(&plan, ticket, &live, &allowed, cancel).await?;
+                }
+                Outcome::Checked
             }
             Job::Prepare(plan) => {
-                server.prepare_replacement(plan, duty.ticket, cancel).await.map(|()| Outcome::Prepared)
+                if matches!(plan, Plan::Restore { .. }) {
+                    server.expect_allowed(plan, ticket, &live, &allowed, cancel).await?;
+                }
+                server.prepare_replacement(plan, ticket, &live, cancel).await?;
+                Outcome::Prepared
             }
-            Job::Install(plan) => server.install_replacement(plan, duty.ticket).await.map(Outcome::Installed),
+            Job::Install(plan) => Outcome::Installed(server.install_replacement(plan, ticket).await?),
+        })
+    }
+
+    fn live(&self, group: &Group) -> LiveGroup {
+        let config = self.configs.borrow();
+        let mut live = LiveGroup {
+            system_id: group.system_id,
+            former_systems: group.repairs.former_systems.clone(),
+            timeline: group.timeline_of(group.last_epoch()).unwrap_or_default(),
+            ..LiveGroup::default()
+        };
+        for (name, instance) in &group.instances {
+            let address = config.routes.get(name.as_str()).unwrap_or(&instance.address);
+            let reached = Upstream::at(address).map(|at| (name.to_string(), at));
+            if group.primary.as_ref() == Some(name) {
+                live.primary = reached;
+            } else if !group.has_replaced_data(name) {
+                live.standbys.extend(reached);
+            }
         }
+        live
     }
 
     async fn report(&self, duty: &Duty, outcome: Outcome) {

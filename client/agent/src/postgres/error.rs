@@ -13,6 +13,18 @@ pub enum PostgresError {
     /// Why a restore or an upgrade cannot go on.
     #[error("{0}")]
     NoReplacement(String),
+    #[error(
+        "no room for {}: its file system is down to the reserve of {} MiB. Free some space, for example of old \
+         *.replaced-TIME directories or an unpacked backup",
+        .path.display(), .reserve >> 20
+    )]
+    AtReserve { path: PathBuf, reserve: u64 },
+    #[error(
+        "no room for a copy of {} MiB: only {} MiB are free above the reserve at {}. Free some space, for example of \
+         old *.replaced-TIME directories",
+        .needed >> 20, .usable >> 20, .path.display()
+    )]
+    CopyTooLarge { path: PathBuf, usable: u64, needed: u64 },
     #[error("setting {setting}: expected {expected}, got {got:?}")]
     Setting { setting: String, expected: &'static str, got: String },
     #[error("parameter {name} is set by the agent itself: take it out of `parameters`{}", instead(.name))]

@@ -78,6 +78,7 @@ pub(crate) use own::items;
 pub use probe::ProbeSessions;
 pub(crate) use process::works_in;
 pub use refresh::Refreshed;
+pub use replace::LiveGroup;
 pub(crate) use replace::stop_upgrade_servers;
 pub use rewind::Rewind;
 pub use role::ReplicationRole;
@@ -89,7 +90,7 @@ pub use settings::{ConnectionParameters, Gate, RunAs, Secret, Settings, Upstream
 pub use slots::{Owner, Slot, Slots, slot_name};
 pub use survey::{Change, Live, Survey};
 pub use synchronous::{Synchronous, at_places, is_own, places, wanted};
-pub use tail::KeptTail;
+pub use tail::{KeptTail, LostWal};
 pub use takeover::Back;
 pub(crate) use timelines::history_name;
 pub(crate) use union::{DumpRequest, Links, Remote, Slot as LinkSlot};

@@ -16,7 +16,7 @@ use super::{login, session};
 /// The end of a file's name that only unlogged tables, indexes and sequences have: their empty copy.
 const EMPTY_COPY: &str = "_init";
 
-const DATABASES: &str =
+pub(super) const DATABASES: &str =
     "select datname::text from pg_database where datallowconn and datconnlimit <> -2 order by datname";
 const TABLES: &str = "select count(*) from pg_class where relpersistence = 'u' and relkind = 'r'";
 
@@ -80,7 +80,11 @@ async fn count_by_sql(settings: &Settings) -> Result<i64, PostgresError> {
     Ok(tables)
 }
 
-async fn ask(settings: &Settings, database: &str, question: &str) -> Result<Vec<Row>, PostgresError> {
+pub(super) async fn ask(
+    settings: &Settings,
+    database: &str,
+    question: &str,
+) -> Result<Vec<Row>, PostgresError> {
     let settings = Settings { database: database.to_owned(), ..settings.clone() };
     let (client, driver) = login::connect(&settings).await?;
     let rows = client.query(question, &[]).await;

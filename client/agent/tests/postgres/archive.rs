@@ -97,7 +97,7 @@ async fn a_restore_with_the_defaults_has_every_archived_row() {
 }
 
 /// A backup of the running server.
-fn backed_up(bench: &Bench, server: &Server) -> PathBuf {
+pub fn backed_up(bench: &Bench, server: &Server) -> PathBuf {
     let backup = bench.path("backup");
     let copied = as_ordinary_user(program(server, "pg_basebackup"))
         .env("PGPASSWORD", "it's \\ secret")
@@ -111,7 +111,7 @@ fn backed_up(bench: &Bench, server: &Server) -> PathBuf {
 }
 
 /// The rows in a backup of the stopped server `of` after a restore with PostgreSQL's defaults.
-async fn restored_rows(of: &Server, backup: &Path, restore_command: &str) -> i64 {
+pub async fn restored_rows(of: &Server, backup: &Path, restore_command: &str) -> i64 {
     std::fs::write(backup.join("recovery.signal"), "").unwrap();
     let mut restored = as_ordinary_user(program(of, "postgres"))
         .arg("-D")
@@ -324,4 +324,34 @@ async fn no_wal_joins_the_timeline_of_another_server_in_the_archive() {
     })
     .await;
     assert!(!archive.join(name).exists());
+}
+
+/// The lost side of a forced failover goes on. It stores the history of timeline 4 just before the new primary does, and
+/// has left timeline 1 in the same segment.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_backup_stays_usable_while_both_sides_archive() {
+    let bench = Bench::new();
+    let archive = archive_in(&bench);
+    let to = archive.display();
+    let store = format!(
+        "case %f in 00000004.history|*.partial) echo 1 0/F000000 > {to}/%f;; esac; \
+         test ! -f {to}/%f && echo %f >> {to}/order && cp %p {to}/%f"
+    );
+    let fetch = format!("cp {to}/%f %p");
+    let a = new_primary(archives(&bench, "a", &archive)).await;
+    let backup = backed_up(&bench, &a);
+    let commands = [("archive_command", store.as_str()), ("restore_command", &fetch)];
+    let b = new_standby(with_parameters(archives(&bench, "b", &archive), &commands), &a).await;
+    sql(&a, "insert into t values (1)").await;
+    shows_rows(&b, 1).await;
+    a.stop(Mode::Immediate, PATIENCE).await.unwrap();
+    promoted_with(&b, Histories::Archived).await;
+    archived(&b, 2).await;
+
+    // Until the lowest one is there, a restore sees none of them.
+    let order = std::fs::read_to_string(archive.join("order")).unwrap();
+    let histories: Vec<&str> = order.lines().filter_map(|name| name.strip_suffix(".history")).collect();
+    assert_eq!(histories, ["00000005", "00000003", "00000002"]);
+    b.stop(Mode::Fast, PATIENCE).await.unwrap();
+    assert_eq!(restored_rows(&a, &backup, &fetch).await, 2);
 }

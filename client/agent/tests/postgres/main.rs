@@ -28,6 +28,7 @@ mod rejoin;
 mod relay;
 mod reload;
 mod replication;
+mod restore;
 mod role;
 mod service;
 mod setup;

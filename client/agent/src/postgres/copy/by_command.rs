@@ -4,6 +4,7 @@
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use nix::unistd::Uid;
@@ -41,7 +42,8 @@ impl Server {
         let _alone = self.changing.lock().await;
         let scratch = self.begin_copy().await?;
         self.choose_programs_for(upstream).await;
-        let copied = self.have_copied(by, upstream, system_id, &scratch, progress).await;
+        let copying = Box::pin(self.have_copied(by, upstream, system_id, &scratch, progress));
+        let copied = self.within_room(&AtomicU64::new(0), copying).await;
         self.end_copy(scratch, copied, upstream).await
     }
 

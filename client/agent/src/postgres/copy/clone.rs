@@ -1,6 +1,7 @@
 //! Clones the upstream.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::binaries::Binaries;
 use super::config::Streams;
@@ -10,6 +11,7 @@ use super::error::PostgresError;
 use super::settings::{Settings, Upstream};
 use super::{
     Server, Synchronous, config, configure, conninfo, elsewhere, files, hostaddr, lockfile, place, recovery,
+    room,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +51,21 @@ impl Server {
         .await?;
         self.renew_claim()?;
         Ok(scratch)
+    }
+
+    /// Removes the copy that a canceled task or a killed agent has left. No start of the server waits for that.
+    pub async fn remove_abandoned_copy(&self) -> Result<(), PostgresError> {
+        let data_dir = self.data_dir().to_owned();
+        let found = files::off_thread(move || {
+            elsewhere::remove_given_up(&data_dir)?;
+            Ok(place::unfinished(&data_dir).exists().then_some(data_dir))
+        });
+        let Some(data_dir) = found.await? else { return Ok(()) };
+        let Ok(alone) = self.changing.try_lock() else { return Ok(()) };
+        self.renew_claim()?;
+        let data_dir = files::off_thread(move || elsewhere::give_up(&data_dir).map(|()| data_dir)).await?;
+        drop(alone);
+        files::off_thread(move || elsewhere::remove_given_up(&data_dir)).await
     }
 
     /// Puts the copy in place. After a failure it removes the unfinished copy.
@@ -93,7 +110,24 @@ impl Server {
             .arg("-d")
             .arg(hostaddr::add(&conninfo::of_copy(&self.settings, upstream, None)))
             .args(["--wal-method=stream", "--checkpoint=fast", "--progress", "--no-password"]);
-        tool.args(tablespaces).run_with_progress(progress).await.map(drop)
+        let needed = AtomicU64::new(0);
+        let mut listen = |line: &str| {
+            needed.store(bytes_left(line).unwrap_or(0), Ordering::Relaxed);
+            progress(line);
+        };
+        self.within_room(&needed, Box::pin(tool.args(tablespaces).run_with_progress(&mut listen)))
+            .await
+            .map(drop)
+    }
+
+    /// Ends the work on the unfinished copy before that fills a disk.
+    pub(crate) async fn within_room<T>(
+        &self,
+        needed: &AtomicU64,
+        work: impl Future<Output = Result<T, PostgresError>>,
+    ) -> Result<T, PostgresError> {
+        let data_dir = self.data_dir().to_owned();
+        room::guard(move || elsewhere::places(&data_dir), needed, work).await
     }
 
     /// Changes to the programs of the upstream's major version, if they are installed and neither `bin_dir` nor an
@@ -134,6 +168,12 @@ impl Server {
             _ => Ok(()),
         }
     }
+}
+
+/// Reads a progress line of `pg_basebackup`: `120/23456 kB (0%), 0/1 tablespace`.
+fn bytes_left(line: &str) -> Option<u64> {
+    let (done, total) = line.split_once(" kB")?.0.split_once('/')?;
+    Some(total.parse::<u64>().ok()?.saturating_sub(done.parse().ok()?).saturating_mul(1024))
 }
 
 /// The copy is fully configured before it gets the name of the data directory, so it can never start as a

@@ -13,7 +13,7 @@ use crate::tasks::work;
 
 use super::error::PostgresError;
 use super::settings::{RunAs, Settings, Upstream, sibling};
-use super::{Server, files, place};
+use super::{Server, files, place, room};
 
 /// The beginning of the name of each directory that is made for a copy.
 const PREFIX: &str = "regent-";
@@ -71,7 +71,10 @@ pub(crate) fn move_wal(settings: &Settings, copy: &Path) -> Result<(), PostgresE
 
 fn move_to(settings: &Settings, wal: &Path, present: &Path) -> Result<(), PostgresError> {
     let made = make(settings, present)?;
-    let moved = copy_all(wal, &made, settings.run_as).and_then(|()| link(wal, &made));
+    let needed = files::entries(wal.to_owned()).filter_map(|file| Some(file.metadata().ok()?.len())).sum();
+    let moved = room::expect(std::slice::from_ref(&made), needed)
+        .and_then(|()| copy_all(wal, &made, settings.run_as))
+        .and_then(|()| link(wal, &made));
     if moved.is_err() {
         place::discard_scratch(&made);
     }
@@ -140,6 +143,13 @@ fn record(data_dir: &Path) -> PathBuf {
     sibling(&place::unfinished(data_dir), "elsewhere")
 }
 
+/// All directories that the unfinished copy writes to, as far as they exist yet.
+pub(crate) fn places(data_dir: &Path) -> Vec<PathBuf> {
+    let mut places = room::places(&place::unfinished(data_dir));
+    places.extend(fs::read_to_string(record(data_dir)).unwrap_or_default().lines().map(PathBuf::from));
+    places
+}
+
 /// The copy has taken its place: its directories are no longer those of an unfinished one.
 pub(crate) fn keep(data_dir: &Path) -> Result<(), PostgresError> {
     files::remove_if_there(&record(data_dir))
@@ -155,6 +165,32 @@ pub(crate) fn discard(data_dir: &Path) -> Result<(), PostgresError> {
         }
     }
     keep(data_dir)
+}
+
+/// Frees the name of the unfinished copy at once. [`remove_given_up`] may take long.
+pub(crate) fn give_up(data_dir: &Path) -> Result<(), PostgresError> {
+    let dir = given_up(data_dir);
+    let copy = place::unfinished(data_dir);
+    let renamed =
+        fs::rename(&copy, &dir).and_then(|()| fs::rename(record(data_dir), sibling(&dir, "elsewhere")));
+    files::if_found(renamed).map(drop).map_err(PostgresError::file("move aside", copy))
+}
+
+pub(crate) fn remove_given_up(data_dir: &Path) -> Result<(), PostgresError> {
+    let dir = given_up(data_dir);
+    let record = sibling(&dir, "elsewhere");
+    let paths = fs::read_to_string(&record).unwrap_or_default();
+    // First, because a later upgrade uses the same paths.
+    files::remove_if_there(&record)?;
+    for path in paths.lines().map(Path::new).chain([dir.as_path()]) {
+        files::if_found(fs::remove_dir_all(path))
+            .map_err(PostgresError::file("remove the unfinished", path))?;
+    }
+    Ok(())
+}
+
+fn given_up(data_dir: &Path) -> PathBuf {
+    sibling(&place::unfinished(data_dir), "removing")
 }
 
 #[cfg(test)]

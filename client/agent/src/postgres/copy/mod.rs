@@ -12,6 +12,7 @@ pub(super) mod place;
 pub(super) mod reach;
 pub(super) mod recovery;
 pub(super) mod rewind;
+pub(super) mod room;
 pub(super) mod survey;
 pub(super) mod takeover;
 

@@ -10,7 +10,7 @@ const SIGNAL: &str = "recovery.signal";
 /// The beginning of all parameters that belong to a target.
 pub(crate) const TARGET: &str = "recovery_target";
 /// Each of these is a target.
-const TARGETS: [&str; 5] =
+pub(crate) const TARGETS: [&str; 5] =
     [TARGET, "recovery_target_lsn", "recovery_target_name", "recovery_target_time", "recovery_target_xid"];
 const DETAILS: [&str; 3] =
     ["recovery_target_action", "recovery_target_inclusive", "recovery_target_timeline"];

@@ -4,99 +4,306 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
 
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::{AccessFlags, access};
+use regent_core::ids::Revision;
+use regent_core::log::review::Review;
+use regent_core::postgres::recovered::{self, Origin, Wal};
 use regent_core::postgres::setup::CAPACITY_PARAMETERS;
 
-use super::{Parameters, unfit};
+use super::archive::{self, Archive};
+use super::journal::{self, Goal, Journal};
+use super::{LiveGroup, Parameters, unfit};
+use crate::postgres::copy::room;
 use crate::postgres::error::PostgresError;
 use crate::postgres::files::{self, off_thread};
 use crate::postgres::restore::RESTORE;
-use crate::postgres::{Directory, Server, Settings, conf, directory, lockfile, own, place, recovery, role};
+use crate::postgres::{
+    Cluster, Directory, Server, Settings, conf, config, directory, lineage, lockfile, own, place, recovery,
+    role,
+};
 
 /// Holds the target time of the recovery, for an attempt that finds it finished.
 const TARGET_FILE: &str = "regent.target";
+const TARGET_TIME: &str = "recovery_target_time";
+const TARGET_TIMELINE: &str = "recovery_target_timeline";
+/// Without an archive, recovery ends with the WAL in the backup.
+const NO_ARCHIVE: &str = "false";
+
+pub(super) struct Backup<'a> {
+    pub dir: &'a Path,
+    /// This instance, with the programs of the backup's version.
+    pub server: Box<Server>,
+    pub cluster: Cluster,
+    /// The size of a WAL file, in bytes.
+    pub segment: u64,
+    checkpoint_time: String,
+}
 
 impl Server {
-    pub(super) async fn recover_backup(
+    pub(super) async fn review_backup(
         &self,
         dir: &Path,
         target_time: Option<&str>,
-    ) -> Result<(), PostgresError> {
-        let shown = dir.display();
-        let Some(major) = directory::read_version(dir) else {
+        ticket: Revision,
+        group: &LiveGroup,
+    ) -> Result<Review, PostgresError> {
+        let mut backup = Box::pin(self.open_backup(dir)).await?;
+        // The backup may have been unpacked anew over a recovered one.
+        if backup.needs_recovery() || !self.is_marked(dir, ticket) {
+            Box::pin(self.recover_backup(&mut backup, target_time, ticket, group)).await?;
+            self.mark_complete(dir, ticket).await?;
+        }
+        let system_id = backup.cluster.system_id;
+        let origin = if group.system_id == Some(system_id) {
+            let live = Box::pin(self.live_instance(group, system_id, backup.segment)).await;
+            if let Some(command) = self.own_restore_command() {
+                backup.archive(&command).expect_no_twin(&backup.wal(), live.as_ref()).await?;
+            }
+            Origin::Present(live)
+        } else if self.has_had(group, system_id) {
+            Origin::Former
+        } else {
+            Origin::Other { system_id }
+        };
+        // Without a journal, the operator has finished the recovery, or there was none to do.
+        let Some(journal) = Journal::read(dir)? else {
+            return Ok(recovered::review(&backup.wal(), None, &origin));
+        };
+        let mut review = recovered::review(&backup.replayed(), journal.last_commit.as_deref(), &origin);
+        review.unexpected.extend(journal.shortfall);
+        Ok(review)
+    }
+
+    /// The number up to which the restored database must archive no history.
+    pub(super) async fn settled_after_restore(
+        &self,
+        dir: &Path,
+        group: &LiveGroup,
+    ) -> Result<u32, PostgresError> {
+        let backup = Box::pin(self.open_backup(dir)).await?;
+        if group.system_id == Some(backup.cluster.system_id) {
+            // The gaps stay that were left since the backup.
+            return Ok(archive::settled(self.data_dir()));
+        }
+        match self.own_restore_command() {
+            Some(command) if backup.archive(&command).belongs_to(&backup.wal(), group).await? => {
+                Ok(archive::settled(dir))
+            }
+            _ => Ok(archive::gap_after(group).max(backup.cluster.timeline)),
+        }
+    }
+
+    async fn open_backup<'a>(&self, dir: &'a Path) -> Result<Backup<'a>, PostgresError> {
+        let server = Box::new(self.with_version(version_of(dir)?).await?);
+        let cluster = inspect(&server, dir).await?;
+        let control = server.tool("pg_controldata").env("TZ", "UTC").arg("-D").arg(dir).run().await?.stdout;
+        let [segment, time] = ["Bytes per WAL segment:", "Time of latest checkpoint:"]
+            .map(|name| control.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim());
+        let Some(segment) = segment.parse().ok().filter(lineage::is_segment_size) else {
             return Err(unfit(format!(
-                "{shown} is no data directory that the agent can read: unpack the backup there. A finished restore \
-                 has moved it to data_dir"
+                "the control file in {} is damaged: use another backup",
+                dir.display()
             )));
         };
-        expect_movable(dir, self.data_dir())?;
-        let _lock = lock(dir)?;
-        let new = self.with_version(major).await?;
-        let cluster = match directory::inspect(dir, &new.binaries, self.settings.run_as).await? {
-            Directory::Cluster(cluster) => cluster,
-            Directory::Foreign { what } => return Err(unfit(format!("{shown} holds {what}"))),
-            Directory::Missing | Directory::Empty => return Err(unfit(format!("{shown} is empty"))),
-        };
-        let needs_recovery =
-            cluster.was_standby() || cluster.standby_signal || recovery::expect_ended(dir).is_err();
-        expect_separate(dir, self.data_dir(), needs_recovery)?;
+        Ok(Backup { dir, server, cluster, segment, checkpoint_time: format!("{time} UTC") })
+    }
 
-        let mut parameters = new.isolated(dir, "");
-        // The backup's own file may have a recovery target.
-        let main = dir.join("postgresql.conf");
-        let main = if main.exists() { main } else { self.settings.main_file(self.data_dir()) };
-        parameters.push(("config_file", main.display().to_string()));
-        parameters
-            .extend(CAPACITY_PARAMETERS.into_iter().zip(cluster.capacity.0.map(|value| value.to_string())));
-        parameters
-            .extend(["hot_standby", "default_transaction_read_only"].map(|name| (name, "off".to_owned())));
-        if needs_recovery {
-            let settings = Settings::clone(&self.settings);
-            let backup = dir.to_owned();
-            let target = target_time.map(str::to_owned);
-            parameters.extend(off_thread(move || request_recovery(&settings, &backup, target)).await?);
+    async fn recover_backup(
+        &self,
+        backup: &mut Backup<'_>,
+        target_time: Option<&str>,
+        ticket: Revision,
+        group: &LiveGroup,
+    ) -> Result<(), PostgresError> {
+        let dir = backup.dir;
+        let owner = self.settings.run_as;
+        expect_separate(dir, self.data_dir(), backup.needs_recovery())?;
+        files::close_to_others(dir);
+        let live = Box::pin(self.live_instance(group, backup.cluster.system_id, backup.segment)).await;
+        let journal = if backup.needs_recovery() {
+            let command = Box::pin(backup.restore_command(group)).await?;
+            let goal = backup.goal(target_time, &command)?;
+            let mut journal = Journal { command, goal, ticket, live, last_commit: None, shortfall: None };
+            journal.write(dir, owner).await?;
+            journal.last_commit = Box::pin(backup.replay(&journal, target_time)).await?;
+            journal.write(dir, owner).await?;
+            Some(journal)
         } else if target_time.is_some()
             && fs::read_to_string(dir.join(TARGET_FILE)).ok().as_deref() != target_time
         {
             return Err(unfit(format!(
-                "{shown} has finished its recovery: leave out --target-time, or unpack the backup again"
+                "{} has finished its recovery: leave out --target-time, or unpack the backup again",
+                dir.display()
             )));
+        } else {
+            backup.server.run_single_user(dir, backup.parameters(), replication_role(&self.settings)).await?;
+            Journal::read(dir)?
+                .map(|last| if last.ticket == ticket { last } else { Journal { ticket, live, ..last } })
+        };
+        backup.cluster = inspect(&backup.server, dir).await?;
+        if let Some(mut journal) = journal {
+            // A finished recovery gets no further, even if the evidence of its shortfall is gone.
+            if journal.shortfall.is_none() {
+                journal.shortfall = Box::pin(backup.shortfall(&journal)).await?;
+            }
+            journal.write(dir, owner).await?;
         }
-        files::close_to_others(dir);
-        new.run_single_user(dir, parameters, replication_role(&self.settings)).await?;
 
-        let backup = dir.to_owned();
+        let path = dir.to_owned();
         // The command of a backup tool names this directory.
-        off_thread(move || recovery::end(&backup).and_then(|()| own::take_out(&backup, &[RESTORE]))).await?;
-        new.configure_replacement(dir, &self.own_libraries()?).await?;
+        off_thread(move || recovery::end(&path).and_then(|()| own::take_out(&path, &[RESTORE]))).await?;
+        backup.server.configure_replacement(dir, &self.own_libraries()?).await?;
         // Not every backup tool flushes its files.
-        new.tool("initdb").args(["--sync-only", "-D"]).arg(dir).run().await.map(drop)
+        backup.server.tool("initdb").args(["--sync-only", "-D"]).arg(dir).run().await.map(drop)
+    }
+
+    fn own_restore_command(&self) -> Option<String> {
+        let command = match self.settings.filed(self.data_dir()) {
+            Ok(mut filed) => filed.remove(RESTORE),
+            Err(_) => self.settings.parameter(RESTORE).map(str::to_owned),
+        };
+        command.filter(|command| !command.is_empty())
     }
 }
 
-fn request_recovery(
-    settings: &Settings,
-    dir: &Path,
-    target_time: Option<String>,
-) -> Result<Parameters, PostgresError> {
-    files::write_whole(&dir.join(TARGET_FILE), target_time.as_deref().unwrap_or_default(), settings.run_as)?;
-    files::write_whole(&dir.join("recovery.signal"), "", settings.run_as)?;
-    files::remove_if_there(&dir.join("standby.signal"))?;
-    let of_tool =
-        conf::read_if_there(&dir.join(own::AUTO_FILE))?.remove(RESTORE).map(|setting| setting.value);
-    let filed = [settings.data_dir.as_path(), dir].map(|dir| settings.filed(dir).ok()?.remove(RESTORE));
-    let command = [of_tool].into_iter().chain(filed).flatten().find(|command| !command.is_empty());
-    let mut parameters = vec![
-        // Without an archive, recovery ends with the WAL in the backup.
-        (RESTORE, command.unwrap_or_else(|| "false".to_owned())),
-        ("recovery_target_action", "promote".to_owned()),
-        ("recovery_min_apply_delay", "0".to_owned()),
-    ];
-    parameters.extend(target_time.map(|time| ("recovery_target_time", time)));
-    Ok(parameters)
+impl Backup<'_> {
+    fn needs_recovery(&self) -> bool {
+        self.cluster.was_standby() || self.cluster.standby_signal || recovery::expect_ended(self.dir).is_err()
+    }
+
+    pub fn wal(&self) -> Wal {
+        archive::wal_in(self.dir, &self.cluster)
+    }
+
+    pub fn archive<'a>(&'a self, command: &'a str) -> Archive<'a> {
+        let run_as = self.server.settings.run_as;
+        Archive { command, dir: self.dir, system_id: self.cluster.system_id, segment: self.segment, run_as }
+    }
+
+    /// The backup's own file may have a recovery target.
+    fn main_file(&self) -> PathBuf {
+        let own = self.dir.join("postgresql.conf");
+        if own.exists() { own } else { self.server.settings.main_file(self.server.data_dir()) }
+    }
+
+    /// A parameter as the backup has it, unless it is empty.
+    fn setting(&self, name: &str) -> Result<Option<String>, PostgresError> {
+        let mut found = conf::read_if_there(&self.main_file())?;
+        for file in [config::FIXED_FILE, own::AUTO_FILE] {
+            found.extend(conf::read_if_there(&self.dir.join(file))?);
+        }
+        Ok(found.remove(name).map(|setting| setting.value).filter(|value| !value.is_empty()))
+    }
+
+    pub fn parameters(&self) -> Parameters {
+        let mut parameters = self.server.isolated(self.dir, "");
+        parameters.push(("config_file", self.main_file().display().to_string()));
+        parameters.extend(
+            CAPACITY_PARAMETERS.into_iter().zip(self.cluster.capacity.0.map(|value| value.to_string())),
+        );
+        parameters
+            .extend(["hot_standby", "default_transaction_read_only"].map(|name| (name, "off".to_owned())));
+        parameters
+    }
+
+    /// That of the backup tool, or else of the instance. After an upgrade, the instance may have a new archive.
+    async fn restore_command(&self, group: &LiveGroup) -> Result<String, PostgresError> {
+        let is_of_tool = conf::read_if_there(&self.dir.join(own::AUTO_FILE))?.contains_key(RESTORE);
+        let is_present = group.system_id == Some(self.cluster.system_id);
+        let wal = self.wal();
+        Ok(match (self.setting(RESTORE)?, self.server.own_restore_command()) {
+            (Some(of_backup), Some(own)) => {
+                let is_own_right =
+                    !is_of_tool && (is_present || self.archive(&own).has(&wal, wal.end).await?);
+                if is_own_right { own } else { of_backup }
+            }
+            (of_backup, own) => own.or(of_backup).unwrap_or_else(|| NO_ARCHIVE.to_owned()),
+        })
+    }
+
+    fn is_own_timeline(&self) -> Result<bool, PostgresError> {
+        Ok(self.setting(TARGET_TIMELINE)?.is_some_and(|timeline| timeline != "latest"))
+    }
+
+    fn goal(&self, target_time: Option<&str>, command: &str) -> Result<Goal, PostgresError> {
+        if let Some(target) = target_time.map(str::to_owned).or(self.setting(TARGET_TIME)?) {
+            return Ok(Goal::Time { target, checkpoint: self.checkpoint_time.clone() });
+        }
+        for name in recovery::TARGETS {
+            if self.setting(name)?.is_some() {
+                return Ok(Goal::Certain);
+            }
+        }
+        let is_archived = self.setting("archive_mode")?.is_some_and(|mode| mode != "off")
+            && self.setting("archive_command")?.or(self.setting("archive_library")?).is_some();
+        if command == NO_ARCHIVE && !is_archived {
+            return Ok(Goal::Certain);
+        }
+        Ok(Goal::End { is_own_timeline: self.is_own_timeline()? })
+    }
+
+    /// Returns the time of the last commit that was replayed.
+    async fn replay(
+        &self,
+        journal: &Journal,
+        target_time: Option<&str>,
+    ) -> Result<Option<String>, PostgresError> {
+        let mut parameters = self.parameters();
+        if !self.is_own_timeline()? {
+            let timeline =
+                self.archive(&journal.command).timeline_after(&self.wal(), journal.live.as_ref()).await?;
+            parameters
+                .push((TARGET_TIMELINE, timeline.map_or("current".to_owned(), |number| number.to_string())));
+        }
+        // PostgreSQL reads a prepared transaction from the WAL once more.
+        let may_prune = parameters.contains(&("max_prepared_transactions", "0".to_owned()));
+        let dir = self.dir.to_owned();
+        let owner = self.server.settings.run_as;
+        let command = journal.command.clone();
+        let target = target_time.unwrap_or_default().to_owned();
+        let fetch = off_thread(move || {
+            files::write_whole(&dir.join(TARGET_FILE), &target, owner)?;
+            files::write_whole(&dir.join("recovery.signal"), "", owner)?;
+            files::remove_if_there(&dir.join("standby.signal"))?;
+            journal::begin_lists(&dir, &command, may_prune, owner)
+        });
+        parameters.extend([
+            (RESTORE, fetch.await?),
+            ("recovery_target_action", "promote".to_owned()),
+            ("recovery_min_apply_delay", "0".to_owned()),
+        ]);
+        parameters.extend(target_time.map(|time| (TARGET_TIME, time.to_owned())));
+        let dir = self.dir.to_owned();
+        let running =
+            self.server.run_single_user(self.dir, parameters, replication_role(&self.server.settings));
+        let log =
+            room::guard(move || room::places(&dir), &AtomicU64::new(0), Box::pin(running)).await?.stderr;
+        let line =
+            log.lines().rev().find_map(|line| line.split_once("last completed transaction was at log time "));
+        Ok(line.map(|(_, time)| time.trim().to_owned()))
+    }
+}
+
+fn version_of(dir: &Path) -> Result<u32, PostgresError> {
+    directory::read_version(dir).ok_or_else(|| {
+        unfit(format!(
+            "{} is no data directory that the agent can read: unpack the backup there. A finished restore has moved it \
+             to data_dir",
+            dir.display()
+        ))
+    })
+}
+
+async fn inspect(server: &Server, dir: &Path) -> Result<Cluster, PostgresError> {
+    match directory::inspect(dir, &server.binaries, server.settings.run_as).await? {
+        Directory::Cluster(cluster) => Ok(cluster),
+        Directory::Foreign { what } => Err(unfit(format!("{} holds {what}", dir.display()))),
+        Directory::Missing | Directory::Empty => Err(unfit(format!("{} is empty", dir.display()))),
+    }
 }
 
 /// The backup may be older than the role or its password. `CREATE ROLE` fails harmlessly if it is not.
@@ -130,7 +337,9 @@ fn expect_movable(dir: &Path, data_dir: &Path) -> Result<(), PostgresError> {
 }
 
 /// Refuses the directory of a running server, and that of another agent.
-fn lock(dir: &Path) -> Result<Option<Flock<File>>, PostgresError> {
+pub(super) fn claim(dir: &Path, data_dir: &Path) -> Result<Option<Flock<File>>, PostgresError> {
+    version_of(dir)?;
+    expect_movable(dir, data_dir)?;
     lockfile::refuse_running(dir)?;
     let opened = File::open(dir).map_err(PostgresError::file("open", dir))?;
     let lock = match Flock::lock(opened, FlockArg::LockExclusiveNonblock) {

@@ -1,18 +1,26 @@
 //! A new database for the whole group, from a backup (`backup`) or from `pg_upgrade` (`upgrade`). It is built beside
 //! the data directory, and marked as complete only after PostgreSQL has started on it. Each step can be repeated.
 
+mod archive;
 mod backup;
+mod dropped;
+mod evidence;
+mod journal;
+mod live;
 mod upgrade;
 pub(super) mod versions;
 
+pub use live::LiveGroup;
 pub(crate) use upgrade::stop_upgrade_servers;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use regent_core::ids::Revision;
 use regent_core::log::repair::{Database, Plan};
+use regent_core::log::review::{Difference, Review};
 use tokio_util::sync::CancellationToken;
 
 use super::configuration::own_files;
@@ -20,6 +28,7 @@ use super::copy::elsewhere;
 use super::error::PostgresError;
 use super::files::{self, off_thread};
 use super::own::{LIBRARIES, items};
+use super::tool::Said;
 use super::{Mode, Server, Settings, config, configure, directory, lockfile, log, place};
 
 /// Names the repair for which a directory is complete. It moves with the directory.
@@ -30,30 +39,68 @@ const STOP_PATIENCE: Duration = Duration::from_secs(30);
 type Parameters = Vec<(&'static str, String)>;
 
 impl Server {
-    /// Builds the new data directory, unless it is complete already.
-    pub(crate) async fn prepare_replacement(
+    /// Tells how the new database would differ from the live one. For that, a backup is recovered first.
+    pub async fn compare_replacement(
         &self,
         plan: &Plan,
         ticket: Revision,
+        group: &LiveGroup,
+        cancel: &CancellationToken,
+    ) -> Result<Review, PostgresError> {
+        let Plan::Restore { target_time, .. } = plan else {
+            return until_canceled(cancel, Box::pin(self.review_upgrade())).await;
+        };
+        let dir = self.replacement_dir(plan);
+        let _lock = backup::claim(&dir, self.data_dir())?;
+        let review =
+            until_canceled(cancel, Box::pin(self.review_backup(&dir, target_time.as_deref(), ticket, group)))
+                .await;
+        if review.is_err() {
+            off_thread(move || journal::remove_added_wal(&dir)).await?;
+        }
+        review
+    }
+
+    /// The last comparison before writes stop. The group may have changed while the question was open.
+    pub async fn expect_allowed(
+        &self,
+        plan: &Plan,
+        ticket: Revision,
+        group: &LiveGroup,
+        allowed: &BTreeSet<Difference>,
+        cancel: &CancellationToken,
+    ) -> Result<(), PostgresError> {
+        let review = self.compare_replacement(plan, ticket, group, cancel).await?;
+        review.objection(allowed).map_or(Ok(()), |why| Err(unfit(why)))
+    }
+
+    /// Completes the new data directory. A backup must have been compared.
+    pub async fn prepare_replacement(
+        &self,
+        plan: &Plan,
+        ticket: Revision,
+        group: &LiveGroup,
         cancel: &CancellationToken,
     ) -> Result<(), PostgresError> {
         let dir = self.replacement_dir(plan);
-        if self.is_marked(&dir, ticket) {
-            return Ok(());
-        }
-        match plan {
-            Plan::Restore { target_time, .. } => {
-                until_canceled(cancel, Box::pin(self.recover_backup(&dir, target_time.as_deref()))).await?;
+        let settled = match plan {
+            Plan::Restore { .. } => {
+                until_canceled(cancel, Box::pin(self.settled_after_restore(&dir, group))).await?
             }
-            Plan::Upgrade { major, .. } => Box::pin(self.upgrade(*major, cancel)).await?,
-        }
-        let mark = self.mark_text(ticket);
+            Plan::Upgrade { major, .. } => {
+                if !self.is_marked(&dir, ticket) {
+                    Box::pin(self.upgrade(*major, cancel)).await?;
+                    self.mark_complete(&dir, ticket).await?;
+                }
+                archive::gap_after(group)
+            }
+        };
         let owner = self.settings.run_as;
-        off_thread(move || files::write_whole(&dir.join(MARK), &mark, owner)).await
+        off_thread(move || archive::settle(&dir, settled, owner)).await
     }
 
     /// Stops PostgreSQL, moves its directory aside, and puts the prepared one in its place.
-    pub(crate) async fn install_replacement(
+    pub async fn install_replacement(
         &self,
         plan: &Plan,
         ticket: Revision,
@@ -76,16 +123,25 @@ impl Server {
                 );
             }
         }
+        let settings = Settings::clone(&self.settings);
         // Also after an interruption between the rename and these.
         off_thread(move || {
             files::sync_parent(&place::behind_links(&data_dir))?;
             files::remove_if_there(&files::rewind_mark(&data_dir))?;
+            journal::remove(&data_dir)?;
+            if let Err(error) = upgrade::clear_tablespaces(&settings) {
+                tracing::warn!(
+                    "the tablespaces keep files of a newer version: {}",
+                    crate::with_causes(&error)
+                );
+            }
             elsewhere::keep(&data_dir)
         })
         .await?;
         self.use_version(directory::read_version(self.data_dir()).unwrap_or(self.version())).await?;
         let cluster = self.expect_cluster().await?;
-        Ok(Database { system_id: cluster.system_id, timeline: cluster.timeline })
+        let timeline = cluster.timeline.max(archive::settled(self.data_dir()));
+        Ok(Database { system_id: cluster.system_id, timeline })
     }
 
     fn replacement_dir(&self, plan: &Plan) -> PathBuf {
@@ -99,6 +155,13 @@ impl Server {
 
     fn mark_text(&self, ticket: Revision) -> String {
         format!("{} {ticket}\n", self.settings.instance)
+    }
+
+    async fn mark_complete(&self, dir: &Path, ticket: Revision) -> Result<(), PostgresError> {
+        let path = dir.join(MARK);
+        let mark = self.mark_text(ticket);
+        let owner = self.settings.run_as;
+        off_thread(move || files::write_whole(&path, &mark, owner)).await
     }
 
     fn is_marked(&self, dir: &Path, ticket: Revision) -> bool {
@@ -134,7 +197,7 @@ impl Server {
         let mut parameters = self.isolated(dir, &libraries.join(","));
         // Never for a postmaster, whose command line says which instance owns the directory.
         parameters.push(("regent.lease_file", String::new()));
-        self.run_single_user(dir, parameters, String::new()).await
+        self.run_single_user(dir, parameters, String::new()).await.map(drop)
     }
 
     /// Keeps a server on `dir` away from the archive and the standbys of this instance.
@@ -158,13 +221,15 @@ impl Server {
         dir: &Path,
         parameters: Parameters,
         statements: String,
-    ) -> Result<(), PostgresError> {
+    ) -> Result<Said, PostgresError> {
         // The instance may be running, and has most of the memory.
         let modest = [
             "--shared_buffers=128MB",
             "--huge_pages=off",
             "--log_min_error_statement=panic",
             "--log_statement=none",
+            "--log_min_messages=warning",
+            "--lc_messages=C",
         ];
         let arguments = parameters.into_iter().map(|(name, value)| format!("--{name}={value}"));
         let tool = self.tool("postgres").args(["--single", "-D"]).arg(dir).args(modest).args(arguments);
@@ -173,7 +238,7 @@ impl Server {
             Err(PostgresError::Tool { output, .. }) => {
                 Err(unfit(format!("PostgreSQL {} does not start: {}", self.version(), last_words(&output))))
             }
-            ended => ended.map(drop),
+            ended => ended,
         }
     }
 }
@@ -186,11 +251,15 @@ fn last_words(output: &str) -> String {
     last.map(|line| log::parts(line).map_or(*line, |(_, message)| message)).collect::<Vec<_>>().join("; ")
 }
 
-async fn until_canceled(
+async fn until_canceled<T>(
     cancel: &CancellationToken,
-    work: impl Future<Output = Result<(), PostgresError>>,
-) -> Result<(), PostgresError> {
+    work: impl Future<Output = Result<T, PostgresError>>,
+) -> Result<T, PostgresError> {
     cancel.run_until_cancelled(work).await.unwrap_or_else(|| Err(unfit("it was canceled".to_owned())))
+}
+
+fn remove(dir: &Path) -> Result<(), PostgresError> {
+    files::if_found(fs::remove_dir_all(dir)).map(drop).map_err(PostgresError::file("remove", dir))
 }
 
 fn unfit(why: String) -> PostgresError {

@@ -1,22 +1,23 @@
 //! Runs `pg_upgrade`. It copies the files, so the old data directory stays usable whatever happens.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use tokio_util::sync::CancellationToken;
 
-use super::{Parameters, unfit, until_canceled};
-use crate::postgres::copy::elsewhere;
+use super::{Parameters, remove, unfit, until_canceled};
+use crate::postgres::copy::{elsewhere, room};
 use crate::postgres::error::PostgresError;
 use crate::postgres::files::{self, off_thread};
 use crate::postgres::lockfile::{self, Holder};
 use crate::postgres::process::kill_leftovers;
 use crate::postgres::settings::sibling;
 use crate::postgres::tool::Tool;
-use crate::postgres::{Server, Settings, place, tail};
+use crate::postgres::{Server, Settings, directory, place, tail};
 
 /// From this version on, `initdb` enables checksums unless told otherwise.
 const CHECKSUMS_BY_DEFAULT: u32 = 18;
@@ -64,7 +65,7 @@ impl Server {
             let jobs = std::thread::available_parallelism().map_or(1, usize::from).min(8);
             self.run_pg_upgrade(&new, &dir, &["--jobs", &jobs.to_string()]).await
         });
-        let upgraded = until_canceled(cancel, upgrading).await;
+        let upgraded = until_canceled(cancel, self.within_room(&AtomicU64::new(0), upgrading)).await;
         stop_upgrade_servers(self.data_dir()).await?;
         let settings = Settings::clone(&self.settings);
         off_thread(move || {
@@ -183,8 +184,40 @@ fn check_dir(data_dir: &Path) -> PathBuf {
     sibling(&place::behind_links(data_dir), "upgrade-check")
 }
 
-fn remove(dir: &Path) -> Result<(), PostgresError> {
-    files::if_found(fs::remove_dir_all(dir)).map(drop).map_err(PostgresError::file("remove", dir))
+/// After a rollback, the newer version's files in each tablespace would block the next upgrade. They move into a
+/// directory with the name of the kept data directory, whose link follows them.
+pub(super) fn clear_tablespaces(settings: &Settings) -> Result<(), PostgresError> {
+    let present = directory::read_version(&settings.data_dir);
+    let used: Vec<PathBuf> = files::entries(settings.data_dir.join("pg_tblspc"))
+        .filter_map(|link| link.canonicalize().ok())
+        .collect();
+    for kept in place::replaced(&settings.data_dir)? {
+        let Some(major) = directory::read_version(&kept).filter(|major| Some(*major) > present) else {
+            continue;
+        };
+        lockfile::refuse_running(&kept)?;
+        for link in files::entries(kept.join("pg_tblspc")).collect::<Vec<_>>() {
+            let Some(shared) = link.canonicalize().ok().filter(|place| used.contains(place)) else {
+                continue;
+            };
+            let own = shared.join(kept.file_name().unwrap_or_default());
+            files::make_directory(&own, settings.run_as)?;
+            for path in files::entries(shared) {
+                let name = path.file_name().unwrap_or_default();
+                if name.to_string_lossy().starts_with(&format!("PG_{major}_")) {
+                    fs::rename(&path, own.join(name)).map_err(PostgresError::file("move aside", &path))?;
+                }
+            }
+            files::sync_parent(&own)?;
+            let new = kept.join("regent.link");
+            files::remove_if_there(&new)?;
+            symlink(&own, &new)
+                .and_then(|()| fs::rename(&new, &link))
+                .map_err(PostgresError::file("link", &link))?;
+            files::sync_parent(&link)?;
+        }
+    }
+    Ok(())
 }
 
 /// The options pass two shells: inside double quotes to `pg_ctl`, and from there to `postgres`.
@@ -209,18 +242,7 @@ fn expect_room(data_dir: &Path) -> Result<(), PostgresError> {
             .sum();
         needs.entry(found.dev()).or_insert((database, 0)).1 += bytes;
     }
-    for (path, needed) in needs.into_values() {
-        let free = files::room_in(&path)?;
-        if free < needed {
-            return Err(unfit(format!(
-                "the file system of {} has {} MiB free, and the upgraded copy needs {} MiB",
-                path.display(),
-                free >> 20,
-                needed >> 20
-            )));
-        }
-    }
-    Ok(())
+    needs.into_values().try_for_each(|(path, needed)| room::expect(&[path], needed))
 }
 
 #[cfg(test)]

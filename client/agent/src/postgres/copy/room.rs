@@ -1,0 +1,78 @@
+//! Keeps a copy from filling a disk that a server, the agent or a node may need.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use nix::sys::statfs::{BTRFS_SUPER_MAGIC, FsType, statfs};
+use nix::sys::statvfs::statvfs;
+use regent_core::postgres::disk::reserve;
+
+use super::error::PostgresError;
+
+/// At 1 GB/s, a copy takes less than half of the smallest usual reserve in this time.
+const LOOK: Duration = Duration::from_millis(50);
+/// Btrfs and ZFS. The size of the files does not tell how much room they take there.
+const COMPRESSING: [FsType; 2] = [BTRFS_SUPER_MAGIC, FsType(0x2FC1_2FC1)];
+
+/// Fails if the file system of one of these directories is down to its reserve, or if together they cannot take
+/// `needed` bytes more.
+pub(crate) fn expect(dirs: &[PathBuf], needed: u64) -> Result<(), PostgresError> {
+    let by_device: BTreeMap<u64, &PathBuf> =
+        dirs.iter().rev().filter_map(|dir| Some((dir.metadata().ok()?.dev(), dir))).collect();
+    let mut usable = 0;
+    let mut is_known = !by_device.is_empty();
+    for dir in by_device.into_values() {
+        // A file system without a limit reports a size of zero.
+        let Some(disk) = statvfs(dir).ok().filter(|disk| disk.blocks() > 0) else {
+            is_known = false;
+            continue;
+        };
+        let size = disk.blocks().saturating_mul(disk.fragment_size());
+        let free = disk.blocks_available().saturating_mul(disk.fragment_size());
+        let reserve = reserve(size).min(size / 4);
+        if free < reserve {
+            return Err(PostgresError::AtReserve { path: dir.clone(), reserve });
+        }
+        usable = (free - reserve).saturating_add(usable);
+        is_known &= !statfs(dir).is_ok_and(|found| COMPRESSING.contains(&found.filesystem_type()));
+    }
+    if is_known && usable < needed {
+        return Err(PostgresError::CopyTooLarge { path: dirs[0].clone(), usable, needed });
+    }
+    Ok(())
+}
+
+/// Runs `work` as long as [`expect`] passes. `needed` is for work that learns its size only after its start.
+pub(crate) async fn guard<T>(
+    dirs: impl Fn() -> Vec<PathBuf> + Clone + Send + 'static,
+    needed: &AtomicU64,
+    work: impl Future<Output = Result<T, PostgresError>>,
+) -> Result<T, PostgresError> {
+    look(dirs.clone(), 0).await?;
+    let watching = async move {
+        loop {
+            tokio::time::sleep(LOOK).await;
+            if let Err(error) = look(dirs.clone(), needed.swap(0, Ordering::Relaxed)).await {
+                return error;
+            }
+        }
+    };
+    tokio::select! {
+        result = work => result,
+        error = watching => Err(error),
+    }
+}
+
+/// Not `off_thread`: a look is no part of the work, and no sign of its progress.
+async fn look(dirs: impl Fn() -> Vec<PathBuf> + Send + 'static, needed: u64) -> Result<(), PostgresError> {
+    tokio::task::spawn_blocking(move || expect(&dirs(), needed)).await.unwrap_or(Ok(()))
+}
+
+/// The directories that a server or a copy writes to.
+pub(crate) fn places(data_dir: &std::path::Path) -> Vec<PathBuf> {
+    let own = [data_dir.to_owned(), data_dir.join("pg_wal")];
+    own.into_iter().chain(super::files::entries(data_dir.join("pg_tblspc"))).collect()
+}

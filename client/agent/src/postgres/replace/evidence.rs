@@ -1,0 +1,127 @@
+//! Finds out where the recovery of a backup has ended. The core judges that.
+
+use std::time::UNIX_EPOCH;
+
+use regent_core::ids::Lsn;
+use regent_core::log::review::Difference;
+use regent_core::postgres::recovered::{ArchiveEnd, TimeTarget, Wal};
+
+use super::archive::{begin_of, history_in};
+use super::backup::Backup;
+use super::journal::{self, Goal, Journal};
+use super::unfit;
+use crate::postgres::error::PostgresError;
+use crate::postgres::lsn::timeline_of_segment;
+
+const SECOND_US: i64 = 1_000_000;
+
+impl Backup<'_> {
+    /// The timelines that the recovery was to follow, and where it left them for one of its own.
+    fn followed(&self) -> Wal {
+        let mut wal = self.wal();
+        wal.end = wal.timelines.pop().map_or(wal.end, |(_, begin)| begin);
+        wal
+    }
+
+    /// What the recovery has replayed. PostgreSQL takes the file of an older timeline if the archive lacks that of the
+    /// newer one, and its history does not tell.
+    pub(super) fn replayed(&self) -> Wal {
+        let Wal { mut timelines, end } = self.followed();
+        let last = Lsn(end.0.saturating_sub(1) / self.segment * self.segment);
+        let fetched = journal::listed(self.dir, journal::FETCHED);
+        let file = fetched.iter().rfind(|name| begin_of(name, self.segment) == Some(last));
+        let newest = file.and_then(|name| timeline_of_segment(name)).unwrap_or(u32::MAX);
+        timelines.retain(|(timeline, begin)| *begin < end && *timeline <= newest);
+        Wal { timelines, end }
+    }
+
+    pub(super) async fn shortfall(
+        &self,
+        journal: &Journal,
+    ) -> Result<Option<(Difference, String)>, PostgresError> {
+        Ok(match &journal.goal {
+            Goal::Certain => None,
+            Goal::End { is_own_timeline } => {
+                self.archive_end(journal, *is_own_timeline).await?.shortfall(&self.replayed())
+            }
+            Goal::Time { target, checkpoint } => {
+                self.time_target(journal, target, checkpoint).await?.shortfall()
+            }
+        })
+    }
+
+    async fn archive_end(
+        &self,
+        journal: &Journal,
+        is_own_timeline: bool,
+    ) -> Result<ArchiveEnd, PostgresError> {
+        let followed = self.followed();
+        let asked = journal::listed(self.dir, journal::ASKED).into_iter();
+        let last = asked.filter_map(|name| Some((begin_of(&name, self.segment)?, name))).max();
+        let (wanted, file) = last.ok_or_else(|| self.unknown_end())?;
+        let live = journal
+            .live
+            .clone()
+            .filter(|live| !is_own_timeline || live.wal.timeline() == followed.timeline());
+        let mut end = ArchiveEnd { file, wanted, live, has_later: false, is_unverified: false };
+        // A working primary adds files all the time.
+        if end.live.as_ref().is_none_or(|live| !live.is_primary) {
+            let archive = self.archive(&journal.command);
+            end.has_later = archive.has_after(&followed, wanted).await?;
+            end.is_unverified = !archive.has_before(&followed, wanted).await?;
+        }
+        Ok(end)
+    }
+
+    async fn time_target(
+        &self,
+        journal: &Journal,
+        target: &str,
+        checkpoint: &str,
+    ) -> Result<TimeTarget, PostgresError> {
+        let history = history_in(self.dir, self.cluster.checkpoint_timeline);
+        // The last line is that of this recovery.
+        let earlier = history.lines().filter(|line| !line.is_empty()).rev().skip(1);
+        let (timelines, times): (Vec<u32>, Vec<&str>) = earlier.filter_map(branch).unzip();
+        let texts = [&[target, checkpoint, journal.last_commit.as_deref().unwrap_or(checkpoint)][..], &times]
+            .concat();
+        let micros = self.unix_micros(&texts).await?;
+        // The time of a checkpoint is cut to seconds. The label of a backup is written after it.
+        let label = self.dir.join("backup_label.old").metadata().and_then(|file| file.modified()).ok();
+        let label =
+            label.and_then(|time| i64::try_from(time.duration_since(UNIX_EPOCH).ok()?.as_micros()).ok());
+        let second = micros[1] + 1..micros[1] + SECOND_US;
+        Ok(TimeTarget {
+            target: micros[0],
+            backup: label.filter(|label| second.contains(label)).unwrap_or(second.end),
+            last_commit: journal.last_commit.as_ref().map(|_| micros[2]),
+            branches: timelines.into_iter().zip(micros[3..].iter().copied()).collect(),
+        })
+    }
+
+    /// Only PostgreSQL knows all spellings of a time, and the zone of one that names none.
+    async fn unix_micros(&self, times: &[&str]) -> Result<Vec<i64>, PostgresError> {
+        const QUESTION: &str = "select 'micros=' || (extract(epoch from one::timestamptz) * 1000000)::bigint \
+            from unnest(string_to_array(current_setting('regent_restore.times'), chr(31))) one\n";
+        let mut parameters = self.parameters();
+        parameters.push(("regent_restore.times", times.join("\x1f")));
+        let output = self.server.run_single_user(self.dir, parameters, QUESTION.to_owned()).await?.stdout;
+        let micros: Vec<i64> =
+            output.split("micros=").skip(1).filter_map(|rest| rest.split('"').next()?.parse().ok()).collect();
+        if micros.len() == times.len() { Ok(micros) } else { Err(self.unknown_end()) }
+    }
+
+    fn unknown_end(&self) -> PostgresError {
+        unfit(format!(
+            "it is not known where the recovery of {} has ended: unpack the backup again",
+            self.dir.display()
+        ))
+    }
+}
+
+/// Reads a line of a history such as `1 0/3000148 before 2026-11-23 14:00:01+00`.
+fn branch(line: &str) -> Option<(u32, &str)> {
+    let time = line.split_once("\tbefore ")?.1;
+    time.starts_with(|first: char| first.is_ascii_digit())
+        .then_some((line.split('\t').next()?.parse().ok()?, time))
+}
