@@ -103,6 +103,7 @@ impl World {
             confirm: Words::default(),
             rpo: None,
             said_open: false,
+            renewal: Default::default(),
             receives: None,
             probing: None,
             probe_due: 0,

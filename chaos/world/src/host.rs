@@ -9,7 +9,7 @@ use crate::process::{Process, Work};
 use crate::words::{inst, insts, node, task as words_of};
 use crate::world::{Happening, Mail, NodeIndex, Proc, World};
 use regent_core::agent::{
-    Agent, Durable, Effect, Event, Identity, Left, MOST_PLACES, Note, Words, satisfied,
+    Agent, Durable, Effect, Event, Identity, Left, MOST_PLACES, Note, Renewal, Words, satisfied,
 };
 use regent_core::ids::{Epoch, InstanceName, Life, Lsn, NodeId};
 use regent_core::majority::vote::Reason;
@@ -31,6 +31,7 @@ pub struct Host {
     pub clock: Clock,
     pub process: Process,
     pub agent: Agent,
+    pub renewal: Renewal,
     /// What its agent made durable.
     pub durable: Option<Durable>,
     pub postgres: Postgres,
@@ -131,8 +132,22 @@ impl World {
         self.hosts[who].agent.step(Event::Observed(seen), now)
     }
 
+    /// An agent renews its lease while it waits for a flush.
+    pub(crate) fn host_renews(&mut self, who: HostId) {
+        let Host { clock, process, agent, renewal, .. } = &mut self.hosts[who];
+        let now = clock.read(self.now);
+        process.inbox.retain(|mail| !matches!(mail, Mail::Agent(event) if renewal.hear(agent, event, now)));
+        let mails = process.inbox.iter();
+        let waiting: Vec<&Event> =
+            mails.filter_map(|mail| if let Mail::Agent(event) = mail { Some(event) } else { None }).collect();
+        for effect in renewal.renew(agent, &waiting, clock.read(process.flush_began), now) {
+            self.host_acts(who, effect);
+        }
+    }
+
     /// An agent carries out one effect.
-    pub(crate) fn host_acts(&mut self, who: HostId, effect: Effect) {
+    pub(crate) fn host_acts(&mut self, who: HostId, mut effect: Effect) {
+        self.hosts[who].renewal.follow(&mut effect);
         match effect {
             Effect::Persist(durable) => self.host_persists(who, *durable),
             Effect::Open { epoch, deadline, confirm, rpo } => {
@@ -147,6 +162,7 @@ impl World {
             }
             Effect::Send(id, message) => self.tell_witness(who, id, message),
             Effect::Start(task) => self.start_task(who, task),
+            Effect::Cancel(cancel) => self.cancel_task(who, cancel),
             Effect::Ask(of) => self.hosts[who].asks = of.map(|of| self.host_index(&of.instance)),
             Effect::Inspect { ticket } => self.inspect(who, ticket),
             Effect::Leave => self.ends(who),
@@ -378,7 +394,7 @@ impl World {
         };
         let (mut agent, first) = Agent::new(host.me.clone(), kept, host.clock.read(self.now));
         agent.set_life(host.life);
-        host.agent = agent;
+        (host.agent, host.renewal) = (agent, Renewal::default());
         host.process.to_do = first.into_iter().map(|effect| Work::Host(who, effect)).collect();
         self.pump(Proc::Host(who));
         self.deliver(Proc::Host(who), Mail::Observed);

@@ -22,6 +22,8 @@ pub struct Process {
     pub frozen: bool,
     /// Whether it waits for a flush.
     pub flushing: bool,
+    /// When its last flush began.
+    pub flush_began: u64,
     /// Whether its disk accepts no writes: a flush waits.
     pub disk_stuck: bool,
     /// Whether nothing but work delayed it when its queue was last checked.

@@ -1,5 +1,5 @@
 //! The loop of a process, as in the shells. It handles one message, carries out the core's effects in order,
-//! and does nothing after a `Persist` before it is durable.
+//! and does nothing after a `Persist` before it is durable. An agent renews its lease meanwhile.
 
 use crate::clock::MS;
 use crate::process::{FLUSH, Process, Work};
@@ -26,9 +26,10 @@ impl World {
     /// Lets a process work until it waits for a flush or has nothing to do.
     pub(crate) fn pump(&mut self, proc: Proc) {
         while self.process(proc).works() {
+            let now = self.now;
             let process = self.process(proc);
             if process.to_do.front().is_some_and(needs_flush) {
-                process.flushing = true;
+                (process.flushing, process.flush_began) = (true, now);
                 let life = process.life;
                 self.at(self.now + FLUSH, Happening::Flushed(proc, life));
             } else if let Some(work) = process.to_do.pop_front() {
@@ -68,6 +69,9 @@ impl World {
             return;
         }
         if process.disk_stuck {
+            if let (Proc::Host(who), false) = (proc, process.frozen) {
+                self.host_renews(who);
+            }
             return self.at(self.now + 20 * MS, Happening::Flushed(proc, life));
         }
         process.flushing = false;

@@ -161,6 +161,10 @@ impl World {
             ["stream", "of", who, "goes", "on"] => self.postgres(who).deaf = false,
             ["disk", "of", who, "sticks"] => self.postgres(who).disk_stuck = true,
             ["disk", "of", who, "goes", "on"] => self.postgres(who).disk_stuck = false,
+            ["record", "of", who, how @ ("sticks" | "flushes")] => {
+                let who = self.host(who);
+                self.hosts[who].process.disk_stuck = how == "sticks";
+            }
             ["files", "of", who, "are", "refused"] => {
                 self.postgres(who).files = Filed::Refused("no space left".to_owned())
             }

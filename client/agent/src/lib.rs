@@ -22,6 +22,7 @@ mod audit;
 mod configuration;
 pub mod container;
 pub mod fence;
+mod flush;
 #[doc(hidden)]
 pub mod fuzz;
 mod hooks;
@@ -53,7 +54,8 @@ use link::{Link, Receivers};
 use observe::monitor::About;
 use observe::own_process::OwnProcess;
 use observe::{monitor, write_probe};
-use regent_core::agent::{Agent, Effect, Event, Identity, Leaving, Unanswered};
+use regent_core::agent::{Agent, Effect, Event, Identity, Leaving, Renewal, Unanswered};
+use regent_core::fitness::Trouble;
 use regent_core::ids::{GroupName, InstanceName, Life, NodeId};
 use regent_core::log::state::TTL_RANGE;
 use regent_core::log::tags::edges;
@@ -63,7 +65,7 @@ use regent_gate::{CommitsFile, GateError, LeaseFile, boottime_ns};
 use regent_proto::transport::Tls;
 use regent_runtime::signal::Signals;
 use regent_runtime::task;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -287,7 +289,7 @@ async fn run_agent(mut config: Config) -> Result<(), AgentError> {
         Adopted::NotRunning { .. } => tracing::info!("PostgreSQL is not running"),
     }
 
-    let (events, inbox) = mpsc::channel(1_024);
+    let (events, inbox) = mpsc::channel(INBOX);
     let monitor = monitor::start(server.clone(), config.state_dir.clone(), events.clone());
     if !waiting.is_empty() {
         tracing::warn!("{waiting}");
@@ -336,6 +338,9 @@ async fn run_agent(mut config: Config) -> Result<(), AgentError> {
     let mut shell = Shell {
         server: server.clone(),
         agent,
+        renewal: Renewal::default(),
+        inbox,
+        waiting: VecDeque::new(),
         store,
         audit,
         lease,
@@ -357,7 +362,7 @@ async fn run_agent(mut config: Config) -> Result<(), AgentError> {
         union,
     };
     shell.connect_to(&config);
-    let result = shell.run(first, inbox, ended).await;
+    let result = shell.run(first, ended).await;
     if let Some(container) = container {
         container.finish(&server).await;
     }
@@ -367,6 +372,10 @@ async fn run_agent(mut config: Config) -> Result<(), AgentError> {
 struct Shell {
     server: Arc<Server>,
     agent: Agent,
+    renewal: Renewal,
+    inbox: mpsc::Receiver<Event>,
+    /// Events that arrived during a flush.
+    waiting: VecDeque<Event>,
     store: Store,
     audit: Audit,
     lease: LeaseFile,
@@ -392,12 +401,7 @@ struct Shell {
 }
 
 impl Shell {
-    async fn run(
-        mut self,
-        first: Vec<Effect>,
-        mut inbox: mpsc::Receiver<Event>,
-        mut ended: JoinHandle<()>,
-    ) -> Result<(), AgentError> {
+    async fn run(mut self, first: Vec<Effect>, mut ended: JoinHandle<()>) -> Result<(), AgentError> {
         self.carry_out(first).await?;
         loop {
             let due = now().until(self.agent.wake_at());
@@ -408,7 +412,8 @@ impl Shell {
                     self.reconfigure().await?;
                     continue;
                 }
-                event = inbox.recv() => event.unwrap_or(Event::Wake),
+                Some(event) = async { self.waiting.pop_front() } => event,
+                event = self.inbox.recv() => event.unwrap_or(Event::Wake),
                 () = tokio::time::sleep(due) => Event::Wake,
             };
             self.notifier.observed(&event, self.agent.durable().seen());
@@ -503,7 +508,11 @@ impl Shell {
             if let Some(link) = self.links.get(&id) {
                 link.set_address(&node.address);
             } else {
-                let receivers = Receivers { events: self.events.clone(), union: self.union.clone() };
+                let receivers = Receivers {
+                    events: self.events.clone(),
+                    union: self.union.clone(),
+                    inquiries: self.tasks.answer_inquiries(),
+                };
                 let link = Link::start(id, node.address.clone(), config, receivers);
                 self.links.insert(id, link);
             }
@@ -531,72 +540,70 @@ impl Shell {
     async fn carry_out(&mut self, effects: Vec<Effect>) -> Result<bool, AgentError> {
         let mut warnings = None;
         for effect in effects {
-            self.readings.note(&effect, now());
             match effect {
-                Effect::Persist(durable) => {
-                    let begun = now();
-                    self.store.save(&durable).await?;
-                    let took = now().since(begun);
-                    self.readings.flushes.observe(&[], took);
-                    if took >= SLOW_FLUSH {
-                        tracing::warn!(
-                            "flushing the agent's state took {} ms, and it could not renew a lease meanwhile: check \
-                             the disk of state_dir",
-                            took.as_millis()
-                        );
-                    }
-                }
-                Effect::Open { epoch, deadline, confirm, rpo } => {
-                    self.lease.grant(epoch.0, deadline.0, &self.places(), confirm, rpo);
-                }
-                Effect::Close => self.lease.close(),
-                Effect::Moving { until: Some(until) } => {
-                    self.lease.moving_until(until.0);
-                    tracing::info!("proxies hold new transactions; waiting for open ones before the stop");
-                }
-                Effect::Moving { until: None } => self.lease.moving_until(0),
-                Effect::Send(node, mut message) => {
-                    if let ToWitness::Report(report) = &mut message {
-                        report
-                            .warnings
-                            .extend_from_slice(warnings.get_or_insert_with(|| self.process.warnings()));
-                    }
-                    self.unanswered.sent(node, &message);
-                    if let Some(link) = self.links.get(&node) {
-                        link.send(message);
-                    }
-                }
-                Effect::Start(task) => {
-                    let agent = &self.agent;
-                    let known = Known {
-                        acted: agent.durable().acted,
-                        database: agent.restorable(),
-                        is_outdated: agent.is_outdated(),
-                        timeline: agent.timeline(),
-                        may_confirm: agent.may_confirm(),
-                        first_waits: agent.first_waits(),
-                        instances: agent
-                            .group()
-                            .map(|group| group.instances.keys().cloned().collect())
-                            .unwrap_or_default(),
-                    };
-                    self.tasks.begin(task, known);
-                }
-                Effect::Ask(of) => self.tasks.track_flushed(of),
-                Effect::Inspect { ticket } => self.tasks.inspect(ticket),
+                Effect::Persist(durable) => self.flush(&durable).await?,
                 Effect::Leave => return Ok(true),
-                Effect::Note(note) => {
-                    self.audit.note(&note);
-                    self.notifier.noted(&note);
-                }
+                effect => self.act(effect, &mut warnings),
             }
         }
         Ok(false)
     }
+
+    /// Carries out an effect that takes no time.
+    fn act(&mut self, mut effect: Effect, warnings: &mut Option<Vec<Trouble>>) {
+        self.renewal.follow(&mut effect);
+        self.readings.note(&effect, now());
+        match effect {
+            Effect::Open { epoch, deadline, confirm, rpo } => {
+                self.lease.grant(epoch.0, deadline.0, &self.places(), confirm, rpo);
+            }
+            Effect::Close => self.lease.close(),
+            Effect::Moving { until: Some(until) } => {
+                self.lease.moving_until(until.0);
+                tracing::info!("proxies hold new transactions; waiting for open ones before the stop");
+            }
+            Effect::Moving { until: None } => self.lease.moving_until(0),
+            Effect::Send(node, mut message) => {
+                if let ToWitness::Report(report) = &mut message {
+                    report
+                        .warnings
+                        .extend_from_slice(warnings.get_or_insert_with(|| self.process.warnings()));
+                }
+                self.unanswered.sent(node, &message);
+                if let Some(link) = self.links.get(&node) {
+                    link.send(message);
+                }
+            }
+            Effect::Start(task) => {
+                let agent = &self.agent;
+                let known = Known {
+                    acted: agent.durable().acted,
+                    database: agent.restorable(),
+                    is_outdated: agent.is_outdated(),
+                    timeline: agent.timeline(),
+                    may_confirm: agent.may_confirm(),
+                    first_waits: agent.first_waits(),
+                    instances: agent
+                        .group()
+                        .map(|group| group.instances.keys().cloned().collect())
+                        .unwrap_or_default(),
+                };
+                self.tasks.begin(task, known);
+            }
+            Effect::Cancel(cancel) => self.tasks.cancel(cancel),
+            Effect::Ask(of) => self.tasks.track_flushed(of),
+            Effect::Inspect { ticket } => self.tasks.inspect(ticket),
+            Effect::Persist(_) | Effect::Leave => {}
+            Effect::Note(note) => {
+                self.audit.note(&note);
+                self.notifier.noted(&note);
+            }
+        }
+    }
 }
 
-/// Long enough to end a lease of the default length.
-const SLOW_FLUSH: Duration = Duration::from_millis(200);
+/// How many events may be queued before their senders wait.
+const INBOX: usize = 1_024;
 
 /// How long a link may take to be made, and how long it may be silent before it is given up.
 const LINK_PATIENCE: Duration = Duration::from_secs(2);

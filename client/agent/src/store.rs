@@ -101,14 +101,16 @@ impl Store {
     }
 
     /// When this returns, the record is on disk.
-    pub async fn save(&self, durable: &Durable) -> Result<(), AgentError> {
+    pub fn save(&self, durable: &Durable) -> impl Future<Output = Result<(), AgentError>> + use<> {
         let record = Record { version: VERSION, owner: self.owner.clone(), durable: durable.clone() };
-        let path = self.path();
-        let text =
-            serde_json::to_vec(&record).map_err(|error| failed("write", &path, io::Error::other(error)))?;
-        let written = tokio::task::spawn_blocking(move || replace(&path, &text)).await;
-        let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
-        written.map_err(|source| failed("make durable", &self.path(), source))
+        let (path, target) = (self.path(), self.path());
+        async move {
+            let text = serde_json::to_vec(&record)
+                .map_err(|error| failed("write", &path, io::Error::other(error)))?;
+            let written = tokio::task::spawn_blocking(move || replace(&target, &text)).await;
+            let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
+            written.map_err(|source| failed("make durable", &path, source))
+        }
     }
 }
 

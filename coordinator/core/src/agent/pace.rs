@@ -90,6 +90,13 @@ impl Agent {
         Some(if is_for_all { Audience::All } else { Audience::NotOverloaded })
     }
 
+    pub(super) fn audience(&self, audience: Audience, now: Time) -> impl Iterator<Item = NodeId> + '_ {
+        self.links.connected().filter(move |node| {
+            let is_due = audience == Audience::All || !self.links.pace.is_overloaded(*node);
+            is_due && !self.withholds_claim(*node, now)
+        })
+    }
+
     /// Returns when overloaded witnesses get their next report, if there are any.
     fn schedule_report(&mut self, now: Time) -> Option<Time> {
         let pace = &self.links.pace;

@@ -134,7 +134,7 @@ impl Agent {
         self.open_gate(epoch, now, out);
     }
 
-    fn overdue(&self, now: Time) -> Option<Symptom> {
+    pub(super) fn overdue(&self, now: Time) -> Option<Symptom> {
         // The shell limits how long PostgreSQL may take until its last WAL. What follows can take much longer.
         let stops = self.postgres.stops() && !self.postgres.ends();
         if stops || self.decisions.is_paused() {
@@ -150,12 +150,16 @@ impl Agent {
         self.planned_stop.complete_heir(&self.decisions, &self.confirmation)
     }
 
-    fn open_gate(&mut self, epoch: Epoch, now: Time, out: &mut Output) {
+    pub(super) fn can_open_gate(&self) -> bool {
         let seen = self.postgres.seen();
         let primary = seen.role == Role::Primary || mutant::on(Mutant::GateBeforePrimary);
-        let ready = primary && seen.gate_armed && !self.planned_stop.holds_commits();
+        primary && seen.gate_armed && !self.planned_stop.holds_commits()
+    }
+
+    fn open_gate(&mut self, epoch: Epoch, now: Time, out: &mut Output) {
+        let seen = self.postgres.seen();
         let opened = self.lease.opened() == Some(epoch);
-        let ready = ready && (opened || self.confirmation.is_followed(seen, &self.decisions));
+        let ready = self.can_open_gate() && (opened || self.confirmation.is_followed(seen, &self.decisions));
         let deadline = self.lease.until(&self.decisions).filter(|deadline| ready && *deadline > now);
         if let Some(deadline) = deadline {
             invariant!(

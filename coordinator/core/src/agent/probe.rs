@@ -50,7 +50,7 @@ use std::time::Duration;
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A disk that takes this long for a file or a test commit counts as one that takes none.
-const DISK_HANGS: Duration = Duration::from_secs(10);
+pub(super) const DISK_HANGS: Duration = Duration::from_secs(10);
 /// A disk may stall for this many times the patience. With the default timeout, that covers a stall of 3 s.
 const STALL: u32 = 2;
 /// For how long after the standbys have caught up a commit may still be on its way out of its wait for them.
