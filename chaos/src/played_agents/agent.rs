@@ -76,7 +76,7 @@ impl PlayedAgent {
                 Effect::Persist(_) => {}
                 // There is no switchover, and no agent is told to end.
                 Effect::Ask(_) | Effect::Moving { .. } | Effect::Inspect { .. } | Effect::Leave => {}
-                Effect::Note(_) => {}
+                Effect::Cancel(_) | Effect::Note(_) => {}
             }
         }
     }

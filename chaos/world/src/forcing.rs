@@ -7,14 +7,16 @@ use crate::build::region_name;
 use crate::clock::MS;
 use crate::links::End;
 use crate::world::{NodeIndex, Proc, World};
-use regent_core::forced::failover::{Course, Failover};
+use regent_core::forced::failover::Failover;
 use regent_core::forced::generation::{
     Founding, Generation, Lineage, Memory, Pledge, Statement, next_pledge,
 };
+use regent_core::forced::sequence::{Next, Reach, Sequence};
 use regent_core::ids::RegionName;
 use regent_core::log::command::Command;
 use regent_core::log::state::{RecoveryStep, Rejected};
 use regent_core::witness::Restriction;
+use std::time::Duration;
 
 /// How long the operator waits for a step.
 const PATIENCE: u64 = 15_000 * MS;
@@ -138,15 +140,26 @@ impl World {
         Some(Failover { state, group, view, to: None, blames_region, now: self.local(at) })
     }
 
-    fn wait_for<T>(&mut self, group: usize, look: impl Fn(Failover<'_>) -> Option<T>) -> Result<T, Rejected> {
+    fn reach(&self, at: NodeIndex) -> Reach {
+        let reached = (0..self.nodes.len()).filter(|other| {
+            self.nodes[*other].process.up && self.is_member(*other) && self.reaches(at, *other)
+        });
+        Reach {
+            node: self.nodes[at].id,
+            members: self.nodes[at].state.survivors(),
+            reached: reached.map(|other| self.nodes[other].id).collect(),
+        }
+    }
+
+    fn wait_for(&mut self, group: usize, holds: impl Fn(Failover<'_>) -> bool) -> Result<(), Rejected> {
         let end = self.now + PATIENCE;
-        while self.now < end {
-            if let Some(found) = self.situation(group).and_then(&look) {
-                return Ok(found);
+        while !self.situation(group).is_some_and(&holds) {
+            if self.now >= end {
+                return Err(Rejected::Recovery("the command has timed out".to_owned()));
             }
             self.run(10 * MS);
         }
-        Err(Rejected::Recovery("the command has timed out".to_owned()))
+        Ok(())
     }
 
     /// Takes the steps of the Raft leader, while time passes.
@@ -157,16 +170,26 @@ impl World {
     }
 
     fn force(&mut self, group: usize) -> Result<(), Rejected> {
-        if let Course::Keep(_) = self.wait_for(group, |failover| Some(failover.course()))?? {
-            return Ok(());
-        }
+        self.wait_for(group, |_| true)?;
+        let leader = self.raft.leader.expect("a situation is that of the leader");
         let name = self.groups[group].clone();
-        self.ask_leader(Command::Recover { group: name.clone(), step: RecoveryStep::Seal });
-        let lease = self.wait_for(group, |failover| failover.remaining_lease())?;
-        self.run(u64::try_from(lease.as_nanos()).expect("a short time"));
-        let step =
-            self.wait_for(group, |failover| (!failover.is_premature()).then(|| failover.force(0)))??;
-        self.ask_leader(Command::Recover { group: name, step });
-        Ok(())
+        let mut sequence = Sequence::new(String::new(), Duration::from_nanos(PATIENCE));
+        while self.raft.leader == Some(leader)
+            && let Some(failover) = self.situation(group)
+        {
+            match sequence.step(failover, &self.reach(leader), 0)? {
+                Next::Keep => return Ok(()),
+                Next::Seal => {
+                    self.ask_leader(Command::Recover { group: name.clone(), step: RecoveryStep::Seal });
+                    self.wait_for(group, |failover| failover.group.recovery.seal.is_some())?;
+                }
+                Next::Wait(time) => self.run(u64::try_from(time.as_nanos()).expect("a short time")),
+                Next::Force(step) => {
+                    self.ask_leader(Command::Recover { group: name, step });
+                    return Ok(());
+                }
+            }
+        }
+        Err(Rejected::Recovery("the Raft leader has changed".to_owned()))
     }
 }

@@ -6,7 +6,7 @@ use crate::host::LOOK_EVERY;
 use crate::invariants::HostId;
 use crate::postgres::{Postgres, Shipped, duration};
 use crate::world::{Happening, Mail, Proc, World};
-use regent_core::agent::{Event, Task, Words};
+use regent_core::agent::{Cancel, Event, Task, Words};
 use regent_core::ids::{Epoch, InstanceName, Lsn};
 use regent_core::message::Role;
 use regent_core::mutant::{self, Mutant};
@@ -58,6 +58,15 @@ impl World {
             self.at(self.now + takes, Happening::WalEnds(who, life));
         }
         self.at(self.now + takes, Happening::TaskEnds(who, run));
+    }
+
+    /// No copy stalls here: without its source, it fails after its usual time.
+    pub(crate) fn cancel_task(&mut self, who: HostId, cancel: Cancel) {
+        let postgres = &mut self.hosts[who].postgres;
+        let Some((task, _)) = postgres.task.take_if(|_| cancel == Cancel::AtOnce) else { return };
+        postgres.give_up_replacing(true);
+        self.deliver(Proc::Host(who), Mail::Observed);
+        self.mail_host(who, Event::Done(task, Err("canceled".to_owned())));
     }
 
     /// Another program tells a PostgreSQL to stop.

@@ -11,7 +11,9 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 #[cfg(all(feature = "mutants", not(debug_assertions)))]
-compile_error!("the feature `mutants` is for tests alone: build with --profile test, or without this feature");
+compile_error!(
+    "the feature `mutants` is for tests alone: build with --profile test, or without this feature"
+);
 
 /// Builds the enumeration, the names and the sentences from one table.
 macro_rules! mutants {

@@ -44,6 +44,8 @@ impl Play<'_> {
                 Effect::Close => self.close_gate(at),
                 Effect::Send(to, message) => self.host_tells(at, to, message),
                 Effect::Start(task) => begun = Some(task),
+                // Its tasks take no time.
+                Effect::Cancel(_) => {}
                 // All other instances have everything: see `Postgres::standbys`.
                 Effect::Ask(Some(of)) => {
                     self.host_steps(at, Event::Reached { instance: of.instance, flushed: Lsn(0) });

@@ -121,6 +121,11 @@ impl Decisions {
         self.acted
     }
 
+    /// Whether the newest decision names this instance, which may not have taken over yet.
+    pub fn is_named(&self) -> bool {
+        self.decided.as_ref().is_some_and(|decided| decided.primary == self.me.instance)
+    }
+
     pub fn declined(&self) -> Epoch {
         self.declined
     }

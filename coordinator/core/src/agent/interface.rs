@@ -123,6 +123,8 @@ pub enum Effect {
     /// Begin this task; its end comes back as `Done`. One task runs at a time, but a stop at once does not
     /// wait for a checkpoint.
     Start(Task),
+    /// End the task that runs. Its `Done` still follows, and may be a success.
+    Cancel(Cancel),
     /// Ask the PostgreSQL of that instance, and no other, how far it has flushed: every few milliseconds,
     /// until told otherwise. Each answer is an `Event::Reached`. An answer over an older connection does not
     /// count.
@@ -424,4 +426,12 @@ impl Output {
     pub fn report_now(&mut self) {
         self.reports_now = true;
     }
+}
+
+/// How a task is ended that has lost its purpose.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Cancel {
+    /// Its source may be gone, which it would notice only after minutes.
+    IfStalled,
+    AtOnce,
 }

@@ -50,6 +50,7 @@ mod postgres;
 mod pressure;
 mod primary;
 mod probe;
+mod renewal;
 mod repair;
 mod report;
 mod spares;
@@ -63,11 +64,12 @@ pub use departure::{Leaving, Left};
 pub use durable::{Decided, Durable};
 pub use health::{Check, Confirms, Demands, Health, Lag};
 pub use interface::{
-    Effect, Event, Identity, Note, Observation, OnRewindFailure, Proxied, Supply, Task, Upstream,
+    Cancel, Effect, Event, Identity, Note, Observation, OnRewindFailure, Proxied, Supply, Task, Upstream,
 };
 pub use links::REPORT_INTERVAL;
 pub use pressure::Pressure;
 pub use probe::{Answer, Filed, PROBE_TIMEOUT, Probe};
+pub use renewal::Renewal;
 pub use repair::{Duty, Job, Repaired};
 pub use spares::{STANDBYS_WITH_SPARES, Spares};
 pub use stopping::NEW_PRIMARY;
@@ -232,6 +234,7 @@ impl Agent {
         if self.ends(now, &mut out) {
             return out.effects;
         }
+        self.postgres.cancel_obsolete_task(&self.decisions, self.copies_for, &mut out);
         self.begin_task(now, &mut out);
         self.report_if_due(now, &mut out);
         out.effects
@@ -354,6 +357,7 @@ impl Agent {
                 self.planned_stop.stopped(result, seen, now, out);
             }
             (task, Ok(())) => self.postgres.succeeded(task, now),
+            (_, Err(_)) if self.postgres.is_canceled() => self.postgres.forget_canceled_task(),
             (task, Err(why)) => {
                 out.note(Note::Failed(task.clone(), why.clone()));
                 if matches!(task, Task::Follow(_)) && self.gathering.give_up_fetching(&self.decisions) {
@@ -489,10 +493,7 @@ impl Agent {
         if audience == Audience::All && self.decisions.own_epoch().is_some() {
             self.links.claim(now);
         }
-        for node in self.links.connected().filter(|node| !self.withholds_claim(*node, now)) {
-            if audience == Audience::NotOverloaded && self.links.pace.is_overloaded(node) {
-                continue;
-            }
+        for node in self.audience(audience, now) {
             let report = Report { setup: setup.clone(), ..self.report(node, seq, now) };
             out.push(Effect::Send(node, ToWitness::Report(Box::new(report))));
         }

@@ -204,7 +204,7 @@ impl<'a> Failover<'a> {
     }
 
     /// The entry that ends the seal. Propose it only after [`Failover::remaining_lease`] has passed.
-    pub fn force(&self, at_unix_ms: u64) -> Result<RecoveryStep, Rejected> {
+    pub(super) fn force(&self, operator: String, at_unix_ms: u64) -> Result<RecoveryStep, Rejected> {
         let (Some(seal), Some(_)) = (&self.group.recovery.seal, self.remaining_lease()) else {
             return Err(self.group.changed_meanwhile());
         };
@@ -222,6 +222,7 @@ impl<'a> Failover<'a> {
             primary: self.choose()?.instance.clone(),
             positions: reports.map(|(report, _)| (report.instance.clone(), report.position)).collect(),
             at_unix_ms,
+            operator,
         })
     }
 }

@@ -4,7 +4,7 @@ use crate::ids::InstanceName;
 use crate::leader::view::GroupView;
 use crate::log::command::Command;
 use crate::log::state::{Group, MAX_WITNESSES, State};
-use crate::majority::quorum::Electorate;
+use crate::majority::quorum::{Electorate, is_majority};
 use crate::mutant::{self, Mutant};
 use crate::time::Time;
 
@@ -43,4 +43,29 @@ pub(crate) fn follow_primary(state: &State, group: &Group, view: &GroupView, now
     let is_new = electorate != *group.desired_electorate.as_ref().unwrap_or(&group.electorate);
     let is_heard = electorate.iter().all(|id| view.hears_witness(group, *id, now));
     (is_new && is_heard).then(|| Command::SetDesiredElectorate { group: group.name.clone(), electorate })
+}
+
+/// Whether a two-region group would still stop without the region that does not have its primary. The log is not
+/// enough: the voters at home must have applied it, because they may be left without a Raft leader.
+pub fn is_majority_moving(state: &State, group: &Group, view: &GroupView, now: Time) -> bool {
+    if !group.recovery.is_two_regions || state.union_of(&group.name).is_some() {
+        return false;
+    }
+    if view.current(group).0 > group.epoch {
+        return true;
+    }
+    let home = group.primary.as_ref().and_then(|primary| group.instances.get(primary));
+    let (Some(home), Some(voters)) = (home, voters(state, group)) else { return false };
+    let at_home: Electorate = voters.into_iter().filter(|id| state.nodes[id].region == home.region).collect();
+    let standings = view.standings(group, now).filter(|standing| at_home.contains(&standing.witness));
+    let applied = standings.map(|standing| standing.revision).min();
+    !is_majority(&group.electorate, &at_home) || applied < Some(group.revision)
+}
+
+/// Whether the leader is changing the voters, or is about to. It cannot in a pause, or without the new ones.
+pub fn are_voters_changing(state: &State, group: &Group, view: &GroupView, now: Time) -> bool {
+    let desired = state.returned_voters(group).or_else(|| group.desired_electorate.clone());
+    let is_possible =
+        desired.is_some_and(|voters| voters.iter().all(|id| view.hears_witness(group, *id, now)));
+    group.paused.is_none() && (is_possible || follow_primary(state, group, view, now).is_some())
 }

@@ -1,6 +1,7 @@
 //! Failovers that an operator forces, and the two-region layout that relies on them.
 //!
 //! - [`failover`]: which instance takes over, and when the old lease is surely over.
+//! - [`sequence`]: the order of its steps.
 //! - [`generation`]: how the surviving nodes go on without a region, and what nodes conclude when they meet again.
 //! - [`layout`]: who votes in a group that spans two regions.
 //!
@@ -9,3 +10,4 @@
 pub mod failover;
 pub mod generation;
 pub mod layout;
+pub mod sequence;

@@ -3,7 +3,9 @@
 use super::*;
 use regent_core::forced::failover::{Course, Failover};
 use regent_core::forced::generation::{Founding, Generation, Memory, Statement, next_pledge};
-use regent_core::log::state::RecoveryStep;
+use regent_core::forced::layout::is_majority_moving;
+use regent_core::forced::sequence::{Next, Reach, Sequence};
+use regent_core::log::state::{Intervention, RecoveryStep};
 
 fn founded(mut state: State, founder: u64, lost: &[&str]) -> State {
     state.found(&Founding {
@@ -125,5 +127,139 @@ fn an_instance_on_a_contested_timeline_saves_its_wal_and_is_copied() {
             assert_eq!(starts(&agent.step(event, NOW)), Some(task.clone()), "timeline {timeline}");
             event = done(task, Ok(()));
         }
+    }
+}
+
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The Raft leader in a forced failover. It has not heard the primary.
+struct Leader {
+    state: State,
+    view: View,
+    reports: Vec<Report>,
+    reached: Electorate,
+    sequence: Sequence,
+}
+
+impl Leader {
+    fn new() -> Leader {
+        let sequence = Sequence::new("alice".to_owned(), PATIENCE);
+        let reports = vec![report_of("b")];
+        let state = begun();
+        let view = view_since(&state, NOW, &[]);
+        Leader { state, view, reports, reached: ids(&[1, 2, 3]), sequence }
+    }
+
+    fn sealed() -> Leader {
+        let mut leader = Leader::new();
+        assert_eq!(leader.step(NOW, &[]), Ok(Next::Seal));
+        leader.apply(RecoveryStep::Seal);
+        leader
+    }
+
+    fn apply(&mut self, step: RecoveryStep) {
+        self.state.apply(&Command::Recover { group: group(), step }).expect("it is in order");
+    }
+
+    /// The witnesses `informed` have applied the log.
+    fn step(&mut self, now: Time, informed: &[u64]) -> Result<Next, Rejected> {
+        for witness in informed {
+            self.view.standing(&standing(&self.state.groups[&group()], *witness, 1, "a"), now);
+        }
+        for report in &mut self.reports {
+            report.seq.number += 1;
+            self.view.report(report, now);
+        }
+        let reach = Reach { node: NodeId(1), members: self.state.survivors(), reached: self.reached.clone() };
+        self.sequence.step(Failover { now, ..situation(&self.state, &self.view) }, &reach, 0)
+    }
+
+    fn lease(&self) -> Duration {
+        regent_core::time::outlived(self.state.groups[&group()].terms.ttl)
+    }
+}
+
+#[test]
+fn a_whole_lease_passes_between_the_confirmation_of_the_seal_and_the_new_primary() {
+    let mut leader = Leader::sealed();
+    assert!(matches!(leader.step(NOW, &[1]), Ok(Next::Wait(_))));
+    let lease = leader.lease();
+    let confirmed = NOW + lease * 2;
+    assert_eq!(leader.step(confirmed, &[2]), Ok(Next::Wait(lease)));
+    let rest = Duration::from_nanos(1);
+    assert_eq!(leader.step(confirmed + (lease - rest), &[]), Ok(Next::Wait(rest)));
+    let Ok(Next::Force(step)) = leader.step(confirmed + lease, &[]) else { panic!("the lease is over") };
+    leader.apply(step);
+    let change = leader.state.groups[&group()].history.last().expect("it was forced");
+    assert_eq!(change.primary, instance("b"));
+    assert!(
+        matches!(change.intervention.as_deref(), Some(Intervention::Forced(by)) if by.operator == "alice")
+    );
+}
+
+#[test]
+fn a_seal_that_too_few_confirm_is_not_ended() {
+    let refusal = Leader::sealed().step(NOW + PATIENCE * 2, &[1]).expect_err("one of three");
+    assert!(refusal.to_string().contains("too few nodes have confirmed"), "{refusal}");
+}
+
+#[test]
+fn an_overtaken_failover_does_not_end_the_next_seal() {
+    let mut leader = Leader::sealed();
+    leader.step(NOW, &[1, 2]).expect("it waits");
+    let slow = leader.sequence.clone();
+    let later = NOW + leader.lease();
+    let Ok(Next::Force(step)) = leader.step(later, &[]) else { panic!("the lease is over") };
+    leader.apply(step);
+    leader.sequence = slow.clone();
+    assert_eq!(leader.step(later, &[]), Ok(Next::Keep), "its work is done");
+    leader.apply(RecoveryStep::Seal);
+    leader.sequence = slow;
+    let refusal = leader.step(later, &[1, 2]).expect_err("b may hold a lease");
+    assert!(refusal.to_string().contains("overtaken"), "{refusal}");
+}
+
+#[test]
+fn the_choice_waits_a_while_for_a_stopped_standby_with_more_wal() {
+    let mut leader = Leader::sealed();
+    let position = Position { timeline: 9, ..Position::default() };
+    leader.reports.push(Report { role: Role::Stopped, position, ..report_of("c") });
+    leader.step(NOW, &[1, 2]).expect("it waits");
+    assert!(matches!(leader.step(NOW + leader.lease(), &[]), Ok(Next::Wait(_))));
+    assert!(matches!(leader.step(NOW + PATIENCE, &[]), Ok(Next::Force(_))));
+}
+
+#[test]
+fn nothing_is_sealed_without_a_majority_or_under_a_lease() {
+    let mut leader = Leader { reached: ids(&[1, 4, 5]), ..Leader::new() };
+    assert!(leader.step(NOW, &[]).is_err_and(|why| why.to_string().contains("too few nodes answer")));
+    let mut leader = Leader::new();
+    for witness in [2, 3] {
+        let calm = standing(&leader.state.groups[&group()], witness, 1, "a");
+        leader.view.standing(&Standing { promised: Some((instance("a"), Epoch(1))), ..calm }, NOW);
+    }
+    assert!(leader.step(NOW, &[]).is_err_and(|why| why.to_string().contains("holds its lease")));
+}
+
+#[test]
+fn the_majority_has_moved_once_the_new_region_knows_that_it_has_it() {
+    let mut state = begun();
+    let mut known = state.groups[&group()].clone();
+    known.recovery.is_two_regions = true;
+    state.nodes.get_mut(&NodeId(1)).expect("one of five").region = place("a").region;
+    for (voters, lag, expected) in
+        [(&[2][..], 0, true), (&[1, 2], 0, true), (&[1], 1, true), (&[1], 0, false)]
+    {
+        known.electorate = ids(voters);
+        let mut view = view_since(&state, NOW, &[report_of("a")]);
+        view.standing(
+            &Standing { revision: Revision(known.revision.0 - lag), ..standing(&known, 1, 1, "a") },
+            NOW,
+        );
+        assert_eq!(
+            is_majority_moving(&state, &known, view.group(&group()), NOW),
+            expected,
+            "{voters:?} {lag}"
+        );
     }
 }

@@ -29,7 +29,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 mod absence;
+mod advice;
 mod agents;
+mod cancel;
 mod clones;
 mod common;
 mod confirm;
@@ -38,6 +40,7 @@ mod drain;
 mod edges;
 mod explanation;
 mod fitness;
+mod flush;
 mod forced;
 mod forecast;
 mod joint;

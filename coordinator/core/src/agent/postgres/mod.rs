@@ -1,6 +1,7 @@
 //! The PostgreSQL beside this agent: what was seen of it, and the task on it. `tasks` says what happens to
 //! it next, and `cascade` where a standby gets its WAL.
 
+mod cancel;
 mod cascade;
 mod states;
 mod tasks;
@@ -9,7 +10,7 @@ mod twins;
 use super::decisions::Decisions;
 use super::durable::{Decided, Durable};
 use super::hindrance::{Hindrance, disk_full};
-use super::interface::{Observation, OnRewindFailure, Task, Upstream};
+use super::interface::{Cancel, Observation, OnRewindFailure, Task, Upstream};
 use crate::fitness;
 use crate::ids::{Epoch, Lsn};
 use crate::message::Role;
@@ -45,6 +46,10 @@ pub(super) struct Postgres {
     vetting: Vetting,
     on_rewind_failure: OnRewindFailure,
     task: Option<Task>,
+    /// The epoch since which the primary was primary when the task began.
+    task_since: Option<Epoch>,
+    /// What the shell was told about the task since.
+    cancel: Option<Cancel>,
     /// When the last task was begun.
     begun: Time,
     /// How long the last start took.

@@ -1,6 +1,6 @@
 //! What a forced failover does to the state. `docs/internals/protocol/forcing.md` has the argument.
 
-use super::{Applied, Change, Group, MAX_WITNESSES, Rejected, State};
+use super::{Applied, Change, Forcing, Group, Intervention, MAX_WITNESSES, Rejected, State};
 use crate::forced::generation::Founding;
 use crate::ids::{Epoch, GENERATION, GroupName, InstanceName, NodeId, Position, RegionName, Revision};
 use crate::log::level::Level;
@@ -60,6 +60,10 @@ pub enum RecoveryStep {
         positions: BTreeMap<InstanceName, Position>,
         /// Wall clock of the proposer, for display only.
         at_unix_ms: u64,
+        /// The name in the caller's certificate, for display only. It needs no level: older nodes skip it, and a level
+        /// would keep those of a lost region from rejoining.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        operator: String,
     },
 }
 
@@ -143,7 +147,12 @@ impl State {
                 group.recovery.seal.get_or_insert(Seal { revision, ..Seal::default() });
                 Ok(group.changed())
             }
-            RecoveryStep::Force { sealed, epoch, primary, positions, at_unix_ms } => {
+            RecoveryStep::Force { sealed, epoch, primary, positions, at_unix_ms, operator } => {
+                let forcing = Forcing {
+                    operator: operator.clone(),
+                    lost_regions: self.lineage.lost.clone(),
+                    may_split: self.may_split(self.group(name)?),
+                };
                 let group = self.group_mut(name)?;
                 let applied = group.force(*sealed, *epoch, primary)?;
                 group.remember(Change {
@@ -156,6 +165,7 @@ impl State {
                     positions: positions.clone(),
                     at_unix_ms: *at_unix_ms,
                     tails: Vec::new(),
+                    intervention: Some(Box::new(Intervention::Forced(forcing))),
                 });
                 Ok(applied)
             }

@@ -1,0 +1,64 @@
+//! Tasks that have lost their purpose.
+
+use super::*;
+use regent_core::agent::Cancel;
+
+fn cancels(effects: &[agent::Effect]) -> Option<Cancel> {
+    effects.iter().find_map(|effect| match effect {
+        agent::Effect::Cancel(cancel) => Some(*cancel),
+        _ => None,
+    })
+}
+
+fn stopped(was_primary: bool) -> agent::Event {
+    agent::Event::Observed(Observation { role: Role::Stopped, was_primary, ..Observation::default() })
+}
+
+fn with_primary(known: &Group, name: &str) -> agent::Event {
+    let revision = known.revision.next();
+    knows(&Group {
+        revision,
+        epoch: Epoch(2),
+        since: Epoch(2),
+        primary: Some(instance(name)),
+        ..known.clone()
+    })
+}
+
+/// The agent of b, which copies a.
+fn reinitializing() -> (Agent, Group) {
+    let mut known = begun().groups[&group()].clone();
+    known.repairs.outdated.insert(instance("b"), known.revision);
+    let mut agent = agent_in("b", &known);
+    assert_eq!(starts(&agent.step(stopped(false), NOW)), Some(Task::Clone(upstream("a"))));
+    assert_eq!(cancels(&agent.step(agent::Event::Wake, NOW)), None);
+    (agent, known)
+}
+
+#[test]
+fn a_canceled_reinit_ends_its_copy_and_starts_the_old_data_at_once() {
+    let (mut agent, mut known) = reinitializing();
+    known.repairs.outdated.clear();
+    known.revision = known.revision.next();
+    assert_eq!(cancels(&agent.step(knows(&known), NOW)), Some(Cancel::AtOnce));
+    assert_eq!(cancels(&agent.step(agent::Event::Wake, NOW)), None);
+    let effects = agent.step(done(Task::Clone(upstream("a")), Err("canceled")), NOW);
+    assert_eq!(starts(&effects), Some(Task::StartStandby(Some(upstream("a")))));
+}
+
+#[test]
+fn a_copy_outlasts_a_change_of_primary_unless_it_stalls() {
+    let (mut agent, known) = reinitializing();
+    assert_eq!(cancels(&agent.step(with_primary(&known, "c"), NOW)), Some(Cancel::IfStalled));
+}
+
+#[test]
+fn a_promotion_ends_other_tasks_but_no_rewind_that_goes_on() {
+    let known = begun().groups[&group()].clone();
+    let mut keeping = agent_in("b", &known);
+    let keep = starts(&keeping.step(stopped(true), NOW)).expect("it was a primary");
+    let mut rewinding = keeping.clone();
+    assert_eq!(starts(&rewinding.step(done(keep, Ok(())), NOW)), Some(Task::Rewind(upstream("a"))));
+    assert_eq!(cancels(&keeping.step(with_primary(&known, "b"), NOW)), Some(Cancel::AtOnce));
+    assert_eq!(cancels(&rewinding.step(with_primary(&known, "b"), NOW)), Some(Cancel::IfStalled));
+}
