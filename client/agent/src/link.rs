@@ -2,19 +2,22 @@
 //!
 //! When the certificate of the agent has changed, a new stream takes the place of the present one without a gap.
 
+use crate::tasks::divergence::Inquiries;
 use crate::union::{FromNode, Inbox};
 use crate::{Config, LINK_PATIENCE};
 use regent_core::agent::Event;
 use regent_core::ids::NodeId;
 use regent_core::message::{ToAgent, ToWitness};
 use regent_core::union::question::FromUnionAgent;
+use regent_proto::api::Inquiry;
 use regent_proto::convert::{Addressee, AgentWriter, Understood, is_dismissal, take_for_union_agent};
 use regent_proto::transport::{Dialer, Limits, Target, follow_revocations, reason, root_cause, warn_rarely};
-use regent_proto::v1::WitnessMessage;
+use regent_proto::v1::recovery_client::RecoveryClient;
 use regent_proto::v1::witness_client::WitnessClient;
+use regent_proto::v1::{ReportDivergenceRequest, WitnessMessage};
 use regent_runtime::task;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
@@ -37,6 +40,7 @@ const LIMITS: Limits =
 pub(super) struct Receivers {
     pub events: mpsc::Sender<Event>,
     pub union: Inbox,
+    pub inquiries: Inquiries,
 }
 
 /// The agent's end of the stream to a witness. The stream ends when this is dropped.
@@ -104,6 +108,7 @@ struct Stream {
     union_queue: mpsc::Sender<FromUnionAgent>,
     answers: Streaming<WitnessMessage>,
     understood: Understood,
+    channel: Channel,
     _revocations: Option<AbortOnDropHandle<()>>,
 }
 
@@ -128,12 +133,17 @@ impl Stream {
         let requests = ReceiverStream::new(requests).map(move |message| writer.write(message));
         let (union_queue, about_union) = mpsc::channel(QUEUE);
         let requests = requests.merge(ReceiverStream::new(about_union).map(Into::into));
-        let mut client = WitnessClient::new(channel);
+        let mut client = WitnessClient::new(channel.clone());
         let opened = tokio::time::timeout(LINK_PATIENCE, client.attend(requests));
         match opened.await {
-            Ok(Ok(response)) => {
-                Ok(Stream { queue, union_queue, answers: response.into_inner(), understood, _revocations })
-            }
+            Ok(Ok(response)) => Ok(Stream {
+                queue,
+                union_queue,
+                answers: response.into_inner(),
+                understood,
+                channel,
+                _revocations,
+            }),
             Ok(Err(status)) => Err(reason(&status)),
             Err(_) => Err(format!("no answer within {} s", LINK_PATIENCE.as_secs())),
         }
@@ -215,11 +225,30 @@ async fn attend(
                         // Sending fails only when the agent ends.
                         let _ = events.send(Event::Dismissed(node)).await;
                     }
+                    if let Some(inquiry) = Inquiry::attached_to(&status) {
+                        Box::pin(report_divergence(inquiry, stream.channel.clone(), receivers)).await;
+                    }
                     return reason(&status);
                 }
                 None => return "it has closed the stream".to_owned(),
             },
         }
+    }
+}
+
+/// Tells a node that has given up this region what a rejoin would discard. After a failure, the node asks again.
+async fn report_divergence(inquiry: Inquiry, node: Channel, receivers: &Receivers) {
+    let ticket = inquiry.ticket;
+    let (answer, answered) = oneshot::channel();
+    let _ = receivers.inquiries.send((inquiry, answer)).await; // a failure drops `answer`
+    let Ok(divergence) = answered.await else { return };
+    let request = ReportDivergenceRequest { ticket, divergence: Some(divergence.into()) };
+    let mut client = RecoveryClient::new(node);
+    if let Ok(Err(status)) = tokio::time::timeout(LINK_PATIENCE, client.report_divergence(request)).await {
+        warn_rarely(format!(
+            "the count of commits for `regent rejoin` was not accepted: {}",
+            reason(&status)
+        ));
     }
 }
 
@@ -316,7 +345,8 @@ mod tests {
         let (_address, present) = watch::channel(serve(node, notices).await);
         let to = Addressee { cluster: "shop".to_owned(), node: NodeId(1) };
         let ((queue, outbox), (events, mut inbox)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
-        let receivers = Receivers { events, union: mpsc::unbounded_channel().0 };
+        let receivers =
+            Receivers { events, union: mpsc::unbounded_channel().0, inquiries: mpsc::channel(1).0 };
         let link = tokio::spawn(run(to, Dialer::new(Some(agent.clone())), present, outbox, receivers));
 
         let (group, instance) = (GroupName::new("orders").unwrap(), InstanceName::new("a").unwrap());

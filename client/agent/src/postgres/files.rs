@@ -24,12 +24,9 @@ pub(crate) async fn off_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, PostgresError> + Send + 'static,
 ) -> Result<T, PostgresError> {
     // The work goes on if this future is dropped. It counts as running until it ends.
-    let current = Work::current();
+    let current = Work::current().map(|current| (current.hold(), current));
     let work = move || match current {
-        Some(current) => {
-            let _held = current.hold();
-            current.carry_out_blocking(work)
-        }
+        Some((_held, current)) => current.carry_out_blocking(work),
         None => work(),
     };
     match tokio::task::spawn_blocking(work).await {

@@ -119,7 +119,7 @@ pub struct Server {
     /// The login for that connection, while it takes longer than its time limit.
     opening: session::Opening,
     /// Held while the directory is changed or a server is started on it. Stopping does not need it.
-    changing: Mutex<()>,
+    changing: std::sync::Arc<Mutex<()>>,
     /// True while histories are fetched from an upstream.
     takes_histories: AtomicBool,
     /// Held while `postmaster.pid` is read: on a disk that hangs, one thread waits for it and not more.
@@ -159,7 +159,7 @@ impl Server {
             postmaster: watch::Sender::new(None),
             session: Mutex::new(None),
             opening: session::Opening::default(),
-            changing: Mutex::new(()),
+            changing: Default::default(),
             takes_histories: AtomicBool::new(false),
             reads_lock: Arc::default(),
             streams: Default::default(),

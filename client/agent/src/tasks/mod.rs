@@ -5,6 +5,8 @@
 //! cannot be ended: a file operation on a frozen disk, or a process that waits for one. The next task on the
 //! directory waits for such work, but a stop never does.
 
+mod cancel;
+pub(crate) mod divergence;
 pub(crate) mod program;
 pub(crate) mod result;
 mod stop;
@@ -18,7 +20,7 @@ use crate::relay::Relay;
 use crate::tasks::result::task_result;
 use crate::tasks::work::Work;
 use crate::{Config, with_causes};
-use regent_core::agent::{Event, Spares, Task, Upstream, Waits};
+use regent_core::agent::{Cancel, Event, Spares, Task, Upstream, Waits};
 use regent_core::ids::{Epoch, InstanceName, Lsn};
 use regent_core::log::tail::Tail;
 use regent_proto::lock::Lock;
@@ -75,6 +77,7 @@ pub(super) struct Tasks {
     tracking: Option<AbortOnDropHandle<()>>,
     /// The connections that the relay keeps.
     spares: Option<watch::Sender<Spares>>,
+    cancel: watch::Sender<Cancel>,
 }
 
 /// What the agent knows when it begins a task.
@@ -167,7 +170,12 @@ impl Tasks {
             freeing: Mutex::default(),
             preferring: Mutex::default(),
         };
-        Tasks { runner: Arc::new(runner), tracking: None, spares: None }
+        Tasks {
+            runner: Arc::new(runner),
+            tracking: None,
+            spares: None,
+            cancel: watch::Sender::new(Cancel::IfStalled),
+        }
     }
 
     /// Carries out the next tasks with this configuration.
@@ -205,14 +213,23 @@ impl Tasks {
         spares.send_if_modified(|spares| std::mem::replace(spares, wanted.clone()) != wanted);
     }
 
+    /// Ends the task that runs, if there is one.
+    pub fn cancel(&self, cancel: Cancel) {
+        self.cancel.send_replace(cancel);
+    }
+
     /// Begins a task. Its end comes back as `Event::Done`.
     pub fn begin(&self, task: Task, known: Known) {
         let runner = self.runner.clone();
+        let orders = self.cancel.subscribe();
         tokio::spawn(async move {
             let (doing, what) = (runner.clone(), task.clone());
             let work = Box::pin(async move {
                 doing.ask_hook(&what, known.acted).await.map_err(|veto| veto.to_string())?;
-                doing.execute(&what, known).await.map_err(|error| with_causes(&error))
+                tokio::select! {
+                    result = Box::pin(doing.execute(&what, known)) => result.map_err(|error| with_causes(&error)),
+                    why = Box::pin(doing.until_canceled(&what, orders)) => Err(why),
+                }
             });
             runner.run(task, work).await;
         });
@@ -227,6 +244,10 @@ impl Runner {
             Ok(()) => task_result(Work::new(&self.under_way), patience, work).await,
             Err(occupied) => Err(occupied),
         };
+        if result.is_err() && matches!(task, Task::Clone(_) | Task::Rewind(_)) {
+            // The last thread of a dropped task may be changing the data directory at this moment.
+            let _ = self.wait_for_abandoned_work(&task, CLEAN_STOP).await; // the next task waits too
+        }
         self.monitor.set_warning(About::Promotion, String::new());
         // The core must not decide on an observation that is older than the end of the task.
         self.monitor.refresh().await;

@@ -88,6 +88,8 @@ impl Running {
                 let worked = group.worked();
                 if limited || worked != before {
                     work.goes_on();
+                } else if group.members().any(|member| member.waits_for_disk) {
+                    work.note_disk_wait();
                 }
                 before = worked;
                 tokio::time::sleep(LOOK).await;
@@ -151,6 +153,7 @@ pub(crate) struct Process {
     group: i32,
     pub(crate) session: i32,
     dead: bool,
+    waits_for_disk: bool,
     ticks: u64,
 }
 
@@ -164,6 +167,7 @@ fn process(stat: &str) -> Option<Process> {
         group: fields.get(2)?.parse().ok()?,
         session: fields.get(3)?.parse().ok()?,
         dead: matches!(*fields.first()?, "Z" | "X"),
+        waits_for_disk: *fields.first()? == "D",
         // The ticks of the process, and of its children that have ended.
         ticks: (11..15).map(number).sum::<Option<u64>>()?,
     })
@@ -176,7 +180,15 @@ mod tests {
     #[test]
     fn a_process_is_read_whatever_its_name() {
         let stat = "41 (a) b (c) S 1 40 39 0 -1 4194560 95 0 0 0 3 2 1 4 20 0 1 0 88";
-        let expected = Process { pid: 41, parent: 1, group: 40, session: 39, dead: false, ticks: 10 };
+        let expected = Process {
+            pid: 41,
+            parent: 1,
+            group: 40,
+            session: 39,
+            dead: false,
+            waits_for_disk: false,
+            ticks: 10,
+        };
         assert_eq!(process(stat), Some(expected));
         assert!(process(&stat.replace(" S ", " Z ")).unwrap().dead);
         assert_eq!(process("41 (a) S 1"), None);

@@ -172,6 +172,28 @@ async fn a_program_that_hangs_is_ended_with_its_children_and_the_next_task_begin
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_canceled_copy_ends_with_its_program_and_leaves_the_old_data() {
+    let mut fixture =
+        Fixture::new("pg_basebackup", "echo $$ > \"$(dirname \"$0\")/../pid\"; exec sleep 1000");
+    Arc::get_mut(&mut fixture.tasks.runner).unwrap().patience = patience;
+    fixture.tasks.cancel(Cancel::AtOnce); // too late for its task, and not meant for the next
+    assert_eq!(fixture.done(Task::Initialise).await, Ok(()));
+    let pid = fixture.dir.path().join("pid");
+    for (cancel, expected) in [(Cancel::AtOnce, "canceled"), (Cancel::IfStalled, "stalled")] {
+        fixture.tasks.begin(Task::Clone(upstream()), Known::default());
+        until(async || fs::read_to_string(&pid).is_ok_and(|text| text.ends_with('\n'))).await;
+        fixture.tasks.cancel(cancel);
+        let why = fixture.end_of(Task::Clone(upstream())).await.unwrap_err();
+        assert!(why.contains(expected), "{why}");
+        let program = fs::read_to_string(&pid).unwrap();
+        let stat = fs::read_to_string(format!("/proc/{}/stat", program.trim())).unwrap_or_default();
+        assert!(stat.is_empty() || stat.contains(") Z "), "{stat}");
+        assert!(fixture.dir.path().join("a/PG_VERSION").exists());
+        fs::remove_file(&pid).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_server_of_another_version_is_not_copied() {
     let mut fixture = Fixture::new("psql", "echo 120005");
     let why = fixture.done(Task::Clone(upstream())).await.unwrap_err();

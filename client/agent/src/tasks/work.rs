@@ -19,13 +19,15 @@ tokio::task_local! {
 #[derive(Clone, Debug)]
 pub(crate) struct Work {
     sign: Arc<Mutex<Instant>>,
+    /// When one of its programs was last seen to wait for a disk. That is no progress: the disk may hang.
+    disk_wait: Arc<Mutex<Option<Instant>>>,
     /// Each token of this tracker keeps the work from counting as ended.
     left: TaskTracker,
 }
 
 impl Work {
     pub(crate) fn new(left: &TaskTracker) -> Work {
-        Work { sign: Arc::new(Mutex::new(Instant::now())), left: left.clone() }
+        Work { sign: Arc::new(Mutex::new(Instant::now())), disk_wait: Arc::default(), left: left.clone() }
     }
 
     /// The work that the caller is a part of.
@@ -47,6 +49,15 @@ impl Work {
     /// The time since the last sign of progress.
     pub(crate) fn silent(&self) -> Duration {
         self.sign.locked().elapsed()
+    }
+
+    /// For how long it has neither made progress nor waited for a disk.
+    pub(crate) fn idle(&self) -> Duration {
+        self.silent().min(self.disk_wait.locked().map_or(Duration::MAX, |at| at.elapsed()))
+    }
+
+    pub(crate) fn note_disk_wait(&self) {
+        *self.disk_wait.locked() = Some(Instant::now());
     }
 
     /// Gives a sign of progress.

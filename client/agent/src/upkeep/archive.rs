@@ -10,11 +10,12 @@ use std::time::Duration;
 
 /// The time between two attempts, and between two looks for a stuck archiver.
 const AGAIN: Duration = Duration::from_secs(10);
-/// The same after the first attempt, which usually comes before the archiver has stored anything.
-const SOON: Duration = Duration::from_secs(2);
+/// The same after the first attempts. The archiver has to store a file of its own, then most histories, then the last.
+const SOON: Duration = Duration::from_secs(1);
+const FIRST_ATTEMPTS: u32 = 10;
 /// After this many failed attempts in a row, the operator is warned. Fewer are normal: a new primary has not
 /// archived anything yet.
-const MANY: u32 = 6;
+const MANY: u32 = FIRST_ATTEMPTS + 5;
 /// The time between looks at what waits for the archive.
 const LOOK: Duration = Duration::from_secs(1);
 
@@ -42,7 +43,8 @@ pub(crate) fn start(server: Arc<Server>, monitor: Arc<Monitor>) {
                     tracing::warn!("{warning}");
                 }
                 monitor.set_warning(About::Archive, warning);
-                let pause = if gaps.tries == 1 && !gaps.are_filled { SOON } else { AGAIN };
+                let pause =
+                    if (1..=FIRST_ATTEMPTS).contains(&gaps.tries) && !gaps.are_filled { SOON } else { AGAIN };
                 if let Ok(Err(_)) = tokio::time::timeout(pause, primary.changed()).await {
                     return; // the agent's loop has ended
                 }

@@ -2,6 +2,7 @@
 
 use regent_agent::postgres::*;
 
+use super::archive::{archive_in, archives};
 use super::fixture::*;
 use super::rejoin::{diverged, twins};
 
@@ -55,4 +56,40 @@ async fn a_twin_of_the_upstreams_timeline_is_kept_whole() {
     let kept = b.keep_lost_wal(&at(&c), &bench.path("lost"), 3).await.unwrap().expect("two rows");
     assert_eq!((kept.timeline, kept.commits), (2, 2));
     assert_eq!(commits_listed(&kept), 2);
+}
+
+/// The side that is cut off changes its primary from a to b. The other side has promoted c.
+#[tokio::test(flavor = "multi_thread")]
+async fn wal_in_a_partial_segment_is_counted_and_unreadable_wal_is_kept() {
+    let bench = Bench::new();
+    let a = bench.primary("a").await;
+    let b = new_standby(archives(&bench, "b", &archive_in(&bench)), &a).await;
+    let c = bench.standby("c", &a).await;
+    c.promote_onto(9).await.unwrap();
+    becomes_primary(&c).await;
+    sql(&b, "select pg_create_physical_replication_slot('keeps_wal', true)").await;
+    sql(&a, "insert into t values (1)").await;
+    let first: String = value(&a, "select pg_walfile_name(pg_switch_wal())").await;
+    sql(&a, "insert into t values (2)").await;
+    let last: String = value(&a, "select pg_walfile_name(pg_current_wal_lsn())").await;
+    shows_rows(&b, 2).await;
+    promote(&b).await;
+    sql(&b, "insert into t values (3)").await;
+    let partial = bench.path("b/pg_wal").join(format!("{last}.partial"));
+    assert!(partial.exists());
+
+    let mut preview = LostWal::default();
+    b.find_lost_wal(&at(&c), &mut preview).await.unwrap();
+    assert_eq!((preview.found.commits, preview.uncertainty), (3, None));
+    b.stop(Mode::Immediate, PATIENCE).await.unwrap();
+    let kept = b.keep_lost_wal(&at(&c), &bench.path("lost"), 9).await.unwrap().expect("three rows");
+    assert_eq!((kept.commits, commits_listed(&kept)), (3, 2), "two are on the first timeline");
+
+    for (epoch, missing) in [(10, partial), (11, bench.path("b/pg_wal").join(first))] {
+        std::fs::rename(&missing, bench.path("aside")).unwrap();
+        let kept = b.keep_lost_wal(&at(&c), &bench.path("lost"), epoch).await.unwrap().expect("the rest");
+        assert!(kept.path.to_string_lossy().ends_with("-uncounted"), "{kept:?}");
+        assert_eq!(commits_listed(&kept), 1);
+        std::fs::rename(bench.path("aside"), missing).unwrap();
+    }
 }

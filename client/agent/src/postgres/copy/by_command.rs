@@ -39,12 +39,12 @@ impl Server {
         system_id: u64,
         progress: &mut (dyn FnMut(&str) + Send),
     ) -> Result<Cloned, PostgresError> {
-        let _alone = self.changing.lock().await;
+        let alone = self.changing.clone().lock_owned().await;
         let scratch = self.begin_copy().await?;
         self.choose_programs_for(upstream).await;
         let copying = Box::pin(self.have_copied(by, upstream, system_id, &scratch, progress));
         let copied = self.within_room(&AtomicU64::new(0), copying).await;
-        self.end_copy(scratch, copied, upstream).await
+        self.end_copy(alone, scratch, copied, upstream).await
     }
 
     async fn have_copied(

@@ -3,6 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use tokio::sync::OwnedMutexGuard;
+use tokio_util::sync::CancellationToken;
+
 use super::binaries::Binaries;
 use super::config::Streams;
 use super::configuration::own_files;
@@ -31,10 +34,10 @@ impl Server {
         upstream: &Upstream,
         progress: &mut (dyn FnMut(&str) + Send),
     ) -> Result<Cloned, PostgresError> {
-        let _alone = self.changing.lock().await;
+        let alone = self.changing.clone().lock_owned().await;
         let scratch = self.begin_copy().await?;
         let copied = self.copy(upstream, &scratch, progress).await;
-        self.end_copy(scratch, copied, upstream).await
+        self.end_copy(alone, scratch, copied, upstream).await
     }
 
     /// Makes an empty directory for the copy.
@@ -71,6 +74,7 @@ impl Server {
     /// Puts the copy in place. After a failure it removes the unfinished copy.
     pub(crate) async fn end_copy(
         &self,
+        alone: OwnedMutexGuard<()>,
         scratch: PathBuf,
         mut copied: Result<(), PostgresError>,
         upstream: &Upstream,
@@ -82,9 +86,13 @@ impl Server {
             copied = self.inherit_histories(upstream, &scratch).await;
         }
         let (settings, upstream) = (self.settings_for_upstream(), upstream.clone());
+        // The thread outlives a dropped future.
+        let cancel = CancellationToken::new();
+        let _on_drop = cancel.clone().drop_guard();
         files::off_thread(move || {
-            let placed = copied.and_then(|()| settle(&settings, &upstream, &scratch));
-            if placed.is_err() && scratch.exists() {
+            let _alone = alone;
+            let placed = copied.and_then(|()| settle(&settings, &upstream, &scratch, &cancel));
+            if placed.is_err() && scratch.exists() && !cancel.is_cancelled() {
                 if let Err(error) = elsewhere::discard(&settings.data_dir) {
                     tracing::warn!(%error, "a part of an unfinished copy stays until the next one begins");
                 }
@@ -178,7 +186,12 @@ fn bytes_left(line: &str) -> Option<u64> {
 
 /// The copy is fully configured before it gets the name of the data directory, so it can never start as a
 /// second primary.
-fn settle(settings: &Settings, upstream: &Upstream, scratch: &Path) -> Result<Cloned, PostgresError> {
+fn settle(
+    settings: &Settings,
+    upstream: &Upstream,
+    scratch: &Path,
+    cancel: &CancellationToken,
+) -> Result<Cloned, PostgresError> {
     own_files::give_to_copy(settings, scratch)?;
     as_standby_of(settings, upstream, scratch)?;
     // A program that copies every file also copies the command line of another instance.
@@ -186,6 +199,9 @@ fn settle(settings: &Settings, upstream: &Upstream, scratch: &Path) -> Result<Cl
     elsewhere::move_wal(settings, scratch)?;
     // A server may have been started on the old directory during the copying.
     lockfile::refuse_running(&settings.data_dir)?;
+    if cancel.is_cancelled() {
+        return Err(PostgresError::file("put in place", scratch)(std::io::ErrorKind::Interrupted.into()));
+    }
     let replaced = place::put_in_place(scratch, &settings.data_dir)?;
     elsewhere::keep(&settings.data_dir)?;
     Ok(Cloned { replaced })

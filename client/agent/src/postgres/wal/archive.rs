@@ -13,6 +13,7 @@
 //! stores placeholders only by a command that was seen to refuse a second file of the same name. WAL that the
 //! lost primary had not archived stays missing.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -45,6 +46,8 @@ pub struct ArchiveSeen {
     overwrites: Option<bool>,
     /// The last history with which PostgreSQL's archiver has failed.
     pub(super) refused: Option<Refused>,
+    /// The timelines whose histories the archive has, although they cannot be fetched.
+    pub(super) stored: BTreeSet<u32>,
     /// The intact copies of the WAL files that the archive has with a wrong size.
     pub damaged: Vec<PathBuf>,
 }
@@ -112,19 +115,28 @@ impl Server {
             By::Library => return Ok(Histories::Archived),
             By::Command(store) => store,
         };
-        for timeline in archived + 1..archive.timeline {
+        let mut result = Histories::Archived;
+        // Downwards, so that a restore never finds a placeholder as the latest timeline.
+        for timeline in (archived + 1..archive.timeline).rev() {
+            if seen.stored.contains(&timeline) {
+                continue;
+            }
             match self.archive_history(&archive, store, timeline, seen).await? {
-                Histories::Archived => {}
+                Histories::Archived => drop(seen.stored.insert(timeline)),
+                // The real histories below can still be stored.
+                Histories::NotSafe => result = Histories::NotSafe,
                 not => return Ok(not),
             }
-            self.note_archived(timeline).await?;
         }
-        Ok(Histories::Archived)
+        if result == Histories::Archived && archived + 1 < archive.timeline {
+            self.note_archived(archive.timeline - 1).await?;
+        }
+        Ok(result)
     }
 
     /// Frees PostgreSQL's archiver from a file that the archive refuses because it has it.
     pub async fn free_stuck_archiver(&self) -> Result<(), PostgresError> {
-        self.free_archiver(&self.archive_of_primary().await?).await
+        self.free_archiver(&self.archive_of_primary().await?).await.map(drop)
     }
 
     /// Notes that the archive has everything up to this timeline.

@@ -11,7 +11,7 @@ use super::directory::CONTROL_FILE;
 use super::error::PostgresError;
 use super::lineage::{parse, segment};
 use super::lsn::{Lsn, timeline_of_segment};
-use super::tail::{Part, listed, parts_since};
+use super::tail::{Found, Part, listed, parts_since};
 use super::{Cluster, ControlState, Directory, Server, files};
 
 impl Server {
@@ -45,9 +45,10 @@ impl Server {
         for part in parts.into_iter().rev() {
             let pg_wal = self.pg_wal();
             files::off_thread(move || flush(&pg_wal, &part)).await?;
-            let end = self.read(&part).await?.unwrap_or_default().end;
-            if end > part.from {
-                return Ok(Some((cluster, end)));
+            let mut found = Found::default();
+            self.read(&part, &mut found).await?;
+            if found.end > part.from {
+                return Ok(Some((cluster, found.end)));
             }
         }
         Ok(None)

@@ -15,6 +15,8 @@
 //! - *A placeholder replaces a real history.* A `restore_command` fails in the same way for a missing file and
 //!   for an archive that is out of reach. So a file counts as missing only if the archive returns another one
 //!   just after that.
+//! - *The histories end in a placeholder.* A restore counts up to the first missing number, and does not start if the
+//!   one before is a placeholder. So the lowest missing history is stored only when the archive has all above it.
 
 use std::fs;
 use std::path::Path;
@@ -33,7 +35,7 @@ const ENOUGH: usize = 4;
 /// An archive has a history if it has refused it so often, and accepted other files after each time.
 const REFUSALS: u32 = 2;
 
-/// A history with which PostgreSQL's archiver has failed. From then on, it gets one history at a time.
+/// A history with which PostgreSQL's archiver has failed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Refused {
     timeline: u32,
@@ -54,15 +56,16 @@ impl Server {
         if self.is_foreign(archive, archived).await? {
             return Ok(Histories::Foreign);
         }
-        self.free_archiver(archive).await?;
-        self.take_marks_back(archive, seen).await?;
+        if !self.free_archiver(archive).await? {
+            self.take_marks_back(archive, seen).await?;
+        }
         // The archiver has to do its other work first. That also shows whether the archive accepts anything.
         if seen.refused.is_some_and(|refused| archive.stored_last <= refused.at) {
             return Ok(Histories::Missing);
         }
-        let has = |timeline: u32| {
-            seen.refused.is_some_and(|refused| refused.timeline == timeline && refused.times >= REFUSALS)
-        };
+        if let Some(Refused { timeline, times: REFUSALS.., .. }) = seen.refused {
+            seen.stored.insert(timeline);
+        }
         if !self.archive_answers(archive).await? {
             return Ok(Histories::Missing);
         }
@@ -75,16 +78,16 @@ impl Server {
                 let (path, owner) = (path_of(&self.pg_wal(), timeline), self.settings.run_as);
                 files::off_thread(move || place(&path, timeline, owner)).await?;
             }
-            if has(timeline) || self.fetches(archive, &history_name(timeline)).await? {
+            if seen.stored.contains(&timeline) || self.fetches(archive, &history_name(timeline)).await? {
                 if missing.is_empty() && timeline < archive.timeline {
                     self.note_archived(timeline).await?;
                 }
             } else {
                 missing.push(history_name(timeline));
-                if seen.refused.is_some() {
-                    break;
-                }
             }
+        }
+        if missing.len() > 1 {
+            missing.remove(0); // see "The histories end in a placeholder"
         }
         missing.extend(self.missing_wal(archive).await?);
         seen.damaged = self.repair_archive(archive).await?;
@@ -105,8 +108,14 @@ impl Server {
     /// a forced failover can reach the same number, and their WAL must not be mixed.
     async fn is_foreign(&self, archive: &Archive, archived: u32) -> Result<bool, PostgresError> {
         let lineage = parse(archive.timeline, &self.local_history(archive.timeline).await?);
-        for own in lineage.windows(2).filter(|own| own[1].0 > archived) {
-            let timeline = own[1].0;
+        for (index, own) in lineage.windows(2).enumerate() {
+            let (timeline, begin) = own[1];
+            // An ancestor that ended within its first file has no WAL in the archive.
+            let next = lineage.get(index + 2);
+            let has_wal = next.is_none_or(|(_, end)| begin.0 / archive.segment < end.0 / archive.segment);
+            if timeline <= archived || !has_wal {
+                continue;
+            }
             let is_fetched = self.runs(&archive.fetch, &history_name(timeline), LOOK).await?;
             let history = tokio::fs::read_to_string(self.data_dir().join(LOOK)).await.unwrap_or_default();
             self.remove_look().await?;
@@ -171,18 +180,22 @@ impl Server {
         Ok(is_fetched.then_some(size))
     }
 
-    /// Removes the mark of the file with which the archiver fails, if the archive has that file.
+    /// Removes the mark of the file with which the archiver fails, if the archive has that file. Returns whether it has.
     ///
     /// Another primary may have archived it since it was marked here.
-    pub(super) async fn free_archiver(&self, archive: &Archive) -> Result<(), PostgresError> {
-        let Some(name) = archive.failed.clone().filter(|_| !archive.fetch.is_empty()) else { return Ok(()) };
+    pub(super) async fn free_archiver(&self, archive: &Archive) -> Result<bool, PostgresError> {
+        let Some(name) = archive.failed.clone().filter(|_| !archive.fetch.is_empty()) else {
+            return Ok(false);
+        };
         let has = self.runs(&archive.fetch, &name, LOOK).await?;
         let (data_dir, own) = (self.data_dir().to_owned(), archive.timeline);
         let freed = files::off_thread(move || {
             let pg_wal = data_dir.join("pg_wal");
             let is_older = timeline_of_history(&name).is_some_and(|timeline| timeline < own);
             let is_same = || files::same(&data_dir.join(LOOK), &pg_wal.join(&name)).unwrap_or(false);
-            let frees = has && (is_older || is_same());
+            // Both sides of a forced failover can leave a timeline in the same segment. No restore reads these files.
+            let is_partial = name.ends_with(super::partial::SUFFIX);
+            let frees = has && (is_older || is_partial || is_same());
             if frees {
                 tracing::info!("the archive has {name} already, so PostgreSQL does not archive it again");
                 finish(&pg_wal, &name)?;
@@ -194,7 +207,7 @@ impl Server {
         if freed {
             self.wake_archiver().await?;
         }
-        Ok(())
+        Ok(freed)
     }
 
     /// Removes the marks of all histories below the primary's own if the archiver fails with one of them.

@@ -88,11 +88,13 @@ impl Server {
         }
         let (name, offset) = (segment(timeline, begin, size), begin.0 % size);
         let length = MARK.min(size - offset);
-        let question =
-            format!("select encode(pg_read_binary_file('pg_wal/{name}', {offset}, {length}, true), 'hex')");
+        let [plain, partial] = ["", super::partial::SUFFIX]
+            .map(|suffix| format!("pg_read_binary_file('pg_wal/{name}{suffix}', {offset}, {length}, true)"));
+        let question = format!("select encode(coalesce({plain}, {partial}), 'hex')");
         let there = self.query_upstream(upstream, &question).await?;
-        let path = self.pg_wal().join(name);
+        let pg_wal = self.pg_wal();
         let here = files::off_thread(move || {
+            let path = super::partial::file_of(&pg_wal, &name);
             let mut bytes = vec![0; length as usize];
             match std::fs::File::open(&path).and_then(|file| file.read_exact_at(&mut bytes, offset)) {
                 Ok(()) => Ok(Some(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())),

@@ -10,6 +10,7 @@ mod gaps;
 pub(super) mod histories;
 pub(super) mod lineage;
 pub(super) mod lsn;
+mod partial;
 pub(super) mod restore;
 pub(super) mod slots;
 pub(super) mod stock;

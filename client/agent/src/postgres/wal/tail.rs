@@ -9,6 +9,7 @@
 
 use std::fs::{self, File};
 use std::io::Read;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use crate::tasks::work;
 use super::error::PostgresError;
 use super::lineage::{Lineage, fork, is_segment_size, segment, shared};
 use super::lsn::{Lsn, timeline_of_segment};
+use super::partial::{self, Links, file_of};
 use super::settings::{Upstream, sibling};
 use super::{Server, files, lockfile};
 
@@ -53,11 +55,37 @@ pub(super) struct Part {
     until: Option<Lsn>,
 }
 
-/// The result of reading a part.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Found {
-    commits: u64,
+/// The result of reading WAL.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct Found {
+    pub commits: u64,
+    /// Its transaction id and time.
+    pub first_commit: Option<String>,
+    pub last_commit: Option<String>,
     pub(super) end: Lsn,
+}
+
+/// The WAL that this server has and its upstream does not.
+#[derive(Debug, Default)]
+pub struct LostWal {
+    fork: Lsn,
+    /// Without what PostgreSQL has removed.
+    parts: Vec<Part>,
+    pub found: Found,
+    /// Why it may have more commits than were found.
+    pub uncertainty: Option<String>,
+    /// The end of the last segment that could not be read.
+    unread_end: Option<Lsn>,
+}
+
+impl LostWal {
+    fn end(&self) -> Lsn {
+        self.found.end.max(self.unread_end.unwrap_or_default())
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.end().0.saturating_sub(self.fork.0)
+    }
 }
 
 impl Server {
@@ -65,19 +93,44 @@ impl Server {
     /// of its own in `lost`, with a README. The copy is durable when this returns. `None`: there is no such
     /// WAL.
     ///
-    /// If there is no room, or the upstream does not answer, it fails and keeps nothing.
+    /// If there is no room, or the upstream does not answer, it fails and keeps nothing. WAL that cannot be read is
+    /// kept all the same, and counts as at least one commit.
     pub async fn keep_lost_wal(
         &self,
         upstream: &Upstream,
         lost: &Path,
         epoch: u64,
     ) -> Result<Option<KeptTail>, PostgresError> {
-        let cluster = self.expect_cluster().await?;
         lockfile::refuse_running(self.data_dir())?;
-        let facts = self.ask_primary(upstream).await?;
-        // The upstream has another database. The rewind will refuse that, so no WAL gets lost.
-        if facts.system_id != cluster.system_id {
+        let mut wal = LostWal::default();
+        Box::pin(self.find_lost_wal(upstream, &mut wal)).await?;
+        if let Some(why) = &wal.uncertainty {
+            tracing::warn!("not all lost commits can be counted: {why}");
+        }
+        let (Some(last), 1..) = (wal.parts.last(), wal.bytes()) else {
             return Ok(None);
+        };
+        let timeline = last.timeline;
+        let at = format!("{:X}-{:X}", wal.fork.0 >> 32, wal.fork.0 & 0xFFFF_FFFF);
+        let commits = wal.found.commits.max(u64::from(wal.unread_end.is_some()));
+        let suffix = if wal.uncertainty.is_some() { "-uncounted" } else { "" };
+        let path = lost.join(format!("epoch-{epoch}-timeline-{timeline}-from-{at}{suffix}"));
+        let kept = KeptTail { timeline, from: wal.fork, to: wal.end(), commits, path };
+        let (pg_wal, waldump) = (self.pg_wal(), self.binaries.path("pg_waldump"));
+        let whole = kept.clone();
+        files::off_thread(move || keep(&pg_wal, &wal.parts, &whole, &waldump)).await?;
+        Ok(Some(kept))
+    }
+
+    /// Compares this server, which may be running, with a primary. If the future is dropped, `wal` has what was found
+    /// until then.
+    pub async fn find_lost_wal(&self, upstream: &Upstream, wal: &mut LostWal) -> Result<(), PostgresError> {
+        let cluster = self.expect_cluster().await?;
+        let facts = self.ask_primary(upstream).await?;
+        // The rewind will refuse that, so no WAL gets lost.
+        if facts.system_id != cluster.system_id {
+            wal.uncertainty = Some("the primary has another database".to_owned());
+            return Ok(());
         }
         let (here, mut there) = self.lineages(upstream, &cluster, &facts).await?;
         let common = shared(&here, &there);
@@ -86,41 +139,43 @@ impl Server {
         {
             there.truncate(common - 1); // a different timeline with the same number
         }
-        let parts = beyond(&here, &there);
-        let Some(first) = parts.first().copied() else { return Ok(None) };
-        let (mut commits, mut to) = (0, first.from);
-        for part in &parts {
-            let Some(found) = self.read(part).await? else {
-                tracing::warn!(?part, "a part of the lost WAL is missing in pg_wal, and cannot be kept");
-                continue;
-            };
-            commits += found.commits;
-            to = to.max(found.end);
+        wal.fork = fork(&here, &there).unwrap_or_default();
+        for mut part in beyond(&here, &there) {
+            let pg_wal = self.pg_wal();
+            let present = files::off_thread(move || extent(&pg_wal, &part)).await?;
+            // A standby that lagged never had this part.
+            if present.as_ref().map_or(cluster.checkpoint >= part.from, |present| present.start > part.from) {
+                wal.uncertainty = Some(format!("PostgreSQL has removed the WAL at {}", part.from));
+            }
+            let Some(present) = present else { continue };
+            part.from = part.from.max(present.start);
+            wal.parts.push(part);
+            if let Err(error) = self.read(&part, &mut wal.found).await {
+                wal.uncertainty = Some(crate::with_causes(&error));
+                wal.unread_end = Some(part.until.unwrap_or(present.end));
+            }
         }
-        if to <= first.from {
-            return Ok(None);
-        }
-        let timeline = parts.last().map_or(first.timeline, |part| part.timeline);
-        let at = format!("{:X}-{:X}", first.from.0 >> 32, first.from.0 & 0xFFFF_FFFF);
-        let path = lost.join(format!("epoch-{epoch}-timeline-{timeline}-from-{at}"));
-        let kept = KeptTail { timeline, from: first.from, to, commits, path };
-        let (pg_wal, waldump) = (self.pg_wal(), self.binaries.path("pg_waldump"));
-        let whole = kept.clone();
-        files::off_thread(move || keep(&pg_wal, &parts, &whole, &waldump)).await?;
-        Ok(Some(kept))
+        Ok(())
     }
 
-    /// Reads one part of the WAL to its end. `None`: `pg_wal` lacks the beginning of this part.
-    pub(super) async fn read(&self, part: &Part) -> Result<Option<Found>, PostgresError> {
-        let (pg_wal, of) = (self.pg_wal(), *part);
-        let Some((first, last)) = files::off_thread(move || span(&pg_wal, &of)).await? else {
-            return Ok(None);
-        };
-        let mut found = Found::default();
+    /// Reads one part of the WAL to its end, and adds it to `found`. Nothing is read if `pg_wal` lacks its beginning.
+    pub(super) async fn read(&self, part: &Part, found: &mut Found) -> Result<(), PostgresError> {
+        let (pg_wal, of, owner) = (self.pg_wal(), *part, self.settings.run_as);
+        let (links, names) = files::off_thread(move || {
+            let (mut names, size) = segments(&pg_wal, &of)?;
+            if names.first() != Some(&segment(of.timeline, of.from, size)) {
+                names.clear();
+            }
+            Ok((Links::new(&pg_wal, &names, owner)?, names))
+        })
+        .await?;
+        // Without these names, `pg_waldump` takes the first segment it finds for a sample. That may be one that
+        // PostgreSQL has prepared but not used yet, which is all zeros.
+        let (Some(first), Some(last)) = (names.first(), names.last()) else { return Ok(()) };
         let mut tool = self
             .tool("pg_waldump")
             .arg("--path")
-            .arg(self.pg_wal())
+            .arg(links.as_ref().map_or_else(|| self.pg_wal(), |links| links.0.clone()))
             .arg(format!("--start={}", part.from))
             .timeout(PATIENCE);
         if let Some(until) = part.until {
@@ -133,7 +188,7 @@ impl Server {
             Some(output) if !AT_THE_END.iter().any(|words| output.contains(words)) => {
                 Err(PostgresError::Tool { program: "pg_waldump".into(), status: "failed".into(), output })
             }
-            _ => Ok(Some(found)),
+            _ => Ok(()),
         }
     }
 }
@@ -153,8 +208,18 @@ impl Found {
         let end = at.0.checked_add(length).and_then(|end| end.checked_next_multiple_of(8));
         let Some(end) = end else { return };
         self.end = Lsn(end);
-        let commit = line.starts_with("rmgr: Transaction") && line.contains("desc: COMMIT");
-        self.commits += u64::from(commit);
+        if line.starts_with("rmgr: Transaction")
+            && let Some((_, details)) = line.split_once("desc: COMMIT")
+        {
+            // `COMMIT TIME; ...`, or `COMMIT_PREPARED XID: TIME; ...`
+            let details = details.split(';').next().unwrap_or_default();
+            let prepared = details.strip_prefix("_PREPARED").and_then(|rest| rest.split_once(": "));
+            let (id, time) = prepared.unwrap_or((field(", tx:").unwrap_or_default(), details));
+            let commit = format!("transaction {} at {}", id.trim(), time.trim());
+            self.commits += 1;
+            self.first_commit.get_or_insert_with(|| commit.clone());
+            self.last_commit = Some(commit);
+        }
     }
 }
 
@@ -191,7 +256,8 @@ fn keep(pg_wal: &Path, parts: &[Part], tail: &KeptTail, waldump: &Path) -> Resul
     }
     files::make_directory(&unfinished, None)?;
     for from in &wanted {
-        let to = unfinished.join(from.file_name().unwrap_or_default());
+        let name = from.file_name().unwrap_or_default().to_string_lossy();
+        let to = unfinished.join(name.trim_end_matches(partial::SUFFIX));
         let copied = fs::copy(from, &to).and_then(|_| File::open(&to)?.sync_all());
         copied.map_err(PostgresError::file("copy aside", from))?;
         work::goes_on();
@@ -204,18 +270,15 @@ fn keep(pg_wal: &Path, parts: &[Part], tail: &KeptTail, waldump: &Path) -> Resul
 
 /// The segments with the lost WAL, and all history files.
 fn wanted(pg_wal: &Path, parts: &[Part], tail: &KeptTail) -> Result<Vec<PathBuf>, PostgresError> {
-    let (names, size) = listed(pg_wal)?;
-    // The names of one timeline's segments sort like their positions.
-    let within = |name: &str, part: &Part| {
+    let (mut names, size) = listed(pg_wal)?;
+    names.retain(|name| name.ends_with(".history"));
+    for part in parts {
         // One segment more than the length says. It does not count page headers, so the last record may reach
         // into that segment.
-        let last = Lsn(part.until.map_or(tail.to.0 + size, |until| until.0).saturating_sub(1));
-        let (first, last) = (segment(part.timeline, part.from, size), segment(part.timeline, last, size));
-        let among = name.len() == first.len() && (first.as_str()..=last.as_str()).contains(&name);
-        among && begun(&pg_wal.join(name))
-    };
-    let wanted = |name: &String| name.ends_with(".history") || parts.iter().any(|part| within(name, part));
-    Ok(names.into_iter().filter(wanted).map(|name| pg_wal.join(name)).collect())
+        let until = part.until.or(Some(Lsn(tail.to.0 + size)));
+        names.extend(segments(pg_wal, &Part { until, ..*part })?.0);
+    }
+    Ok(names.iter().map(|name| file_of(pg_wal, name)).collect())
 }
 
 /// The sorted names in the directory, and the size of a segment.
@@ -237,25 +300,39 @@ pub(crate) fn listed(pg_wal: &Path) -> Result<(Vec<String>, u64), PostgresError>
     Ok(size.map_or((Vec::new(), 1), |size| (names, size)))
 }
 
-/// The names of the first and the last segment of a part, if the first exists.
-///
-/// `pg_waldump` gets these names, because otherwise it takes the first segment it finds for a sample. That
-/// may be one that PostgreSQL has prepared but not used yet, which is all zeros.
-fn span(pg_wal: &Path, part: &Part) -> Result<Option<(String, String)>, PostgresError> {
+/// The sorted plain names of the segments that may have WAL of this part, and the size of a segment.
+fn segments(pg_wal: &Path, part: &Part) -> Result<(Vec<String>, u64), PostgresError> {
     let (names, size) = listed(pg_wal)?;
+    // The names of one timeline's segments sort like their positions.
     let first = segment(part.timeline, part.from, size);
-    let later = names.iter().rev().filter(|name| {
-        timeline_of_segment(name) == Some(part.timeline) && **name >= first && begun(&pg_wal.join(name))
+    let last =
+        segment(part.timeline, Lsn(part.until.map_or(u64::MAX, |until| until.0.saturating_sub(1))), size);
+    let mut names: Vec<String> =
+        names.iter().map(|name| name.trim_end_matches(partial::SUFFIX).to_owned()).collect();
+    names.retain(|name| {
+        name.len() == first.len()
+            && (&first..=&last).contains(&name)
+            && start_of(&file_of(pg_wal, name)).is_some()
     });
-    let end = part.until.map(|until| segment(part.timeline, Lsn(until.0.saturating_sub(1)), size));
-    let last = later.into_iter().find(|name| end.as_ref().is_none_or(|end| *name <= end)).cloned();
-    Ok(last.filter(|_| names.contains(&first)).map(|last| (first, last)))
+    names.dedup();
+    Ok((names, size))
 }
 
-/// Whether a segment has the header of its first page.
-fn begun(segment: &Path) -> bool {
-    let mut magic = [0; 2];
-    File::open(segment).and_then(|mut file| file.read_exact(&mut magic)).is_ok() && magic != [0, 0]
+/// From the start of the first segment that a part still has to the end of its last.
+fn extent(pg_wal: &Path, part: &Part) -> Result<Option<Range<Lsn>>, PostgresError> {
+    let (names, size) = segments(pg_wal, part)?;
+    // A recycled segment has the position of its former name.
+    let mut starts = names.iter().filter_map(|name| {
+        start_of(&file_of(pg_wal, name)).filter(|start| segment(part.timeline, *start, size) == *name)
+    });
+    Ok(starts.next().map(|first| first..Lsn(starts.next_back().unwrap_or(first).0 + size)))
+}
+
+/// The position in the header of a segment's first page (`xlp_pageaddr`), if it has that header.
+fn start_of(segment: &Path) -> Option<Lsn> {
+    let mut header = [[0; 8]; 2];
+    File::open(segment).ok()?.read_exact(header.as_flattened_mut()).ok()?;
+    (header[0][..2] != [0, 0]).then(|| Lsn(u64::from_ne_bytes(header[1])))
 }
 
 fn room_for(lost: &Path, wanted: &[PathBuf]) -> Result<(), PostgresError> {
@@ -341,12 +418,19 @@ mod tests {
         for text in [
             line("Heap", 59, "0/01527AD0", "INSERT off 1"),
             line("Transaction", 34, "0/01527B10", "COMMIT 2026-11-23 22:38:08 UTC"),
-            line("Transaction", 34, "0/01527B38", "COMMIT_PREPARED gid x"),
+            line(
+                "Transaction",
+                34,
+                "0/01527B38",
+                "COMMIT_PREPARED 720: 2026-11-23 22:38:09 UTC; inval msgs: x",
+            ),
             line("Transaction", 34, "0/01527B60", "ABORT 2026-11-23 22:38:08 UTC"),
             "pg_waldump: something else".to_owned(),
         ] {
             found.take(&text);
         }
-        assert_eq!(found, Found { commits: 2, end: Lsn(0x1527B88) });
+        assert_eq!((found.commits, found.end), (2, Lsn(0x1527B88)));
+        assert_eq!(found.first_commit.unwrap(), "transaction 725 at 2026-11-23 22:38:08 UTC");
+        assert_eq!(found.last_commit.unwrap(), "transaction 720 at 2026-11-23 22:38:09 UTC");
     }
 }
