@@ -4,7 +4,7 @@ use crate::error::Error;
 use crate::leadership::Client;
 use crate::wire;
 use regent_core::ids::{GroupName, RegionName};
-use regent_proto::api::{Failover, FailoverPlan, Group};
+use regent_proto::api::{Failover, FailoverPlan, Group, RejoinPlan, VoterQuery};
 
 impl Client {
     /// What [`Client::failover`] would do. Needs no Raft leader.
@@ -25,6 +25,27 @@ impl Client {
             self.connection.write(|attempt| wire::abandon_regions(attempt, request.clone())).await?;
         }
         self.connection.write(|attempt| wire::failover(attempt, request.clone())).await
+    }
+
+    /// The commits that [`Client::rejoin`] would discard. `None` if the nodes are too old to tell. With a time limit below
+    /// 20 s, fewer of them may be counted.
+    ///
+    /// # Errors
+    /// As for [`Client::rejoin`].
+    pub async fn plan_rejoin(&self, region: &RegionName) -> Result<Option<RejoinPlan>, Error> {
+        // A slow read would be sent to all nodes, and the agents would count for each.
+        match self.connection.write(|attempt| wire::plan_rejoin(attempt, region.clone())).await {
+            Err(Error::Outdated { .. }) => Ok(None),
+            answer => answer,
+        }
+    }
+
+    /// Whether the voters of a group have yet to follow a change. Nodes up to release 1.0.0 always say no.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if there is no such group.
+    pub async fn are_voters_moving(&self, query: &VoterQuery) -> Result<bool, Error> {
+        self.connection.read(|attempt| wire::are_voters_moving(attempt, query.clone())).await
     }
 
     /// Takes a lost region back. Its instances then save their lost WAL and become standbys.

@@ -82,8 +82,9 @@ pub use regent_core::majority::quorum::Electorate;
 pub use regent_core::majority::vote::Reason;
 pub use regent_core::message::{Role, Step};
 pub use regent_core::planned::restart::How;
+pub use regent_core::postgres::archive::ArchivedWal;
 pub use regent_core::postgres::proxy::Proxy;
-pub use regent_core::status::{Degree, NodeState, Problem, ProblemKind};
+pub use regent_core::status::{Advice, Degree, NodeState, Problem, ProblemKind};
 pub use regent_core::union::comparison::{Comparison, Verdict};
 pub use regent_core::union::report::WaitReason;
 pub use regent_core::union::rule::{Rule, Rules};
@@ -93,5 +94,7 @@ pub use regent_proto::api::{
     Restart, RestartOrder, RestartPlan, SharedTable, Sharing, Status, Switching, Switchover, SwitchoverOrder,
     SwitchoverPlan, TableOfUnion, Union, UnionStatus, WithRemarks,
 };
-pub use regent_proto::api::{Failover, FailoverPlan, UnionRoute, UnionRoutes};
+pub use regent_proto::api::{
+    Divergence, Failover, FailoverPlan, RejoinPlan, UnionRoute, UnionRoutes, VoterQuery,
+};
 pub use regent_proto::transport::{Tls, TlsError, TlsFiles, TlsMode};

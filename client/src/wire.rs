@@ -7,10 +7,10 @@ use regent_core::log::{repair, state};
 use regent_core::union::comparison::Comparison;
 use regent_core::union::layout::LayoutChange;
 use regent_proto::api::{
-    Assignment, Drain, Group, GroupStatus, Halt, History, NewElectorate, NewGroup, NewMode, NewParameters,
-    NewPause, NewTerms, NewUnion, NodeStatus, Overview, PrimaryQuery, Removal, RestartOrder, RestartPlan,
-    Sharing, SwitchoverOrder, SwitchoverPlan, TableOfUnion, Told, Union, UnionOverview, WatchQuery,
-    WithRemarks,
+    Assignment, Drain, FullHistory, Group, GroupStatus, Halt, NewElectorate, NewGroup, NewMode,
+    NewParameters, NewPause, NewTerms, NewUnion, NodeStatus, Overview, PrimaryQuery, Removal, RestartOrder,
+    RestartPlan, Sharing, SwitchoverOrder, SwitchoverPlan, TableOfUnion, Told, Union, UnionOverview,
+    WatchQuery, WithRemarks,
 };
 use regent_proto::convert::{ConvertError, regions};
 use regent_proto::v1::admin_client::AdminClient;
@@ -139,6 +139,27 @@ pub(crate) async fn rejoin(attempt: Attempt, region: RegionName) -> Result<(), F
     Ok(())
 }
 
+pub(crate) async fn plan_rejoin(
+    attempt: Attempt,
+    region: RegionName,
+) -> Result<Option<api::RejoinPlan>, Fault> {
+    let request = attempt.request(v1::RejoinRequest { region: region.into() });
+    Ok(if_known(attempt.recovery().plan_rejoin(request).await)?.map(TryInto::try_into).transpose()?)
+}
+
+pub(crate) async fn are_voters_moving(attempt: Attempt, query: api::VoterQuery) -> Result<bool, Fault> {
+    let answer = attempt.recovery().get_voter_move(attempt.request(query.into())).await;
+    Ok(if_known(answer)?.is_some_and(|voters| voters.moving))
+}
+
+/// `None` from a node of a release without this call.
+fn if_known<T>(answer: Result<tonic::Response<T>, tonic::Status>) -> Result<Option<T>, Fault> {
+    match answer {
+        Err(status) if status.code() == tonic::Code::Unimplemented => Ok(None),
+        answer => Ok(Some(answer?.into_inner())),
+    }
+}
+
 pub(crate) async fn set_layout(
     attempt: Attempt,
     group: GroupName,
@@ -165,7 +186,7 @@ pub(crate) async fn status(attempt: Attempt, groups: Vec<GroupName>) -> Result<O
     Ok(answer.into_inner().try_into()?)
 }
 
-pub(crate) async fn history(attempt: Attempt, group: GroupName) -> Result<History, Fault> {
+pub(crate) async fn history(attempt: Attempt, group: GroupName) -> Result<FullHistory, Fault> {
     let request = GetHistoryRequest { group: group.into() };
     let answer = attempt.admin().get_history(attempt.request(request)).await?;
     Ok(answer.into_inner().try_into()?)

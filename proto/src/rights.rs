@@ -36,7 +36,7 @@ const ADMINS: Rights = [Right::No, Right::No, Right::No, Right::No, Right::All];
 ///
 /// A node has no right to the calls of persons. It passes them on in the name of the caller, and the rights of that
 /// caller count.
-pub const TABLE: [(&str, Rights); 52] = [
+pub const TABLE: [(&str, Rights); 55] = [
     ("regent.v1.Leadership/GetPrimary", READERS),
     ("regent.v1.Leadership/Watch", READERS),
     ("regent.v1.Witness/Attend", AGENTS),
@@ -68,6 +68,9 @@ pub const TABLE: [(&str, Rights); 52] = [
     ("regent.v1.Recovery/AbandonRegions", ADMINS),
     ("regent.v1.Recovery/Rejoin", ADMINS),
     ("regent.v1.Recovery/SetLayout", ADMINS),
+    ("regent.v1.Recovery/PlanRejoin", OPERATORS),
+    ("regent.v1.Recovery/ReportDivergence", [Right::No, Right::Own, Right::No, Right::No, Right::All]),
+    ("regent.v1.Recovery/GetVoterMove", PERSONS),
     ("regent.v1.Unions/GetUnions", PERSONS),
     ("regent.v1.Unions/CompareTable", PERSONS),
     ("regent.v1.Unions/CreateUnion", ADMINS),

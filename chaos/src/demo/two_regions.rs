@@ -23,7 +23,7 @@ use crate::workload::{Account, Table};
 
 pub const EAST: usize = 0;
 pub const WEST: usize = 1;
-const NODE_REGIONS: [&str; 3] = [REGIONS[EAST], REGIONS[WEST], REGIONS[EAST]];
+pub const NODE_REGIONS: [&str; 3] = [REGIONS[EAST], REGIONS[WEST], REGIONS[EAST]];
 pub const WAIT: Wait = Wait::up_to(Duration::from_secs(60));
 /// From the start of the command to the first acknowledged write.
 const LIMIT_MS: f64 = 10_000.0;
@@ -75,6 +75,7 @@ impl Drill {
         let cluster = Cluster::start(Options {
             instances: 2,
             node_regions: &NODE_REGIONS,
+            keeps_archive: true,
             ..Options::over_relays(round_trips)
         })?;
         let account = Account { user: "demo".into(), password: "demo".into(), database: "postgres".into() };
@@ -230,6 +231,9 @@ impl Drill {
         println!("  {}", verdict(true, format!("{east} has acknowledged nothing since the command")));
 
         self.regent(WEST, 0, &format!("switchover {GROUP} --to {east} --yes")).await?;
+        let voters = Admin::at(&self.cluster, &[EAST])?.view().await?.electorate;
+        let at_home = voters.iter().filter(|site| self.sites(EAST).contains(site)).count();
+        ensure!(2 * at_home > voters.len(), "the switchover has returned while the voters are {voters:?}");
         self.until_home(EAST).await?;
         self.until_writing(WEST, EAST).await?;
         Ok(resumed_ms)

@@ -1,9 +1,12 @@
 //! A node that gives the answers of a test, on a real port.
 
+mod recovery;
+
 use futures::stream::BoxStream;
 use regent_proto::v1;
 use regent_proto::v1::admin_server::{Admin, AdminServer};
 use regent_proto::v1::leadership_server::{Leadership, LeadershipServer};
+use regent_proto::v1::recovery_server::RecoveryServer;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -53,6 +56,10 @@ pub struct Inner {
     pub restarts_slowly: bool,
     /// The announced way of each restart.
     pub announced: Vec<Option<v1::RestartHow>>,
+    /// Without one, the node does not know that call.
+    pub rejoin_plan: Option<v1::RejoinPlan>,
+    /// How often the node still says that the voters are moving.
+    pub voter_steps: u32,
 }
 
 impl Inner {
@@ -115,6 +122,7 @@ impl Node {
             let listener = TcpListener::from_std(listener).unwrap();
             let serving = tonic::transport::Server::builder()
                 .add_service(LeadershipServer::new(service.clone()))
+                .add_service(RecoveryServer::new(service.clone()))
                 .add_service(AdminServer::new(service))
                 .serve_with_incoming(TcpListenerStream::new(listener));
             serving.await.unwrap();

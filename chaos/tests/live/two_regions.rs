@@ -38,6 +38,12 @@ fn a_lost_region_is_replaced_by_command_and_comes_back() {
         ensure!(drill.regent(WEST, REFUSED, "failover orders --yes").await?.contains("regent switchover"));
         ensure!(drill.regent(WEST, REFUSED, WITHOUT_EAST).await?.contains("still answers"));
         drill.lose_east_and_fail_back().await?;
+        WAIT.until_true("the archive leads to the forced timeline", async || {
+            let archive = drill.cluster.archive();
+            let mut timelines = 2..=drill.history.newest_timeline();
+            Ok(timelines.all(|timeline| archive.join(format!("{timeline:08X}.history")).exists()))
+        })
+        .await?;
         ensure!(drill.regent(EAST, 0, "history orders").await?.contains("forced failover"));
         let audit = std::fs::read_to_string(drill.cluster.run_dir().region(WEST).join("node.audit"))?;
         ensure!(audit.lines().any(|line| line.contains("AbandonRegions") && line.contains("us-east")));
@@ -73,7 +79,9 @@ fn replace_a_running_region(nodes: Nodes) {
         drill.cluster.heal(&Ways::Around(WEST))?;
         until_fenced(drill, EAST).await?;
         drill.until_writing(EAST, WEST).await?;
-        drill.regent(EAST, 0, "rejoin us-east --wait 60s").await?;
+        let plan = drill.regent(EAST, 0, "rejoin us-east --dry-run").await?;
+        ensure!(plan.contains("orders-us-east DISCARDS") && plan.contains("from transaction"));
+        ensure!(drill.regent(EAST, 0, "rejoin us-east --wait 60s").await?.contains("DISCARDS"));
         ensure!(!drill.regent(EAST, 0, "group list").await?.contains("discarded"));
         drill.until_home(WEST).await
     });

@@ -196,13 +196,16 @@ pub enum Command {
     },
     /// Promote a standby in place of a lost primary, accepting data loss.
     Failover(crate::failover::Options),
-    /// Take back a region that `failover --lost-region` gave up. Its instances become standbys.
+    /// Take back a region that `failover --lost-region` gave up. Its instances become standbys, and discard
+    /// the commits that only they have. Asks only at a terminal.
     Rejoin {
         /// The region.
         region: RegionName,
         /// Time allowed for its instances to stream again.
         #[arg(long, value_name = "SPAN", value_parser = span, default_value = "5m")]
         wait: Duration,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     /// Restart PostgreSQL on an instance. A primary that would be slow to restart is switched over.
     Restart {

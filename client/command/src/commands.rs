@@ -5,7 +5,7 @@ use super::args::{
     NodeCommand, Terms, TypedMode,
 };
 use super::exit::Exit;
-use super::failover::{self, Layout};
+use super::failover;
 use super::planned_change::PlannedChange;
 use super::print::{Failure, Outcome, Session};
 use super::{
@@ -70,11 +70,12 @@ pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
     let mut run = Run { client, session };
     match args.command {
         Command::Status { group, wait, watch } => {
-            let (client, groups) = (&run.client, group.as_slice());
+            let nodes = status::Nodes { any: &run.client, each: each_node()? };
+            let groups = group.as_slice();
             match wait {
-                Some(limit) => status::wait(client, run.session, groups, limit).await,
-                None if watch => status::watch(client, run.session, groups).await,
-                None => status::print(&client.overview(groups).await?, run.session),
+                Some(limit) => status::wait(&nodes, run.session, groups, limit).await,
+                None if watch => status::watch(&nodes, run.session, groups).await,
+                None => status::print(&nodes.overview(groups).await?, run.session),
             }
         }
         Command::Explain { group, epoch } => {
@@ -100,12 +101,13 @@ pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
             let patient = patient(failover::PATIENCE)?;
             Box::pin(run.planned_change(&patient, options.wait).failover(options, &each_node()?)).await
         }
-        Command::Rejoin { region, wait } => {
-            Box::pin(run.planned_change(&patient(failover::PATIENCE)?, wait).rejoin(&region)).await
+        Command::Rejoin { region, wait, confirmation } => {
+            Box::pin(run.planned_change(&patient(failover::PATIENCE)?, wait).rejoin(&region, confirmation))
+                .await
         }
         Command::Group(GroupCommand::Layout { name, layout }) => {
-            let group = run.client.set_two_regions(&name, layout == Layout::TwoRegions).await?;
-            run.session.answer(&GroupView::from(&group), || format!("group {name}: {}\n", layout.effect()))
+            Box::pin(run.planned_change(&patient(Duration::ZERO)?, args.timeout).set_layout(&name, layout))
+                .await
         }
         Command::Restart { instance, group, pending, wait, confirmation } => {
             // The checkpoint, a stop of at most 5 s, and a start that has much to do.
@@ -252,10 +254,11 @@ impl<'b> Run<'_, 'b> {
     }
 
     async fn history(&mut self, group: &GroupName) -> Outcome {
-        let found = self.client.history(group).await?;
-        let view: Vec<ChangeView> = found.iter().map(Into::into).collect();
+        let found = self.client.full_history(group).await?;
+        let view: Vec<ChangeView> =
+            found.history.changes.iter().map(|change| ChangeView::of(change, &found)).collect();
         let terminal = self.session.terminal;
-        self.session.answer(&view, || changes::history(&found, terminal))
+        self.session.answer(&view, || changes::history(&found.history.changes, &found, terminal))
     }
 
     async fn create(&mut self, options: Creation) -> Outcome {
@@ -320,7 +323,8 @@ impl<'b> Run<'_, 'b> {
                 let present = present.group.terms.mode;
                 // A node that is cut off may have an earlier mode, and that would become the mode again.
                 if page::raft_leader(&status).is_none() {
-                    let what = "the node that answered knows no Raft leader, so the mode may have changed: add --mode";
+                    let what = "the node that answered knows no Raft leader, and settings cannot change without one: see \
+                                `regent status`. If only that node is cut off, ask another one, or add --mode";
                     return Err(Failure::Refused(what.to_owned()));
                 }
                 let changed = if policy.is_some() && !present.waits_for_standbys() {

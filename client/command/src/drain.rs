@@ -5,7 +5,8 @@
 use super::exit::Exit;
 use super::print::{Failure, Outcome, Session};
 use super::switchover::words_of;
-use regent_client::Client;
+use super::voters;
+use regent_client::{Client, ProblemKind, VoterQuery};
 use regent_core::ids::{GroupName, InstanceName, RegionName};
 use regent_core::planned::drain::AGAIN;
 use regent_proto::api::{GroupStatus, Status, Switchover, SwitchoverOrder};
@@ -62,16 +63,23 @@ pub async fn drain(
         }
         left = still;
     }
+    let mut is_complete = left.is_empty();
+    for one in &status.groups {
+        if is_complete && one.problems.iter().any(|problem| problem.kind == ProblemKind::ManualFailover) {
+            let query = VoterQuery::majority(one.group.name.clone(), one.epoch);
+            is_complete =
+                voters::wait(client, session, &query, end.saturating_duration_since(Instant::now())).await?;
+        }
+    }
     let view = DrainView {
         drained: drained.iter().map(ToString::to_string).collect(),
         left: left.keys().map(ToString::to_string).collect(),
     };
     let others = if staying.is_empty() { "no primary" } else { "no other primary" };
-    let words =
-        if left.is_empty() { format!("{region} is drained: {others} is there\n") } else { String::new() };
+    let words = if is_complete { format!("{region} is drained: {others} is there\n") } else { String::new() };
     session.answer(&view, || words)?;
     if left.is_empty() {
-        return Ok(Exit::Ok);
+        return Ok(voters::exit(is_complete));
     }
     for (group, primary) in &left {
         session.remark(&format!("regent: {primary} of {group} is still there: {}", why(&status, group)))?;

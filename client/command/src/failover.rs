@@ -1,15 +1,17 @@
-//! `regent failover` and `regent rejoin`. The nodes decide; this shows the risk, asks, and verifies the result.
+//! `regent failover` and `regent group layout`. The nodes decide; this shows the risk, asks, and verifies the result.
 
 use super::args::span;
 use super::exit::Exit;
 use super::planned_change::{Confirmation, POLL, PlannedChange};
 use super::print::{Failure, Outcome};
 use super::switchover::lines_of;
+use super::voters;
 use futures::future::{join, join_all};
 use regent_client::{
     Client, Consistency, Epoch, Failover, FailoverPlan, GroupName, GroupStatus, InstanceName, InstanceStatus,
-    NodeStatus, ProblemKind, RegionName, Role,
+    NodeStatus, ProblemKind, RegionName, Role, VoterQuery,
 };
+use regent_status::view::GroupView;
 use regent_status::words;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -59,8 +61,8 @@ impl Layout {
 
 /// What works in a group afterwards.
 #[derive(Serialize)]
-struct Verification {
-    group: GroupName,
+pub struct Verification {
+    pub group: GroupName,
     epoch: Epoch,
     primary: Option<InstanceName>,
     accepts_writes: bool,
@@ -72,7 +74,7 @@ struct Verification {
 }
 
 impl Verification {
-    fn of(status: &GroupStatus, is_expected: impl Fn(&InstanceStatus) -> bool) -> Verification {
+    pub fn of(status: &GroupStatus, is_expected: impl Fn(&InstanceStatus) -> bool) -> Verification {
         let primary = status.instances.iter().find(|one| Some(&one.name) == status.primary.as_ref());
         let timeline = primary.and_then(|one| one.position).map(|position| position.timeline);
         let mut streaming = Vec::new();
@@ -99,11 +101,11 @@ impl Verification {
         }
     }
 
-    fn is_complete(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         self.accepts_writes && self.not_streaming.is_empty()
     }
 
-    fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let writes = if self.accepts_writes { "accepts writes" } else { "DOES NOT ACCEPT WRITES" };
         let replication = match (self.streaming.is_empty(), self.not_streaming.is_empty()) {
             (_, false) => format!("not streaming yet: {}", words::list(&self.not_streaming)),
@@ -124,7 +126,9 @@ impl PlannedChange<'_, '_> {
         request.lost_regions.extend(options.lost_region);
         let (plan, answering) = join(self.patient.plan_failover(&request), answering(nodes, &request)).await;
         let plan = plan?;
-        if let Some(NodeStatus { id, region, .. }) = answering.filter(|_| plan.abandons) {
+        if let Some(NodeStatus { id, region, .. }) =
+            answering.iter().find(|node| plan.abandons && !plan.returned_nodes.contains(&node.id))
+        {
             return Err(Failure::Refused(format!(
                 "node {id} still answers, so {region} is only cut off from the others. Stop its nodes first"
             )));
@@ -152,53 +156,43 @@ impl PlannedChange<'_, '_> {
         for region in &request.lost_regions {
             self.session.remark(&format!("regent: when {region} is back, run `regent rejoin {region}`"))?;
         }
-        Ok(if verification.is_complete() { Exit::Ok } else { Exit::Unwell })
-    }
-
-    pub async fn rejoin(self, region: &RegionName) -> Outcome {
-        self.session.remark(&format!("regent: contacting the nodes of {region}"))?;
-        self.patient.rejoin(region).await?;
-        self.session
-            .remark(&format!("regent: the nodes of {region} are members; waiting for its instances"))?;
-        let deadline = Instant::now() + self.patience;
-        let verifications = loop {
-            let mut verifications = Vec::new();
-            let mut is_pending = false;
-            for status in self.patient.status(&[]).await?.groups {
-                if status.instances.iter().any(|one| one.region == *region) {
-                    let verification = Verification::of(&status, |one| one.region == *region);
-                    let is_stopped =
-                        status.problems.iter().any(|problem| problem.kind == ProblemKind::FailoverNeeded);
-                    is_pending |= !verification.is_complete() && !is_stopped;
-                    verifications.push(verification);
-                }
-            }
-            if !is_pending || Instant::now() > deadline {
-                break verifications;
-            }
-            sleep(POLL * 5).await;
-        };
-        self.session.answer(&verifications, || verifications.iter().map(Verification::text).collect())?;
-        if !verifications.iter().all(Verification::is_complete) {
+        if !verification.is_complete() {
             return Ok(Exit::Unwell);
         }
-        self.session
-            .remark(&format!("regent: `regent switchover GROUP --to {region}` moves a primary there"))?;
-        Ok(Exit::Ok)
+        let query = VoterQuery::majority(request.group, epoch);
+        let patience = deadline.saturating_duration_since(Instant::now());
+        voters::wait(self.client, self.session, &query, patience).await.map(voters::exit)
+    }
+
+    pub async fn set_layout(self, name: &GroupName, layout: Layout) -> Outcome {
+        // Without a lease, no voter moves and no write depends on them.
+        let is_serving = self.group(name).await?.is_some_and(|status| status.leased);
+        let group = self.client.set_two_regions(name, layout == Layout::TwoRegions).await?;
+        self.session.answer(&GroupView::from(&group), || format!("group {name}: {}\n", layout.effect()))?;
+        if !is_serving || group.paused.is_some() {
+            self.session
+                .remark("regent: the voting nodes move once the group has a primary and is not paused")?;
+            return Ok(Exit::Ok);
+        }
+        let query = VoterQuery::all(group.name, group.revision);
+        voters::wait(self.client, self.session, &query, voters::PATIENCE).await.map(voters::exit)
     }
 }
 
-/// A node of a lost region that this machine reaches. The survivors cannot tell a partition from an outage.
-async fn answering(nodes: &[Client], request: &Failover) -> Option<NodeStatus> {
-    request.lost_regions.first()?;
+/// The nodes of a lost region that this machine reaches. The survivors cannot tell a partition from an outage.
+async fn answering(nodes: &[Client], request: &Failover) -> Vec<NodeStatus> {
+    if request.lost_regions.is_empty() {
+        return Vec::new();
+    }
     let groups = std::slice::from_ref(&request.group);
     let answers = join_all(nodes.iter().map(|node| timeout(SILENCE, node.status(groups)))).await;
-    answers.into_iter().flatten().flatten().find_map(|status| {
+    let nodes = answers.into_iter().flatten().flatten().filter_map(|status| {
         status
             .nodes
             .into_iter()
             .find(|node| node.id == status.node && request.lost_regions.contains(&node.region))
-    })
+    });
+    nodes.collect()
 }
 
 pub async fn expect_two_regions(client: &Client) -> Result<(), Failure> {

@@ -17,12 +17,14 @@ mod plan;
 mod planned_change;
 mod print;
 mod recreate;
+mod rejoin;
 mod repair;
 mod report;
 mod restart;
 mod status;
 mod switchover;
 mod union;
+mod voters;
 
 pub use exit::{Exit, exit_for};
 pub use print::{Session, detect_terminal};

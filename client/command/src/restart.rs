@@ -5,7 +5,8 @@ use super::exit::Exit;
 use super::planned_change::{Confirmation, POLL, PlannedChange};
 use super::print::{Failure, Outcome};
 use super::switchover::lines_of;
-use regent_client::Error;
+use super::voters;
+use regent_client::{Error, VoterQuery};
 use regent_core::ids::{GroupName, InstanceName};
 use regent_core::planned::restart::{How, IN_PLACE};
 use regent_proto::api::{Restart, RestartOrder, RestartPlan, WithRemarks};
@@ -45,7 +46,14 @@ impl PlannedChange<'_, '_> {
             let waited = waited.map(|waited| format!("; commits waited for about {}", words::span(waited)));
             format!("{} is restarted{}\n", done.plan.instance, waited.unwrap_or_default())
         };
-        self.session.answer(&RestartView::of(&done, waited), words)
+        self.session.answer(&RestartView::of(&done, waited), words)?;
+        if let How::AfterSwitchover(_) = done.plan.how
+            && let Ok(Some(status)) = self.group(&done.plan.group).await
+        {
+            let query = VoterQuery::majority(status.group.name, status.epoch);
+            return voters::wait(self.client, self.session, &query, voters::PATIENCE).await.map(voters::exit);
+        }
+        Ok(Exit::Ok)
     }
 
     /// Restarts an instance as planned, and prints the steps. Returns what was done, and how long commits waited.

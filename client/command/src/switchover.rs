@@ -4,10 +4,12 @@
 use super::exit::Exit;
 use super::planned_change::{Confirmation, POLL, PlannedChange};
 use super::print::{Failure, Outcome};
-use super::{changes, moment};
+use super::{changes, moment, voters};
 use regent_core::ids::InstanceName;
 use regent_core::planned::restart::IN_PLACE;
-use regent_proto::api::{Assignment, Consistency, Switchover, SwitchoverOrder, SwitchoverPlan, WithRemarks};
+use regent_proto::api::{
+    Assignment, Consistency, Switchover, SwitchoverOrder, SwitchoverPlan, VoterQuery, WithRemarks,
+};
 use regent_status::view::SwitchoverView;
 use regent_status::words;
 use std::time::{Duration, SystemTime};
@@ -15,6 +17,17 @@ use tokio::time::{Instant, sleep};
 
 /// The longest time between two looks at the wall clock, which may be set while the command waits.
 const LONGEST_SLEEP: Duration = Duration::from_secs(1);
+
+/// How long a promotion may take, beyond the time limit of a call.
+const PROMOTION: Duration = Duration::from_secs(60);
+
+enum Writes {
+    /// `waited` is how long commits have waited, if a node has heard it.
+    Pass {
+        waited: Option<Duration>,
+    },
+    Wait,
+}
 
 impl PlannedChange<'_, '_> {
     /// Moves the primary, at once or at the time `at` that the admin has given.
@@ -31,7 +44,7 @@ impl PlannedChange<'_, '_> {
             self.session
                 .remark(&format!("regent: {primary} is primary of {group} already; nothing to do"))?;
             let assignment = self.client.primary(group, Consistency::Linearizable).await?;
-            return self.moved(&assignment, &primary, None);
+            return self.moved(&assignment, &primary, None).await;
         }
         let mut preview = self.client.plan_order(&order).await?;
         if !self.confirm(&words_of(&preview), &preview, confirmation)? {
@@ -47,8 +60,10 @@ impl PlannedChange<'_, '_> {
         order.wish.to = Some(plan.to.clone());
         let assignment =
             self.show_steps_until(&order.wish.group, self.patient.order_switchover(&order)).await?;
-        let waited = self.writable(&plan).await?;
-        self.moved(&assignment, &plan.to, waited)
+        match self.writable(&plan).await? {
+            Writes::Pass { waited } => self.moved(&assignment, &plan.to, waited).await,
+            Writes::Wait => self.print_primary(&assignment, None).map(|_| Exit::Open),
+        }
     }
 
     /// The present primary, if it is the requested instance or in the requested region.
@@ -75,14 +90,16 @@ impl PlannedChange<'_, '_> {
         Ok(())
     }
 
-    /// Waits until commits pass at the new primary. Returns how long they waited, if a node has heard it.
-    async fn writable(&mut self, plan: &SwitchoverPlan) -> Result<Option<Duration>, Failure> {
-        let end = Instant::now() + self.patience;
+    /// Waits until commits pass at the new primary.
+    async fn writable(&mut self, plan: &SwitchoverPlan) -> Result<Writes, Failure> {
+        let end = Instant::now() + self.patience + PROMOTION;
         loop {
             let status = self.group(&plan.group).await?;
-            let Some(switching) = status.and_then(|status| status.switching) else { return Ok(None) };
+            let Some(switching) = status.and_then(|status| status.switching) else {
+                return Ok(Writes::Pass { waited: None });
+            };
             if switching.over || switching.to != plan.to {
-                return Ok(switching.held.filter(|_| switching.to == plan.to));
+                return Ok(Writes::Pass { waited: switching.held.filter(|_| switching.to == plan.to) });
             }
             if Instant::now() > end {
                 let words = format!(
@@ -90,21 +107,31 @@ impl PlannedChange<'_, '_> {
                     plan.to
                 );
                 self.session.remark(&words)?;
-                return Ok(None);
+                return Ok(Writes::Wait);
             }
             sleep(POLL).await;
         }
     }
 
-    /// Prints the present primary. The exit code says whether it is the wanted one.
-    fn moved(&mut self, assignment: &Assignment, wanted: &InstanceName, waited: Option<Duration>) -> Outcome {
+    fn print_primary(&mut self, assignment: &Assignment, waited: Option<Duration>) -> Outcome {
         let words = || {
             let waited = waited.map(|waited| format!("; commits waited for about {}", words::span(waited)));
             format!("{}{}\n", changes::assignment(assignment), waited.unwrap_or_default())
         };
-        self.session.answer(&SwitchoverView::of(assignment, waited), words)?;
+        self.session.answer(&SwitchoverView::of(assignment, waited), words)
+    }
+
+    /// Prints the present primary. The exit code says whether it is the wanted one, and can do without the old region.
+    async fn moved(
+        &mut self,
+        assignment: &Assignment,
+        wanted: &InstanceName,
+        waited: Option<Duration>,
+    ) -> Outcome {
+        self.print_primary(assignment, waited)?;
         if assignment.primary.as_ref().is_some_and(|primary| primary.instance == *wanted) {
-            return Ok(Exit::Ok);
+            let query = VoterQuery::majority(assignment.group.clone(), assignment.epoch);
+            return voters::wait(self.client, self.session, &query, voters::PATIENCE).await.map(voters::exit);
         }
         let group = &assignment.group;
         self.session.remark(&format!("regent: {wanted} is not the primary; see `regent history {group}`"))?;

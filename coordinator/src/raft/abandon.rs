@@ -1,6 +1,6 @@
 //! Gives up regions and takes them back. Any surviving node can drive this, and repeat it after an interruption.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -46,7 +46,8 @@ impl Raft {
         {
             return Ok(None);
         }
-        if let Some(id) = answers.values().find_map(|answer| answer.answering.first()) {
+        let excused = self.recovery.nodes_in(&pledged(&answers));
+        if let Some(id) = answering(&answers).iter().find(|id| !excused.contains_key(id)) {
             return Err(format!(
                 "node {id} still answers, so its region is not lost. Leave out --lost-region, or stop that region's \
                  nodes first"
@@ -55,9 +56,33 @@ impl Raft {
         founding(&answers, lost).map(Some)
     }
 
+    /// Those of these regions that an interrupted command has begun to give up.
+    pub async fn pledged_regions(&self, lost: &Regions) -> Regions {
+        let answers = self.ask_survivors(lost, Request::Survey(Regions::new())).await;
+        &pledged(&answers.unwrap_or_default()) & lost
+    }
+
+    /// The nodes of such regions that the survivors reach.
+    pub async fn returned_nodes(&self, lost: &Regions) -> Result<BTreeSet<u64>, String> {
+        let regions = self.pledged_regions(lost).await;
+        if regions.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        Ok(answering(&self.ask_survivors(lost, Request::Survey(regions)).await?))
+    }
+
+    /// For how long all nodes of a lost region have been fenced, as far as this node knows.
+    pub fn fenced_for(&self, region: &RegionName) -> Duration {
+        let fenced_at = self.recovery.fenced_at.borrow().clone();
+        let nodes = self.recovery.nodes_in(&[region.clone()].into());
+        let times = nodes.keys().map(|id| fenced_at.get(&NodeId(*id)).map(|at| at.elapsed()));
+        times.min().flatten().unwrap_or_default()
+    }
+
     /// Returns the generation that it has begun, if one was needed.
     pub async fn abandon(&self, lost: &Regions) -> Result<Option<Generation>, String> {
         let Some(planned) = self.plan_abandonment(lost).await? else { return Ok(None) };
+        let resumed = self.pledged_regions(lost).await;
         let pledge = Pledge { number: planned.generation.number, lost: lost.clone() };
         // Only now do the logs stand still.
         let answers = self.ask_survivors(lost, Request::Pledge(pledge)).await?;
@@ -66,6 +91,10 @@ impl Raft {
         let founder = generation.founder.0;
         let member = self.recovery.members().remove(&founder).unwrap_or_default();
         self.ask(founder, &member, Request::Found(founding)).await?;
+        if !resumed.is_empty() {
+            // This fences the nodes that have returned, before any group begins to wait out its lease.
+            self.ask(founder, &member, Request::Survey(resumed)).await?;
+        }
         Ok(Some(generation))
     }
 
@@ -92,10 +121,9 @@ impl Raft {
         })
     }
 
-    /// Makes the nodes of a lost region members again. Only the leader can do this.
-    pub async fn readmit(&self, region: &RegionName, patience: Duration) -> Result<(), String> {
+    /// Fences the nodes of a lost region, and returns them if all can become members again.
+    pub async fn greet_region(&self, region: &RegionName) -> Result<BTreeMap<u64, Member>, String> {
         let nodes = self.recovery.nodes_in(&[region.clone()].into());
-        // All of them are fenced before the first one hears from Raft.
         for (id, member) in &nodes {
             let answer = persistently(|| self.recovery.greet(*id, member)).await.map_err(|reason| {
                 format!(
@@ -111,13 +139,29 @@ impl Raft {
             }
             self.note_level(NodeId(*id), answer.level).await;
         }
-        for (id, member) in nodes {
+        Ok(nodes)
+    }
+
+    /// Makes the nodes of a lost region members again. Only the leader can do this.
+    pub async fn readmit(&self, region: &RegionName, patience: Duration) -> Result<(), String> {
+        // All of them are fenced before the first one hears from Raft.
+        for (id, member) in self.greet_region(region).await? {
             persistently(|| self.add_member(id, member.clone(), patience))
                 .await
                 .map_err(|error| error.to_string())?;
         }
         Ok(())
     }
+}
+
+/// A pledge cannot be taken back, so it has to be completed even if the regions have returned.
+fn pledged(answers: &Answers) -> Regions {
+    let pledges = answers.values().filter_map(|answer| answer.statement.open.pledge.as_ref());
+    pledges.flat_map(|pledge| pledge.lost.clone()).collect()
+}
+
+fn answering(answers: &Answers) -> BTreeSet<u64> {
+    answers.values().flat_map(|answer| answer.answering.clone()).collect()
 }
 
 /// The link to a region that has just come back may still have dead connections.

@@ -124,8 +124,10 @@ impl Raft {
             network,
             generations,
             greeters: Default::default(),
+            fenced_at: Default::default(),
             wants_confirmation: Default::default(),
             is_confirmed: Default::default(),
+            contact: Default::default(),
         });
         regent_runtime::task::essential("contact with lost regions", recovery.clone().run());
         let server = Server::new(me, library.clone(), peers.clone(), recovery.clone());
@@ -219,6 +221,15 @@ impl Raft {
     /// The Raft leader as far as this node knows, and every change.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
+    }
+
+    pub fn contact(&self) -> watch::Receiver<regent_core::status::Contact> {
+        self.recovery.contact.subscribe()
+    }
+
+    /// Whether no leader has ever reached this node: it is new, or has lost its disk.
+    pub fn is_without_data(&self) -> bool {
+        self.state().borrow().state.nodes.is_empty() && !self.leadership.borrow().has_elected_leader()
     }
 
     /// The store for the witness's records. It is the same as the log's, with the same writer and one order

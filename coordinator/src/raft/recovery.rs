@@ -6,20 +6,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftLogStorage;
 use openraft::{EntryPayload, Membership, RaftLogReader};
 use regent_core::forced::generation::{Founding, Memory, Pledge, Statement};
-use regent_core::ids::{GENERATION, RegionName};
+use regent_core::ids::{GENERATION, NodeId, RegionName};
 use regent_core::log::level::Level;
 use regent_core::log::state::State;
-use regent_core::status::FENCED;
+use regent_core::status::{Contact, FENCED};
 use regent_core::witness::Restriction;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 
 use super::generations::Generations;
 use super::state_machine::StateMachine;
@@ -75,6 +75,10 @@ pub struct Recovery {
     pub greeters: Mutex<BTreeSet<u64>>,
     pub wants_confirmation: AtomicBool,
     pub is_confirmed: AtomicBool,
+    /// For the status.
+    pub contact: watch::Sender<Contact>,
+    /// When each lost node first answered.
+    pub fenced_at: watch::Sender<BTreeMap<NodeId, Instant>>,
 }
 
 impl Recovery {
@@ -165,9 +169,10 @@ impl Recovery {
         let greeters = self.greeters.lock().await;
         let own = self.generations.statement();
         let members = self.members();
-        // It may have taken the answer to its greeting as a confirmation.
-        if let Some((id, _)) =
-            members.iter().find(|(id, member)| greeters.contains(id) && is_in(member, &pledge.lost))
+        // It may have taken the answer to its greeting as a confirmation, which a pledged node does not give.
+        if own.open.pledge.as_ref() != Some(&pledge)
+            && let Some((id, _)) =
+                members.iter().find(|(id, member)| greeters.contains(id) && is_in(member, &pledge.lost))
         {
             return Err(format!("node {id} has just come back"));
         }
@@ -255,8 +260,29 @@ impl Recovery {
             }
             let mut lost = self.nodes_in(&self.generations.statement().lineage.lost);
             lost.remove(&self.node_id);
-            join_all(lost.iter().map(|(id, member)| self.greet(*id, member))).await;
+            let answers = join_all(lost.iter().map(|(id, member)| self.greet(*id, member))).await;
+            let answering = lost.keys().zip(answers).filter(|(_, answer)| answer.is_ok());
+            self.note_contact(answering.map(|(id, _)| NodeId(*id)).collect());
         }
+    }
+
+    fn note_contact(&self, mut answering: BTreeSet<NodeId>) {
+        let own = self.generations.statement();
+        // During its rejoin, this node is a lost one itself.
+        answering.insert(NodeId(self.node_id));
+        let lost = self.nodes_in(&own.lineage.lost);
+        let mut fenced = &self.contact.borrow().fenced | &answering;
+        fenced.retain(|id| lost.contains_key(&id.0));
+        self.fenced_at.send_modify(|times| {
+            *times =
+                fenced.iter().map(|id| (*id, times.get(id).copied().unwrap_or_else(Instant::now))).collect();
+        });
+        let mut silent = self.members();
+        silent.retain(|id, _| !answering.contains(&NodeId(*id)));
+        let mut half_joined = own.lineage.lost;
+        half_joined.retain(|region| silent.values().any(|member| member.region == region.as_str()));
+        let pledged = own.open.pledge.map(|pledge| pledge.lost).unwrap_or_default();
+        self.contact.send_replace(Contact { answering, fenced, pledged, half_joined });
     }
 
     /// Forcing needs a pledge of every survivor, so one node can speak for its region.

@@ -2,6 +2,7 @@
 
 use super::content::{Auditable, Content};
 use super::guard::{IN_THE_NAME_OF, Permit};
+use super::inquiries::Inquiries;
 use super::peers::{Passing, Peers};
 use super::status::{STATUS_PART, overview};
 use super::witness::wrong_cluster;
@@ -46,6 +47,7 @@ pub struct Service {
     pub hub: Arc<Hub>,
     pub peers: Arc<Peers>,
     pub union_agents: Arc<UnionAgents>,
+    pub inquiries: Arc<Inquiries>,
 }
 
 /// Which node carries out a call.
@@ -78,6 +80,9 @@ impl Admin for Service {
     }
 
     async fn list_groups(&self, _: Request<v1::ListGroupsRequest>) -> Reply<v1::ListGroupsResponse> {
+        if self.raft.is_without_data() {
+            return Err(Status::unavailable(regent_core::status::WITHOUT_DATA));
+        }
         let groups = self.state().groups.values().map(|group| group.clone().into()).collect();
         reply(v1::ListGroupsResponse { groups })
     }
@@ -107,12 +112,10 @@ impl Admin for Service {
 
     async fn get_history(&self, request: Request<v1::GetHistoryRequest>) -> Reply<v1::GetHistoryResponse> {
         let group = self.group(&name("group", request.into_inner().group)?)?;
-        let explanations =
-            self.node.ask(move |knowledge, _| knowledge.chronicle.explanations(&group.name).to_vec());
-        let explanations = explanations.await.map_err(stopping)?.into_iter().map(Into::into).collect();
-        let changes = group.history.into_iter().map(Into::into).collect();
-        let history = api::History { changes, node: Some(NodeId(self.config.node)), explanations };
-        reply(history)
+        let history = self.node.ask(move |knowledge, _| {
+            api::FullHistory::new(knowledge.me, &group.history, knowledge.chronicle.explanations(&group.name))
+        });
+        reply(history.await.map_err(stopping)?)
     }
 
     async fn switchover(&self, request: Request<v1::SwitchoverRequest>) -> Reply<v1::Assignment> {

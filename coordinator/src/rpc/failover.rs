@@ -2,38 +2,41 @@
 
 use super::admin::{Service, Turn};
 use super::content::Content;
+use super::guard::Permit;
 use super::peers::Peers;
 use super::{Reply, reply, stopping};
 use crate::clock;
 use crate::node::Knowledge;
 use regent_core::forced::failover::{Course, Failover};
 use regent_core::forced::generation::Founding;
+use regent_core::forced::layout::{are_voters_changing, is_majority_moving};
+use regent_core::forced::sequence::{Next, Reach, Sequence, feasible_course};
 use regent_core::ids::{GroupName, RegionName};
 use regent_core::leader::succession::lag_bytes;
 use regent_core::log::command::Command;
 use regent_core::log::level::{Level, check_agents};
 use regent_core::log::replication::Policy;
 use regent_core::log::state::{Group, RecoveryStep, Rejected, State};
-use regent_core::majority::quorum::is_majority;
-use regent_core::status::{FENCED, failover_command};
+use regent_core::status::FENCED;
 use regent_core::time::Time;
 use regent_proto::api::json::millis;
 use regent_proto::convert::{name, outdated, rejection};
 use regent_proto::v1::recovery_server::Recovery;
 use regent_proto::{api, v1};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Request, Status};
 
-const POLL: Duration = Duration::from_millis(20);
-/// How long the choice waits for an instance that is starting.
-const BOOT: Duration = Duration::from_secs(5);
+/// How long a node that is called lost waits to hear whether the others have begun to go on without it.
+const SURVEY: Duration = Duration::from_secs(1);
+/// The part of its time limit that a plan keeps for the way back.
+const ANSWER: Duration = Duration::from_secs(1);
 
 #[tonic::async_trait]
 impl Recovery for Service {
     async fn plan_failover(&self, request: Request<v1::FailoverRequest>) -> Reply<v1::FailoverPlan> {
         let request = api::Failover::try_from(request.into_inner())?;
-        self.check_regions(&request)?;
+        self.check_regions(&request).await?;
         let mut founding = None;
         if !request.lost_regions.is_empty() {
             founding = self
@@ -42,8 +45,23 @@ impl Recovery for Service {
                 .await
                 .map_err(Status::failed_precondition)?;
         }
+        let mut returned = Vec::new();
+        if founding.is_some() {
+            returned.extend(
+                self.raft.returned_nodes(&request.lost_regions).await.map_err(Status::failed_precondition)?,
+            );
+        }
         let plan = self.node.ask(move |knowledge, now| plan(knowledge, &request, founding.as_ref(), now));
-        reply(plan.await.map_err(stopping)?.map_err(|rejected| rejection(&rejected))?)
+        let mut plan = plan.await.map_err(stopping)?.map_err(|rejected| rejection(&rejected))?;
+        if !returned.is_empty() {
+            plan.returned_nodes = returned;
+            plan.remarks.push(
+                "THE LOST REGION ANSWERS AGAIN. It is fenced and given up all the same, because an interrupted \
+                 failover cannot be undone"
+                    .to_owned(),
+            );
+        }
+        reply(plan)
     }
 
     async fn abandon_regions(&self, request: Request<v1::FailoverRequest>) -> Reply<v1::RecoveryResponse> {
@@ -52,7 +70,7 @@ impl Recovery for Service {
         if request.lost_regions.is_empty() {
             return Err(Status::invalid_argument("lost_regions: expected at least one region"));
         }
-        self.check_regions(&request)?;
+        self.check_regions(&request).await?;
         // A caller that hangs up must not leave the nodes between two generations.
         let raft = self.raft.clone();
         let task = tokio::spawn(async move { raft.abandon(&request.lost_regions).await });
@@ -63,15 +81,59 @@ impl Recovery for Service {
     }
 
     async fn failover(&self, request: Request<v1::FailoverRequest>) -> Reply<v1::Group> {
+        let operator = Permit::of(&request)?.operator();
         match self.turn_to(request, api::Failover::try_from, Peers::recovery).await? {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.failover(request).await),
             Turn::Here(request, deadline) => {
                 // Nor must it leave the group sealed.
                 let service = self.clone();
-                let task = tokio::spawn(async move { service.force(&request, deadline).await });
+                let task = tokio::spawn(async move { service.force(&request, operator, deadline).await });
                 reply(task.await.map_err(|error| Status::internal(error.to_string()))??)
             }
         }
+    }
+
+    async fn plan_rejoin(&self, request: Request<v1::RejoinRequest>) -> Reply<v1::RejoinPlan> {
+        match self
+            .turn_to(request, |request| name::<RegionName>("region", request.region), Peers::recovery)
+            .await?
+        {
+            Turn::Pass(mut leader, request) => self.heard_newer(leader.plan_rejoin(request).await),
+            Turn::Here(region, deadline) => {
+                if !self.is_lost(&region).await? {
+                    return reply(v1::RejoinPlan::default());
+                }
+                self.raft.greet_region(&region).await.map_err(Status::failed_precondition)?;
+                let fenced_for = self.raft.fenced_for(&region);
+                let instances =
+                    self.inquiries.ask_region(&self.state(), &region, fenced_for, deadline - ANSWER).await;
+                reply(v1::RejoinPlan {
+                    lost: true,
+                    instances: instances.into_iter().map(Into::into).collect(),
+                })
+            }
+        }
+    }
+
+    async fn report_divergence(
+        &self,
+        request: Request<v1::ReportDivergenceRequest>,
+    ) -> Reply<v1::RecoveryResponse> {
+        let permit = Permit::of(&request)?;
+        let v1::ReportDivergenceRequest { ticket, divergence } = request.into_inner();
+        let divergence = api::Divergence::try_from(divergence.unwrap_or_default())?;
+        permit.allow([&divergence.group])?;
+        permit.allow_instance(&divergence.instance)?;
+        self.inquiries.answer(ticket, divergence);
+        reply(v1::RecoveryResponse {})
+    }
+
+    async fn get_voter_move(&self, request: Request<v1::GetVoterMoveRequest>) -> Reply<v1::VoterMove> {
+        let query = api::VoterQuery::try_from(request.into_inner())?;
+        let answer = self.node.ask(move |knowledge, now| are_voters_moving(knowledge, &query, now));
+        reply(v1::VoterMove {
+            moving: answer.await.map_err(stopping)?.map_err(|unknown| rejection(&unknown))?,
+        })
     }
 
     async fn rejoin(&self, request: Request<v1::RejoinRequest>) -> Reply<v1::RecoveryResponse> {
@@ -81,16 +143,10 @@ impl Recovery for Service {
         {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.rejoin(request).await),
             Turn::Here(region, deadline) => {
-                let state = self.state();
-                expect_region(&state, &region)?;
-                if state.lineage.lost.contains(&region) {
+                if self.is_lost(&region).await? {
                     let patience = deadline.saturating_duration_since(Instant::now());
                     self.raft.readmit(&region, patience).await.map_err(Status::failed_precondition)?;
                     self.write(Command::Rejoin { region }, deadline).await?;
-                } else if region == self.config.region && !self.reaches_all().await? {
-                    return Err(Status::unavailable(
-                        "this node may not know yet that its region was declared lost",
-                    ));
                 }
                 reply(v1::RecoveryResponse {})
             }
@@ -119,16 +175,32 @@ impl Recovery for Service {
 }
 
 impl Service {
+    async fn is_lost(&self, region: &RegionName) -> Result<bool, Status> {
+        let state = self.state();
+        expect_region(&state, region)?;
+        let is_lost = state.lineage.lost.contains(region);
+        if !is_lost && *region == self.config.region && !self.reaches_all().await? {
+            return Err(Status::unavailable("this node may not know yet that its region was declared lost"));
+        }
+        Ok(is_lost)
+    }
+
     async fn reaches_all(&self) -> Result<bool, Status> {
         let neighbours = self.node.ask(|knowledge, now| knowledge.neighbours(&knowledge.state(), now));
         let neighbours = neighbours.await.map_err(stopping)?;
         Ok(neighbours.members.keys().all(|id| neighbours.reached.contains(id)))
     }
 
-    fn check_regions(&self, request: &api::Failover) -> Result<(), Status> {
+    async fn check_regions(&self, request: &api::Failover) -> Result<(), Status> {
         let is_named = request.lost_regions.contains(&self.config.region);
         if self.raft.restriction().is_fenced && (is_named || request.lost_regions.is_empty()) {
             return Err(Status::unavailable(FENCED));
+        }
+        if is_named
+            && let Ok(pledged) = timeout(SURVEY, self.raft.pledged_regions(&request.lost_regions)).await
+            && pledged.contains(&self.config.region)
+        {
+            return Err(Status::unavailable("only a surviving node can complete the interrupted failover"));
         }
         if is_named {
             return Err(Status::failed_precondition(format!(
@@ -140,71 +212,61 @@ impl Service {
         request.lost_regions.iter().try_for_each(|region| expect_region(&self.state(), region))
     }
 
-    /// Asks the main loop about a request.
-    async fn consider<T: Send + 'static>(
+    /// Takes a step in the main loop.
+    async fn step(
         &self,
         request: &api::Failover,
-        question: fn(&Knowledge, Failover<'_>) -> Result<T, Rejected>,
-    ) -> Result<T, Status> {
+        mut sequence: Sequence,
+    ) -> Result<(Sequence, Next), Status> {
         let request = request.clone();
         let answer = self.node.ask(move |knowledge, now| {
             let state = knowledge.state();
-            question(knowledge, situation(knowledge, &state, &request, now)?)
+            let failover = situation(knowledge, &state, &request, now)?;
+            let next = sequence.step(failover, &reach(knowledge, &state, now), clock::unix_ms())?;
+            Ok((sequence, next))
         });
-        answer.await.map_err(stopping)?.map_err(|rejected| rejection(&rejected))
+        answer.await.map_err(stopping)?.map_err(|rejected: Rejected| rejection(&rejected))
     }
 
-    async fn force(&self, request: &api::Failover, deadline: Instant) -> Result<Group, Status> {
+    async fn force(
+        &self,
+        request: &api::Failover,
+        operator: String,
+        deadline: Instant,
+    ) -> Result<Group, Status> {
         let name = &request.group;
         if !request.lost_regions.is_subset(&self.state().lineage.lost) {
             return Err(Status::unavailable("this node has not abandoned the lost regions"));
         }
-        if let Course::Keep(_) = self.consider(request, feasible_course).await? {
-            return self.group(name);
+        let sequence = Sequence::new(operator, deadline.saturating_duration_since(Instant::now()));
+        let (mut sequence, mut next) = self.step(request, sequence).await?;
+        loop {
+            match next {
+                Next::Keep => return self.group(name),
+                Next::Seal => {
+                    self.write(Command::Recover { group: name.clone(), step: RecoveryStep::Seal }, deadline)
+                        .await?;
+                }
+                Next::Wait(time) => sleep(time).await,
+                Next::Force(step) => {
+                    let deadline = deadline.max(Instant::now() + super::PATIENCE);
+                    self.write(Command::Recover { group: name.clone(), step }, deadline)
+                        .await
+                        .map_err(after_seal)?;
+                    return self.group(name);
+                }
+            }
+            (sequence, next) = self.step(request, sequence).await.map_err(after_seal)?;
         }
-        self.write(Command::Recover { group: name.clone(), step: RecoveryStep::Seal }, deadline).await?;
-        // A refusal would tell the caller that nothing has changed.
-        Box::pin(self.end_seal(request, deadline)).await.map_err(|status| match status.code() {
-            Code::FailedPrecondition => Status::internal(format!(
-                "{}. The group accepts no writes until a failover completes",
-                status.message()
-            )),
-            _ => status,
-        })
     }
+}
 
-    async fn end_seal(&self, request: &api::Failover, deadline: Instant) -> Result<Group, Status> {
-        let name = &request.group;
-        let awaited_seal = self.group(name)?.recovery.seal;
-        let lease = loop {
-            if let Some(lease) = self.consider(request, |_, failover| Ok(failover.remaining_lease())).await? {
-                break lease;
-            }
-            if Instant::now() > deadline || self.group(name)?.recovery.seal != awaited_seal {
-                return Err(Status::failed_precondition(format!(
-                    "too few nodes have confirmed the end of the lease of group {name}: see `regent status`, and run \
-                     the command again"
-                )));
-            }
-            sleep(POLL).await;
-        };
-        sleep(lease).await;
-        let booted = Instant::now() + BOOT;
-        while Instant::now() < booted
-            && self
-                .consider(request, |_, failover| Ok(failover.is_premature() || failover.passes_over_wal()))
-                .await?
-        {
-            sleep(POLL).await;
-        }
-        let step = self.consider(request, |_, failover| failover.force(clock::unix_ms())).await?;
-        if self.group(name)?.recovery.seal != awaited_seal {
-            return Err(Status::failed_precondition("another forced failover has overtaken this one"));
-        }
-        let deadline = deadline.max(Instant::now() + super::PATIENCE);
-        self.write(Command::Recover { group: name.clone(), step }, deadline).await?;
-        self.group(name)
+/// A refusal would tell the caller that nothing has changed.
+fn after_seal(status: Status) -> Status {
+    if status.code() != Code::FailedPrecondition {
+        return status;
     }
+    Status::internal(format!("{}. The group accepts no writes until a failover completes", status.message()))
 }
 
 fn expect_region(state: &State, region: &RegionName) -> Result<(), Status> {
@@ -231,31 +293,24 @@ fn situation<'a>(
     })
 }
 
-/// A group is sealed only if the failover can be completed, and only if no voter still serves a primary that this node
-/// does not hear.
-fn feasible_course(knowledge: &Knowledge, failover: Failover<'_>) -> Result<Course, Rejected> {
-    let Failover { state, group, view, now, .. } = failover;
-    let course = failover.course()?;
+fn reach(knowledge: &Knowledge, state: &State, now: Time) -> Reach {
     let neighbours = knowledge.neighbours(state, now);
-    if !neighbours.has_majority() || !is_majority(&group.electorate, &neighbours.reached) {
-        return Err(Rejected::Recovery(format!(
-            "too few nodes answer for a failover of group {}: start them. If whole regions are down, run `{}`",
-            group.name,
-            failover_command(state, &group.name, &neighbours.reached)
-        )));
+    Reach {
+        node: knowledge.me,
+        members: neighbours.members.into_keys().collect(),
+        reached: neighbours.reached,
     }
-    let promising = view.standings(group, now).filter(|standing| {
-        standing.promised.as_ref().is_some_and(|(holder, _)| view.fresh(group, holder, now).is_none())
-    });
-    if !failover.blames_region && is_majority(&group.electorate, promising.map(|standing| &standing.witness))
-    {
-        return Err(Rejected::Recovery(format!(
-            "the primary of group {0} holds its lease, although node {1} does not hear it: fix the network, and use \
-             `regent switchover {0}`",
-            group.name, knowledge.me
-        )));
+}
+
+fn are_voters_moving(knowledge: &Knowledge, query: &api::VoterQuery, now: Time) -> Result<bool, Rejected> {
+    let state = knowledge.state();
+    let group = state.group(&query.group)?;
+    if !group.recovery.is_two_regions && !query.is_for_any_layout {
+        return Ok(false);
     }
-    Ok(course)
+    let view = knowledge.view.group(&query.group);
+    let lags = group.epoch < query.epoch || group.revision < query.revision;
+    Ok(lags || is_majority_moving(&state, group, view, now) || are_voters_changing(&state, group, view, now))
 }
 
 fn plan(
@@ -270,7 +325,7 @@ fn plan(
     }
     let failover = situation(knowledge, &state, request, now)?;
     let Failover { group, view, .. } = failover;
-    let course = feasible_course(knowledge, failover)?;
+    let course = feasible_course(failover, &reach(knowledge, &state, now))?;
     let to = match &course {
         Course::Keep(name) | Course::Promote(name) => Some(name),
         Course::Undecided => None,
@@ -283,20 +338,12 @@ fn plan(
         to: to.map(ToString::to_string),
         lag_bytes: to.and_then(|to| lag_bytes(group, view, view.last_report(to)?.0)),
         silent_ms: from.and_then(|from| view.last_report(from)).map(|(_, at)| millis(now.since(at))),
-        split_brain_possible: may_split(&state, group),
+        split_brain_possible: state.may_split(group),
         two_regions: group.recovery.is_two_regions,
         abandons: founding.is_some(),
+        returned_nodes: Vec::new(),
         remarks: remarks(failover, &course, founding),
     })
-}
-
-/// The risk of an earlier failover lasts until its region rejoins.
-fn may_split(state: &State, group: &Group) -> bool {
-    let recovery = &group.recovery;
-    let lost_voters = recovery.former_voters.iter().filter(|id| state.is_lost(**id));
-    let has_split = recovery.forced.generation() == state.lineage.present().number
-        && (recovery.is_two_regions || is_majority(&recovery.former_voters, lost_voters));
-    !state.lineage.lost.is_empty() && (has_split || recovery.seal.as_ref().is_some_and(|seal| seal.may_split))
 }
 
 fn remarks(failover: Failover<'_>, course: &Course, founding: Option<&Founding>) -> Vec<String> {

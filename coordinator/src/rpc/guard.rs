@@ -13,10 +13,10 @@ use regent_proto::rights::{Right, allowed_roles, column, is_between_nodes, is_be
 use regent_proto::transport::{Caller, Holder, Identity, TlsMode};
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::{HeaderMap, Request, Response};
+use tonic::{Code, Status};
 
 /// The metadata key with the original caller, if a node passes a call on. Only a node may state it.
 pub const IN_THE_NAME_OF: &str = "regent-caller";
@@ -60,6 +60,11 @@ impl Permit {
             )),
             _ => Ok(()),
         }
+    }
+
+    /// The caller's name for the history; empty without TLS.
+    pub fn operator(&self) -> String {
+        self.caller.as_ref().map(ToString::to_string).unwrap_or_default()
     }
 
     /// What the next node is told of the caller.
@@ -203,12 +208,20 @@ where
         if is_for_clients && !may_overrule && self.guard.raft.restriction().is_fenced {
             return refuse(Status::unavailable(regent_core::status::FENCED));
         }
+        let is_without_data = is_for_clients && self.guard.raft.is_without_data();
         let change = Change::begin(&call, &permit, &mut request);
         request.extensions_mut().insert(permit);
         request.extensions_mut().insert(call.clone());
         let answer = self.service.call(request);
         Box::pin(async move {
-            let answer = answer.await?;
+            let mut answer = answer.await?;
+            // Such a node cannot know what exists, so clients turn to another one.
+            if is_without_data
+                && Status::from_header_map(answer.headers())
+                    .is_some_and(|status| status.code() == Code::NotFound)
+            {
+                answer = Status::unavailable(regent_core::status::WITHOUT_DATA).into_http();
+            }
             call.note_answer(&answer);
             if let Some(change) = change {
                 change.end(&answer);

@@ -7,6 +7,7 @@ mod content;
 mod deletion;
 mod failover;
 mod guard;
+mod inquiries;
 mod leadership;
 mod maintenance;
 mod nodes;
@@ -126,7 +127,9 @@ pub async fn mount(parts: Parts) -> Result<(Services, HealthReporter), MountErro
     let (cluster, records) = (config.cluster.clone(), Arc::new(Records::new(audit)));
     let guard = Arc::new(Guard { cluster, tls, raft: raft.clone(), records, places });
     let reads = Reads::new(node.clone(), hub.clone(), peers.clone());
+    let inquiries = Arc::new(inquiries::Inquiries::default());
     let witness = witness::Service {
+        inquiries: inquiries.clone(),
         node: node.clone(),
         cluster: config.cluster.clone(),
         me: NodeId(config.node),
@@ -144,7 +147,7 @@ pub async fn mount(parts: Parts) -> Result<(Services, HealthReporter), MountErro
     };
     let raft_service = raft.service();
     let revocations = revocations::Service(peers.dialer().tls().cloned());
-    let admin = admin::Service { config, node, raft, hub, peers, union_agents };
+    let admin = admin::Service { config, node, raft, hub, peers, union_agents, inquiries };
     regent_runtime::task::auxiliary(
         "union milestones",
         stop.run_until_cancelled_owned(Box::pin(admin.clone().record_milestones())),

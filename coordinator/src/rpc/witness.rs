@@ -2,6 +2,7 @@
 //! witness's standing.
 
 use super::calls::Call;
+use super::inquiries::Inquiries;
 use super::peer_stream::listen;
 use super::peers::Peers;
 use super::{Reply, stopping};
@@ -34,6 +35,7 @@ pub struct Service {
     pub peers: Arc<Peers>,
     pub raft: Raft,
     pub union_agents: Arc<UnionAgents>,
+    pub inquiries: Arc<Inquiries>,
     pub stop: CancellationToken,
 }
 
@@ -66,6 +68,7 @@ impl Witness for Service {
             union_agents: self.union_agents.clone(),
             union_queue,
             union_group: None,
+            inquiries: self.inquiries.clone(),
         };
         let stop = self.stop.clone();
         tokio::spawn(async move {
@@ -157,6 +160,7 @@ struct Attendance {
     union_queue: mpsc::Sender<ToUnionAgent>,
     /// The group of the first report by an agent that knows unions.
     union_group: Option<GroupName>,
+    inquiries: Arc<Inquiries>,
 }
 
 impl Attendance {
@@ -176,7 +180,9 @@ impl Attendance {
                     self.waiting.seal();
                     let (stream, name) = (self.stream.clone(), instance.clone());
                     let attached = self.node.attach(stream, group.clone(), name, at, life);
-                    attached.await.map_err(stopping)?.map_err(|rejected| rejection(&rejected))?;
+                    if let Err(rejected) = attached.await.map_err(stopping)? {
+                        return Err(self.inquiries.add_to(rejection(&rejected), &group, &instance));
+                    }
                     self.of.insert(group, instance);
                 }
                 message => {

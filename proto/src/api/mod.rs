@@ -11,8 +11,8 @@ mod union;
 mod view;
 
 pub use answer::{Assignment, History, Primary, RestartPlan, SwitchoverPlan, Told, WithRemarks};
-pub use failover::{Failover, FailoverPlan};
-pub use overview::{Overview, Processes};
+pub use failover::{Divergence, Failover, FailoverPlan, Inquiry, RejoinPlan, VoterQuery};
+pub use overview::{FullHistory, Overview, Processes};
 pub use request::{
     Consistency, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms,
     PrimaryQuery, Removal, Restart, RestartOrder, Switchover, SwitchoverOrder, WatchQuery,

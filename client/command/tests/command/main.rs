@@ -18,6 +18,7 @@ mod moment;
 mod pki;
 mod plan;
 mod reading;
+mod rejoin;
 mod report;
 mod restart;
 mod switchover;

@@ -148,3 +148,15 @@ async fn force_says_what_it_costs_and_reaches_the_node() {
         assert_eq!(node.calls().iter().filter(|made| *made == call).count(), 1, "{:?}", node.calls());
     }
 }
+
+/// The second one repeats a command that was interrupted after the primary had moved.
+#[tokio::test]
+async fn a_switchover_returns_after_the_majority_has_moved() {
+    for to in ["us-west", "us-east"] {
+        let node = node_with(healthy()).await;
+        node.inner.lock().unwrap().voter_steps = 3;
+        let ran = regent(&node, &["switchover", "orders", "--to", to, "--yes"]).await;
+        ran.expect_message(Exit::Ok, "waiting for the voting nodes of orders");
+        assert_eq!(node.inner.lock().unwrap().voter_steps, 0);
+    }
+}

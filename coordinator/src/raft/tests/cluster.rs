@@ -447,3 +447,21 @@ async fn a_foreign_cluster_and_a_wrong_node_are_refused_on_the_wire() {
     let status = client.vote(envelope("test", 1)).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::InvalidArgument, "{}", status.message());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_region_that_answers_is_given_up_only_to_complete_a_pledge() {
+    use crate::raft::recovery::{Regions, Request};
+    use regent_core::forced::generation::Pledge;
+
+    let (cluster, _) = Cluster::of(2).await;
+    let lost: Regions = [cluster.sites[&1].config.members[&1].region.parse().unwrap()].into();
+    let survivor = cluster.node(2);
+    assert!(survivor.abandon(&lost).await.unwrap_err().contains("still answers"));
+    assert_eq!(survivor.returned_nodes(&lost).await, Ok([].into()));
+
+    survivor.recovery.handle(2, Request::Pledge(Pledge { number: 1, lost: lost.clone() })).await.unwrap();
+    assert_eq!(cluster.node(1).pledged_regions(&lost).await, lost);
+    assert_eq!(survivor.returned_nodes(&lost).await, Ok([1].into()));
+    assert_eq!(survivor.abandon(&lost).await.unwrap().map(|generation| generation.number), Some(1));
+    assert_eq!(cluster.leader(Some(1)).await, 2);
+}
