@@ -104,7 +104,6 @@ impl Worker {
         let server = &self.server;
         let ticket = duty.ticket;
         let live = self.live(group);
-        let allowed = group.repairs.active().map(Replacement::allowed).unwrap_or_default();
         Ok(match &duty.job {
             Job::ReportCopy => Outcome::Copied,
             Job::Compare(plan) => {
@@ -114,13 +113,13 @@ impl Worker {
                 server.check_upgrade(*major, *is_source, cancel).await?;
                 if *is_source {
                     let plan = Plan::Upgrade { major: *major, is_check: true };
-                    server.expect_allowed(&plan, ticket, &live, &allowed, cancel).await?;
+                    server.expect_allowed(&plan, ticket, &live, cancel).await?;
                 }
                 Outcome::Checked
             }
             Job::Prepare(plan) => {
                 if matches!(plan, Plan::Restore { .. }) {
-                    server.expect_allowed(plan, ticket, &live, &allowed, cancel).await?;
+                    server.expect_allowed(plan, ticket, &live, cancel).await?;
                 }
                 server.prepare_replacement(plan, ticket, &live, cancel).await?;
                 Outcome::Prepared
@@ -135,6 +134,7 @@ impl Worker {
             system_id: group.system_id,
             former_systems: group.repairs.former_systems.clone(),
             timeline: group.timeline_of(group.last_epoch()).unwrap_or_default(),
+            allowed: group.repairs.active().map(Replacement::allowed).unwrap_or_default(),
             ..LiveGroup::default()
         };
         for (name, instance) in &group.instances {

@@ -195,7 +195,13 @@ impl PlannedChange<'_, '_> {
         let is_under_way = group.repairs.active().is_some_and(|active| {
             (&active.source, &active.plan) == (&source, &plan) && active.is_confirmed()
         });
-        if !is_under_way {
+        if is_under_way {
+            if group.repairs.active().is_some_and(|active| !consent.allowed.is_subset(&active.allowed())) {
+                self.session.remark(
+                    "regent: this began without your --allow: if it is refused, repeat the command",
+                )?;
+            }
+        } else {
             expect_agents(&self.repair_status(&group.name).await?, &source, &plan)?;
             // The question comes after the comparison, but a missing terminal is an error now.
             let yes = consent.is_confirmed || self.session.terminal.interactive;
@@ -228,7 +234,7 @@ impl PlannedChange<'_, '_> {
         let overview = self.client.overview(std::slice::from_ref(group)).await?;
         let release =
             overview.processes.get(group).and_then(|processes| processes.agent_versions.get(&source));
-        if release.is_none_or(|release| release != version::RELEASE) {
+        if release.is_none_or(|release| !can_compare(release)) {
             return Err(Failure::Refused(format!(
                 "the new database could not be compared with the live one: first upgrade regent-agent of {source} to {}",
                 version::RELEASE
@@ -356,6 +362,11 @@ fn is_from_old_node(error: &Error) -> bool {
         Error::Outdated { instances, .. } => instances.is_empty(),
         _ => false,
     }
+}
+
+/// Old nodes tell an agent's release, but not its level.
+fn can_compare(release: &str) -> bool {
+    release == version::RELEASE || !(release.starts_with("0.") || release == "1.0.0")
 }
 
 fn is_heard(instance: &InstanceStatus) -> bool {

@@ -26,8 +26,9 @@ impl Site {
     async fn new() -> Site {
         let bench = Bench::new();
         let archive = archive_in(&bench);
-        let fetch = format!("cp {}/%f %p", archive.display());
-        let parameters = [("restore_command", fetch.as_str()), ("wal_level", "logical"), ("fsync", "off")];
+        // Between two files in memory, `cp` is faster than any disk.
+        let fetch = format!("cp {}/%f %p && sleep 0.05", archive.display());
+        let parameters = [("restore_command", fetch.as_str()), ("wal_level", "logical")];
         let server = new_primary(with_parameters(archives(&bench, "a", &archive), &parameters)).await;
         let group = LiveGroup {
             system_id: Some(cluster(&server).await.system_id),
@@ -95,7 +96,14 @@ async fn a_recovery_that_stops_early_is_noticed_with_and_without_a_primary() {
     sql(&site.server, "insert into t values (3)").await;
     assert_eq!(site.unexpected(&site.unpack("whole", None)).await, []);
 
+    let snapshot = site.unpack("snapshot", None);
+    fs::remove_file(site.bench.path("snapshot/backup_label")).unwrap();
+    assert_eq!(site.unexpected(&snapshot).await, [Difference::MissingWal]);
+
     set_mode(site.archive.join(&file), 0);
+    // As after a failover, when the agent has found the gap.
+    let status = site.bench.path("a/pg_wal/archive_status");
+    fs::rename(status.join(format!("{file}.done")), status.join(format!("{file}.ready"))).unwrap();
     let short = site.unpack("short", None);
     for attempt in [1, 2] {
         let review = site.compare(&short, attempt).await.unwrap();
@@ -104,7 +112,9 @@ async fn a_recovery_that_stops_early_is_noticed_with_and_without_a_primary() {
     site.server.stop(Mode::Immediate, PATIENCE).await.unwrap();
     assert_eq!(site.unexpected(&site.unpack("gap", None)).await, [Difference::MissingWal]);
     set_mode(site.archive.join(&file), 0o600);
-    assert_eq!(site.unexpected(&site.unpack("alone", None)).await, []);
+    let review = site.compare(&site.unpack("alone", None), 1).await.unwrap();
+    assert_eq!(review.unexpected, [].into());
+    assert!(review.discarded.unwrap().contains("no instance tells"));
     set_mode(&site.archive, 0);
     assert_eq!(site.unexpected(&site.unpack("unmounted", None)).await, [Difference::MissingWal]);
     set_mode(&site.archive, 0o700);
@@ -127,6 +137,7 @@ async fn a_target_is_reached_or_named_as_missed() {
 
     assert_eq!(site.unexpected(&early).await, [Difference::MissedTarget]);
     assert_eq!(site.unexpected(&first).await, []);
+    assert_eq!(site.unexpected(&restore_of(&site.bench.path("first"), None)).await, [Difference::MissingWal]);
     site.install(&first).await;
     assert_eq!(count(&site.server).await, 0);
     archived(&site.server, 4).await;
@@ -141,6 +152,9 @@ async fn another_database_is_unexpected_and_leaves_older_backups_usable() {
     archived(&site.server, 1).await;
     site.bench.initialised("other").await;
     let other = restore_of(&site.bench.path("other"), None);
+    assert_eq!(site.unexpected(&other).await, [Difference::OtherDatabase]);
+    assert!(!site.bench.path("other/regent.prepared").exists(), "a refused directory is left alone");
+    site.group.allowed.insert(Difference::OtherDatabase);
     assert_eq!(site.unexpected(&other).await, [Difference::OtherDatabase]);
     site.install(&other).await;
 

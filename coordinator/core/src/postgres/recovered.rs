@@ -66,24 +66,40 @@ impl Wal {
     }
 }
 
+impl Live {
+    /// A standby on an earlier timeline knows nothing about a later one.
+    fn can_judge(&self, reached: &Wal) -> bool {
+        self.is_primary || self.wal.timeline() >= reached.timeline()
+    }
+
+    /// Whether a recovery has replayed WAL that the group has discarded.
+    pub fn departure_of(&self, reached: &Wal) -> Option<(Difference, String)> {
+        let fork = reached.shared_with(&self.wal);
+        (self.can_judge(reached) && fork < reached.end.min(self.wal.end)).then(|| {
+            let why = format!(
+                "the recovery has followed timeline {}, which the group left at {fork}. Use a backup from before that, \
+                 once the archive has WAL of timeline {}",
+                reached.timeline(),
+                self.wal.timeline()
+            );
+            (Difference::MissingWal, why)
+        })
+    }
+}
+
 impl ArchiveEnd {
     pub fn shortfall(&self, reached: &Wal) -> Option<(Difference, String)> {
-        // An instance on an earlier timeline knows nothing about this one.
-        let live =
-            self.live.as_ref().filter(|live| live.is_primary || live.wal.timeline() >= reached.timeline());
-        let evidence = match live {
-            Some(live) if reached.shared_with(&live.wal) < reached.end.min(live.wal.end) => {
-                let why = format!(
-                    "the recovery has followed timeline {}, which the group left at {}, and lacks all that the group \
-                     has written since",
-                    reached.timeline(),
-                    reached.shared_with(&live.wal)
-                );
-                return Some((Difference::MissingWal, why));
-            }
-            Some(live) if self.wanted < live.archived => {
+        if let Some(departure) = self.live.as_ref().and_then(|live| live.departure_of(reached)) {
+            return Some(departure);
+        }
+        let evidence = match &self.live {
+            Some(live) if live.is_primary && self.wanted < live.archived => {
                 format!("according to {} the archive should reach {}", live.instance, live.archived)
             }
+            Some(live) if live.can_judge(reached) && self.wanted < live.archived => format!(
+                "{} has complete files up to {}, which the lost primary may never have archived",
+                live.instance, live.archived
+            ),
             _ if self.has_later => "the archive has later WAL".to_owned(),
             _ if self.is_unverified => "the archive does not return the file before it either".to_owned(),
             _ => return None,

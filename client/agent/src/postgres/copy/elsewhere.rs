@@ -180,13 +180,11 @@ pub(crate) fn remove_given_up(data_dir: &Path) -> Result<(), PostgresError> {
     let dir = given_up(data_dir);
     let record = sibling(&dir, "elsewhere");
     let paths = fs::read_to_string(&record).unwrap_or_default();
-    // First, because a later upgrade uses the same paths.
-    files::remove_if_there(&record)?;
     for path in paths.lines().map(Path::new).chain([dir.as_path()]) {
         files::if_found(fs::remove_dir_all(path))
             .map_err(PostgresError::file("remove the unfinished", path))?;
     }
-    Ok(())
+    files::remove_if_there(&record)
 }
 
 fn given_up(data_dir: &Path) -> PathBuf {

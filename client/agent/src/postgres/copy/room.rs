@@ -37,7 +37,6 @@ pub(crate) fn expect(dirs: &[PathBuf], needed: u64) -> Result<(), PostgresError>
             return Err(PostgresError::AtReserve { path: dir.clone(), reserve });
         }
         usable = (free - reserve).saturating_add(usable);
-        is_known &= !statfs(dir).is_ok_and(|found| COMPRESSING.contains(&found.filesystem_type()));
     }
     if is_known && usable < needed {
         return Err(PostgresError::CopyTooLarge { path: dirs[0].clone(), usable, needed });
@@ -68,7 +67,14 @@ pub(crate) async fn guard<T>(
 
 /// Not `off_thread`: a look is no part of the work, and no sign of its progress.
 async fn look(dirs: impl Fn() -> Vec<PathBuf> + Send + 'static, needed: u64) -> Result<(), PostgresError> {
-    tokio::task::spawn_blocking(move || expect(&dirs(), needed)).await.unwrap_or(Ok(()))
+    let looked = tokio::task::spawn_blocking(move || {
+        let dirs = dirs();
+        let may_compress = dirs
+            .iter()
+            .any(|dir| statfs(dir).is_ok_and(|found| COMPRESSING.contains(&found.filesystem_type())));
+        expect(&dirs, if may_compress { 0 } else { needed })
+    });
+    looked.await.unwrap_or(Ok(()))
 }
 
 /// The directories that a server or a copy writes to.

@@ -18,8 +18,8 @@ use crate::postgres::timelines::{history_name, path_of};
 use crate::postgres::tool::Tool;
 use crate::postgres::{Cluster, RunAs, files, lsn};
 
-/// Where a file is fetched to, in the backup.
-const LOOK: &str = "pg_wal/regent.look";
+/// Where a file is fetched to, in the data directory.
+const LOOK: &str = "pg_wal/regent.sample";
 const PATIENCE: Duration = Duration::from_secs(600);
 /// Enough for any history, in bytes.
 const LONGEST_READ: u64 = 1 << 20;
@@ -32,7 +32,7 @@ const DISTANCES: [u64; 16] = [1, 2, 3, 4, 5, 6, 7, 8, 12, 16, 24, 32, 64, 128, 2
 pub(super) struct Archive<'a> {
     /// The `restore_command`.
     pub command: &'a str,
-    /// The backup, in which it runs.
+    /// The data directory in which it runs.
     pub dir: &'a Path,
     pub system_id: u64,
     /// The size of a WAL file, in bytes.
@@ -64,9 +64,13 @@ impl Archive<'_> {
 
     /// Whether it has this database's WAL file with that position.
     pub async fn has(&self, wal: &Wal, at: Lsn) -> Result<bool, PostgresError> {
+        Ok(self.is_own(wal, at).await? == Some(true))
+    }
+
+    async fn is_own(&self, wal: &Wal, at: Lsn) -> Result<Option<bool>, PostgresError> {
         let timeline = wal.timeline_at(Lsn(at.0 | (self.segment - 1)));
         let file = self.fetch(&lineage::segment(timeline, lsn::Lsn(at.0), self.segment)).await?;
-        Ok(file.is_some_and(|file| file.get(SYSTEM_ID) == Some(&self.system_id.to_ne_bytes())))
+        Ok(file.map(|file| file.get(SYSTEM_ID) == Some(&self.system_id.to_ne_bytes())))
     }
 
     pub async fn has_before(&self, wal: &Wal, at: Lsn) -> Result<bool, PostgresError> {
@@ -97,11 +101,14 @@ impl Archive<'_> {
         &self,
         backup: &Wal,
         live: Option<&Live>,
+        group: &LiveGroup,
     ) -> Result<Option<u32>, PostgresError> {
         let own = backup.timeline();
         let known = live.map_or(own, |live| live.wal.timeline().max(own));
-        let mut newest = known;
-        while live.is_none_or(|live| !live.is_primary) && self.history(newest + 1).await?.is_some() {
+        let may_be_stale = live.is_none_or(|live| !live.is_primary);
+        let is_present = group.system_id == Some(self.system_id);
+        let mut newest = if may_be_stale && is_present { known.max(group.timeline) } else { known };
+        while may_be_stale && self.history(newest + 1).await?.is_some() {
             newest += 1;
         }
         let mut candidates: Vec<u32> = match live {
@@ -113,7 +120,11 @@ impl Archive<'_> {
         candidates.extend(known + 1..=newest);
         candidates.retain(|timeline| *timeline > own);
         while let Some(timeline) = candidates.pop() {
-            if self.history(timeline).await?.is_some_and(|wal| continues(&wal, backup)) {
+            if let Some(wal) = self.history(timeline).await?
+                && let Some(&(_, begin)) = wal.timelines.last()
+                && continues(&wal, backup)
+                && self.is_own(&wal, begin).await? != Some(false)
+            {
                 return Ok(Some(timeline));
             }
         }
@@ -163,7 +174,7 @@ impl Archive<'_> {
     }
 }
 
-fn continues(wal: &Wal, backup: &Wal) -> bool {
+pub(super) fn continues(wal: &Wal, backup: &Wal) -> bool {
     wal.timeline_at(backup.end) == backup.timeline()
 }
 

@@ -10,8 +10,8 @@ use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::{AccessFlags, access};
 use regent_core::ids::Revision;
-use regent_core::log::review::Review;
-use regent_core::postgres::recovered::{self, Origin, Wal};
+use regent_core::log::review::{Difference, Review};
+use regent_core::postgres::recovered::{self, Live, Origin, Wal};
 use regent_core::postgres::setup::CAPACITY_PARAMETERS;
 
 use super::archive::{self, Archive};
@@ -33,6 +33,13 @@ const TARGET_TIMELINE: &str = "recovery_target_timeline";
 /// Without an archive, recovery ends with the WAL in the backup.
 const NO_ARCHIVE: &str = "false";
 
+/// The usual ways to have `archive_mode` on without an archive.
+const IDLE_COMMANDS: [&str; 5] = ["true", "/bin/true", "/usr/bin/true", ":", "cd ."];
+const NOT_RECOVERED: &str = "the directory is a snapshot that asks for no recovery, and the archive has later WAL. To \
+    replay that, create recovery.signal in a fresh copy";
+const GROWN: &str = "the archive has grown since an earlier attempt recovered this directory. To get the rest, unpack \
+    the backup again";
+
 pub(super) struct Backup<'a> {
     pub dir: &'a Path,
     /// This instance, with the programs of the backup's version.
@@ -52,30 +59,62 @@ impl Server {
         group: &LiveGroup,
     ) -> Result<Review, PostgresError> {
         let mut backup = Box::pin(self.open_backup(dir)).await?;
-        // The backup may have been unpacked anew over a recovered one.
-        if backup.needs_recovery() || !self.is_marked(dir, ticket) {
-            Box::pin(self.recover_backup(&mut backup, target_time, ticket, group)).await?;
-            self.mark_complete(dir, ticket).await?;
-        }
         let system_id = backup.cluster.system_id;
-        let origin = if group.system_id == Some(system_id) {
-            let live = Box::pin(self.live_instance(group, system_id, backup.segment)).await;
-            if let Some(command) = self.own_restore_command() {
-                backup.archive(&command).expect_no_twin(&backup.wal(), live.as_ref()).await?;
-            }
-            Origin::Present(live)
+        let mut origin = if group.system_id == Some(system_id) {
+            Origin::Present(None)
         } else if self.has_had(group, system_id) {
             Origin::Former
         } else {
             Origin::Other { system_id }
         };
+        // A recovery would change what may be somebody else's data directory.
+        if matches!(origin, Origin::Other { .. }) && !group.allowed.contains(&Difference::OtherDatabase) {
+            let Review { unexpected, .. } = recovered::review(&backup.wal(), None, &origin);
+            return Ok(Review { unexpected, ..Review::default() });
+        }
+        // The backup may have been unpacked anew over a recovered one.
+        if backup.needs_recovery() || !self.is_marked(dir, ticket) {
+            Box::pin(self.recover_backup(&mut backup, target_time, ticket, group)).await?;
+            self.mark_complete(dir, ticket).await?;
+        }
+        let wal = backup.wal();
+        let mut is_behind = false;
+        if let Origin::Present(live) = &mut origin {
+            *live = Box::pin(self.live_instance(group, system_id, backup.segment)).await;
+            if let Some(command) = self.own_restore_command() {
+                let archive = self.own_archive(&backup, &command);
+                archive.expect_no_twin(&wal, live.as_ref()).await?;
+                // A recovery would have left the group's timeline.
+                let of_group = live.as_ref().map_or(&wal, |live| &live.wal);
+                is_behind = of_group.timelines.starts_with(&wal.timelines)
+                    && archive::continues(of_group, &wal)
+                    && archive.has(of_group, wal.end).await?;
+            }
+            // A control file does not tell how much WAL follows its checkpoint.
+            live.take_if(|live| live.instance == self.settings.instance && self.running().is_none());
+        }
         // Without a journal, the operator has finished the recovery, or there was none to do.
         let Some(journal) = Journal::read(dir)? else {
-            return Ok(recovered::review(&backup.wal(), None, &origin));
+            let mut review = recovered::review(&wal, None, &origin);
+            review.unexpected.extend(is_behind.then(|| (Difference::MissingWal, NOT_RECOVERED.to_owned())));
+            return Ok(review);
         };
         let mut review = recovered::review(&backup.replayed(), journal.last_commit.as_deref(), &origin);
         review.unexpected.extend(journal.shortfall);
+        let earlier_target = fs::read_to_string(dir.join(TARGET_FILE)).unwrap_or_default();
+        if target_time.is_none() && !earlier_target.is_empty() {
+            let why = format!(
+                "an earlier attempt has ended the recovery at {earlier_target}. Unpack the backup again"
+            );
+            review.unexpected.insert(Difference::MissingWal, why);
+        }
         Ok(review)
+    }
+
+    /// pgBackRest answers only in the directory that its configuration names.
+    fn own_archive<'a>(&'a self, backup: &'a Backup<'_>, command: &'a str) -> Archive<'a> {
+        let dir = if self.pg_wal().is_dir() { self.data_dir() } else { backup.dir };
+        Archive { dir, ..backup.archive(command) }
     }
 
     /// The number up to which the restored database must archive no history.
@@ -89,12 +128,31 @@ impl Server {
             // The gaps stay that were left since the backup.
             return Ok(archive::settled(self.data_dir()));
         }
-        match self.own_restore_command() {
-            Some(command) if backup.archive(&command).belongs_to(&backup.wal(), group).await? => {
-                Ok(archive::settled(dir))
+        let wal = backup.wal();
+        let needs_gap = match self.own_restore_command() {
+            // The directory has the settings of this instance by now.
+            None => backup.is_archived()?,
+            Some(command) => {
+                let own = self.own_archive(&backup, &command);
+                let present = Archive { system_id: group.system_id.unwrap_or_default(), ..own };
+                let may_have_present = match self.own_control_file(present.system_id, backup.segment).await {
+                    Some(live) => present.has_before(&live.wal, live.wal.end).await?,
+                    None => true,
+                };
+                match Journal::read(dir)? {
+                    // A backup tool gives the files of a database only to that database.
+                    Some(journal) if !may_have_present => {
+                        !backup.archive(&journal.command).belongs_to(&wal, group).await?
+                    }
+                    _ => !own.belongs_to(&wal, group).await?,
+                }
             }
-            _ => Ok(archive::gap_after(group).max(backup.cluster.timeline)),
-        }
+        };
+        Ok(if needs_gap {
+            archive::gap_after(group).max(backup.cluster.timeline)
+        } else {
+            archive::settled(dir)
+        })
     }
 
     async fn open_backup<'a>(&self, dir: &'a Path) -> Result<Backup<'a>, PostgresError> {
@@ -124,12 +182,13 @@ impl Server {
         expect_separate(dir, self.data_dir(), backup.needs_recovery())?;
         files::close_to_others(dir);
         let live = Box::pin(self.live_instance(group, backup.cluster.system_id, backup.segment)).await;
+        let was_complete = !backup.needs_recovery() && dir.join(super::MARK).exists();
         let journal = if backup.needs_recovery() {
             let command = Box::pin(backup.restore_command(group)).await?;
-            let goal = backup.goal(target_time, &command)?;
+            let goal = backup.goal(target_time, &command, live.as_ref())?;
             let mut journal = Journal { command, goal, ticket, live, last_commit: None, shortfall: None };
             journal.write(dir, owner).await?;
-            journal.last_commit = Box::pin(backup.replay(&journal, target_time)).await?;
+            journal.last_commit = Box::pin(backup.replay(&journal, target_time, group)).await?;
             journal.write(dir, owner).await?;
             Some(journal)
         } else if target_time.is_some()
@@ -149,6 +208,11 @@ impl Server {
             // A finished recovery gets no further, even if the evidence of its shortfall is gone.
             if journal.shortfall.is_none() {
                 journal.shortfall = Box::pin(backup.shortfall(&journal)).await?;
+                if was_complete
+                    && let (Goal::End { .. }, Some((_, why))) = (&journal.goal, &mut journal.shortfall)
+                {
+                    GROWN.clone_into(why);
+                }
             }
             journal.write(dir, owner).await?;
         }
@@ -225,22 +289,33 @@ impl Backup<'_> {
         })
     }
 
+    fn is_archived(&self) -> Result<bool, PostgresError> {
+        let means = self.setting("archive_library")?.or(self.setting("archive_command")?);
+        Ok(self.setting("archive_mode")?.is_some_and(|mode| mode != "off")
+            && means.is_some_and(|means| !IDLE_COMMANDS.contains(&means.as_str())))
+    }
+
     fn is_own_timeline(&self) -> Result<bool, PostgresError> {
         Ok(self.setting(TARGET_TIMELINE)?.is_some_and(|timeline| timeline != "latest"))
     }
 
-    fn goal(&self, target_time: Option<&str>, command: &str) -> Result<Goal, PostgresError> {
+    fn goal(
+        &self,
+        target_time: Option<&str>,
+        command: &str,
+        live: Option<&Live>,
+    ) -> Result<Goal, PostgresError> {
         if let Some(target) = target_time.map(str::to_owned).or(self.setting(TARGET_TIME)?) {
-            return Ok(Goal::Time { target, checkpoint: self.checkpoint_time.clone() });
+            let must_follow_group = !self.is_own_timeline()?
+                && live.is_some_and(|live| archive::continues(&live.wal, &self.wal()));
+            return Ok(Goal::Time { target, checkpoint: self.checkpoint_time.clone(), must_follow_group });
         }
         for name in recovery::TARGETS {
             if self.setting(name)?.is_some() {
                 return Ok(Goal::Certain);
             }
         }
-        let is_archived = self.setting("archive_mode")?.is_some_and(|mode| mode != "off")
-            && self.setting("archive_command")?.or(self.setting("archive_library")?).is_some();
-        if command == NO_ARCHIVE && !is_archived {
+        if command == NO_ARCHIVE && !self.is_archived()? {
             return Ok(Goal::Certain);
         }
         Ok(Goal::End { is_own_timeline: self.is_own_timeline()? })
@@ -251,11 +326,14 @@ impl Backup<'_> {
         &self,
         journal: &Journal,
         target_time: Option<&str>,
+        group: &LiveGroup,
     ) -> Result<Option<String>, PostgresError> {
         let mut parameters = self.parameters();
         if !self.is_own_timeline()? {
-            let timeline =
-                self.archive(&journal.command).timeline_after(&self.wal(), journal.live.as_ref()).await?;
+            let timeline = self
+                .archive(&journal.command)
+                .timeline_after(&self.wal(), journal.live.as_ref(), group)
+                .await?;
             parameters
                 .push((TARGET_TIMELINE, timeline.map_or("current".to_owned(), |number| number.to_string())));
         }
@@ -269,6 +347,7 @@ impl Backup<'_> {
             files::write_whole(&dir.join(TARGET_FILE), &target, owner)?;
             files::write_whole(&dir.join("recovery.signal"), "", owner)?;
             files::remove_if_there(&dir.join("standby.signal"))?;
+            files::remove_if_there(&dir.join(super::MARK))?;
             journal::begin_lists(&dir, &command, may_prune, owner)
         });
         parameters.extend([

@@ -44,8 +44,10 @@ impl Backup<'_> {
             Goal::End { is_own_timeline } => {
                 self.archive_end(journal, *is_own_timeline).await?.shortfall(&self.replayed())
             }
-            Goal::Time { target, checkpoint } => {
-                self.time_target(journal, target, checkpoint).await?.shortfall()
+            Goal::Time { target, checkpoint, must_follow_group } => {
+                let live = if *must_follow_group { journal.live.as_ref() } else { None };
+                let missed = self.time_target(journal, target, checkpoint).await?.shortfall();
+                missed.or_else(|| live?.departure_of(&self.replayed()))
             }
         })
     }
@@ -67,7 +69,8 @@ impl Backup<'_> {
         // A working primary adds files all the time.
         if end.live.as_ref().is_none_or(|live| !live.is_primary) {
             let archive = self.archive(&journal.command);
-            end.has_later = archive.has_after(&followed, wanted).await?;
+            end.has_later =
+                archive.has(&followed, wanted).await? || archive.has_after(&followed, wanted).await?;
             end.is_unverified = !archive.has_before(&followed, wanted).await?;
         }
         Ok(end)

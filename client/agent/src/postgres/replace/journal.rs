@@ -39,7 +39,7 @@ pub(super) enum Goal {
     /// The end of the archive, on the group's timeline or on one that the backup names.
     End { is_own_timeline: bool },
     /// With the time of the backup's checkpoint.
-    Time { target: String, checkpoint: String },
+    Time { target: String, checkpoint: String, must_follow_group: bool },
     /// A target that PostgreSQL itself insists on, or the end of a backup without an archive.
     Certain,
 }

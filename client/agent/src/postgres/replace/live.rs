@@ -1,13 +1,17 @@
 //! What the group has now, for the comparison with a backup.
 
+use std::collections::BTreeSet;
+
 use futures::future::join_all;
 use regent_core::ids::Lsn;
+use regent_core::log::review::Difference;
 use regent_core::postgres::recovered::{Live, Wal};
 
 use super::archive::{begin_of, wal_in, wal_of};
 use crate::postgres::{Directory, Server, Upstream, directory, place};
 
 /// The system identifier, the role, the timeline, the position, and the oldest file that waits for the archiver.
+/// One that waits below an archived file is a gap, and not the end.
 const QUESTION: &str = "select system_identifier, pg_is_in_recovery(),
   substr(case when pg_is_in_recovery()
     then (select max(name collate \"C\") from pg_ls_dir('pg_wal', true, false) name where name ~ '^[0-9A-F]{24}$')
@@ -15,7 +19,8 @@ const QUESTION: &str = "select system_identifier, pg_is_in_recovery(),
   case when pg_is_in_recovery() then greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())
     else pg_current_wal_flush_lsn() end,
   (select min(substr(name, 1, 24) collate \"C\") from pg_ls_dir('pg_wal/archive_status', true, false) name
-    where name ~ '^[0-9A-F]{24}[.]ready$' and not pg_is_in_recovery())
+    where name ~ '^[0-9A-F]{24}[.]ready$' and not pg_is_in_recovery() and name collate \"C\" > all (
+      select done from pg_ls_dir('pg_wal/archive_status', true, false) done where done ~ '^[0-9A-F]{24}[.]done$'))
 from pg_control_system()";
 
 /// The group whose database is to be replaced, as the log has it.
@@ -28,6 +33,7 @@ pub struct LiveGroup {
     /// With the names of their instances.
     pub primary: Option<(String, Upstream)>,
     pub standbys: Vec<(String, Upstream)>,
+    pub allowed: BTreeSet<Difference>,
 }
 
 impl Server {
@@ -78,7 +84,7 @@ impl Server {
         Some(Live { is_primary: in_recovery == "f", archived, ..live })
     }
 
-    async fn own_control_file(&self, system_id: u64, segment: u64) -> Option<Live> {
+    pub(super) async fn own_control_file(&self, system_id: u64, segment: u64) -> Option<Live> {
         let found = directory::inspect(self.data_dir(), &self.binaries, self.settings.run_as).await;
         let Ok(Directory::Cluster(own)) = found else { return None };
         (own.system_id == system_id)

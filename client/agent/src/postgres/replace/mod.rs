@@ -13,14 +13,13 @@ pub(super) mod versions;
 pub use live::LiveGroup;
 pub(crate) use upgrade::stop_upgrade_servers;
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use regent_core::ids::Revision;
 use regent_core::log::repair::{Database, Plan};
-use regent_core::log::review::{Difference, Review};
+use regent_core::log::review::Review;
 use tokio_util::sync::CancellationToken;
 
 use super::configuration::own_files;
@@ -67,11 +66,10 @@ impl Server {
         plan: &Plan,
         ticket: Revision,
         group: &LiveGroup,
-        allowed: &BTreeSet<Difference>,
         cancel: &CancellationToken,
     ) -> Result<(), PostgresError> {
         let review = self.compare_replacement(plan, ticket, group, cancel).await?;
-        review.objection(allowed).map_or(Ok(()), |why| Err(unfit(why)))
+        review.objection(&group.allowed).map_or(Ok(()), |why| Err(unfit(why)))
     }
 
     /// Completes the new data directory. A backup must have been compared.

@@ -42,7 +42,9 @@ impl Server {
         let checking = Box::pin(async {
             let new = self.with_version(major).await?;
             let data_dir = self.data_dir().to_owned();
-            off_thread(move || expect_room(&data_dir)).await?;
+            // Its record may name the directories that this upgrade makes.
+            off_thread(move || elsewhere::remove_given_up(&data_dir).and_then(|()| expect_room(&data_dir)))
+                .await?;
             self.make_empty(&dir).await?;
             self.initialise_for(&new, &dir).await?;
             if is_source { self.run_pg_upgrade(&new, &dir, &["--check"]).await } else { Ok(()) }

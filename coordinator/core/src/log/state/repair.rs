@@ -354,7 +354,10 @@ impl Group {
                 let reached = done.review.as_ref().and_then(|review| review.reached.clone());
                 Intervention::Restore { directory, target_time, reached }
             }
-            Plan::Upgrade { major, .. } => Intervention::Upgrade { major },
+            Plan::Upgrade { major, .. } => Intervention::Upgrade {
+                major,
+                dropped: done.review.iter().flat_map(|review| review.unexpected.values().cloned()).collect(),
+            },
         };
         done.end(Stage::Done, None);
         self.repairs.replacement = Some(Box::new(done));
