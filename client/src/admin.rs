@@ -11,9 +11,9 @@ use regent_core::ids::{GroupName, InstanceName, NodeId, RegionName};
 use regent_core::majority::quorum::Electorate;
 use regent_core::message::Role;
 use regent_proto::api::{
-    Assignment, Change, Drain, Group, GroupStatus, Halt, History, InstanceStatus, NewElectorate, NewGroup,
-    NewMode, NewParameters, NewPause, NewTerms, NodeStatus, Overview, Removal, Restart, RestartOrder,
-    RestartPlan, Status, Switchover, SwitchoverOrder, SwitchoverPlan, WithRemarks,
+    Assignment, Change, Drain, FullHistory, Group, GroupStatus, Halt, History, InstanceStatus, NewElectorate,
+    NewGroup, NewMode, NewParameters, NewPause, NewTerms, NodeStatus, Overview, Removal, Restart,
+    RestartOrder, RestartPlan, Status, Switchover, SwitchoverOrder, SwitchoverPlan, WithRemarks,
 };
 use std::time::Duration;
 
@@ -86,6 +86,12 @@ impl Client {
     /// # Errors
     /// [`Error::NotFound`] names the groups that exist.
     pub async fn explained_history(&self, group: &GroupName) -> Result<History, Error> {
+        Ok(self.full_history(group).await?.history)
+    }
+
+    /// For `regent`. It is not part of the library's stable API.
+    #[doc(hidden)]
+    pub async fn full_history(&self, group: &GroupName) -> Result<FullHistory, Error> {
         self.connection.read(|attempt| wire::history(attempt, group.clone())).await
     }
 

@@ -53,6 +53,7 @@ pub mod testing {
             positions: BTreeMap::new(),
             at_unix_ms: 0,
             tails: Vec::new(),
+            intervention: None,
         }
     }
 }

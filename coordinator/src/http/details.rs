@@ -18,8 +18,12 @@ use std::collections::{BTreeMap, BTreeSet};
 const FAILOVER_SHOWN_SECONDS: f64 = 3_600.0;
 /// A node that is cut off sees problems that the cluster does not have. It exports only these kinds, which no other
 /// node may be left to see.
-const OF_A_MINORITY: [ProblemKind; 3] =
-    [ProblemKind::FailoverNeeded, ProblemKind::RestartUnconfirmed, ProblemKind::NodeFenced];
+const OF_A_MINORITY: [ProblemKind; 4] = [
+    ProblemKind::FailoverNeeded,
+    ProblemKind::RestartUnconfirmed,
+    ProblemKind::NodeFenced,
+    ProblemKind::NodeWithoutData,
+];
 
 #[derive(Default)]
 pub struct Details {
@@ -131,7 +135,8 @@ impl Details {
         if let Some(report) = knowledge.union_report(group, now) {
             self.union_cases.push(([name.to_owned()], report.database.open_cases as f64));
         }
-        if let Some(change) = knowledge.last_change(group, |reason| reason != Reason::Switchover)
+        if let Some(change) =
+            knowledge.last_change(group, |reason| !matches!(reason, Reason::Switchover | Reason::First))
             && seconds_since(change.at_unix_ms) < FAILOVER_SHOWN_SECONDS
         {
             let labels = [name, change.from.as_str(), change.to.as_str()].map(String::from);

@@ -125,7 +125,10 @@ impl NodeSite {
     }
 }
 
-/// Leases and failovers need no Raft leader, so readiness does not either.
+/// Leases and failovers need no Raft leader, so readiness does not either. A node that is fenced or has no data cannot vote.
 fn is_ready(knowledge: &Knowledge, now: Time) -> bool {
-    knowledge.neighbours(&knowledge.state(), now).has_majority()
+    let state = knowledge.state();
+    !state.nodes.is_empty()
+        && !knowledge.witness.is_fenced()
+        && knowledge.neighbours(&state, now).has_majority()
 }

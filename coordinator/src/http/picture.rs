@@ -8,7 +8,7 @@ use crate::trends::Charts;
 use bytes::Bytes;
 use regent_core::ids::GroupName;
 use regent_core::time::Time;
-use regent_proto::api::History;
+use regent_proto::api::FullHistory;
 use regent_proto::api::json::millis;
 use regent_proto::http::{Answer, StatusCode, document, text};
 use regent_runtime::task;
@@ -112,20 +112,26 @@ fn recent(knowledge: &Knowledge, names: &[GroupName], now: Time) -> Vec<(GroupNa
 
 pub async fn group(node: &Handle, name: GroupName) -> Answer {
     let seen = node.ask(move |knowledge, now| {
-        let explanations = knowledge.chronicle.explanations(&name).iter().cloned().map(Into::into).collect();
-        let mut overview = overview(knowledge, std::slice::from_ref(&name), now);
-        let group = overview.status.groups.pop().zip(overview.processes.remove(&name));
+        let state = knowledge.state();
+        let changes = state.groups.get(&name).map_or(&[][..], |group| &group.history);
+        let history = FullHistory::new(knowledge.me, changes, knowledge.chronicle.explanations(&name));
+        let overview = overview(knowledge, std::slice::from_ref(&name), now);
+        let group = overview.status.groups.first().cloned();
         let charts = knowledge.trends.of_group(&name, now);
-        (knowledge.me, group.ok_or_else(|| knowledge.unknown(&name)), explanations, charts)
+        (group.ok_or_else(|| knowledge.unknown(&name)), overview, history, charts)
     });
     match seen.await {
-        Ok((me, Ok((group, processes)), explanations, charts)) => {
-            let history = History { changes: group.group.history.clone(), node: Some(me), explanations };
-            let picture = GroupPicture::of(&group, &processes, &history);
+        Ok((Ok(group), overview, history, charts)) => {
+            let picture = GroupPicture::of(
+                &group,
+                &overview.status,
+                overview.processes_of(&group.group.name),
+                &history,
+            );
             let json = serde_json::to_vec(&WithCharts { picture, charts }).unwrap_or_default();
             document(StatusCode::OK, "application/json", json)
         }
-        Ok((_, Err(unknown), ..)) => text(StatusCode::NOT_FOUND, &unknown.to_string()),
+        Ok((Err(unknown), ..)) => text(StatusCode::NOT_FOUND, &unknown.to_string()),
         Err(stopping) => text(StatusCode::SERVICE_UNAVAILABLE, &stopping.to_string()),
     }
 }

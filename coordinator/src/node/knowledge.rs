@@ -14,7 +14,7 @@ use regent_core::log::command::Node;
 use regent_core::log::state::{Rejected, State};
 use regent_core::planned::restart;
 use regent_core::planned::switchover::{self, Plan, Refused, Wish};
-use regent_core::status::FirstSeen;
+use regent_core::status::{Contact, FirstSeen};
 use regent_core::time::Time;
 use regent_core::witness::Witness;
 use regent_proto::api::{Protection, RestartOrder, SwitchoverOrder};
@@ -43,6 +43,7 @@ pub struct Knowledge {
     pub(super) first_seen: Mutex<FirstSeen>,
     pub(super) replicated: watch::Receiver<Replicated>,
     pub(super) leadership: watch::Receiver<Leadership>,
+    pub(super) contact: watch::Receiver<Contact>,
 }
 
 impl Knowledge {
@@ -150,6 +151,7 @@ impl Knowledge {
             first_seen: Mutex::default(),
             replicated: watch::channel(Replicated { applied: None, state }).1,
             leadership: watch::channel(Leadership::default()).1,
+            contact: watch::channel(Contact::default()).1,
         }
     }
 }

@@ -4,7 +4,7 @@ use super::Node;
 use crate::clock;
 use regent_core::fitness::Trouble;
 use regent_core::process::overload::{MANY_AGENTS, STRETCH};
-use regent_core::status::ProblemKind;
+use regent_core::status::{ProblemKind, UNFINISHED};
 use regent_core::time::Time;
 use regent_core::witness::Load;
 use std::time::Duration;
@@ -42,8 +42,12 @@ impl Node {
 
     /// Every node shows the warnings of all nodes.
     pub(super) fn publish_warnings(&mut self) {
+        let is_pledged = self.knowledge.is_pledged();
         let warnings = &mut self.knowledge.protection.entry(self.knowledge.me).or_default().warnings;
-        warnings.retain(|warning| warning.kind != ProblemKind::NodeOverloaded);
+        warnings.retain(|warning| {
+            !matches!(warning.kind, ProblemKind::NodeOverloaded | ProblemKind::FailoverNeeded)
+        });
+        warnings.extend(is_pledged.then(|| Trouble::new(ProblemKind::FailoverNeeded, UNFINISHED)));
         warnings.extend(self.overload.is_active().then(warning));
         self.address_outboxes();
     }

@@ -194,6 +194,7 @@ impl Node {
             first_seen: Mutex::default(),
             replicated: raft.state(),
             leadership: raft.leadership(),
+            contact: raft.contact(),
         };
         let (send, inputs) = mpsc::channel(QUEUE);
         let (ask, questions) = mpsc::channel(QUEUE);
@@ -264,7 +265,11 @@ impl Node {
             // Read before the messages are handled. A timer that becomes due meanwhile is then seen as due,
             // and not missed.
             let now = clock::now();
+            let was_pledged = self.knowledge.is_pledged();
             self.knowledge.witness.restrict(self.raft.restriction());
+            if self.knowledge.is_pledged() != was_pledged {
+                self.publish_warnings();
+            }
             let oldest = messages.first().map_or(now, |(arrived, _)| *arrived);
             let is_idle = messages.is_empty();
             let is_drained = messages.len() < MESSAGES;

@@ -43,12 +43,14 @@ impl Knowledge {
     pub fn last_change(&self, group: &Group, is_wanted: fn(Reason) -> bool) -> Option<PrimaryChange> {
         let logged = group.history.windows(2).rev().find_map(|pair| {
             let [before, change] = pair else { return None };
-            (change.primary != before.primary && is_wanted(change.reason)).then(|| PrimaryChange {
+            let is_new = change.primary != before.primary || change.reason == Reason::First;
+            (is_new && is_wanted(change.reason)).then(|| PrimaryChange {
                 group: group.name.clone(),
                 epoch: change.epoch,
                 from: before.primary.clone(),
                 to: change.primary.clone(),
                 reason: change.reason,
+                intervention: change.intervention.clone(),
                 at_unix_ms: change.at_unix_ms,
                 writable_after_ms: None,
             })
@@ -61,6 +63,7 @@ impl Knowledge {
                 from: heard.from.clone(),
                 to: to.clone(),
                 reason: heard.reason,
+                intervention: None,
                 at_unix_ms: heard.at_unix_ms,
                 // A node that has not voted may have been cut off, and then its times are too long.
                 writable_after_ms: if heard.was_witnessed_by(self.me) {

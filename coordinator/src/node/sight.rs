@@ -8,8 +8,8 @@ use regent_core::log::command;
 use regent_core::log::state::{Group, State};
 use regent_core::majority::quorum::is_majority;
 use regent_core::status::{
-    Degree, Expiry, FENCED, NodeState, Problem, ProblemKind, Sight, caller_renewal, group_problems,
-    lost_regions, millis_until, node_problems, unconfirmed_restart,
+    Degree, Expiry, FENCED, NodeState, Problem, ProblemKind, Sight, WITHOUT_DATA, caller_renewal,
+    group_problems, lost_regions, millis_until, node_problems, unconfirmed_restart, unfinished_failover,
 };
 use regent_core::time::Time;
 use regent_core::union::Union;
@@ -72,6 +72,11 @@ impl Knowledge {
         Neighbours { members, reached, leader }
     }
 
+    /// Whether this node has begun a forced failover that is not finished.
+    pub(super) fn is_pledged(&self) -> bool {
+        self.witness.is_frozen() && !self.witness.is_fenced()
+    }
+
     fn is_reachable(&self, id: NodeId, state: &State, now: Time) -> bool {
         let is_open = self.open.get(&id).is_some_and(|open| *open > 0);
         // Without groups, the nodes have nothing to send to each other.
@@ -89,11 +94,13 @@ impl Knowledge {
         now: Time,
     ) -> Vec<Problem> {
         let now_unix_ms = clock::unix_ms();
+        let contact = self.contact.borrow().clone();
         let sight = Sight {
             me: self.me,
             state,
             view: &self.view,
             reached: &neighbours.reached,
+            contact: &contact,
             has_leader: neighbours.leader.is_some(),
             is_linked: now >= self.witness.started() + LINKING,
             now,
@@ -103,12 +110,13 @@ impl Knowledge {
         if self.witness.is_fenced() {
             // From here, the command would discard the other side's writes.
             problems.retain(|problem| problem.kind != ProblemKind::FailoverNeeded);
+            problems = problems.iter().map(Problem::without_advice).collect();
         } else if sight.is_linked
             && group.electorate.contains(&self.me)
             && self.witness.awaits_confirmation(&group.name)
         {
             problems.retain(|problem| problem.kind != ProblemKind::FailoverNeeded);
-            problems.insert(0, unconfirmed_restart(state, &group.name, self.me, &neighbours.reached));
+            problems.insert(0, unconfirmed_restart(sight, &group.name));
         }
         if let Some(union) = state.union_of(&group.name)
             && sight.is_linked
@@ -149,16 +157,24 @@ impl Knowledge {
             (*id, &node.region, neighbours.state_of(*id), expiry)
         });
         let mut problems = node_problems(nodes);
-        problems.extend(lost_regions(&self.state()));
+        let state = self.state();
+        let contact = self.contact.borrow().clone();
+        problems.extend(lost_regions(&state, &contact, &neighbours.reached, neighbours.leader.is_some()));
+        if state.nodes.is_empty() && !self.leadership().has_elected_leader() {
+            problems.insert(0, Problem::new(ProblemKind::NodeWithoutData, WITHOUT_DATA).about_node(self.me));
+            // The others refuse such a node, so they only seem to be unreachable.
+            problems.iter_mut().for_each(|problem| problem.cause = Some("without-data".to_owned()));
+        }
         if self.witness.is_fenced() {
             problems.insert(0, Problem::new(ProblemKind::NodeFenced, FENCED).about_node(self.me));
         } else if self.witness.is_frozen() {
-            let text = "a forced failover is unfinished: run the same command again. If the lost region is back, \
-                        stop its nodes first";
-            problems.push(Problem::new(ProblemKind::FailoverNeeded, text).about_node(self.me));
+            problems.push(unfinished_failover(&state, &contact, &neighbours.reached).about_node(self.me));
         }
         for id in neighbours.members.keys().filter(|id| neighbours.state_of(**id) != NodeState::Unreachable) {
             for warning in self.protection.get(id).into_iter().flat_map(|protection| &protection.warnings) {
+                if warning.kind == ProblemKind::FailoverNeeded && self.is_pledged() {
+                    continue;
+                }
                 let mut problem = Problem::new(warning.kind, format!("node {id}: {}", warning.detail));
                 if warning.kind == ProblemKind::ProgramReplaced {
                     problem.degree = Degree::Note;

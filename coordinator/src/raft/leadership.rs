@@ -27,6 +27,13 @@ pub struct Leadership {
     pub last_log: Option<u64>,
 }
 
+impl Leadership {
+    /// A node that has only just created the cluster reports itself as the leader of term 0.
+    pub fn has_elected_leader(&self) -> bool {
+        self.leader.is_some() && self.term > 0
+    }
+}
+
 /// The leadership in these metrics, and for how long it stays true without any news.
 fn judge(metrics: &RaftMetrics<Types>, lease: Duration) -> (Leadership, Option<Duration>) {
     let leads = metrics.state == ServerState::Leader;

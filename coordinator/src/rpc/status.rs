@@ -10,6 +10,7 @@ use regent_core::leader::succession::lag_bytes;
 use regent_core::leader::view::GroupView;
 use regent_core::log::state::{Group, State};
 use regent_core::message::KernelFence;
+use regent_core::postgres::service::parameter::Value;
 use regent_core::status::{millis_until, troubles};
 use regent_core::time::Time;
 use regent_proto::api::{
@@ -58,10 +59,22 @@ pub fn overview(knowledge: &Knowledge, groups: &[GroupName], now: Time) -> Overv
         for (report, _) in reports.filter(|(report, _)| !report.version.is_empty()) {
             processes.agent_versions.insert(report.instance.clone(), report.version.to_string());
         }
+        let versions =
+            group.instances.keys().filter_map(|name| Some((name.clone(), postgres_version(view, name)?)));
+        processes.postgres_versions = versions.collect();
+        processes.last_archived =
+            view.current(group).1.and_then(|primary| view.setup(primary)?.last_archived.clone());
         processes.proxies = view.proxies(group, now).to_vec();
         overview.processes.insert(group.name.clone(), processes);
     }
     overview
+}
+
+fn postgres_version(view: &GroupView, name: &InstanceName) -> Option<String> {
+    match &view.setup(name)?.service.as_ref()?.parameters.get("server_version")?.value {
+        Value::Shown(version) => Some(version.clone()),
+        Value::Hidden(_) => None,
+    }
 }
 
 fn nodes(knowledge: &Knowledge, neighbours: &Neighbours, now: Time) -> Vec<NodeStatus> {
@@ -312,8 +325,8 @@ mod tests {
     #[test]
     fn writes_that_only_a_lost_instance_can_continue_are_the_first_trouble() {
         let table: [(&[&str], &[&str], &str); 3] = [
-            (&[], &["b"], "writes are stopped until a is back; if it is lost for good, "),
-            (&["b"], &[], "writes are stopped until a or b is back; if they are lost for good, "),
+            (&[], &["b"], "writes are stopped until a is back. If a is lost for good, "),
+            (&["b"], &[], "writes are stopped until a or b is back. At present, no instance "),
             (&["b"], &["b"], NO_LEADER),
         ];
         for (succession, heard, first) in table {

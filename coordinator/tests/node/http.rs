@@ -224,3 +224,24 @@ async fn a_node_starts_with_a_wrong_token_file_and_takes_its_port_when_that_is_f
     until_status(node, "https", "/", &words(&format!("--oauth2-bearer {}", &TOKEN[1..])), 401).await;
     assert!(node.log().contains("line 1 of") && !node.log().contains(&TOKEN[1..]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_its_disk_is_not_ready_and_denies_no_group() {
+    let mut cluster = Cluster::start().await;
+    cluster.create_group(CALM).await;
+    cluster.node(3).kill();
+    std::fs::remove_dir_all(cluster.dir.path().join("data3")).unwrap();
+    cluster.node(3).start();
+    let node = &cluster.nodes[2];
+    let status = eventually("it reaches the others", || async {
+        node.status().await.ok().filter(|status| status.nodes.iter().all(|one| one.state != "unreachable"))
+    })
+    .await;
+    assert_eq!(status.problems.unwrap().problems[0].kind, "node_without_data");
+    until_status(node, "http", "/liveness", &[], 200).await;
+    assert_eq!(ask(node, "http", "/readiness", &[]).await.0, 503);
+    let refusal = node.admin().list_groups(regent_proto::v1::ListGroupsRequest {}).await.unwrap_err();
+    assert_eq!(refusal.code(), tonic::Code::Unavailable);
+    let request = regent_proto::v1::GetStatusRequest { groups: vec!["g".into()] };
+    assert_eq!(node.admin().get_status(request).await.unwrap_err().code(), tonic::Code::Unavailable);
+}

@@ -14,8 +14,7 @@ use regent_proto::transport::{Dialer, Identity, Tls};
 use regent_proto::v1::admin_client::AdminClient;
 use regent_proto::v1::witness_client::WitnessClient;
 use regent_proto::v1::{
-    AddNodeRequest, CreateGroupRequest, GetPrimaryRequest, GetStatusRequest, ListGroupsRequest,
-    SetPausedRequest,
+    AddNodeRequest, CreateGroupRequest, GetPrimaryRequest, GetStatusRequest, SetPausedRequest,
 };
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
@@ -65,7 +64,8 @@ impl Node {
         let process = command.spawn().unwrap();
         let node = Node { address: addresses[0].clone(), authority, dir, process };
         let admin = AdminClient::new(node.caller("admin/first"));
-        eventually("the node", || async { admin.clone().list_groups(ListGroupsRequest {}).await.ok() }).await;
+        eventually("the node", || async { admin.clone().get_status(GetStatusRequest::default()).await.ok() })
+            .await;
         node
     }
 
@@ -248,7 +248,7 @@ async fn without_a_good_certificate_no_rpc_answers() {
     }
     let last = callers.last().unwrap().2.clone();
     eventually("the revocation", || async {
-        call(&node.connect(last.clone()), "regent.v1.Admin/ListGroups", "").await.err()
+        call(&node.connect(last.clone()), "regent.v1.Admin/GetStatus", "").await.err()
     })
     .await;
     let connect = |(what, name, tls)| (what, name, node.connect(tls));

@@ -1,7 +1,10 @@
-//! The status with the facts that came after its types were released.
+//! The status and the history, with the facts that came after their types were released.
 
-use super::Status;
-use regent_core::ids::{GroupName, InstanceName, NodeId};
+use super::{History, Status};
+use regent_core::explanation::Explanation;
+use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
+use regent_core::log::state::{Change, Intervention};
+use regent_core::postgres::archive::ArchivedWal;
 use regent_core::postgres::proxy::Proxy;
 use std::collections::BTreeMap;
 
@@ -23,6 +26,10 @@ pub struct Processes {
     pub agent_versions: BTreeMap<InstanceName, String>,
     /// Those that are connected to the primary.
     pub proxies: Vec<Proxy>,
+    /// The version of each PostgreSQL, if it is known.
+    pub postgres_versions: BTreeMap<InstanceName, String>,
+    /// What the primary has archived last.
+    pub last_archived: Option<ArchivedWal>,
 }
 
 impl From<Status> for Overview {
@@ -34,7 +41,12 @@ impl From<Status> for Overview {
 impl Overview {
     /// Empty for a group that is not in the status.
     pub fn processes_of(&self, group: &GroupName) -> &Processes {
-        static NONE: Processes = Processes { agent_versions: BTreeMap::new(), proxies: Vec::new() };
+        static NONE: Processes = Processes {
+            agent_versions: BTreeMap::new(),
+            proxies: Vec::new(),
+            postgres_versions: BTreeMap::new(),
+            last_archived: None,
+        };
         self.processes.get(group).unwrap_or(&NONE)
     }
 
@@ -42,5 +54,25 @@ impl Overview {
     pub fn append(&mut self, further: Overview) {
         self.status.groups.extend(further.status.groups);
         self.processes.extend(further.processes);
+    }
+}
+
+/// All that `regent history` and `regent explain` show.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct FullHistory {
+    pub history: History,
+    pub interventions: BTreeMap<Epoch, Intervention>,
+}
+
+impl FullHistory {
+    pub fn new(node: NodeId, changes: &[Change], explanations: &[Explanation]) -> FullHistory {
+        let ordered = changes.iter().filter_map(|change| Some((change.epoch, *change.intervention.clone()?)));
+        let history = History {
+            changes: changes.iter().cloned().map(Into::into).collect(),
+            node: Some(node),
+            explanations: explanations.iter().cloned().map(Into::into).collect(),
+        };
+        FullHistory { history, interventions: ordered.collect() }
     }
 }

@@ -171,7 +171,7 @@ view! {
         at_unix_ms: u64,
         /// The lost WAL of this change, as far as found.
         tails: Vec<Tail>,
-    }
+    } without intervention
 }
 
 view! {

@@ -75,6 +75,7 @@ impl From<Change> for v1::Change {
             positions: positions.collect(),
             at_unix_ms: change.at_unix_ms,
             tails: change.tails.into_iter().map(Into::into).collect(),
+            intervention: change.intervention.map(|intervention| (*intervention).into()),
         }
     }
 }
@@ -93,6 +94,7 @@ impl TryFrom<v1::Change> for Change {
             positions: positions(change.positions)?,
             at_unix_ms: change.at_unix_ms,
             tails: tails(change.tails)?,
+            intervention: nested("intervention", change.intervention)?.map(Box::new),
         })
     }
 }

@@ -13,6 +13,7 @@ mod failover;
 mod field;
 mod group;
 mod hand_over;
+mod intervention;
 mod message;
 mod node;
 mod overview;

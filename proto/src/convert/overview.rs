@@ -1,8 +1,9 @@
 //! Conversion of versions and proxies. On the wire they are part of the status.
 
-use super::field::{ConvertError, all, fitting, text};
+use super::field::{ConvertError, all, fitting, nested, text};
 use crate::api::{Overview, Processes, Status};
 use crate::v1;
+use regent_core::postgres::archive::ArchivedWal;
 use regent_core::postgres::proxy::Proxy;
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -16,8 +17,11 @@ impl From<Overview> for v1::Status {
         for (to, status) in wire.groups.iter_mut().zip(&overview.status.groups) {
             let processes = overview.processes_of(&status.group.name);
             to.proxies = processes.proxies.iter().cloned().map(Into::into).collect();
+            to.last_archived = processes.last_archived.clone().map(Into::into);
             for (to, instance) in to.instances.iter_mut().zip(&status.instances) {
                 to.version = processes.agent_versions.get(&instance.name).cloned().unwrap_or_default();
+                to.postgres_version =
+                    processes.postgres_versions.get(&instance.name).cloned().unwrap_or_default();
             }
         }
         wire
@@ -31,14 +35,23 @@ impl TryFrom<v1::Status> for Overview {
         let mut of_groups = Vec::new();
         for group in &mut wire.groups {
             let versions = group.instances.iter_mut().map(|instance| take(&mut instance.version)).collect();
-            of_groups.push((versions, all("groups.proxies", take(&mut group.proxies))?));
+            let of_postgres =
+                group.instances.iter_mut().map(|instance| take(&mut instance.postgres_version)).collect();
+            let rest = Processes {
+                proxies: all("groups.proxies", take(&mut group.proxies))?,
+                last_archived: nested("groups.last_archived", group.last_archived.take())?,
+                ..Processes::default()
+            };
+            of_groups.push((versions, of_postgres, rest));
         }
         let status = Status::try_from(wire)?;
         let mut processes = BTreeMap::new();
-        for (group, (versions, proxies)) in status.groups.iter().zip(of_groups) {
-            let agent_versions =
-                known(group.instances.iter().map(|instance| instance.name.clone()), versions)?;
-            processes.insert(group.group.name.clone(), Processes { agent_versions, proxies });
+        for (group, (versions, of_postgres, rest)) in status.groups.iter().zip(of_groups) {
+            let names = group.instances.iter().map(|instance| instance.name.clone());
+            let agent_versions = known(names.clone(), versions)?;
+            let postgres_versions = known(names, of_postgres)?;
+            processes
+                .insert(group.group.name.clone(), Processes { agent_versions, postgres_versions, ..rest });
         }
         let node_versions = known(status.nodes.iter().map(|node| node.id), of_nodes)?;
         Ok(Overview { status, node_versions, processes })
@@ -78,5 +91,18 @@ impl TryFrom<v1::Proxy> for Proxy {
         proxy.sessions = wire.sessions;
         proxy.certificate_expires_unix_ms = wire.certificate_expires_unix_ms;
         Ok(proxy)
+    }
+}
+
+impl From<ArchivedWal> for v1::ArchivedWal {
+    fn from(wal: ArchivedWal) -> v1::ArchivedWal {
+        v1::ArchivedWal { file: fitting(wal.file), at_unix_ms: wal.at_unix_ms }
+    }
+}
+
+impl TryFrom<v1::ArchivedWal> for ArchivedWal {
+    type Error = ConvertError;
+    fn try_from(wire: v1::ArchivedWal) -> Result<ArchivedWal, ConvertError> {
+        Ok(ArchivedWal::new(text("file", wire.file)?, wire.at_unix_ms))
     }
 }

@@ -7,7 +7,7 @@ use crate::api::{GroupStatus, InstanceStatus, NodeStatus};
 use crate::v1;
 use regent_core::fitness::Trouble;
 use regent_core::status::{
-    Degree, Expiry, Form, NO_LEADER, Problem, ProblemKind, node_problems, pause, renewal,
+    Advice, Degree, Expiry, Form, NO_LEADER, Problem, ProblemKind, node_problems, pause, renewal,
 };
 
 /// The most troubles, or warnings, in a report.
@@ -58,6 +58,9 @@ impl From<Problem> for v1::Problem {
             since_unix_ms: problem.since_unix_ms,
             text: problem.text,
             form: form.into(),
+            command_if: problem.advice.as_ref().and_then(|advice| advice.condition.clone()),
+            command: problem.advice.map(|advice| advice.command).unwrap_or_default(),
+            cause: problem.cause,
         }
     }
 }
@@ -78,6 +81,10 @@ impl TryFrom<v1::Problem> for Problem {
         problem.node = wire.node.map(|id| node("node", id)).transpose()?;
         problem.since_unix_ms = wire.since_unix_ms;
         problem.form = form;
+        problem.cause = wire.cause;
+        if !wire.command.is_empty() {
+            problem.advice = Some(Advice::new(wire.command, wire.command_if));
+        }
         Ok(problem)
     }
 }

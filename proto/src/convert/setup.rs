@@ -41,6 +41,7 @@ impl From<Setup> for v1::Setup {
             start_obstacles: setup.start_obstacles.into_iter().take(MAX_REFUSED).map(fitting).collect(),
             subscribers: setup.subscribers.into_iter().take(MAX_SUBSCRIBERS).map(Into::into).collect(),
             failover_slots: setup.failover_slots.into_iter().take(MAX_SUBSCRIBERS).map(fitting).collect(),
+            last_archived: setup.last_archived.map(Into::into),
         }
     }
 }
@@ -73,6 +74,7 @@ impl TryFrom<v1::Setup> for Setup {
             start_obstacles: texts("start_obstacles", setup.start_obstacles, MAX_REFUSED)?,
             subscribers: setup.subscribers.into_iter().map(Subscriber::try_from).collect::<Result<_, _>>()?,
             failover_slots: texts("failover_slots", setup.failover_slots, MAX_SUBSCRIBERS)?,
+            last_archived: setup.last_archived.map(TryInto::try_into).transpose()?,
         })
     }
 }

@@ -28,6 +28,20 @@ pub struct Archive {
     pub takes: Option<Duration>,
 }
 
+/// A file in the archive, from `pg_stat_archiver`.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ArchivedWal {
+    pub file: String,
+    pub at_unix_ms: u64,
+}
+
+impl ArchivedWal {
+    pub fn new(file: String, at_unix_ms: u64) -> ArchivedWal {
+        ArchivedWal { file, at_unix_ms }
+    }
+}
+
 impl Archive {
     /// How long a stop will take for the archive, as far as that is known.
     pub fn in_a_stop(&self) -> Duration {

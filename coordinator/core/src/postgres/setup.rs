@@ -3,6 +3,7 @@
 
 use crate::ids::Revision;
 use crate::postgres::access::Access;
+use crate::postgres::archive::ArchivedWal;
 use crate::postgres::proxy::Proxy;
 use crate::postgres::service::Service;
 use crate::postgres::subscriber::Subscriber;
@@ -36,6 +37,8 @@ pub struct Setup {
     /// The logical failover slots that subscribers could use here. A standby has one only when PostgreSQL has fetched it
     /// and keeps it.
     pub failover_slots: Vec<String>,
+    /// Only people are told.
+    pub last_archived: Option<ArchivedWal>,
 }
 
 /// What became of the PostgreSQL parameters of a group on one instance.

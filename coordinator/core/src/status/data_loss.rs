@@ -102,7 +102,8 @@ impl Look<'_> {
     /// Only the old primary can count what was lost, and it may never come back.
     fn unknown_loss(&self, before: &Change, change: &Change) -> Option<Problem> {
         let old = &before.primary;
-        let is_failover = *old != change.primary && change.reason != Reason::Switchover;
+        let is_failover =
+            *old != change.primary && !matches!(change.reason, Reason::Switchover | Reason::First);
         if !is_failover
             || !is_recent(change.at_unix_ms, self.sight.now_unix_ms)
             || is_synchronous(self.group, change)

@@ -17,7 +17,12 @@ pub fn no_majority(voters: &[Voter]) -> Option<String> {
     let (all, needed) = (voters.len(), majority(voters.len()));
     let left = voters.iter().filter(|voter| voter.reachable).count();
     let missing = needed.checked_sub(left).filter(|missing| *missing > 0)?;
-    Some(format!("{left} of {all} nodes left, {needed} needed: {}", start(voters, missing)))
+    let count = match (left, all) {
+        (_, 1) => "the only voting node does not answer".to_owned(),
+        (0, _) => format!("none of the {all} voting nodes answers"),
+        _ => format!("{left} of {all} nodes left, {needed} needed"),
+    };
+    Some(format!("{count}: {}", start(voters, missing)))
 }
 
 /// Why the loss of a region would stop writes, and what to do. `None` if a majority would be left, or if the nodes of
@@ -76,7 +81,9 @@ mod tests {
 
     #[test]
     fn without_a_majority_the_nodes_to_start_are_named() {
-        let table: [(&[&str], &str); 5] = [
+        let table: [(&[&str], &str); 7] = [
+            (&["-east"], "the only voting node does not answer: start node 1"),
+            (&["-a", "-b"], "none of the 2 voting nodes answers: start 2 of the nodes 1, 2"),
             (&["east", "west", "-eu"], ""),
             (&["-east", "-west", "eu"], "1 of 3 nodes left, 2 needed: start node 1 or 2"),
             (&["east", "-eu"], "1 of 2 nodes left, 2 needed: start node 2"),

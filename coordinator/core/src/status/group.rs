@@ -2,7 +2,7 @@
 
 use super::certificates::proxy_renewal;
 use super::electorate::{Voter, at_risk};
-use super::{Degree, Expiry, Form, NO_LEADER, Problem, ProblemKind, Sight, renewal};
+use super::{Advice, Degree, Expiry, Form, NO_LEADER, Problem, ProblemKind, Sight, renewal};
 use crate::agent::Pressure;
 use crate::fitness::{Trouble, doubts};
 use crate::ids::{InstanceName, NodeId};
@@ -12,6 +12,7 @@ use crate::leader::succession::FORGET_AFTER;
 use crate::leader::view::GroupView;
 use crate::log::state::{Group, Pause};
 use crate::log::tags::unheeded;
+use crate::majority::quorum::is_majority;
 use crate::message::{KernelFence, Report, Role};
 use crate::time::{in_words, on_wall_clock};
 
@@ -27,8 +28,10 @@ pub(super) struct Look<'a> {
 /// the whole cluster.
 pub fn group_problems(sight: Sight<'_>, group: &Group) -> Vec<Problem> {
     let look = Look { sight, group, view: sight.view.group(&group.name) };
-    let mut found = super::repair::problems(group);
-    found.extend(pause(group));
+    let mut found = Vec::from_iter(look.split_brain());
+    found.extend(look.writes_unknown());
+    found.extend(look.repairs());
+    found.extend(look.paused());
     let stopped = look.stopped().or_else(|| look.primary_down());
     let writes_go_on = stopped.is_none() && look.has_lease();
     found.extend(look.failover_needed(stopped.as_ref()));
@@ -53,6 +56,9 @@ pub fn group_problems(sight: Sight<'_>, group: &Group) -> Vec<Problem> {
     found.extend(look.data_loss());
     found.extend(look.two_regions());
     look.find_expiring(&mut found);
+    for problem in found.iter_mut().filter(|problem| problem.cause.is_none()) {
+        problem.cause = look.cause_of(problem);
+    }
     found.into_iter().map(|problem| problem.in_group(&group.name)).collect()
 }
 
@@ -75,6 +81,19 @@ impl<'a> Look<'a> {
     pub fn has_lease(&self) -> bool {
         let now = self.sight.now;
         self.view.leased(self.group, now) || self.view.awaited(self.group, now).is_some()
+    }
+
+    pub fn has_voting_majority(&self) -> bool {
+        is_majority(&self.group.electorate, self.sight.reached)
+    }
+
+    pub fn has_raft_majority(&self) -> bool {
+        self.sight.has_leader || is_majority(&self.sight.state.survivors(), self.sight.reached)
+    }
+
+    /// For a command that needs the log.
+    pub fn with_leader(&self, advice: Advice) -> Option<Advice> {
+        self.sight.has_leader.then_some(advice)
     }
 
     pub fn voters(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> Vec<Voter> {
@@ -115,7 +134,7 @@ impl<'a> Look<'a> {
             let restarts = Problem::new(ProblemKind::AgentRestarts, text).about(primary);
             found.push(Problem { degree: Degree::Note, ..restarts });
         }
-        if !self.has_lease() {
+        if !self.has_lease() && !self.may_write_unseen() {
             let text = format!("primary {primary} of epoch {epoch} holds no lease: commits wait");
             found.push(Problem::new(ProblemKind::NoLease, text).about(primary));
         }
@@ -166,6 +185,7 @@ impl<'a> Look<'a> {
             _ => return None,
         };
         let remedy = match self.group.paused {
+            _ if self.is_stopped_for_replacement() => "It starts when the database is replaced".to_owned(),
             Some(_) => format!("`regent resume {}` lets Regent act", self.group.name),
             None => "If that lasts, look at the log of its agent".to_owned(),
         };
@@ -181,11 +201,17 @@ impl<'a> Look<'a> {
             found.push(Problem::new(ProblemKind::NodeUnreachable, text).about_node(*id));
         }
         for name in self.group.instances.keys().filter(|name| self.is_missing(name)) {
-            let text = format!(
-                "{name} does not report: start its agent. If it is gone for good, run `regent instance remove {} \
-                 {name}`",
-                self.group.name
-            );
+            let text = if let Some(region) = self.lost_region_of(name) {
+                format!("{name} does not report until region {region} has rejoined")
+            } else if !self.has_raft_majority() || self.may_write_unseen() {
+                format!("{name} does not report to node {me}")
+            } else {
+                format!(
+                    "{name} does not report: start its agent. If it is gone for good, run `regent instance remove {} \
+                     {name}`",
+                    self.group.name
+                )
+            };
             found.push(Problem::new(ProblemKind::InstanceSilent, text).about(name));
         }
     }

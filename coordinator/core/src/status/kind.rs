@@ -36,6 +36,8 @@ kinds! {
     CertificateExpires = "certificate_expires",
     /// A node cannot keep up with its agents, and has asked them to report less often.
     NodeOverloaded = "node_overloaded",
+    /// The answering node has never received the log: it is new, or has lost its disk.
+    NodeWithoutData = "node_without_data",
 
     // Forced failovers.
     /// The group has the two-region layout.
@@ -48,6 +50,8 @@ kinds! {
     RestartUnconfirmed = "restart_unconfirmed",
     /// Other nodes were forced to go on without this one.
     NodeFenced = "node_fenced",
+    /// A region that was given up may still have a primary.
+    SplitBrainPossible = "split_brain_possible",
 
     // A group.
     Paused = "paused",
@@ -62,6 +66,8 @@ kinds! {
     NoPrimary = "no_primary",
     AgentRestarts = "agent_restarts",
     NoLease = "no_lease",
+    /// The answering node cannot tell whether a primary holds a lease.
+    WritesUnknown = "writes_unknown",
     TtlTooShort = "ttl_too_short",
     /// A decision is not in the log yet.
     NotRecorded = "not_recorded",

@@ -3,6 +3,8 @@
 //! [`group_problems`] and [`node_problems`] look at what a node knows. They depend on nothing else, so every node that
 //! knows the same says the same.
 
+mod advice;
+mod cause;
 mod certificates;
 mod data_loss;
 mod electorate;
@@ -15,13 +17,17 @@ mod repair;
 mod standbys;
 mod stopped;
 
+pub use advice::Advice;
+pub use cause::UNREACHABLE;
 pub use certificates::{Expiry, caller_renewal, days, renewal};
 pub use data_loss::lost_commits;
 pub use first_seen::FirstSeen;
-pub use forced::{FENCED, failover_command, lost_regions, unconfirmed_restart};
+pub use forced::{
+    Contact, FENCED, UNFINISHED, failover_command, lost_regions, unconfirmed_restart, unfinished_failover,
+};
 pub use group::{group_problems, millis_until, pause, ttl_too_short};
 pub use kind::ProblemKind;
-pub use nodes::{NO_LEADER, NodeState, no_leader, node_problems, unreachable};
+pub use nodes::{NO_LEADER, NodeState, WITHOUT_DATA, no_leader, node_problems, unreachable};
 
 use crate::ids::{GroupName, InstanceName, NodeId};
 use crate::leader::view::View;
@@ -42,6 +48,10 @@ pub struct Problem {
     pub since_unix_ms: Option<u64>,
     pub form: Form,
     pub text: String,
+    /// `None` if no command helps now, and from nodes of release 1.0.0 or older.
+    pub advice: Option<Advice>,
+    /// A key that all problems with the same cause share. Its spelling may change.
+    pub cause: Option<String>,
 }
 
 /// Whether a person has to do something.
@@ -76,6 +86,8 @@ impl Problem {
             since_unix_ms: None,
             form: Form::Sentence,
             text: text.into(),
+            advice: None,
+            cause: None,
         }
     }
 
@@ -147,6 +159,7 @@ pub struct Sight<'a> {
     pub view: &'a View,
     /// The nodes that this one reaches, itself included.
     pub reached: &'a BTreeSet<NodeId>,
+    pub contact: &'a Contact,
     /// Whether there is a Raft leader.
     pub has_leader: bool,
     /// Whether agents and other nodes have had time to connect since the start of this node.

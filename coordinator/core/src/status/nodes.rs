@@ -1,6 +1,6 @@
 //! What is wrong with the nodes of a cluster.
 
-use super::{Expiry, Problem, ProblemKind, renewal};
+use super::{Expiry, Problem, ProblemKind, UNREACHABLE, renewal};
 use crate::ids::{NodeId, RegionName};
 use crate::majority::quorum::majority;
 use std::fmt;
@@ -9,6 +9,10 @@ use std::fmt;
 /// groups has it once, as [`no_leader`].
 pub const NO_LEADER: &str = "no Raft leader: leases and failovers need only a majority of the nodes, but nothing \
                              is recorded or changed";
+
+pub const WITHOUT_DATA: &str = "this node has no data, and knows nothing of the groups. In a new cluster, start the other \
+    nodes. Otherwise ask one of them: a new node needs `regent node add`, and one that has lost its disk a new ID too \
+    (docs/troubles.md)";
 
 /// The state of a node, as another one sees it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -57,12 +61,13 @@ fn no_majority(left: usize, all: usize) -> Problem {
         "no Raft leader: only {left} of {all} nodes can be reached, so settings cannot change, and only groups that \
          still have their voting majority accept writes; start the others, or fix the network between them"
     );
-    Problem::new(ProblemKind::NoRaftLeader, text)
+    Problem::new(ProblemKind::NoRaftLeader, text).caused_by(UNREACHABLE)
 }
 
 pub fn unreachable(node: NodeId, region: &RegionName) -> Problem {
     Problem::new(ProblemKind::NodeUnreachable, format!("node {node} in {region} is unreachable"))
         .about_node(node)
+        .caused_by(UNREACHABLE)
 }
 
 /// The problems of the nodes, each given with its region, state and certificate.

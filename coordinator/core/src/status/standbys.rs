@@ -1,10 +1,11 @@
 //! Whether standbys stream, whether they confirm commits as the mode requires, and whether one could take over.
 
+use super::forced::NOT_FORCED;
 use super::group::Look;
-use super::{Degree, Problem, ProblemKind};
+use super::{Advice, Degree, Problem, ProblemKind};
 use crate::fitness::{Obstacle, Purpose, fitness};
 use crate::ids::InstanceName;
-use crate::leader::succession::lag_bytes;
+use crate::leader::succession::{desired, lag_bytes};
 use crate::log::replication::Policy;
 use crate::message::Role;
 use crate::time::in_words;
@@ -21,7 +22,10 @@ impl Look<'_> {
     /// Why commits are not confirmed as the mode requires. `None` if they are.
     pub fn unconfirmed(&self) -> Option<Problem> {
         let terms = &self.group.terms;
-        let (needed, members) = (terms.mode.count(), self.group.succession.len());
+        if self.is_quorum_stuck() {
+            return Some(self.commits_wait());
+        }
+        let (needed, members) = (terms.mode.count(), self.confirming());
         if members >= needed && (needed == 0 || self.group.in_force()) {
             return None;
         }
@@ -32,7 +36,7 @@ impl Look<'_> {
                 "the primary acknowledges commits alone until a standby has caught up".to_owned(),
             ),
             (false, _, Policy::Block | Policy::Proceed) if self.awaits_standby() => {
-                (ProblemKind::CommitsWait, NONE_CONFIRMS.to_owned())
+                return Some(self.commits_wait());
             }
             (false, ..) => (
                 ProblemKind::ModeNotInForce,
@@ -41,7 +45,7 @@ impl Look<'_> {
                     terms.mode
                 ),
             ),
-            (_, 0, Policy::Block | Policy::Proceed) => (ProblemKind::CommitsWait, NONE_CONFIRMS.to_owned()),
+            (_, 0, Policy::Block | Policy::Proceed) => return Some(self.commits_wait()),
             (_, 0, Policy::Degrade) => (
                 ProblemKind::Degraded,
                 "DEGRADED: no standby confirms commits, only the primary has the newest ones".to_owned(),
@@ -49,6 +53,43 @@ impl Look<'_> {
             _ => (ProblemKind::TooFewConfirm, format!("{members} of {needed} standbys confirm commits")),
         };
         Some(Problem::new(kind, text))
+    }
+
+    /// The number of standbys that confirm. Without a leader the log stands still, so this is what a leader
+    /// would record. A node that is cut off from the voters may be the only one that misses the standbys.
+    fn confirming(&self) -> usize {
+        let succession = &self.group.succession;
+        if self.sight.has_leader || !self.sight.is_linked || !self.has_voting_majority() {
+            return succession.len();
+        }
+        let offered = desired(self.group, self.view, self.sight.now).map(|(members, _)| members);
+        offered.as_ref().unwrap_or(succession).iter().filter(|name| !self.is_silent(name)).count()
+    }
+
+    /// In `quorum`, only the log lets go of a standby, whatever the policy.
+    fn is_quorum_stuck(&self) -> bool {
+        let Some(known) = &self.group.configuration else { return false };
+        let present = known.members.iter().filter(|name| !self.is_silent(name));
+        self.group.terms.mode.heir_gathers()
+            && !self.has_raft_majority()
+            && self.has_voting_majority()
+            && present.count() < usize::from(known.count)
+    }
+
+    fn commits_wait(&self) -> Problem {
+        if self.lacks_nodes() {
+            let text = format!(
+                "{NONE_CONFIRMS}. The policy can change only when the missing nodes are back or given up"
+            );
+            return Problem::new(ProblemKind::CommitsWait, text)
+                .advising(self.giving_up().map(|advice| advice.only_if(NOT_FORCED)));
+        }
+        let problem = Problem::new(ProblemKind::CommitsWait, NONE_CONFIRMS);
+        if self.standbys().any(|name| !self.is_silent(name)) {
+            return problem;
+        }
+        let degrade = Advice::run(&format!("regent group set {} --policy degrade", self.group.name));
+        problem.advising(self.with_leader(degrade.only_if("the primary may commit without a standby")))
     }
 
     /// Whether a new primary has no standby that could confirm its first commits. After a change from `async`,
@@ -66,15 +107,17 @@ impl Look<'_> {
                 "it has no standby: after a loss of the primary, its clients have to write in another region";
             return Some(Problem { degree: Degree::Note, ..Problem::new(ProblemKind::NoHeir, text) });
         }
-        let text = if self.group.succession.is_empty() {
-            "no standby is a failover candidate: a loss of the primary would stop writes"
+        let fact = if self.group.succession.is_empty() {
+            "no standby is a failover candidate"
         } else if self.group.paused.is_some() {
             return None;
         } else if !self.group.succession.iter().any(|name| self.is_fit(name, Purpose::Failover)) {
-            "no standby could take over now: a loss of the primary would stop writes"
+            "no standby could take over now"
         } else {
             return None;
         };
+        let is_waiting = self.unconfirmed().is_some_and(|problem| problem.kind == ProblemKind::CommitsWait);
+        let risk = if is_waiting { "" } else { ": a loss of the primary would stop writes" };
         let lagging = self.group.instances.keys().find(|name| {
             let fitness = fitness(self.group, self.view, name, self.sight.now, Purpose::Failover);
             matches!(fitness.obstacle(), Some(Obstacle::Behind { .. }))
@@ -86,7 +129,7 @@ impl Look<'_> {
                 self.group.name
             )
         });
-        Some(Problem::new(ProblemKind::NoHeir, format!("{text}{}", cause.unwrap_or_default())))
+        Some(Problem::new(ProblemKind::NoHeir, format!("{fact}{risk}{}", cause.unwrap_or_default())))
     }
 
     /// A standby without a stream or with too much lag: a note at first, and a problem when it lasts.

@@ -17,6 +17,7 @@ fn problems(state: &State, view: &View) -> Vec<Problem> {
         state,
         view,
         reached: &BTreeSet::from([1, 2, 3, 4, 5].map(NodeId)),
+        contact: &Default::default(),
         has_leader: true,
         is_linked: true,
         now: NOW,

@@ -186,6 +186,7 @@ fn the_status() {
         certificate_needs_renewal: true,
         kept_out_by_trouble: Some(false),
         spare: true,
+        postgres_version: "18.1".into(),
     };
     let never = v1::InstanceStatus {
         name: "north".into(),
@@ -209,6 +210,9 @@ fn the_status() {
         since_unix_ms: Some(1_795_600_000_123),
         text: "slow disk".into(),
         form: v1::TextForm::Continuation.into(),
+        command: vec!["regent".into(), "resume".into(), "orders".into()],
+        command_if: Some("the disk is fixed".into()),
+        cause: Some("orders/west".into()),
     };
     let lost = v1::Problem {
         kind: "node_unreachable".into(),
@@ -217,6 +221,7 @@ fn the_status() {
         ..Default::default()
     };
     let orders = v1::GroupStatus {
+        last_archived: Some(v1::ArchivedWal { file: "00000002.history".into(), at_unix_ms: 7 }),
         proxies: vec![v1::Proxy { name: "app-1".into(), sessions: 3, ..Default::default() }],
         group: Some(group()),
         epoch: 8,

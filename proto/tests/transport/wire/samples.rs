@@ -567,7 +567,7 @@ fn intervention() -> impl Strategy<Value = Intervention> {
             target_time: option::of(".{0,20}"),
             reached: option::of(".{0,20}")
         }),
-        sample!(Intervention::Upgrade { major: any::<u32>() }),
+        sample!(Intervention::Upgrade { major: any::<u32>(), dropped: vec(".{0,20}", 0..3) }),
     ]
     .boxed()
 }

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::time::{Instant, SystemTime};
 
 use regent_core::postgres::access::{Access, Address, Rule};
+use regent_core::postgres::archive::ArchivedWal;
 use regent_core::postgres::proxy::Proxy;
 use regent_core::postgres::setup::{ARCHIVE_PARAMETERS, CAPACITY_PARAMETERS, Capacity, Replay, Setup};
 use regent_core::postgres::subscriber::Subscriber;
@@ -35,8 +36,9 @@ select r.recovering,
         filter (where h.type <> 'local'), '[]') end from pg_hba_file_rules h)::text as rules,
   exists(select from pg_authid where rolcanlogin and rolpassword like 'md5%') as md5,
   array[current_setting('archive_mode'), current_setting('archive_command'),
-    coalesce(current_setting('archive_library', true), '')] as archive
-from (select pg_is_in_recovery() as recovering offset 0) r";
+    coalesce(current_setting('archive_library', true), '')] as archive,
+  a.last_archived_wal, (extract(epoch from a.last_archived_time) * 1000)::int8 as last_archived_ms
+from (select pg_is_in_recovery() as recovering offset 0) r, pg_stat_archiver a";
 
 /// A line of `pg_hba_file_rules`: type, databases, users, address, netmask and method.
 type Line = (String, Vec<String>, Vec<String>, Option<String>, Option<String>, String);
@@ -66,6 +68,11 @@ impl SetupMemory {
             row.column("md5"),
         )
     }
+}
+
+fn last_archived(row: &Row) -> Option<ArchivedWal> {
+    let at_unix_ms = row.column::<Option<i64>>("last_archived_ms")?.try_into().ok()?;
+    Some(ArchivedWal::new(row.column::<Option<String>>("last_archived_wal")?, at_unix_ms))
 }
 
 impl Server {
@@ -107,6 +114,7 @@ impl Server {
             proxies,
             subscribers,
             failover_slots,
+            last_archived: last_archived(&row),
             // Other parts of the agent know these.
             shared: None,
             service: None,

@@ -115,6 +115,8 @@ pub struct Change {
     /// The lost WAL of this change, as far as found.
     #[serde(default)]
     pub tails: Vec<Tail>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub intervention: Option<Box<super::Intervention>>,
 }
 
 impl Group {
@@ -176,6 +178,7 @@ impl Group {
             positions: BTreeMap::new(),
             at_unix_ms,
             tails: Vec::new(),
+            intervention: None,
         });
         Ok(applied)
     }

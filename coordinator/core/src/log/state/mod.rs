@@ -3,6 +3,7 @@
 
 mod deletion;
 mod group;
+mod intervention;
 mod life;
 mod maintenance;
 mod parameters;
@@ -17,6 +18,7 @@ mod union_layout;
 
 pub use deletion::Deleted;
 pub use group::{Change, Group};
+pub use intervention::{Forcing, Intervention};
 pub use maintenance::{MAX_PAUSE, Pause};
 pub use parameters::{MAX_PARAMETERS, check_parameters};
 pub use recovery::{Recovery, RecoveryStep, Seal};

@@ -51,6 +51,7 @@ impl Group {
             positions: positions.clone(),
             at_unix_ms,
             tails: Vec::new(),
+            intervention: None,
         });
         Ok(applied)
     }
