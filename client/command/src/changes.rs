@@ -1,13 +1,15 @@
 //! Changes of primary for people to read: the history, the events of a watch, and lists of groups.
 
 use regent_client::Event;
-use regent_proto::api::{Assignment, Change, Group};
+use regent_proto::api::{Assignment, Change, FullHistory, Group};
 use regent_status::Terminal;
+use regent_status::intervention::reason;
 use regent_status::table::{Column, Table, Tone};
 use regent_status::view::{AssignmentView, EventView};
 use regent_status::words::{bytes, clean, list, span, time};
 
-pub fn history(changes: &[Change], terminal: Terminal) -> String {
+/// `changes` is a part of `full`.
+pub fn history(changes: &[Change], full: &FullHistory, terminal: Terminal) -> String {
     let mut table = Table::new(&[
         Column::left("TIME (UTC)", 0),
         Column::right("EPOCH", 0),
@@ -23,7 +25,7 @@ pub fn history(changes: &[Change], terminal: Terminal) -> String {
             time(change.at_unix_ms),
             change.epoch.to_string(),
             format!("{}{stayed}", change.primary),
-            change.reason.to_string(),
+            reason(change, full),
             voters,
             change.revision.to_string(),
         ];

@@ -6,13 +6,13 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use regent_client::{Client, Error};
 use regent_core::ids::{Epoch, GroupName};
-use regent_proto::api::History;
+use regent_proto::api::FullHistory;
 use regent_status::explanation::{ExplanationView, epochs, most_recent};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// How long the other nodes may take after the first answer. Those in a lost region never answer.
-const OTHERS: Duration = Duration::from_secs(1);
+pub(super) const OTHERS: Duration = Duration::from_secs(1);
 
 /// `nodes` has a client of each endpoint.
 pub async fn explain(
@@ -38,8 +38,8 @@ pub async fn explain(
 }
 
 /// The answers of the nodes that can be reached: at least one.
-pub(super) async fn ask_all(nodes: &[Client], group: &GroupName) -> Result<Vec<History>, Error> {
-    let mut answers: FuturesUnordered<_> = nodes.iter().map(|node| node.explained_history(group)).collect();
+pub(super) async fn ask_all(nodes: &[Client], group: &GroupName) -> Result<Vec<FullHistory>, Error> {
+    let mut answers: FuturesUnordered<_> = nodes.iter().map(|node| node.full_history(group)).collect();
     let (mut histories, mut errors) = (Vec::new(), Vec::new());
     while histories.is_empty() {
         match answers.next().await {
@@ -57,12 +57,12 @@ pub(super) async fn ask_all(nodes: &[Client], group: &GroupName) -> Result<Vec<H
 }
 
 /// The newest log, and the explanations of the node that knows most of this epoch. The times of one node stay together.
-pub(super) fn best(histories: &[History], epoch: Epoch) -> History {
-    let log = histories.iter().max_by_key(|history| {
+pub(super) fn best(histories: &[FullHistory], epoch: Epoch) -> FullHistory {
+    let log = histories.iter().max_by_key(|FullHistory { history, .. }| {
         let tails: usize = history.changes.iter().map(|change| change.tails.len()).sum();
         (history.changes.last().map(|change| change.revision), tails)
     });
-    let witness = histories.iter().max_by_key(|history| {
+    let witness = histories.iter().max_by_key(|FullHistory { history, .. }| {
         let heard = history.explanations.iter().find(|heard| heard.epoch == epoch);
         let worth = heard.zip(history.node).map(|(heard, node)| {
             let has_voted = heard.was_witnessed_by(node);
@@ -76,8 +76,9 @@ pub(super) fn best(histories: &[History], epoch: Epoch) -> History {
         });
         (worth, std::cmp::Reverse(history.node.map_or(u64::MAX, |node| node.0)))
     });
-    History {
-        changes: log.map(|log| log.changes.clone()).unwrap_or_default(),
-        ..witness.cloned().unwrap_or_default()
-    }
+    let mut best = witness.cloned().unwrap_or_default();
+    best.history.changes = log.map(|log| log.history.changes.clone()).unwrap_or_default();
+    // A node that was upgraded later than the others has recorded fewer.
+    best.interventions = histories.iter().chain(log).flat_map(|full| full.interventions.clone()).collect();
+    best
 }

@@ -45,7 +45,13 @@ pub async fn resume(client: &Client, session: &mut Session<'_>, group: &GroupNam
 pub async fn remark_pauses(client: &Client, session: &mut Session<'_>) -> Result<(), Failure> {
     for group in client.groups().await? {
         if let Some(pause) = status::pause(&group.to_record()) {
-            session.remark(&format!("regent: group {} is {}", group.name, pause.text))?;
+            // `regent resume` would abort the upgrade.
+            let record = client.repairs(&group.name).await.ok();
+            let text = match record.as_ref().and_then(|record| record.repairs.active()) {
+                Some(active) if active.is_upgrading() => "paused for a major upgrade",
+                _ => &pause.text,
+            };
+            session.remark(&format!("regent: group {} is {text}", group.name))?;
         }
     }
     Ok(())

@@ -1,30 +1,84 @@
 //! `regent status`: once, until there is no problem, or again and again.
 
 use super::exit::{Exit, exit_for};
+use super::explain::OTHERS;
 use super::print::{Format, Outcome, Session};
-use regent_client::{Client, Error};
-use regent_core::ids::GroupName;
+use futures::future::join_all;
+use regent_client::{Client, Error, ProblemKind};
+use regent_core::ids::{GENERATION, GroupName};
 use regent_proto::api::Overview;
 use regent_status::view::StatusView;
 use regent_status::words::{clean, span, time};
 use regent_status::{page, problems};
+use std::cmp::Reverse;
 use std::time::Duration;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 /// The time between two looks of `--wait`, and of `--watch`.
 const LOOK: Duration = Duration::from_millis(250);
 const REDRAW: Duration = Duration::from_secs(1);
 
+pub struct Nodes<'a> {
+    pub any: &'a Client,
+    /// A client of each endpoint.
+    pub each: Vec<Client>,
+}
+
+impl Nodes<'_> {
+    /// If the first answer admits that it lacks something, another node may know more. In two regions, a node that
+    /// misses the other one cannot know whether a failover was forced there.
+    pub async fn overview(&self, groups: &[GroupName]) -> Result<Overview, Error> {
+        let first = self.any.overview(groups).await?;
+        let kinds: Vec<ProblemKind> =
+            problems::all(&first.status).iter().map(|problem| problem.kind).collect();
+        let may_be_overruled =
+            kinds.contains(&ProblemKind::ManualFailover) && kinds.contains(&ProblemKind::NodeUnreachable);
+        if (Gaps::of(&first) == Gaps::default() && !may_be_overruled) || self.each.len() == 1 {
+            return Ok(first);
+        }
+        let answers = join_all(self.each.iter().map(|node| timeout(OTHERS, node.overview(groups)))).await;
+        Ok(answers.into_iter().flatten().flatten().fold(first, |best, other| {
+            std::cmp::min_by_key(best, other, |one| (Reverse(one.status.term / GENERATION), Gaps::of(one)))
+        }))
+    }
+}
+
+/// What a node cannot tell, the worst first.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Default)]
+struct Gaps {
+    is_without_data: bool,
+    /// Only the node that has begun a forced failover knows how to finish it.
+    is_forced_elsewhere: bool,
+    unknown_groups: usize,
+}
+
+impl Gaps {
+    fn of(Overview { status, .. }: &Overview) -> Gaps {
+        let mut gaps = Gaps::default();
+        for problem in problems::all(status) {
+            match problem.kind {
+                ProblemKind::NodeWithoutData => gaps.is_without_data = true,
+                ProblemKind::FailoverNeeded => {
+                    gaps.is_forced_elsewhere |= problem.node.is_some_and(|id| id != status.node)
+                }
+                ProblemKind::WritesUnknown => gaps.unknown_groups += 1,
+                _ => {}
+            }
+        }
+        gaps
+    }
+}
+
 /// Prints the first status without a problem, or the last one within the limit. Nodes may be away meanwhile.
 pub async fn wait(
-    client: &Client,
+    nodes: &Nodes<'_>,
     session: &mut Session<'_>,
     groups: &[GroupName],
     limit: Duration,
 ) -> Outcome {
     let deadline = Instant::now() + limit;
     loop {
-        match client.overview(groups).await {
+        match nodes.overview(groups).await {
             Ok(overview) if problems::is_settled(&overview.status) => return print(&overview, session),
             Err(error) if !may_pass(&error) => return Err(error.into()),
             last if Instant::now() >= deadline => {
@@ -39,12 +93,12 @@ pub async fn wait(
 }
 
 /// Ends only with an error that another attempt would not cure.
-pub async fn watch(client: &Client, session: &mut Session<'_>, groups: &[GroupName]) -> Outcome {
+pub async fn watch(nodes: &Nodes<'_>, session: &mut Session<'_>, groups: &[GroupName]) -> Outcome {
     let mut ticks = interval(REDRAW);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let (answer, terminal) = (client.overview(groups).await, session.terminal);
+        let (answer, terminal) = (nodes.overview(groups).await, session.terminal);
         let now = time(super::commands::now_unix_ms());
         match (answer, session.format) {
             (Err(error), _) if !may_pass(&error) => return Err(error.into()),

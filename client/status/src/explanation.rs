@@ -1,13 +1,15 @@
 //! Why a primary changed, in words and as JSON. Both come from the log's record of the change and from what one node
 //! has heard of it. Either may be missing.
 
+use crate::intervention::{self, fencing, is_replacement, loss_of_replacement};
 use crate::view::TailView;
 use crate::words::{bytes, clean, list, span, time};
 use regent_core::explanation::{Ballot, Candidate, Condition, KEPT, Phase, Symptom, SymptomKind};
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
+use regent_core::log::state::Intervention;
 use regent_core::majority::vote::Reason;
 use regent_proto::api::json::millis;
-use regent_proto::api::{Change, Explanation, History};
+use regent_proto::api::{Change, Explanation, FullHistory};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,6 +26,8 @@ pub struct ExplanationView {
     from: Option<String>,
     to: Option<String>,
     reason: Reason,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    intervention: Option<Intervention>,
     at_unix_ms: u64,
     /// The node whose clock has measured the phases.
     timed_by: Option<u64>,
@@ -76,20 +80,23 @@ struct Part {
 }
 
 /// The epochs that can be explained, in order. The first primary of a group has replaced none.
-pub fn epochs(history: &History) -> Vec<Epoch> {
-    let logged =
-        history.changes.iter().filter(|change| change.reason != Reason::First).map(|change| change.epoch);
+pub fn epochs(full: &FullHistory) -> Vec<Epoch> {
+    let history = &full.history;
+    let logged = history
+        .changes
+        .iter()
+        .filter(|change| change.reason != Reason::First || is_replacement(change, full));
+    let logged = logged.map(|change| change.epoch);
     let all: BTreeSet<Epoch> = logged.chain(history.explanations.iter().map(|heard| heard.epoch)).collect();
     all.into_iter().collect()
 }
 
-/// The last epoch in which the primary was replaced or was to be replaced, or else the last of all.
-pub fn most_recent(history: &History) -> Option<Epoch> {
+/// The last epoch in which the primary or the database was replaced or was to be replaced, or else the last of all.
+pub fn most_recent(history: &FullHistory) -> Option<Epoch> {
     let epochs = epochs(history);
-    let moved = epochs
-        .iter()
-        .rev()
-        .find(|epoch| Facts::of(history, **epoch).is_some_and(|facts| !facts.has_stayed()));
+    let moved = epochs.iter().rev().find(|epoch| {
+        Facts::of(history, **epoch).is_some_and(|facts| !facts.has_stayed() || facts.is_ordered())
+    });
     moved.or(epochs.last()).copied()
 }
 
@@ -103,11 +110,13 @@ struct Facts<'a> {
     logged: Option<&'a Change>,
     heard: Option<&'a Explanation>,
     node: Option<NodeId>,
+    intervention: Option<&'a Intervention>,
+    is_replacement: bool,
 }
 
 impl ExplanationView {
     /// `None` if the history has no such epoch.
-    pub fn of(group: &GroupName, history: &History, epoch: Epoch) -> Option<ExplanationView> {
+    pub fn of(group: &GroupName, history: &FullHistory, epoch: Epoch) -> Option<ExplanationView> {
         let facts = Facts::of(history, epoch)?;
         let heard = facts.heard;
         let moments = heard.map(|heard| heard.moments).unwrap_or_default();
@@ -118,8 +127,9 @@ impl ExplanationView {
             from: facts.from.map(ToString::to_string),
             to: facts.to.map(ToString::to_string),
             reason: facts.reason,
+            intervention: facts.intervention.cloned(),
             at_unix_ms: facts.at_unix_ms,
-            timed_by: heard.and(history.node).map(|node| node.0),
+            timed_by: heard.and(facts.node).map(|node| node.0),
             symptom: heard.and_then(|heard| heard.symptom).map(Into::into),
             votes: heard.iter().flat_map(|heard| &heard.ballots).map(Into::into).collect(),
             candidates: heard.iter().flat_map(|heard| &heard.candidates).map(Into::into).collect(),
@@ -143,12 +153,14 @@ impl ExplanationView {
 }
 
 impl<'a> Facts<'a> {
-    fn of(history: &'a History, epoch: Epoch) -> Option<Facts<'a>> {
+    fn of(full: &'a FullHistory, epoch: Epoch) -> Option<Facts<'a>> {
+        let history = &full.history;
         let logged = history.changes.iter().find(|change| change.epoch == epoch);
-        let heard = history.explanations.iter().find(|heard| heard.epoch == epoch);
+        // Votes for the same epoch did not bring about what an operator has ordered.
+        let is_voted = logged.is_none_or(|change| !matches!(change.reason, Reason::Forced | Reason::First));
+        let heard = history.explanations.iter().find(|heard| is_voted && heard.epoch == epoch);
         let before = history.changes.iter().rfind(|change| change.epoch < epoch);
         let (reason, at_unix_ms) = match (heard, logged) {
-            (_, Some(change)) if change.reason == Reason::Forced => (change.reason, change.at_unix_ms),
             (Some(heard), _) => (heard.reason, heard.at_unix_ms),
             (None, logged) => logged.map(|change| (change.reason, change.at_unix_ms))?,
         };
@@ -161,7 +173,13 @@ impl<'a> Facts<'a> {
             logged,
             heard,
             node: history.node,
+            intervention: full.interventions.get(&epoch),
+            is_replacement: logged.is_some_and(|change| is_replacement(change, full)),
         })
+    }
+
+    fn is_ordered(&self) -> bool {
+        self.is_replacement || self.reason == Reason::Forced
     }
 
     fn has_stayed(&self) -> bool {
@@ -176,6 +194,13 @@ impl<'a> Facts<'a> {
         let (epoch, from, when) = (self.epoch, self.old_primary(), time(self.at_unix_ms));
         let what = match self.to {
             None => format!("no primary is decided yet in place of {from}"),
+            Some(to) if self.is_replacement => match self.intervention {
+                Some(Intervention::Restore { .. }) => format!("a backup was restored on {to}"),
+                Some(Intervention::Upgrade { major, .. }) => {
+                    format!("{to} was upgraded to PostgreSQL {major}")
+                }
+                _ => format!("the database was replaced on {to}"),
+            },
             Some(to) if self.reason == Reason::First => format!("{to} became the first primary"),
             Some(to) if self.has_stayed() => format!("{to} stayed primary"),
             Some(to) => format!("{to} took over from {from}"),
@@ -188,6 +213,7 @@ impl<'a> Facts<'a> {
             ("Cause", vec![self.cause()]),
             ("Votes", self.votes()),
             ("Choice of the new primary", self.choice()),
+            ("Fencing", Vec::from_iter(fencing(self.intervention))),
             ("Timing", self.times()),
             ("Data loss", self.loss()),
         ];
@@ -196,6 +222,9 @@ impl<'a> Facts<'a> {
     }
 
     fn cause(&self) -> String {
+        if let Some(intervention) = self.intervention {
+            return intervention::cause(intervention);
+        }
         let from = self.old_primary();
         if let Some(symptom) = self.heard.and_then(|heard| heard.symptom) {
             return symptom_of(from, symptom);
@@ -227,6 +256,10 @@ impl<'a> Facts<'a> {
             (Reason::Terms, _) => {
                 "The voting nodes or the group settings changed, which needs a new epoch.".into()
             }
+            (Reason::Forced, _) => {
+                "An operator ran `regent failover`. The audit files of the nodes say who.".into()
+            }
+            _ if self.is_replacement => "An operator restored a backup or upgraded PostgreSQL.".into(),
             (Reason::First, _) => "The group had no primary.".into(),
             _ => format!("The reason was: {}.", self.reason),
         }
@@ -271,7 +304,7 @@ impl<'a> Facts<'a> {
     fn times(&self) -> Vec<String> {
         let (Some(heard), Some(node)) = (self.heard, self.node) else {
             return match self.node {
-                _ if self.reason == Reason::First => Vec::new(),
+                _ if self.reason == Reason::First || self.is_ordered() => Vec::new(),
                 Some(node) => vec![format!(
                     "Node {node} has no measurements: it was away or cut off, or it keeps only the last {KEPT} changes."
                 )],
@@ -333,6 +366,9 @@ impl<'a> Facts<'a> {
             )
         });
         let lines: Vec<String> = tails.collect();
+        if self.is_replacement {
+            return [loss_of_replacement(self.intervention), lines].concat();
+        }
         if !lines.is_empty() || self.reason == Reason::First {
             return lines;
         }

@@ -1,7 +1,9 @@
 //! The status of a cluster as text for people and as JSON for programs. The command `regent` prints both, and a
 //! node serves them on its page.
 
+mod causes;
 pub mod explanation;
+pub mod intervention;
 mod outlook;
 pub mod page;
 pub mod parameters;

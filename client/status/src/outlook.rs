@@ -54,10 +54,13 @@ impl Writes {
             BLOCKING.contains(&problem.kind)
                 && problem.instance.as_ref().is_none_or(|name| *name == primary.name)
         });
-        let reached = cluster.nodes.iter().filter(|node| node.parsed_state() != NodeState::Unreachable);
+        // Nodes of release 1.0.0 or older do not say it themselves.
+        let unreached = cluster.nodes.iter().filter(|node| node.parsed_state() == NodeState::Unreachable);
+        let is_unknown = status.problems.iter().any(|problem| problem.kind == ProblemKind::WritesUnknown)
+            || (!is_heard(primary) && is_majority(&status.group.electorate, unreached.map(|node| &node.id)));
         match status.leased {
             true if primary.role == Some(Role::Primary) && !is_blocked => Writes::Work,
-            false if !is_majority(&status.group.electorate, reached.map(|node| &node.id)) => Writes::Unknown,
+            false if is_unknown => Writes::Unknown,
             _ if status.group.system_id.is_none() && status.group.history.len() <= 1 => Writes::NotStarted,
             _ => Writes::Stopped,
         }

@@ -1,12 +1,14 @@
 //! The status for people to read: first what is wrong, then the nodes, then each group.
 
 use crate::Terminal;
+use crate::causes::causes;
+use crate::outlook::{Writes, is_heard};
 use crate::parameters::shown;
 use crate::problems::in_words;
-use crate::processes::{proxies, version_cell, version_column};
+use crate::processes::{postgres_versions, proxies, version_cell, version_column};
 use crate::protection::{COLUMN, cell, unprotected};
 use crate::table::{Column, Table, Tone, painted};
-use crate::words::{ago, brief, bytes, clean, list, span};
+use crate::words::{ago, brief, bytes, clean, list, span, time};
 use regent_core::log::command::Terms;
 use regent_core::majority::quorum::is_majority;
 use regent_core::message::{Role, Step};
@@ -31,10 +33,26 @@ pub(crate) fn problems_and_notes(problems: Vec<String>, notes: Vec<String>, term
     page
 }
 
+/// Each cause with its command, its consequences beneath it, and then the notes.
+fn top(status: &Status, terminal: Terminal) -> String {
+    let mut page = String::new();
+    for cause in causes(status) {
+        page += &painted(&format!("!! {}", clean(&cause.title())), Tone::Bad, terminal.colour);
+        page.push('\n');
+        for consequence in &cause.consequences {
+            page += &format!("   - {}\n", clean(&consequence.with_group()));
+        }
+    }
+    let notes = in_words(status, Degree::Note);
+    if notes.is_empty() && !page.is_empty() {
+        page.push('\n');
+    }
+    page + &problems_and_notes(Vec::new(), notes, terminal)
+}
+
 pub fn page(overview: &Overview, terminal: Terminal) -> String {
     let status = &overview.status;
-    let mut page =
-        problems_and_notes(in_words(status, Degree::Problem), in_words(status, Degree::Note), terminal);
+    let mut page = top(status, terminal);
     page += &format!(
         "Cluster {}, as node {} sees it; {}\n\n",
         clean(&status.cluster),
@@ -54,9 +72,11 @@ pub fn page(overview: &Overview, terminal: Terminal) -> String {
     }
     for group in &status.groups {
         page.push('\n');
-        page += &section(group, overview.processes_of(&group.group.name), terminal);
+        page +=
+            &section(group, Writes::of(group, status), overview.processes_of(&group.group.name), terminal);
     }
-    if status.groups.is_empty() {
+    let has_data = status.problems.iter().all(|problem| problem.kind != ProblemKind::NodeWithoutData);
+    if status.groups.is_empty() && has_data {
         page += "\nNo group yet; `regent group create NAME` makes one.\n";
     }
     page
@@ -111,10 +131,10 @@ fn nodes(overview: &Overview) -> Table {
     table
 }
 
-fn section(status: &GroupStatus, processes: &Processes, terminal: Terminal) -> String {
+fn section(status: &GroupStatus, writes: Writes, processes: &Processes, terminal: Terminal) -> String {
     let group = &status.group;
     let mut text = painted(&format!("Group {}", group.name), Tone::Head, terminal.colour) + "\n";
-    for (label, value, tone) in facts(status) {
+    for (label, value, tone) in facts(status, writes, processes) {
         text += &format!("  {label:<10}  {}\n", painted(&clean(&value), tone, terminal.colour));
     }
     text.push('\n');
@@ -163,16 +183,29 @@ fn section(status: &GroupStatus, processes: &Processes, terminal: Terminal) -> S
     text
 }
 
-fn facts(status: &GroupStatus) -> Vec<(&'static str, String, Tone)> {
+fn facts(status: &GroupStatus, writes: Writes, processes: &Processes) -> Vec<(&'static str, String, Tone)> {
     let group = &status.group;
-    let (lease, tone) = lease(status);
+    let (lease, tone) = lease(status, writes);
+    let (verdict, verdict_tone) = match writes {
+        Writes::Work => ("working", Tone::Good),
+        Writes::Stopped => ("STOPPED", Tone::Bad),
+        Writes::Unknown => ("UNKNOWN to this node", Tone::Bad),
+        Writes::NotStarted => ("not started", Tone::Plain),
+    };
     let mut facts = vec![
+        ("writes", verdict.to_owned(), verdict_tone),
         ("primary", primary(status), Tone::Plain),
         ("lease", lease, tone),
         ("candidates", list(&group.succession), Tone::Plain),
-        ("forecast", forecast(status), Tone::Plain),
     ];
-    facts.extend(data_loss(status).map(|loss| ("data risk", loss, Tone::Plain)));
+    if writes != Writes::Unknown {
+        facts.push(("forecast", forecast(status), Tone::Plain));
+        facts.extend(data_loss(status).map(|loss| ("data risk", loss, Tone::Plain)));
+    }
+    facts.extend(postgres_versions(processes).map(|versions| ("PostgreSQL", versions, Tone::Plain)));
+    if let Some(wal) = &processes.last_archived {
+        facts.push(("archived", format!("{} at {}", wal.file, time(wal.at_unix_ms)), Tone::Plain));
+    }
     facts.push(("settings", terms(group), Tone::Plain));
     if !group.parameters.is_empty() {
         let parameters =
@@ -202,10 +235,12 @@ fn primary(status: &GroupStatus) -> String {
     format!("{name}{place}, epoch {}{ahead}", status.epoch)
 }
 
-fn lease(status: &GroupStatus) -> (String, Tone) {
+fn lease(status: &GroupStatus, writes: Writes) -> (String, Tone) {
     let electorate = &status.group.electorate;
     let promised = match status.promised_by.as_slice() {
-        [] => format!("granted by none of the nodes {}", list(electorate)),
+        [] => "granted by no node".to_owned(),
+        [only] if electorate.len() == 1 => format!("granted by node {only}"),
+        [one] => format!("granted by node {one} of {}", list(electorate)),
         promised => format!("granted by nodes {} of {}", list(promised), list(electorate)),
     };
     match (status.leased, is_majority(electorate, &status.promised_by)) {
@@ -213,6 +248,7 @@ fn lease(status: &GroupStatus) -> (String, Tone) {
         (true, false) => {
             (format!("held, says the primary; {promised}, as far as this node knows"), Tone::Plain)
         }
+        _ if writes == Writes::Unknown => ("unknown".to_owned(), Tone::Plain),
         (false, _) => (format!("NOT HELD, {promised}"), Tone::Bad),
     }
 }
@@ -383,6 +419,7 @@ fn role(instance: &InstanceStatus, primary: bool) -> (String, Tone) {
         Some(Role::Stopped) if !instance.progress.is_empty() => ("recovering".to_owned(), Tone::Bad),
         Some(role @ (Role::Stopped | Role::Refused)) => (role.to_string(), Tone::Bad),
         Some(Role::Primary) if !primary => ("old primary".to_owned(), Tone::Bad),
+        Some(Role::Primary) if !is_heard(instance) => ("primary, silent".to_owned(), Tone::Bad),
         Some(Role::Primary) => (Role::Primary.to_string(), Tone::Good),
         Some(Role::Standby) => match &instance.through {
             Some(from) => (format!("standby of {from}"), Tone::Plain),

@@ -1,5 +1,6 @@
 //! The data of the status page. Only the page of the same release reads it, so its fields may change.
 
+use crate::causes::{Cause, causes};
 use crate::explanation::{ExplanationView, epochs};
 use crate::outlook::{RegionLoss, Writes, is_heard, primary};
 use crate::problems;
@@ -7,11 +8,12 @@ use crate::union::UnionView;
 use crate::view::{GroupStatusView, ProblemView, Versioned, nodes};
 use regent_core::explanation::KEPT;
 use regent_core::ids::{Epoch, GroupName, InstanceName, RegionName};
+use regent_core::log::state::Intervention;
 use regent_core::majority::quorum::majority;
 use regent_core::majority::vote::Reason;
-use regent_core::status::{Degree, NodeState, Problem, ProblemKind};
+use regent_core::status::{Advice, Degree, NodeState, Problem, ProblemKind};
 use regent_proto::api::json::millis;
-use regent_proto::api::{GroupStatus, History, NodeStatus, Overview, Processes, Status, UnionStatus};
+use regent_proto::api::{FullHistory, GroupStatus, NodeStatus, Overview, Processes, Status, UnionStatus};
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,7 +39,7 @@ pub struct Recent {
     pub last_change: Option<PrimaryChange>,
 }
 
-/// A failover or a switchover.
+/// A failover, switchover, restore or upgrade.
 #[derive(Clone, Debug, Serialize)]
 pub struct PrimaryChange {
     pub group: GroupName,
@@ -45,6 +47,7 @@ pub struct PrimaryChange {
     pub from: InstanceName,
     pub to: InstanceName,
     pub reason: Reason,
+    pub intervention: Option<Box<Intervention>>,
     pub at_unix_ms: u64,
     pub writable_after_ms: Option<u64>,
 }
@@ -58,8 +61,9 @@ pub struct Picture {
     is_cut_off: bool,
     /// How long ago the node heard the last of the nodes that it needs for a majority.
     heard_majority_ms_ago: Option<u64>,
-    /// Without the notes.
+    /// The number of causes, including those that are left out.
     problem_count: usize,
+    causes: Vec<CauseView>,
     problems: Vec<ProblemView>,
     /// Including notes, and those that are left out.
     problems_by_kind: BTreeMap<ProblemKind, usize>,
@@ -70,6 +74,16 @@ pub struct Picture {
     unions: Vec<UnionView>,
     /// The newest first, and at most one of each group.
     changes: Vec<PrimaryChange>,
+}
+
+#[derive(Debug, Serialize)]
+struct CauseView {
+    head: ProblemView,
+    command: Option<String>,
+    command_if: Option<String>,
+    consequences: Vec<ProblemView>,
+    /// Including those that are left out.
+    consequence_count: usize,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -108,6 +122,8 @@ struct Row {
 #[derive(Debug, Serialize)]
 pub struct GroupPicture {
     group: GroupStatusView,
+    /// Those of the group and of the nodes.
+    causes: Vec<CauseView>,
     problems: Vec<ProblemView>,
     /// The standbys that confirm commits.
     confirming: Vec<InstanceName>,
@@ -123,7 +139,7 @@ impl Picture {
         // Causes come before what they mean for each group.
         problems.sort_by_key(|problem| (problem.degree == Degree::Note, problem.group.is_some()));
         problems.retain(|problem| !is_repeated(problem));
-        let problem_count = problems.iter().filter(|problem| problem.degree == Degree::Problem).count();
+        let causes = causes(status);
         let mut counts = BTreeMap::<ProblemKind, usize>::new();
         problems.retain(|problem| {
             let count = counts.entry(problem.kind).or_default();
@@ -141,7 +157,8 @@ impl Picture {
             at_unix_ms: now_unix_ms,
             is_cut_off: extras.is_cut_off,
             heard_majority_ms_ago: heard.get(majority(status.nodes.len()) - 1).copied(),
-            problem_count,
+            problem_count: causes.len(),
+            causes: few_of_each(&causes, |cause| cause.head.kind).map(Into::into).collect(),
             problems_by_kind: counts,
             problems: problems.into_iter().map(Into::into).collect(),
             nodes: nodes(overview),
@@ -155,11 +172,18 @@ impl Picture {
 }
 
 impl GroupPicture {
-    pub fn of(status: &GroupStatus, processes: &Processes, history: &History) -> GroupPicture {
+    /// `cluster` has no other group.
+    pub fn of(
+        status: &GroupStatus,
+        cluster: &Status,
+        processes: &Processes,
+        history: &FullHistory,
+    ) -> GroupPicture {
         let last = epochs(history).into_iter().rev().take(KEPT);
         let changes = last.filter_map(|epoch| ExplanationView::of(&status.group.name, history, epoch));
         GroupPicture {
-            group: GroupStatusView::of(status, processes),
+            group: GroupStatusView::of(status, cluster, processes),
+            causes: causes(cluster).iter().map(Into::into).collect(),
             problems: status
                 .problems
                 .iter()
@@ -171,6 +195,27 @@ impl GroupPicture {
             changes: changes.collect(),
         }
     }
+}
+
+impl From<&Cause> for CauseView {
+    fn from(cause: &Cause) -> CauseView {
+        CauseView {
+            head: (&cause.head).into(),
+            command: cause.advice.as_ref().map(Advice::line),
+            command_if: cause.advice.as_ref().and_then(|advice| advice.condition.clone()),
+            consequences: few_of_each(&cause.consequences, |problem| problem.kind).map(Into::into).collect(),
+            consequence_count: cause.consequences.len(),
+        }
+    }
+}
+
+fn few_of_each<T>(items: &[T], kind_of: fn(&T) -> ProblemKind) -> impl Iterator<Item = &T> {
+    let mut counts = BTreeMap::<ProblemKind, usize>::new();
+    items.iter().filter(move |item| {
+        let count = counts.entry(kind_of(item)).or_default();
+        *count += 1;
+        *count <= OF_A_KIND
+    })
 }
 
 /// Whether a group only repeats a problem of the nodes.
@@ -223,12 +268,13 @@ fn row(status: &GroupStatus, cluster: &Status, extras: &Extras) -> Row {
     let name = &status.group.name;
     let problems =
         status.problems.iter().filter(|problem| problem.degree == Degree::Problem && !is_repeated(problem));
+    let keys: BTreeSet<&String> = problems.clone().filter_map(|problem| problem.cause.as_ref()).collect();
     let region = primary(status).map(|primary| &primary.region);
     let writes = Writes::of(status, cluster);
     let recent = extras.groups.get(name);
     Row {
         name: name.to_string(),
-        problems: problems.count(),
+        problems: keys.len() + problems.filter(|problem| problem.cause.is_none()).count(),
         primary: status.primary.as_ref().map(ToString::to_string),
         region: region.cloned(),
         writes,

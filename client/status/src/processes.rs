@@ -2,8 +2,10 @@
 
 use crate::protection;
 use crate::table::{Column, Table, Tone};
+use crate::words::list;
 use regent_core::postgres::proxy::Proxy;
 use regent_core::time::on_wall_clock;
+use regent_proto::api::Processes;
 use std::collections::BTreeMap;
 
 const VERSION: Column = Column::left("VERSION", 2);
@@ -16,6 +18,16 @@ pub fn version_column<K>(versions: &BTreeMap<K, String>) -> Option<Column> {
 pub fn version_cell<K: Ord>(versions: &BTreeMap<K, String>, process: &K) -> Option<(String, Tone)> {
     version_column(versions)?;
     Some((versions.get(process).map_or("unknown", String::as_str).to_owned(), Tone::Plain))
+}
+
+/// One version, or that of each instance if they differ.
+pub fn postgres_versions(processes: &Processes) -> Option<String> {
+    let versions = &processes.postgres_versions;
+    let first = versions.values().next()?;
+    if versions.values().all(|version| version == first) {
+        return Some(first.clone());
+    }
+    Some(list(versions.iter().map(|(name, version)| format!("{version} on {name}"))))
 }
 
 pub fn proxies(proxies: &[Proxy]) -> Table {

@@ -1,18 +1,22 @@
 //! The formats of `-o json` and `-o yaml` that are not those of a single type of [`regent_proto::api`].
 //! The rules in [`regent_proto::api::json`] hold for them too.
 
+use crate::causes::causes;
+use crate::outlook::Writes;
 use crate::page::raft_leader;
 use crate::problems;
 use regent_core::ids::{GroupName, InstanceName};
+use regent_core::log::state::Intervention;
 use regent_core::log::tags::Tags;
 use regent_core::log::tail::Tail;
 use regent_core::planned::restart::How;
+use regent_core::postgres::archive::ArchivedWal;
 use regent_core::postgres::proxy::Proxy;
 use regent_core::status::{Degree, Problem};
 use regent_proto::api::json::{PositionView, millis};
 use regent_proto::api::{
-    Assignment, Change, Forecast, Group, GroupStatus, InstanceStatus, NodeStatus, Overview, Processes,
-    RestartPlan, Switching, WithRemarks,
+    Assignment, Change, Forecast, FullHistory, Group, GroupStatus, InstanceStatus, NodeStatus, Overview,
+    Processes, RestartPlan, Status, Switching, WithRemarks,
 };
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -23,6 +27,10 @@ pub struct StatusView {
     cluster: String,
     answered_by: u64,
     healthy: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next_command: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next_command_if: Option<String>,
     problems: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     notes: Vec<String>,
@@ -55,6 +63,12 @@ pub(crate) struct ProblemView {
     node: Option<u64>,
     since_unix_ms: Option<u64>,
     text: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    command: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    command_if: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cause: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -63,6 +77,7 @@ pub(crate) struct GroupStatusView {
     group: GroupView,
     decided_epoch: u64,
     decided_primary: Option<String>,
+    writes: Writes,
     leased: bool,
     promised_by: Vec<u64>,
     forecast: Option<Forecast>,
@@ -72,6 +87,8 @@ pub(crate) struct GroupStatusView {
     proxies: Vec<Proxy>,
     #[serde(skip_serializing_if = "Option::is_none")]
     switchover: Option<Switching>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_archived: Option<ArchivedWal>,
 }
 
 #[derive(Debug, Serialize)]
@@ -79,6 +96,8 @@ struct InstanceView {
     #[serde(flatten)]
     status: InstanceStatus,
     tags: Tags,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    postgres_version: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -191,6 +210,8 @@ pub struct ChangeView {
     primary: String,
     primary_since_epoch: u64,
     reason: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    intervention: Option<Intervention>,
     voters: Vec<u64>,
     positions: BTreeMap<String, PositionView>,
     left_behind: Vec<TailView>,
@@ -266,7 +287,10 @@ pub(crate) fn nodes(overview: &Overview) -> Vec<Versioned<NodeStatus>> {
 impl From<&Overview> for StatusView {
     fn from(overview: &Overview) -> StatusView {
         let status = &overview.status;
+        let advice = causes(status).into_iter().find_map(|cause| cause.advice);
         StatusView {
+            next_command: advice.as_ref().map(|advice| advice.command.clone()),
+            next_command_if: advice.and_then(|advice| advice.condition),
             cluster: status.cluster.clone(),
             answered_by: status.node.0,
             healthy: problems::is_healthy(status),
@@ -279,7 +303,7 @@ impl From<&Overview> for StatusView {
             groups: status
                 .groups
                 .iter()
-                .map(|group| GroupStatusView::of(group, overview.processes_of(&group.group.name)))
+                .map(|group| GroupStatusView::of(group, status, overview.processes_of(&group.group.name)))
                 .collect(),
             drained: texts(&status.drained),
         }
@@ -299,20 +323,27 @@ impl From<&Problem> for ProblemView {
             node: problem.node.map(|id| id.0),
             since_unix_ms: problem.since_unix_ms,
             text: problem.with_group(),
+            command: problem.advice.as_ref().map(|advice| advice.command.clone()),
+            command_if: problem.advice.as_ref().and_then(|advice| advice.condition.clone()),
+            cause: problem.cause.clone(),
         }
     }
 }
 
 impl GroupStatusView {
-    pub(crate) fn of(status: &GroupStatus, processes: &Processes) -> GroupStatusView {
+    pub(crate) fn of(status: &GroupStatus, cluster: &Status, processes: &Processes) -> GroupStatusView {
         let instances = status.instances.iter().map(|instance| Versioned {
-            status: InstanceView::of(instance, &status.group),
+            status: InstanceView {
+                postgres_version: processes.postgres_versions.get(&instance.name).cloned(),
+                ..InstanceView::of(instance, &status.group)
+            },
             version: processes.agent_versions.get(&instance.name).cloned(),
         });
         GroupStatusView {
             group: (&status.group).into(),
             decided_epoch: status.epoch.0,
             decided_primary: status.primary.as_ref().map(ToString::to_string),
+            writes: Writes::of(status, cluster),
             leased: status.leased,
             promised_by: status.promised_by.iter().map(|id| id.0).collect(),
             forecast: status.forecast.clone(),
@@ -320,6 +351,7 @@ impl GroupStatusView {
             instances: instances.collect(),
             proxies: processes.proxies.clone(),
             switchover: status.switching.clone(),
+            last_archived: processes.last_archived.clone(),
         }
     }
 }
@@ -327,7 +359,7 @@ impl GroupStatusView {
 impl InstanceView {
     fn of(instance: &InstanceStatus, group: &Group) -> InstanceView {
         let tags = group.instances.get(&instance.name).map(|registered| registered.tags.clone());
-        InstanceView { status: instance.clone(), tags: tags.unwrap_or_default() }
+        InstanceView { status: instance.clone(), tags: tags.unwrap_or_default(), postgres_version: None }
     }
 }
 
@@ -445,8 +477,8 @@ impl RestartView {
     }
 }
 
-impl From<&Change> for ChangeView {
-    fn from(change: &Change) -> ChangeView {
+impl ChangeView {
+    pub fn of(change: &Change, history: &FullHistory) -> ChangeView {
         let positions = change.positions.iter().map(|(name, at)| (name.to_string(), PositionView::from(*at)));
         ChangeView {
             at: crate::words::time(change.at_unix_ms),
@@ -456,6 +488,7 @@ impl From<&Change> for ChangeView {
             primary: change.primary.to_string(),
             primary_since_epoch: change.since.0,
             reason: change.reason.to_string(),
+            intervention: history.interventions.get(&change.epoch).cloned(),
             voters: change.voters.iter().map(|id| id.0).collect(),
             positions: positions.collect(),
             left_behind: change.tails.iter().map(Into::into).collect(),

@@ -58,6 +58,7 @@ async fn the_page_follows_a_failover_a_thousand_groups_and_the_end_of_its_node()
     browser.until("/Writes work.*If us-east fails.*takes over/s.test(text('answers'))").await?;
     browser.until("text('topology').match(/lag [0-9]/g)?.length == 2").await?;
     browser.until("/primary [1-9][0-9]* ms/.test(text('margin'))").await?;
+    browser.until("/PostgreSQL [0-9]+/.test(text('answers'))").await?;
     look(&browser, "well", DESK).await?;
 
     cluster.kill_region(HOME)?;
@@ -97,6 +98,8 @@ async fn the_page_follows_a_failover_a_thousand_groups_and_the_end_of_its_node()
     browser
         .until("text('answers').includes('Writes unknown') && !text('problems').includes('instance remove')")
         .await?;
+    browser.until("document.querySelector('.next pre')?.innerText.includes('--lost-region')").await?;
+    browser.until("!/commits wait/.test(text('problems'))").await?;
     look(&browser, "cut-off", PHONE).await?;
     cluster.kill_process(1, Process::Node)?;
     browser.until("text('banner').includes('does not answer')").await?;

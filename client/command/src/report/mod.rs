@@ -87,12 +87,13 @@ impl Report {
             let histories = histories?;
             let epoch = histories.iter().filter_map(most_recent).max().unwrap_or_default();
             let history = explain::best(&histories, epoch);
-            let last = &history.changes[history.changes.len().saturating_sub(CHANGES)..];
+            let all = &history.history.changes;
+            let last = &all[all.len().saturating_sub(CHANGES)..];
             let explanation =
                 ExplanationView::of(group, &history, epoch).map(|view| view.text()).unwrap_or_default();
             self.add(
                 &format!("History of {group}"),
-                &format!("{}\n{explanation}", changes::history(last, PLAIN)),
+                &format!("{}\n{explanation}", changes::history(last, &history, PLAIN)),
             );
         }
         Ok(())

@@ -152,6 +152,7 @@ pub async fn node_with(status: v1::Status) -> Node {
             reason: v1::Reason::Silent.into(),
             voters: vec![1, 3],
             forced: false,
+            intervention: None,
             positions: [("orders-us-east".to_owned(), v1::Position { timeline: 3, ..Default::default() })]
                 .into(),
             at_unix_ms: 1_795_600_420_007,

@@ -61,3 +61,68 @@ async fn a_change_is_explained_by_the_node_that_knows_most() {
         assert!(ran.exit == Exit::NotFound && ran.err.contains(expected), "{}", ran.err);
     }
 }
+
+#[tokio::test]
+async fn history_and_explain_cover_what_operators_have_ordered() {
+    use v1::change::Intervention::{Forcing, Restore, Upgrade};
+    let restore = v1::RestoredChange {
+        directory: "/backup".into(),
+        target_time: None,
+        reached: Some("0/3000148".into()),
+    };
+    let forcing = v1::ForcedChange {
+        operator: "admin.kim".into(),
+        lost_regions: vec!["us-west".into()],
+        may_split: true,
+    };
+    for (intervention, reason, kind, parts) in [
+        (
+            Some(Restore(restore)),
+            "restore",
+            Some("restore"),
+            ["in /backup", "0/3000148", "discarded all changes"],
+        ),
+        (
+            Some(Upgrade(v1::UpgradedChange { major: 18, dropped: vec!["slot feed".into()] })),
+            "upgrade to PostgreSQL 18",
+            Some("upgrade"),
+            ["east was upgraded", "PostgreSQL 18", "slot feed"],
+        ),
+        (
+            Some(Forcing(forcing)),
+            "forced failover by admin.kim",
+            Some("forced"),
+            ["admin.kim ran", "up: us-west", "Not complete"],
+        ),
+        (
+            None,
+            "restore or upgrade",
+            None,
+            ["was replaced on east", "restored a backup or", "If this was a restore"],
+        ),
+    ] {
+        let steps = [
+            (1, "west", v1::Reason::First),
+            (2, "east", v1::Reason::Switchover),
+            (3, "east", v1::Reason::First),
+        ];
+        let mut changes = steps.map(|(epoch, primary, reason)| v1::Change {
+            revision: epoch,
+            epoch,
+            since: epoch,
+            primary: primary.into(),
+            reason: reason.into(),
+            ..Default::default()
+        });
+        changes[2].forced = matches!(intervention, Some(Forcing(_)));
+        changes[2].intervention = intervention;
+        let status = v1::Status { node: 1, ..Default::default() };
+        let node = Node::start(Inner { changes: changes.into(), status, ..Inner::default() }).await;
+        let history = regent(&node, &["history", "orders"]).await.out;
+        assert!(history.contains(reason) && history.matches("first primary").count() == 1, "{history}");
+        let json = regent(&node, &["history", "orders", "-o", "json"]).await.json();
+        assert_eq!(json[2]["intervention"]["kind"].as_str(), kind);
+        let text = regent(&node, &["explain", "orders"]).await.out;
+        assert!(parts.iter().all(|part| text.contains(part)) && !text.contains("cut off"), "{text}");
+    }
+}

@@ -88,6 +88,90 @@ async fn problems_have_values_and_a_note_leaves_the_cluster_healthy() {
     }
 }
 
+fn caused(kind: &str, group: &str, cause: &str) -> v1::Problem {
+    v1::Problem {
+        kind: kind.into(),
+        group: group.into(),
+        text: kind.into(),
+        cause: Some(cause.into()),
+        ..Default::default()
+    }
+}
+
+/// As node 2 sees it when us-east, with the primary and the only voter, is cut off.
+fn cut_off() -> v1::Status {
+    let mut status = healthy();
+    status.node = 2;
+    status.nodes[0].state = "unreachable".into();
+    status.problems = Some(v1::Problems { problems: vec![caused("node_unreachable", "", "unreachable")] });
+    let failover = v1::Problem {
+        text: "failover_needed. If it is down, run `regent failover orders`".into(),
+        command: ["regent", "failover", "orders"].map(String::from).into(),
+        command_if: Some("it is down".into()),
+        ..caused("failover_needed", "orders", "unreachable")
+    };
+    let problems = vec![
+        caused("disk_low", "orders", "disk"),
+        failover,
+        caused("writes_unknown", "orders", "unreachable"),
+    ];
+    let orders = &mut status.groups[0];
+    orders.problems = Some(v1::Problems { problems });
+    orders.leased = false;
+    orders.instances[0].heard_ms_ago = Some(9_000);
+    status
+}
+
+#[tokio::test]
+async fn one_cause_is_one_problem_with_the_next_command_first() {
+    let node = node_with(cut_off()).await;
+    let text = regent(&node, &["status"]).await.out;
+    let top = [
+        "!! region us-east is unreachable from node 2. If it is down, run `regent failover orders`",
+        "   - orders: writes_unknown",
+        "   - orders: failover_needed",
+        "!! orders: disk_low",
+        "",
+    ];
+    assert_eq!(Vec::from_iter(text.lines().take(top.len())), top);
+    assert!(text.contains("UNKNOWN") && !text.contains("NOT HELD") && !text.contains("forecast"), "{text}");
+    let json = regent(&node, &["status", "-o", "json"]).await.json();
+    assert_eq!(json["next_command"], serde_json::json!(["regent", "failover", "orders"]));
+    assert_eq!(json["next_command_if"], "it is down");
+    assert_eq!(json["groups"][0]["writes"], "unknown");
+    assert_eq!(json["problem_details"].as_array().unwrap().len(), 4);
+}
+
+#[tokio::test]
+async fn a_node_that_cannot_know_is_not_believed_over_one_that_does() {
+    let problems = Some(v1::Problems { problems: vec![caused("node_without_data", "", "data")] });
+    let informed = node_with(healthy()).await;
+    for status in [cut_off(), v1::Status { groups: Vec::new(), problems, ..healthy() }] {
+        let ignorant = node_with(status).await;
+        let alone = regent(&ignorant, &["status"]).await;
+        assert!(alone.exit == Exit::Unwell && !alone.out.contains("group create"), "{}", alone.out);
+        let both = [ignorant.endpoint(), informed.endpoint()].join(",");
+        assert_eq!(regent_at(&both, &["status"], PLAIN, "").await.exit, Exit::Ok);
+    }
+}
+
+#[tokio::test]
+async fn the_status_has_the_versions_of_postgres_and_the_last_archived_wal() {
+    let mut status = healthy();
+    let orders = &mut status.groups[0];
+    orders.instances[0].postgres_version = "18.1".into();
+    orders.instances[1].postgres_version = "18.2".into();
+    orders.last_archived =
+        Some(v1::ArchivedWal { file: "00000003.history".into(), at_unix_ms: 1_795_600_000_123 });
+    let node = node_with(status).await;
+    let text = regent(&node, &["status"]).await.out;
+    assert!(text.contains("PostgreSQL  18.1 on orders-us-east, 18.2 on orders-us-west\n"), "{text}");
+    assert!(text.contains("archived    00000003.history at 2026-11-25T09:46:40"), "{text}");
+    let json = regent(&node, &["status", "-o", "json"]).await.json();
+    assert_eq!(json["groups"][0]["instances"][1]["postgres_version"], "18.2");
+    assert_eq!(json["groups"][0]["last_archived"]["file"], "00000003.history");
+}
+
 /// Without a majority, Raft goes on naming the last leader.
 #[tokio::test]
 async fn a_raft_leader_that_is_lost_is_not_named() {

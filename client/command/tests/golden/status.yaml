@@ -46,6 +46,7 @@ groups:
   system_id: '7301234567890123456'
   decided_epoch: 7
   decided_primary: orders-us-east
+  writes: work
   leased: true
   promised_by:
   - 1

@@ -8,25 +8,25 @@ function answer(question, tone, title, ...detail) {
 }
 
 function lastChange(change, now, loss = "") {
-  if (!change) return answer("Last change", "idle", "No failover yet", "No primary has changed.");
+  if (!change) return null;
   const since = now - change.at_unix_ms;
-  const tone = since < RECENT_MS && change.reason !== "switchover" ? "warn" : "idle";
+  const tone = since < RECENT_MS && !isPlanned(change) ? "warn" : "idle";
   const pause = change.writable_after_ms === null ? "" : ` Writable after ${span(change.writable_after_ms)}.`;
-  return answer("Last change", tone, `${kindOfChange(change)} ${age(since)} ago`, `${change.to} replaced ${change.from}.${pause} `, loss);
+  return answer("Last change", tone, `${kindOfChange(change)} ${age(since)} ago`, `${resultOfChange(change)}.${pause} `, loss);
 }
 
 function writesOfGroup(row, { group }) {
   const [title, detail] = {
     work: ["Writes work", `The primary holds its lease. Replication mode: ${group.mode}.`],
     stopped: ["Writes stopped", `${group.name} cannot commit. ${group.leased ? "See the problems below." : "No primary holds the lease."}`],
-    unknown: ["Writes unknown", "This node hears neither a working primary nor a majority of the voting nodes."],
+    unknown: ["Writes unknown", "A primary that this node does not hear may be committing. Try this page in another region."],
     not_started: ["Not started", "The first instance has not reported a database yet."],
   }[row.writes];
   return answer("Status", WRITES[row.writes].tone, title, detail);
 }
 
 function lossOfGroup(row, detail) {
-  if (!row.region_loss) return answer("If a region fails", "idle", "No forecast", "It needs a working primary.");
+  if (!row.region_loss) return null;
   const loss = regionLoss(row);
   const risk = row.region_loss.outcome === "failover" && detail.data_loss ? ` ${capital(detail.data_loss)}.` : "";
   return answer(`If ${row.region} fails`, loss.tone, loss.title, withCode(loss.detail), risk);
@@ -34,19 +34,21 @@ function lossOfGroup(row, detail) {
 
 function answersOfGroup(picture, row, detail) {
   const primary = detail.group.instances.find((instance) => instance.name === row.primary);
-  const change = detail.changes.find(hasMoved);
+  const change = detail.changes.find(isEvent);
   const uncounted = hasProblem(detail, "data_loss_possible") ? badge("warn", "data loss possible") : null;
   return [
     writesOfGroup(row, detail),
     primary
-      ? answer(isHeard(primary) ? "Primary" : "Last known primary", "idle", primary.region, `${primary.name} at ${primary.address}`)
+      ? answer(isHeard(primary) ? "Primary" : "Last known primary", "idle", primary.region, `${primary.name} at ${primary.address}`,
+        primary.postgres_version ? `, PostgreSQL ${primary.postgres_version}` : "")
       : answer("Primary", "idle", "None yet"),
     lossOfGroup(row, detail),
     lastChange(change && { ...change, writable_after_ms: outageOf(change) }, picture.at_unix_ms, change && (lostCommits(change, detail) ?? uncounted)),
   ];
 }
 
-function writesOfAll(groups) {
+function writesOfAll({ groups, problems_by_kind: kinds }) {
+  if (kinds.node_without_data) return answer("Status", "warn", "Writes unknown", "This node has no data. Open this page on another node.");
   const byWrites = groupBy(groups, (group) => group.writes);
   const worst = Object.keys(WRITES).find((writes) => byWrites.has(writes));
   if (!worst) return answer("Status", "idle", "No group yet", withCode("`regent group create NAME` makes one."));
@@ -59,7 +61,7 @@ function writesOfAll(groups) {
 
 function lossOfAll(working) {
   const question = "If a primary's region fails";
-  if (working.length === 0) return answer(question, "idle", "No forecast", "It needs a working primary.");
+  if (working.length === 0) return null;
   const exposed = working.filter((group) => regionLoss(group).tone !== "good").map((group) => group.name);
   if (exposed.length > 0) {
     return answer(question, "warn", `${count(exposed.length, "group")} at risk`, `Writes would not resume automatically in ${some(exposed)}.`);
@@ -75,7 +77,7 @@ function answersOfAll(picture) {
   const regions = [...groupBy(working, (group) => group.region)].map(([region, rows]) => `${number(rows.length)} in ${region}`);
   const [change] = picture.changes;
   return [
-    writesOfAll(picture.groups),
+    writesOfAll(picture),
     answer("Working primaries", "idle", regions.length ? `In ${count(regions.length, "region")}` : "None", some(regions)),
     lossOfAll(working),
     lastChange(change, picture.at_unix_ms, change && groupLink(change.group)),

@@ -26,11 +26,9 @@ function timeline(phases) {
 }
 
 function headline(change, outageMs, now) {
-  let what = `${change.to} took over from ${change.from ?? "the old primary"}`;
-  if (!hasMoved(change)) what = change.to === null ? `No successor of ${change.from} is decided yet` : `${change.to} stayed primary`;
   return [
-    badge(hasMoved(change) && change.reason !== "switchover" ? "warn" : "info", kindOfChange(change)),
-    make("strong", {}, what),
+    badge(isEvent(change) && !isPlanned(change) ? "warn" : "info", kindOfChange(change)),
+    make("strong", {}, resultOfChange(change)),
     outageMs === null ? null : make("span", {}, `Writable after ${span(outageMs)}`),
     make("time", { class: "quiet" }, `${age(now - change.at_unix_ms)} ago · ${dated(change.at_unix_ms)}`),
   ];
@@ -38,8 +36,9 @@ function headline(change, outageMs, now) {
 
 // Only the last move of the primary shows its timeline at once.
 function changesOfGroup(detail, now) {
-  const { changes } = detail;
-  const newest = changes.find(hasMoved);
+  // New voters or settings need an epoch too, which nobody notices.
+  const changes = detail.changes.filter((change) => isEvent(change) || change.to === null || !["terms", "reaffirmed"].includes(change.reason));
+  const newest = changes.find(isEvent);
   return changes.map((change) => {
     const [cause, ...rest] = change.parts;
     const story = [make("p", {}, withCode(cause.lines.join(" ")), " ", lostCommits(change, detail)), hasVoted(change) ? timeline(change.phases) : null];

@@ -74,7 +74,7 @@ function showChart(id, series, worse, { range, pointerX, changes, now }) {
   const plot = new Plot(byId(id).clientWidth, range, Math.max(0, ...lines.flatMap(({ values }) => values)));
   const last = range.steps - 1;
   const step = pointerX === null ? null : plot.stepAt(pointerX);
-  const markers = changes.filter(hasMoved).map((change, index) =>
+  const markers = changes.filter(isEvent).map((change, index) =>
     plot.marker(last - (now - change.at_unix_ms) / range.stepMs, index === 0 && step === null ? kindOfChange(change) : ""));
   const cursor = step === null ? null : plot.marker(step, `${clock(now - (last - step) * range.stepMs)} UTC`);
   const legend = lines.map(({ label, values }, index) => {

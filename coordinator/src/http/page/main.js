@@ -38,16 +38,15 @@ function warning() {
   if (!picture?.is_cut_off) return ["", ""];
   const heard = picture.heard_majority_ms_ago;
   const since = heard === null ? "It has not heard them since its start." : `Its view of the other regions is ${age(heard)} old.`;
-  const advice = picture.groups.some((group) => group.writes === "unknown")
-    ? "If they are running, they may have a primary: try this page on a node there. If they are down, see the problems below."
-    : "Groups that are shown as working still hold their lease.";
-  return [`Node ${picture.node} is cut off from a majority of the nodes.`, `${since} ${advice}`];
+  return [`Node ${picture.node} is cut off from a majority of the nodes.`, since];
 }
 
 function verdict() {
   if (isLate()) return ["bad", "no answer"];
   if (!picture) return ["idle", "connecting"];
   if (picture.groups.some((group) => group.writes === "stopped")) return ["bad", "writes stopped"];
+  if (picture.problems_by_kind.node_without_data) return ["warn", "no data"];
+  if (picture.problems_by_kind.split_brain_possible) return ["bad", "split brain possible"];
   const lost = lostRegions(picture);
   if (lost.length > 0) return ["bad", `${some(lost)} unreachable`];
   if (picture.problem_count > 0) return ["warn", count(picture.problem_count, "problem")];
@@ -91,7 +90,7 @@ function showStatus(row, detail) {
   showSection("regions", detail ? null : regionCards(picture));
   showSection("changes", detail ? changesOfGroup(detail, picture.at_unix_ms) : changesOfAll(picture));
   showGroups(detail ? [] : picture.groups, mostRows);
-  showSection("instances", detail && instanceTable(detail));
+  showSection("instances", detail && [instanceTable(detail), lastArchived(detail.group, picture.at_unix_ms)]);
   showSection("proxies", detail && proxyTable(detail.group));
   showSection("nodes", nodeTable(picture));
   showSection("links", linkTable(picture));

@@ -2,8 +2,6 @@
 
 // The most problems of one kind in the list, since a lost region has the same ones in each group.
 const OF_A_KIND = 2;
-// From a node that is cut off from a group's voters, these would advise to give up instances that are probably well.
-const MISLEADING = new Set(["instance_silent", "primary_lost"]);
 
 const anchorOf = (heading) => heading.toLowerCase().replace(/[^\w -]/g, "").replaceAll(" ", "-");
 const cellsOf = (line) => line.split(/(?<!\\)\|/).slice(1, -1).map((cell) => cell.trim().replaceAll("\\|", "|"));
@@ -46,44 +44,57 @@ function fixOf(kind) {
   return { entry: naming[0]?.entry ?? RUNBOOK[0], text: naming[0]?.line ?? "" };
 }
 
-function problemItem(key, mark, lines, { entry, text }) {
-  return make("details", { "data-key": key },
-    make("summary", {}, mark, make("span", { class: "lines" }, lines.map((line) => make("span", {}, line))), make("span", { class: "more" }, "How to fix")),
-    make("p", { class: "fix" }, inline(text), " ", make("a", { href: `#runbook/${entry.anchor}` }, `Runbook: ${entry.heading}`)));
+function fixParagraph(kind) {
+  const { entry, text } = fixOf(kind);
+  return make("p", { class: "fix" }, inline(text), " ", make("a", { href: `#runbook/${entry.anchor}` }, `Runbook: ${entry.heading}`));
 }
 
-function problemsOfKind(kind, problems, total, now) {
-  const lines = problems.map((problem) => [
-    withCode(problem.text), " ",
-    make("small", { class: "quiet" }, kind, problem.since_unix_ms === null ? "" : `, for ${age(now - problem.since_unix_ms)}`),
-  ]);
-  if (total > problems.length) lines.push(quiet(`and ${number(total - problems.length)} more like this`));
-  const mark = problems.some((problem) => problem.degree === "problem") ? badge("warn", "Problem") : badge("idle", "Note");
-  return problemItem(kind, kind === "commits_lost" ? badge("bad", "Data loss") : mark, lines, fixOf(kind));
+function problemItem(kind, mark, lines) {
+  return make("details", { "data-key": kind },
+    make("summary", {}, mark, make("span", { class: "lines" }, lines.map((line) => make("span", {}, line))), make("span", { class: "more" }, "How to fix")),
+    fixParagraph(kind));
+}
+
+// The page of one group does not repeat its name.
+function problemLine(problem, { at_unix_ms: now }, detail) {
+  return [
+    withCode(detail && problem.group ? problem.text.slice(`${problem.group}: `.length) : problem.text), " ",
+    make("small", { class: "quiet" }, problem.kind, problem.since_unix_ms === null ? "" : `, for ${age(now - problem.since_unix_ms)}`),
+  ];
 }
 
 function lostRegions(picture) {
   return [...new Set(picture.nodes.map((node) => node.region))].filter((name) => !picture.regions[name].is_reached);
 }
 
+function causeItem(cause, picture, detail) {
+  const { head, command, command_if: condition } = cause;
+  const isOutage = head.kind === "node_unreachable" && lostRegions(picture).length > 0;
+  const mark = isOutage ? badge("bad", "Outage") : badge(head.kind === "split_brain_possible" ? "bad" : "warn", "Problem");
+  const kinds = [...groupBy(cause.consequences, (problem) => problem.kind).values()];
+  const shown = kinds.flatMap((problems) => (detail ? problems : problems.slice(0, OF_A_KIND)));
+  const lines = shown.map((problem) => make("details", {}, make("summary", {}, problemLine(problem, picture, detail)), fixParagraph(problem.kind)));
+  if (cause.consequence_count > shown.length) lines.push(`and ${number(cause.consequence_count - shown.length)} more like these`);
+  return box("cause",
+    problemItem(head.kind, mark, [problemLine(head, picture, detail)]),
+    command && box("next", condition ? `If ${condition}, run:` : "Run:", make("pre", {}, command)),
+    lines.length ? box("consequences", lines) : null);
+}
+
 // With `detail`, those of the nodes and all of that group.
 function problemLists(picture, detail) {
-  const entry = RUNBOOK.find(({ heading }) => heading === "RegentRegionLost");
-  const regions = lostRegions(picture).map((name) => problemItem(`region ${name}`, badge("bad", "Outage"),
-    [[make("strong", {}, `Region ${name} is unreachable.`), ` Node ${picture.node} hears no node or agent there.`]],
-    { entry, text: entry.blocks[1] }));
-  const own = detail?.problems.map((problem) => ({ ...problem, text: problem.text.replace(`${problem.group}: `, "") }));
-  const all = own ? [...own, ...picture.problems.filter((problem) => problem.group === null)] : picture.problems;
-  const unknown = new Set(picture.groups.filter((group) => group.writes === "unknown").map((group) => group.name));
-  const sound = all.filter((problem) => !(unknown.has(problem.group) && MISLEADING.has(problem.kind)));
+  const { causes } = detail ?? picture;
+  const lists = { urgent: causes.map((cause) => causeItem(cause, picture, detail)), notes: [] };
+  if (!detail && picture.problem_count > causes.length) lists.urgent.push(quiet(`and ${number(picture.problem_count - causes.length)} more like these`));
+  const all = detail ? [...detail.problems, ...picture.problems.filter((problem) => problem.group === null)] : picture.problems;
   // Data loss is always at the top of the page: with the last change, or else here.
-  const isLossShown = detail?.changes.find(hasMoved)?.left_behind.some((tail) => tail.commits > 0);
-  const lists = { urgent: regions, notes: [] };
-  for (const [kind, problems] of groupBy(sound, (problem) => problem.kind)) {
-    const isUrgent = problems.some((problem) => problem.degree === "problem") || (kind === "commits_lost" && !isLossShown);
-    const shown = detail ? problems : problems.slice(0, OF_A_KIND);
-    const total = detail ? problems.length : picture.problems_by_kind[kind];
-    lists[isUrgent ? "urgent" : "notes"].push(problemsOfKind(kind, shown, total, picture.at_unix_ms));
+  const isLossShown = detail?.changes.find(isEvent)?.left_behind.some((tail) => tail.commits > 0);
+  for (const [kind, notes] of groupBy(all.filter((problem) => problem.degree === "note"), (note) => note.kind)) {
+    const lines = (detail ? notes : notes.slice(0, OF_A_KIND)).map((note) => problemLine(note, picture, detail));
+    const total = detail ? notes.length : picture.problems_by_kind[kind];
+    if (total > lines.length) lines.push(quiet(`and ${number(total - lines.length)} more like this`));
+    const isLoss = kind === "commits_lost";
+    lists[isLoss && !isLossShown ? "urgent" : "notes"].push(problemItem(kind, isLoss ? badge("bad", "Data loss") : badge("idle", "Note"), lines));
   }
   return lists;
 }

@@ -27,7 +27,7 @@ function showGroups(groups, mostRows) {
 
 function instanceTable(detail) {
   const { group } = detail;
-  const heads = ["Instance", "Role", "Replay lag", "WAL not stored", "Failover order", "Address", "Version"];
+  const heads = ["Instance", "Role", "Replay lag", "WAL not stored", "Failover order", "Address", "PostgreSQL", "Agent"];
   return table(heads, group.instances.map((instance) => {
     const isPrimary = instance.name === group.decided_primary;
     const hasLag = !isPrimary && isHeard(instance) && instance.role === "standby";
@@ -39,9 +39,14 @@ function instanceTable(detail) {
       hasLag && instance.lag_bytes !== null ? bytes(instance.lag_bytes) : "–",
       isPrimary ? "–" : withCode(placeOf(instance)),
       instance.address,
+      instance.postgres_version ?? "unknown",
       instance.version ?? "unknown",
     ];
   }));
+}
+
+function lastArchived({ last_archived: wal }, now) {
+  return wal ? make("p", { class: "quiet" }, "Last archived WAL: ", make("code", {}, wal.file), `, ${age(now - wal.at_unix_ms)} ago`) : null;
 }
 
 function proxyTable({ proxies = [] }) {

@@ -20,6 +20,9 @@ const isHeard = (instance) => instance.heard_ms_ago !== null && instance.heard_m
 const dutyOfPrimary = (writes) => (writes === "work" ? "accepts writes" : `writes ${WRITES[writes].word}`);
 const hasProblem = (detail, kind) => detail.problems.some((problem) => problem.kind === kind);
 const hasMoved = (change) => change.to !== null && change.to !== change.from;
+// More than a new epoch of the same primary.
+const isEvent = (change) => hasMoved(change) || ["first", "forced"].includes(change.reason);
+const isPlanned = (change) => change.reason === "switchover" || change.intervention?.kind === "upgrade";
 
 function span(ms) {
   if (ms < 1000) return `${ms} ms`;
@@ -46,8 +49,16 @@ function some(names) {
 
 function kindOfChange(change) {
   if (change.to === null) return "Election";
-  if (!hasMoved(change)) return "New epoch";
-  return { switchover: "Switchover", forced: "Manual failover", first: "New start" }[change.reason] ?? "Failover";
+  if (!isEvent(change)) return "New epoch";
+  if (change.reason === "first") return capital(change.intervention?.kind ?? "restore or upgrade");
+  return { switchover: "Switchover", forced: "Manual failover" }[change.reason] ?? "Failover";
+}
+
+function resultOfChange(change) {
+  if (change.to === null) return `No successor of ${change.from} is decided yet`;
+  if (change.intervention?.kind === "upgrade") return `${change.to} runs PostgreSQL ${change.intervention.major}`;
+  if (change.reason === "first") return `The database was replaced on ${change.to}`;
+  return hasMoved(change) ? `${change.to} took over from ${change.from ?? "the old primary"}` : `${change.to} stayed primary`;
 }
 
 // What the loss of the primary's region would do to a group.
