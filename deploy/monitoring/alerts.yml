@@ -52,13 +52,13 @@ groups:
       # A node that is cut off asks for a failover even if the primary works.
       - alert: RegentWritesStopped
         expr: |
-          regent:problem_details{kind=~"no_majority|primary_lost|primary_down|no_lease|commits_wait|commits_hang|postgres_hung|failover_needed|restart_unconfirmed|node_fenced"}
-          unless (regent:problem_details{kind=~"failover_needed|restart_unconfirmed"} and on (cluster, group) regent_agent_primary == 1)
+          regent:problem_details{kind=~"no_majority|primary_lost|primary_down|no_lease|writes_unknown|commits_wait|commits_hang|postgres_hung|failover_needed|restart_unconfirmed|node_fenced"}
+          unless (regent:problem_details{kind=~"failover_needed|restart_unconfirmed|writes_unknown"} and on (cluster, group) regent_agent_primary == 1)
         for: 15s
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.cluster }}{{ with $labels.group }}/{{ . }}{{ end }}{{ with $labels.name }}/{{ . }}{{ end }}{{ with $labels.node }} node {{ . }}{{ end }} accepts no writes: {{ $labels.kind }}"
+          summary: "{{ $labels.cluster }}{{ with $labels.group }}/{{ . }}{{ end }}{{ with $labels.name }}/{{ . }}{{ end }}{{ with $labels.node }} node {{ . }}{{ end }} {{ if eq $labels.kind `writes_unknown` }}may accept{{ else }}accepts{{ end }} no writes: {{ $labels.kind }}"
           documentation: docs/alerts.md#regentwritesstopped
           runbook_url: 'https://{{ range printf "regent:runbook_node{cluster=%q}" $labels.cluster | query }}{{ .Labels.instance }}{{ end }}/#runbook/regentwritesstopped'
 
@@ -94,7 +94,7 @@ groups:
           runbook_url: 'https://{{ range printf "regent:runbook_node{cluster=%q}" $labels.cluster | query }}{{ .Labels.instance }}{{ end }}/#runbook/regentnoheir'
 
       - alert: RegentFenceMissing
-        expr: regent:problem_details{kind=~"gate_not_armed|kernel_fence_not_armed|lease_file_removed|copy_streams"}
+        expr: regent:problem_details{kind=~"gate_not_armed|kernel_fence_not_armed|lease_file_removed|copy_streams|split_brain_possible"}
         for: 1m
         labels:
           severity: critical
@@ -134,7 +134,7 @@ groups:
           runbook_url: 'https://{{ range printf "regent:runbook_node{cluster=%q}" $labels.cluster | query }}{{ .Labels.instance }}{{ else }}localhost:7408{{ end }}/#runbook/regentmetricsstop'
 
       - alert: RegentNodeTrouble
-        expr: regent:separate_problems{kind=~"no_raft_leader|node_unreachable|majority_at_risk|not_recorded|vote_without_decision|node_without_promise|ttl_too_short|region_lost"}
+        expr: regent:separate_problems{kind=~"no_raft_leader|node_unreachable|majority_at_risk|not_recorded|vote_without_decision|node_without_promise|ttl_too_short|region_lost|node_without_data"}
         for: 1m
         labels:
           severity: warning
