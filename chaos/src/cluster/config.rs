@@ -164,8 +164,8 @@ impl Cluster {
             return if self.archives { ARCHIVE } else { "" }.to_owned();
         }
         let file = format!("{}/%f", shell_word(&self.archive().to_string_lossy()));
-        // Most segments are switched early, and end with zeros.
-        let store = format!("test ! -f {file} && cp --sparse=always %p {file}.$$ && mv {file}.$$ {file}");
+        // Most segments are switched early, and end with zeros. Unlike `mv`, `ln` never overwrites.
+        let store = format!("cp --sparse=always %p {file}.$$ && ln {file}.$$ {file} && rm {file}.$$");
         format!(
             "archive_mode = 'on'\narchive_command = {store:?}\nrestore_command = {:?}\n",
             self.restore_command()

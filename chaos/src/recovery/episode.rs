@@ -68,15 +68,16 @@ pub struct Episode {
     seed: u16,
 }
 
-/// Every goal once, in a random order.
-pub fn round(chance: &mut StdRng) -> Vec<Episode> {
-    let mut episodes: Vec<Episode> =
-        Goal::all().map(|goal| Episode { goal, seed: chance.random() }).collect();
+/// Every goal once, in a random order. Consecutive rounds interrupt a restore or reinit in different ways.
+pub fn round(number: usize, chance: &mut StdRng) -> Vec<Episode> {
+    let mut episodes: Vec<Episode> = Goal::all()
+        .map(|goal| Episode { goal, seed: 5 * chance.random_range(0..10_000_u16) + (number % 5) as u16 })
+        .collect();
     episodes.shuffle(chance);
     episodes
 }
 
-/// What happens to a running command. In the end it is always killed.
+/// What happens to a running command. If it still runs afterwards, it is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Interruption {
     Kill,
@@ -129,13 +130,26 @@ impl Pick {
     }
 }
 
+impl Plan {
+    /// Whether anything happens that justifies a failover.
+    pub fn has_fault(&self) -> bool {
+        match self.goal {
+            Goal::Complete(Command::Restore | Command::Reinit) => false,
+            Goal::Interrupt(Command::Restore | Command::Reinit) => {
+                matches!(self.interruption, Interruption::Fault | Interruption::Disaster)
+            }
+            _ => true,
+        }
+    }
+}
+
 impl Episode {
     pub fn plan(self) -> Plan {
         use Interruption::{Cancel, Fault, Kill};
         let mut chance = StdRng::seed_from_u64(self.seed.into());
         let interruptions: &[Interruption] = match self.goal {
             Goal::Interrupt(Command::Restore | Command::Reinit) => {
-                &[Kill, Cancel, Fault, Fault, Interruption::Disaster]
+                &[Interruption::Disaster, Fault, Cancel, Kill, Fault]
             }
             _ => &[Kill, Fault, Fault],
         };
@@ -153,7 +167,7 @@ impl Episode {
             bystander: Pick(chance.random()),
             has_target_time: chance.random(),
             is_back_early: chance.random(),
-            has_majority: self.seed % 5 == 4,
+            has_majority: self.seed % 5 == 2,
         }
     }
 }
@@ -184,7 +198,7 @@ mod tests {
 
     #[test]
     fn a_printed_episode_can_be_chosen_again() {
-        for episode in round(&mut StdRng::seed_from_u64(1)) {
+        for episode in round(0, &mut StdRng::seed_from_u64(1)) {
             assert_eq!(episode.to_string().parse::<Episode>().unwrap(), episode);
         }
         for wrong in ["", "fault-interrupted", "restore:", "restore:65536"] {

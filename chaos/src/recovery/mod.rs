@@ -57,11 +57,10 @@ async fn play_all(stage: &mut Stage, args: &Args) -> anyhow::Result<()> {
     let mut chance = StdRng::seed_from_u64(args.seed);
     let end = Instant::now() + Duration::from_secs(60 * args.minutes);
     let quota = if args.minutes >= FULL_MINUTES { QUOTA } else { 0 };
-    for _ in 0..quota {
-        play_round(stage, &episode::round(&mut chance), None).await?;
-    }
-    while Instant::now() < end {
-        play_round(stage, &episode::round(&mut chance), Some(end)).await?;
+    let mut number = 0;
+    while number < quota || Instant::now() < end {
+        play_round(stage, &episode::round(number, &mut chance), (number >= quota).then_some(end)).await?;
+        number += 1;
     }
     stage.tally.expect_at_least(quota)
 }

@@ -19,6 +19,8 @@ use crate::wait::Wait;
 const POLL: Duration = Duration::from_millis(400);
 /// Just after a fault has ended, the status still describes it. Advice is followed once it has stood for this long.
 const STEADY: Duration = Duration::from_secs(3);
+/// Advice that needs more commands than this goes in circles.
+const MOST_COMMANDS: usize = 8;
 /// A late restore replays the whole run.
 const COMMAND_LIMIT: Duration = Duration::from_secs(180);
 
@@ -123,7 +125,7 @@ struct Group {
 enum Advice {
     Wait,
     Run(Vec<String>),
-    /// The status cannot name the directory of a backup, so it has this advice only as text.
+    /// The backup has to be unpacked again first.
     Restore,
 }
 
@@ -150,11 +152,13 @@ impl Status {
 
     fn advice(&self) -> Advice {
         if let Some([_, arguments @ ..]) = self.next_command.as_deref() {
-            let mut arguments = arguments.to_vec();
-            if arguments.first().is_some_and(|name| ["failover", "restore"].contains(&name.as_str())) {
-                arguments.push("--yes".to_owned());
-            }
-            Advice::Run(arguments)
+            let option = match arguments.first().map(String::as_str) {
+                Some("restore") if arguments.iter().any(|word| word == "--from") => return Advice::Restore,
+                Some("failover") => Some("--yes".to_owned()),
+                Some("rejoin") => Some("--wait=60s".to_owned()),
+                _ => None,
+            };
+            Advice::Run(arguments.iter().cloned().chain(option).collect())
         } else if self.problem_details.iter().any(|problem| problem.text.contains("--from DIRECTORY")) {
             Advice::Restore
         } else {
@@ -170,7 +174,8 @@ impl Stage {
         sites: &[usize],
         is_done: fn(&Status) -> bool,
     ) -> anyhow::Result<()> {
-        let start = Instant::now();
+        let mut start = Instant::now();
+        let last_command = self.tally.advised + MOST_COMMANDS;
         let mut advice = Advice::Wait;
         let mut advised_since = start;
         let mut was_done = false;
@@ -187,17 +192,14 @@ impl Stage {
                 advised_since = Instant::now();
             }
             if let Some((site, _)) = unfinished {
-                if start.elapsed() > WAIT.limit {
+                if start.elapsed() > WAIT.limit || self.tally.advised > last_command {
                     let status = processes::printed(&regent(&self.cluster, site).arg("status").output()?);
-                    bail!(
-                        "the status in {} shows no way out within {:?}:\n{status}",
-                        REGIONS[site],
-                        WAIT.limit
-                    );
+                    bail!("the status in {} shows no way out:\n{status}", REGIONS[site]);
                 }
-                if advised_since.elapsed() > STEADY {
+                if advice != Advice::Wait && advised_since.elapsed() > STEADY {
                     self.obey(site, &advice).await?;
-                    advised_since = Instant::now();
+                    start = Instant::now();
+                    advised_since = start;
                 }
             }
             sleep(POLL).await;

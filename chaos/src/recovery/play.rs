@@ -1,6 +1,6 @@
 //! The commands and faults of an episode. Afterwards every process runs and every link works.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use tokio::time::sleep;
@@ -9,7 +9,7 @@ use super::backup;
 use super::episode::{Command, Disaster, Goal, Interruption, Plan};
 use super::ledger::{Rows, Target};
 use super::operator::{Running, Status, say, words};
-use super::stage::{Layout, Stage};
+use super::stage::{Layout, SOON, Stage};
 use crate::cluster::faults::Kind;
 use crate::cluster::superuser::as_superuser;
 use crate::cluster::topology::{GROUP, REGIONS, instance};
@@ -139,6 +139,13 @@ impl Stage {
     async fn rejoin(&mut self, plan: &Plan, survivor: usize) -> anyhow::Result<()> {
         self.fail_over(plan, survivor).await?;
         sleep(plan.pause).await;
+        // The writers have moved to the newest timeline, so they would not notice.
+        for region in self.regions_except(survivor) {
+            SOON.until_true(&format!("{} is fenced on contact", instance(region)), async || {
+                Ok(as_superuser(&self.cluster, region, "SELECT pg_current_xact_id()").is_err())
+            })
+            .await?;
+        }
         let region = REGIONS[plan.bystander.among(&self.regions_except(survivor))];
         self.run(plan, Command::Rejoin, survivor, &words(&format!("rejoin {region} --wait 60s")))
             .await
@@ -169,8 +176,12 @@ impl Stage {
                 if command == Command::Failover { site } else { plan.bystander.among(&self.regions()) };
             self.fault(plan, region).await?;
         }
-        drop(running);
-        say("the command is killed");
+        if running.exit_within(Duration::ZERO).await?.is_some() {
+            running.attempt().await?;
+        } else {
+            drop(running);
+            say("the command is killed");
+        }
         Ok(Some(plan.interruption))
     }
 

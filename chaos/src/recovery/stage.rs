@@ -24,7 +24,7 @@ use crate::workload::{Account, Pace, Table, Workload};
 
 pub const WAIT: Wait = Wait::up_to(Duration::from_secs(60));
 /// For what follows a healthy status within seconds.
-const SOON: Wait = Wait::up_to(Duration::from_secs(20)).every_ms(200);
+pub const SOON: Wait = Wait::up_to(Duration::from_secs(20)).every_ms(200);
 const ROUND_TRIP: Duration = Duration::from_millis(10);
 /// Copies and recoveries take both processors of a small machine, and nothing here depends on a short lease.
 const TTL: Duration = Duration::from_secs(1);
@@ -122,18 +122,23 @@ impl Stage {
         self.follow_advice(&self.cluster.living(), Status::is_green).await?;
         self.until_writing(&self.regions()).await?;
         workload.stop().await;
+        // `regent status` passes over a node that refuses to answer.
+        for site in self.cluster.living() {
+            let admin = Admin::at(&self.cluster, &[site])?;
+            SOON.until(&format!("node {} does not answer", site + 1), async || admin.view().await).await?;
+        }
 
         let report = one_writable_primary::check(&self.history.writes());
         ensure!(
             report.shared.is_empty() && (report.late.is_empty() || self.is_split),
             "split brain: {report:?}"
         );
-        self.account_for_rows(first_timeline).await?;
+        self.account_for_rows(plan, first_timeline).await?;
         say(format!("healthy, with the primary in {}; {}", REGIONS[self.primary().await?], self.ledger));
         backup::remove_leftovers(&self.cluster)
     }
 
-    async fn account_for_rows(&mut self, first_timeline: u32) -> anyhow::Result<()> {
+    async fn account_for_rows(&mut self, plan: &Plan, first_timeline: u32) -> anyhow::Result<()> {
         let present = SOON.until("the instances differ", async || self.replicated_rows().await).await?;
         let mut evidence = Evidence { present, ..Evidence::default() };
         if let Some(target) = self.target.take()
@@ -141,6 +146,12 @@ impl Stage {
         {
             evidence.restore = Some((target, backup::replaced_rows(&self.cluster)?));
         }
+        ensure!(
+            plan.has_fault()
+                || evidence.restore.is_some()
+                || self.history.newest_timeline() == first_timeline,
+            "the primary was replaced without a fault or a restore"
+        );
         SOON.until("rows are not accounted for", async || {
             evidence.lost_wal = self.lost_wal(first_timeline).await?;
             self.ledger.add(&self.history.writes(), &evidence)

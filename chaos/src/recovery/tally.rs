@@ -78,7 +78,7 @@ mod tests {
     fn three_rounds_reach_the_quota_and_nothing_less_does() {
         let mut chance = StdRng::seed_from_u64(1);
         let mut tally = Tally::default();
-        for episode in (0..3).flat_map(|_| round(&mut chance)) {
+        for episode in (0..3).flat_map(|number| round(number, &mut chance)) {
             assert!(tally.expect_at_least(3).is_err());
             tally.add(episode.goal);
         }
