@@ -119,7 +119,7 @@ impl PlannedChange<'_, '_> {
         let ReinitArgs { group, instance, force, control } = args;
         if control.cancel {
             let group = self.client.repair(&group, Request::CancelReinit(instance.clone())).await?;
-            return self.print_repair(group, &format!("{instance} begins no further copy"));
+            return self.print_repair(group, &format!("{instance} ends its copy, unless that is complete"));
         }
         let status = self.repair_status(&group).await?;
         if !status.leased {

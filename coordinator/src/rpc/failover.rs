@@ -266,7 +266,7 @@ fn after_seal(status: Status) -> Status {
     if status.code() != Code::FailedPrecondition {
         return status;
     }
-    Status::internal(format!("{}. The group accepts no writes until a failover completes", status.message()))
+    Status::aborted(format!("{}. The group accepts no writes until a failover completes", status.message()))
 }
 
 fn expect_region(state: &State, region: &RegionName) -> Result<(), Status> {
