@@ -47,7 +47,14 @@ pub struct Cause {
 pub fn causes(status: &Status) -> Vec<Cause> {
     let mut sets: Vec<Vec<Problem>> = Vec::new();
     let mut places = BTreeMap::new();
-    for problem in joined(status) {
+    for mut problem in joined(status) {
+        // The command of a lost region is `rejoin`. One that ends the wait must not seem to answer a split brain.
+        if problem.kind == ProblemKind::CommitsWait
+            && problem.advice.is_some()
+            && is_of_lost_region(&problem, status)
+        {
+            problem.cause = None;
+        }
         let place = problem.cause.clone().map_or(sets.len(), |key| *places.entry(key).or_insert(sets.len()));
         match sets.get_mut(place) {
             Some(set) => set.push(problem),
@@ -56,6 +63,10 @@ pub fn causes(status: &Status) -> Vec<Cause> {
     }
     sets.sort_by_key(|set| next_step(set).map_or(usize::MAX, |problem| rank(&STEPS, problem)));
     sets.into_iter().map(|set| Cause::of(set, status)).collect()
+}
+
+fn is_of_lost_region(problem: &Problem, status: &Status) -> bool {
+    status.problems.iter().any(|other| other.kind == ProblemKind::RegionLost && other.cause == problem.cause)
 }
 
 /// The clauses of one report become one problem, as far as they have the same cause.

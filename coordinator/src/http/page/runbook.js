@@ -44,15 +44,14 @@ function fixOf(kind) {
   return { entry: naming[0]?.entry ?? RUNBOOK[0], text: naming[0]?.line ?? "" };
 }
 
-function fixParagraph(kind) {
-  const { entry, text } = fixOf(kind);
+function fixParagraph({ entry, text }) {
   return make("p", { class: "fix" }, inline(text), " ", make("a", { href: `#runbook/${entry.anchor}` }, `Runbook: ${entry.heading}`));
 }
 
-function problemItem(kind, mark, lines) {
+function problemItem(kind, mark, lines, furtherFix = null) {
   return make("details", { "data-key": kind },
     make("summary", {}, mark, make("span", { class: "lines" }, lines.map((line) => make("span", {}, line))), make("span", { class: "more" }, "How to fix")),
-    fixParagraph(kind));
+    fixParagraph(fixOf(kind)), furtherFix);
 }
 
 // The page of one group does not repeat its name.
@@ -73,10 +72,11 @@ function causeItem(cause, picture, detail) {
   const mark = isOutage ? badge("bad", "Outage") : badge(head.kind === "split_brain_possible" ? "bad" : "warn", "Problem");
   const kinds = [...groupBy(cause.consequences, (problem) => problem.kind).values()];
   const shown = kinds.flatMap((problems) => (detail ? problems : problems.slice(0, OF_A_KIND)));
-  const lines = shown.map((problem) => make("details", {}, make("summary", {}, problemLine(problem, picture, detail)), fixParagraph(problem.kind)));
+  const lines = shown.map((problem) => make("details", {}, make("summary", {}, problemLine(problem, picture, detail)), fixParagraph(fixOf(problem.kind))));
   if (cause.consequence_count > shown.length) lines.push(`and ${number(cause.consequence_count - shown.length)} more like these`);
+  const entry = RUNBOOK.find(({ heading }) => heading === "RegentRegionLost");
   return box("cause",
-    problemItem(head.kind, mark, [problemLine(head, picture, detail)]),
+    problemItem(head.kind, mark, [problemLine(head, picture, detail)], isOutage ? fixParagraph({ entry, text: entry.blocks[1] }) : null),
     command && box("next", condition ? `If ${condition}, run:` : "Run:", make("pre", {}, command)),
     lines.length ? box("consequences", lines) : null);
 }

@@ -87,6 +87,7 @@ function roleOf(instance, group) {
   const isEdge = instance.role === "standby" && instance.tags.no_promote && instance.tags.replicate_from;
   const role = isEdge ? "edge" : instance.role;
   const isReplaced = role === "primary" && instance.name !== group.decided_primary;
+  if (role === "primary" && !isReplaced && !isHeard(instance) && group.writes === "unknown") return "primary, silent";
   return isHeard(instance) && !isReplaced ? role : `was ${role}`;
 }
 
