@@ -238,11 +238,12 @@ async fn attend(
 
 /// Tells a node that has given up this region what a rejoin would discard. After a failure, the node asks again.
 async fn report_divergence(inquiry: Inquiry, node: Channel, receivers: &Receivers) {
+    let group = inquiry.group.to_string();
     let ticket = inquiry.ticket;
     let (answer, answered) = oneshot::channel();
     let _ = receivers.inquiries.send((inquiry, answer)).await; // a failure drops `answer`
     let Ok(divergence) = answered.await else { return };
-    let request = ReportDivergenceRequest { ticket, divergence: Some(divergence.into()) };
+    let request = ReportDivergenceRequest { group, ticket, divergence: Some(divergence.into()) };
     let mut client = RecoveryClient::new(node);
     if let Ok(Err(status)) = tokio::time::timeout(LINK_PATIENCE, client.report_divergence(request)).await {
         warn_rarely(format!(

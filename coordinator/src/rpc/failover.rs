@@ -120,7 +120,8 @@ impl Recovery for Service {
         request: Request<v1::ReportDivergenceRequest>,
     ) -> Reply<v1::RecoveryResponse> {
         let permit = Permit::of(&request)?;
-        let v1::ReportDivergenceRequest { ticket, divergence } = request.into_inner();
+        let v1::ReportDivergenceRequest { group, ticket, divergence } = request.into_inner();
+        permit.allow([&name::<GroupName>("group", group)?])?;
         let divergence = api::Divergence::try_from(divergence.unwrap_or_default())?;
         permit.allow([&divergence.group])?;
         permit.allow_instance(&divergence.instance)?;

@@ -62,7 +62,7 @@ pub struct RejoinPlan {
 pub struct Divergence {
     pub group: GroupName,
     pub instance: InstanceName,
-    /// Includes the test commits of the agent.
+    /// Can include a few of Regent's own.
     pub commits: u64,
     pub bytes: u64,
     /// Its transaction id and time, for people.
