@@ -15,7 +15,6 @@ use regent_core::log::review::{Consent, Difference};
 use regent_core::log::state::Group;
 use regent_core::message::Role;
 use regent_proto::api::{GroupStatus, InstanceStatus};
-use regent_runtime::version;
 use regent_status::view::GroupView;
 use regent_status::words;
 use std::time::Duration;
@@ -209,8 +208,8 @@ impl PlannedChange<'_, '_> {
             let request =
                 Request::Propose { source: source.clone(), plan: plan.clone(), consent: consent.clone() };
             group = match self.client.repair(&group.name, request).await {
-                Err(error) if is_from_old_node(&error) => {
-                    Box::pin(self.replace_with_old_nodes(&group.name, source, plan, &consent)).await?
+                Err(error) if is_from_old_release(&error) => {
+                    Box::pin(self.replace_without_review(&group.name, source, plan, &consent, &error)).await?
                 }
                 answer => answer?,
             };
@@ -219,29 +218,28 @@ impl PlannedChange<'_, '_> {
         self.follow_repair(group, &Goal::Replacement(ticket), wait).await
     }
 
-    /// While a node is of release 1.0.0, the log cannot hold a review. The question comes first then, and the source
-    /// itself refuses every unexpected difference.
-    async fn replace_with_old_nodes(
+    /// While a node or the source is of release 1.0.0, the log gets no review, so the question comes first.
+    async fn replace_without_review(
         &mut self,
         group: &GroupName,
         source: InstanceName,
         plan: Plan,
         consent: &Consent,
+        refusal: &Error,
     ) -> Result<Group, Failure> {
-        if !consent.allowed.is_empty() {
-            return Err(Failure::Refused("not every node knows --allow: first upgrade regentd".to_owned()));
-        }
-        let overview = self.client.overview(std::slice::from_ref(group)).await?;
-        let release =
-            overview.processes.get(group).and_then(|processes| processes.agent_versions.get(&source));
-        if release.is_none_or(|release| !can_compare(release)) {
-            return Err(Failure::Refused(format!(
-                "the new database could not be compared with the live one: first upgrade regent-agent of {source} to {}",
-                version::RELEASE
-            )));
-        }
-        let note = "Not every node is upgraded, so no result is shown first. An unexpected difference is still refused.";
-        self.confirm(note, &(), Confirmation { dry_run: false, yes: consent.is_confirmed })?;
+        let warning = if matches!(refusal, Error::Outdated { instances, .. } if instances.contains(&source)) {
+            format!(
+                "Warning: the agent of {source} is not upgraded, so NOTHING is compared with the live group."
+            )
+        } else if consent.allowed.is_empty() {
+            format!(
+                "Warning: not every node is upgraded, so no result is shown first. Unless the agent of {source} is \
+                 upgraded, NOTHING is compared with the live group."
+            )
+        } else {
+            return Err(Failure::Refused(format!("--allow needs all nodes upgraded: {refusal}")));
+        };
+        self.confirm(&warning, &(), Confirmation { dry_run: false, yes: consent.is_confirmed })?;
         Ok(self.client.repair(group, Request::Replace { source, plan }).await?)
     }
 
@@ -267,7 +265,7 @@ impl PlannedChange<'_, '_> {
 
     async fn cancel_replacement(&mut self, name: &GroupName, is_upgrade: bool) -> Outcome {
         let group = match self.client.repair(name, Request::Cancel { is_upgrade }).await {
-            Err(error) if is_from_old_node(&error) => {
+            Err(error) if is_from_old_release(&error) => {
                 let repairs = self.client.repairs(name).await?.repairs;
                 if let Some(why) =
                     repairs.active().and_then(|active| active.objection_to_cancel(name, is_upgrade))
@@ -355,18 +353,9 @@ impl PlannedChange<'_, '_> {
     }
 }
 
-/// A node of 1.0.0 calls an unknown action invalid. An upgraded leader names such nodes.
-fn is_from_old_node(error: &Error) -> bool {
-    match error {
-        Error::Invalid { .. } => true,
-        Error::Outdated { instances, .. } => instances.is_empty(),
-        _ => false,
-    }
-}
-
-/// Old nodes tell an agent's release, but not its level.
-fn can_compare(release: &str) -> bool {
-    release == version::RELEASE || !(release.starts_with("0.") || release == "1.0.0")
+/// A node of 1.0.0 calls an unknown action invalid. An upgraded leader names the old nodes or agents.
+fn is_from_old_release(error: &Error) -> bool {
+    matches!(error, Error::Invalid { .. } | Error::Outdated { .. })
 }
 
 fn is_heard(instance: &InstanceStatus) -> bool {

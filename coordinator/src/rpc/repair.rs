@@ -32,16 +32,7 @@ impl Repairs for Service {
         match self.turn_to(request, <(GroupName, repair::Request)>::try_from, Peers::repairs).await? {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.repair(request).await),
             Turn::Here((group, request), deadline) => {
-                let request = self.with_review(request);
-                match &request {
-                    repair::Request::Reinit(_) => {
-                        self.expect_repairing_agents(self.group(&group)?, None).await?
-                    }
-                    repair::Request::Replace { source, .. } | repair::Request::Propose { source, .. } => {
-                        self.expect_repairing_agents(self.group(&group)?, Some(source.clone())).await?;
-                    }
-                    _ => {}
-                }
+                let request = self.fit_to_releases(self.group(&group)?, request).await?;
                 reply(self.write_repair(&group, Step::Request(request), deadline).await?)
             }
         }
@@ -69,15 +60,34 @@ impl Repairs for Service {
 }
 
 impl Service {
-    /// The command of 1.0.0 has asked its question already.
-    fn with_review(&self, request: repair::Request) -> repair::Request {
-        match request {
-            repair::Request::Replace { source, plan } if self.raft.lowest_level() >= Level::EIGHTH => {
-                let consent = Consent { is_confirmed: true, ..Consent::default() };
-                repair::Request::Propose { source, plan, consent }
+    /// Refuses what an agent would not obey. The command of 1.0.0, which has asked its question already, gets a review
+    /// where that is possible.
+    async fn fit_to_releases(
+        &self,
+        group: Group,
+        request: repair::Request,
+    ) -> Result<repair::Request, Status> {
+        match &request {
+            repair::Request::Propose { source, .. } => {
+                self.expect_repairing_agents(group, Some(source.clone())).await?
             }
-            other => other,
+            repair::Request::Replace { source, plan } => {
+                let can_review =
+                    self.expect_repairing_agents(group.clone(), Some(source.clone())).await.is_ok();
+                if can_review && self.raft.lowest_level() >= Level::EIGHTH {
+                    let consent = Consent { is_confirmed: true, ..Consent::default() };
+                    return Ok(repair::Request::Propose {
+                        source: source.clone(),
+                        plan: plan.clone(),
+                        consent,
+                    });
+                }
+                self.expect_repairing_agents(group, None).await?;
+            }
+            repair::Request::Reinit(_) => self.expect_repairing_agents(group, None).await?,
+            _ => {}
         }
+        Ok(request)
     }
 
     async fn expect_repairing_agents(

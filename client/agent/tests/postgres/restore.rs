@@ -138,6 +138,16 @@ async fn a_target_is_reached_or_named_as_missed() {
     assert_eq!(site.unexpected(&early).await, [Difference::MissedTarget]);
     assert_eq!(site.unexpected(&first).await, []);
     assert_eq!(site.unexpected(&restore_of(&site.bench.path("first"), None)).await, [Difference::MissingWal]);
+
+    // A switchover takes the timeline number of both recoveries. That matters only for one that has filled a WAL file.
+    fs::write(site.archive.join("00000002.history"), "1\t0/9000000\tno recovery target specified\n").unwrap();
+    let mut inspection = as_ordinary_user("sh");
+    inspection.args(["-c", "echo 'select pg_switch_wal()' | \"$0\" --single -D \"$1\" postgres"]);
+    inspection.arg(program(&site.server, "postgres")).arg(site.bench.path("early"));
+    assert!(inspection.output().unwrap().status.success());
+    let error = site.compare(&early, 1).await.unwrap_err();
+    assert!(error.to_string().contains("timeline 2 of its own"), "{error}");
+    assert_eq!(site.unexpected(&first).await, []);
     site.install(&first).await;
     assert_eq!(count(&site.server).await, 0);
     archived(&site.server, 4).await;

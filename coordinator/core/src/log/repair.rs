@@ -45,7 +45,7 @@ pub struct Replacement {
     pub awaited: BTreeSet<InstanceName>,
     /// Why it has failed, or why the last attempt to install did.
     pub failure: Option<String>,
-    /// `None` if it began while a node was of release 1.0.0: it is confirmed, and only the source sees the review.
+    /// `None` if it began with a node or a source of release 1.0.0: it is confirmed, and the log gets no review.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consent: Option<Consent>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -18,7 +18,7 @@ pub struct Live {
     pub instance: String,
     pub is_primary: bool,
     pub wal: Wal,
-    /// The archive should have all WAL files that begin below this.
+    /// If it is the primary, the archive should have all WAL files that begin below this.
     pub archived: Lsn,
 }
 
@@ -96,10 +96,6 @@ impl ArchiveEnd {
             Some(live) if live.is_primary && self.wanted < live.archived => {
                 format!("according to {} the archive should reach {}", live.instance, live.archived)
             }
-            Some(live) if live.can_judge(reached) && self.wanted < live.archived => format!(
-                "{} has complete files up to {}, which the lost primary may never have archived",
-                live.instance, live.archived
-            ),
             _ if self.has_later => "the archive has later WAL".to_owned(),
             _ if self.is_unverified => "the archive does not return the file before it either".to_owned(),
             _ => return None,
