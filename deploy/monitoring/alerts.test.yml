@@ -114,6 +114,23 @@ tests:
           - { labels: '{alertname="RegentNoMajority"}', value: 1 }
           - { labels: '{alertname="RegentWritesStopped", kind="failover_needed", group="orders"}', value: 1 }
 
+  - name: an unfenced region and a node without data alert, and unknown writes only without a working primary
+    interval: 1m
+    input_series:
+      - *members
+      - { series: 'regent_node_problem_details{cluster="prod", kind="split_brain_possible", group="orders"}', values: 1+0x30 }
+      - { series: 'regent_node_problem_details{cluster="prod", kind="node_without_data", about_node="3"}', values: 1+0x30 }
+      - { series: 'regent_node_problem_details{cluster="prod", kind="writes_unknown", group="orders"}', values: 1+0x30 }
+      - { series: 'regent_node_problem_details{cluster="prod", kind="writes_unknown", group="users"}', values: 1+0x30 }
+      - { series: 'regent_agent_primary{cluster="prod", group="orders", name="a"}', values: 1+0x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="RegentFenceMissing", kind="split_brain_possible", group="orders"}', value: 1 }
+          - { labels: '{alertname="RegentNodeTrouble", kind="node_without_data", node="3"}', value: 1 }
+          - { labels: '{alertname="RegentWritesStopped", kind="writes_unknown", group="users"}', value: 1 }
+
   - name: failovers, lost commits, pauses and lag name their group
     interval: 1m
     input_series:
