@@ -75,9 +75,7 @@ impl Login {
         let is_peer = startup.mentions(peers::PARAMETER);
         let role = if is_peer { ROLE.as_bytes() } else { startup.user() }.to_vec();
         let delay = self.group.shared.throttle.locked().delay(self.address, &role, now());
-        if !delay.is_zero() {
-            sleep(delay).await;
-        }
+        self.group.shared.places.delay(delay).await?;
         let outcome = if is_peer {
             self.authenticate(&mut client, &startup, self.settings.verifier.clone()).await.map(|_| None)
         } else {
@@ -94,7 +92,7 @@ impl Login {
                 client.send(&scram::request(scram::OK, &[])).await.ok().map(|()| Visitor::Peer(client))
             }
             Err(Failure::Refused(error)) => {
-                sleep(self.note_failure(&role, &error)).await;
+                self.group.shared.places.delay(self.note_failure(&role, &error)).await?;
                 self.refuse(client, error).await;
                 None
             }

@@ -52,8 +52,17 @@ impl Places {
         }
     }
 
+    /// Delays a login after failures. `None` if others need its place before that time has passed.
+    pub async fn delay(&self, time: Duration) -> Option<()> {
+        (time.is_zero() || timeout(time, self.until_full()).await.is_err()).then_some(())
+    }
+
     async fn until_needed(&self) {
         sleep(SHORT_PATIENCE).await;
+        self.until_full().await;
+    }
+
+    async fn until_full(&self) {
         drop(self.queues.subscribe().wait_for(|queues| *queues > 0).await);
     }
 }

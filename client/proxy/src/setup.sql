@@ -24,10 +24,9 @@ DROP FUNCTION IF EXISTS regent_proxy.verifier(bytea);
 -- Access to the server's files or programs is enough for that, and before PostgreSQL 16 CREATEROLE can grant it.
 CREATE FUNCTION regent_proxy.verifier(role_name bytea) RETURNS text
 LANGUAGE sql STABLE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT login.rolpassword FROM pg_authid login
+    SELECT CASE WHEN login.rolvaliduntil < now() THEN 'expired' ELSE login.rolpassword END FROM pg_authid login
     WHERE login.rolname = convert_from(role_name, getdatabaseencoding())::name
       AND login.rolcanlogin AND login.rolpassword LIKE 'SCRAM-SHA-256$%'
-      AND (login.rolvaliduntil < now()) IS NOT TRUE
       AND NOT EXISTS (
           SELECT FROM pg_authid other
           WHERE (other.rolsuper OR other.rolreplication

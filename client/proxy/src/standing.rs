@@ -47,7 +47,8 @@ impl Standing {
                 return Err(error);
             }
         }
-        let is_expired = rows.get(1).is_some_and(|row| row == "t");
+        let is_expired =
+            rows.first().is_some_and(|row| row == "expired") || rows.get(1).is_some_and(|row| row == "t");
         Ok(Standing {
             verifier: if is_expired { None } else { rows.first().and_then(|row| Verifier::parse(row)) },
             is_expired,

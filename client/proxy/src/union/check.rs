@@ -12,7 +12,7 @@ use tokio::time::timeout;
 /// The proxy logs in as its own role with a password, so that salt may differ.
 const VERIFIERS: &str = "SELECT verifier || ' ' || quote_ident(rolname) \
     FROM pg_roles, regent_proxy.verifier(convert_to(rolname, getdatabaseencoding())) AS verifier \
-    WHERE verifier IS NOT NULL AND rolname <> current_user";
+    WHERE verifier <> 'expired' AND rolname <> current_user";
 
 pub(crate) async fn check(union: &UnionName, routes: &UnionRoutes, settings: &Settings) -> Vec<Finding> {
     let mut findings = vec![Ok(format!("union {union}: database {}, home {}", routes.database, routes.home))];

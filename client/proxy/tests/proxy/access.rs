@@ -9,6 +9,7 @@ use regent_pgwire::login::{Method, ask_method};
 use regent_pgwire::wire::Wire;
 use regent_proxy::{Config, EXAMPLES, setup_sql};
 use std::time::{Duration, Instant};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 const CLIENTS: &str = "192.0.2.0/24";
@@ -71,6 +72,24 @@ async fn an_expired_password_is_refused_under_trust_even_with_the_released_setup
     for port in [STRONG, CAUSAL, EVENTUAL] {
         assert_eq!(code(lab.log_in(port, "").await), "ok");
     }
+    lab.admin(0, &setup_sql(None)).await;
+    lab.admin(0, "ALTER ROLE app VALID UNTIL '2020-01-01'").await;
+    proxy.expect(LOCAL, "", WRONG).await;
+}
+
+#[tokio::test]
+async fn slowed_logins_keep_nobody_out() {
+    let lab = Lab::start(&[]).await;
+    let proxy = Program::local(&lab, "").await;
+    futures::future::join_all((0..8).map(|_| proxy.expect(LOCAL, "user=nobody", WRONG))).await;
+    let mut guessers = Vec::new();
+    // With a place for each delay and for each silence after it, these would outlast psql's patience.
+    for _ in 0..400 {
+        let mut stream = TcpStream::connect((LOCAL, proxy.port)).await.unwrap();
+        stream.write_all(&startup(&[("user", "nobody")])).await.unwrap();
+        guessers.push(stream);
+    }
+    proxy.expect(LOCAL, "", ADMITTED).await;
 }
 
 #[tokio::test]
