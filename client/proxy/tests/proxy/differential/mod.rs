@@ -264,6 +264,8 @@ impl Pair {
         if excuses.is_cut_in_flight && self.block == Block::Open {
             self.block = Block::Exposed;
         }
+        // A client that rolls back gets no error for its lost transaction.
+        self.has_lost_work |= self.block == Block::Exposed;
         self.has_set = self.has_set && self.block != Block::None
             || has_text(std::slice::from_ref(request), &["SET", "RESET", "DISCARD"]);
         match answer.code.as_str() {
