@@ -5,7 +5,7 @@ use regent_test_support::skip;
 use tokio::sync::OnceCell;
 use tokio_postgres::{Client, NoTls};
 
-const SETTINGS: &str = "wal_level = logical\nshared_buffers = 32MB\nautovacuum = off";
+const SETTINGS: &str = "wal_level = logical\nshared_buffers = 32MB\nautovacuum = off\njit = off";
 
 pub struct Server {
     postgres: server::Server,

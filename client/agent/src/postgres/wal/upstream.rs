@@ -51,7 +51,7 @@ const REPORT: &str = "regent flushed ";
 const SEND_NOTICES: &str = "set client_min_messages = notice; set statement_timeout = 0; \
     set default_transaction_isolation = 'read committed'";
 /// The same for a question. As an option of the connection, it costs no round trip.
-const OPTIONS: &str = "-c default_transaction_isolation=read\\ committed";
+const OPTIONS: &str = "-c default_transaction_isolation=read\\ committed -c jit=off";
 
 const QUESTION: &str = "select system_identifier, pg_is_in_recovery(), \
     case when pg_is_in_recovery() then lpad(to_hex(timeline_id), 8, '0') \
