@@ -73,6 +73,6 @@ fn run(Options { names, every_level, seen, remember }: &Options) -> anyhow::Resu
     let asked = asked.into_iter().chain(flags).collect::<Vec<_>>().join(" ");
     anyhow::bail!(
         "no rule can be switched off in this build; run\n    \
-         cargo run --bin regent-mutants --features regent-mutants/mutants -- {asked}"
+         cargo run --profile test --bin regent-mutants --features regent-mutants/mutants -- {asked}"
     )
 }

@@ -130,7 +130,7 @@ impl WrongBuild {
         ensure!(
             possible,
             "{name} needs a build in which rules can be switched off; run\n    \
-             cargo build --workspace --bins --features regent-chaos/mutants"
+             cargo build --workspace --bins --profile test --features regent-chaos/mutants"
         );
         Ok(build)
     }
