@@ -12,7 +12,8 @@ fn flushing(event: agent::Event) -> (Agent, Renewal) {
     let (mut agent, mut effects) = in_office(primary());
     effects.extend(agent.step(agent::Event::Linked(NodeId(1)), at(50)));
     let mut last = agent.step(event, at(60));
-    last.truncate(last.iter().position(|effect| matches!(effect, agent::Effect::Persist(_))).unwrap());
+    let persist = last.iter().position(|effect| matches!(effect, agent::Effect::Persist(_)));
+    last.truncate(persist.expect("the event changes durable state"));
     let mut renewal = Renewal::default();
     effects.iter_mut().chain(&mut last).for_each(|effect| renewal.follow(effect));
     (agent, renewal)
