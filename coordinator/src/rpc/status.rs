@@ -403,7 +403,9 @@ mod tests {
         let mut state = begun();
         let said = |state: &State, after_start: Duration| {
             let seen = status(&Knowledge::of(state.clone()), &[group()], Time::ZERO + after_start);
-            seen.groups[0].troubles.iter().filter(|trouble| trouble.contains("does not report")).count()
+            let about_instances =
+                seen.groups[0].troubles.iter().filter_map(|trouble| trouble.split_once(' '));
+            about_instances.filter(|(_, rest)| rest.starts_with("does not report")).count()
         };
         assert_eq!(said(&state, LINKING - Duration::from_nanos(1)), 0, "its agent may be about to connect");
         assert_eq!(said(&state, LINKING), 1, "b; a is the primary");
