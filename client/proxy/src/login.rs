@@ -92,7 +92,7 @@ impl Login {
                 client.send(&scram::request(scram::OK, &[])).await.ok().map(|()| Visitor::Peer(client))
             }
             Err(Failure::Refused(error)) => {
-                self.group.shared.places.delay(self.note_failure(&role, &error)).await?;
+                self.group.shared.places.delay(self.note_failure(&role, &error)).await;
                 self.refuse(client, error).await;
                 None
             }
