@@ -85,6 +85,7 @@ async fn play(seeds: impl Iterator<Item = u64>) {
             unconfirmed: Vec::new(),
             has_lost_work: false,
             has_set: false,
+            may_end: false,
             log: Vec::new(),
         };
         let mut result = pair.play(seed, &mut lab, &cutter).await;
@@ -164,6 +165,8 @@ struct Pair {
     has_lost_work: bool,
     /// The outcome of a commit that changes the session is unknown.
     has_set: bool,
+    /// The last request with a statement text has one that ends a block. A later request may execute it.
+    may_end: bool,
     log: Vec<String>,
 }
 
@@ -268,6 +271,13 @@ impl Pair {
         self.has_lost_work |= self.block == Block::Exposed;
         self.has_set = self.has_set && self.block != Block::None
             || has_text(std::slice::from_ref(request), &["SET", "RESET", "DISCARD"]);
+        let ends = request.iter().filter_map(|message| match message {
+            Message::Query(text) | Message::Parse(_, text) => {
+                Some(text.contains("COMMIT") || text.contains("ROLLBACK"))
+            }
+            _ => None,
+        });
+        self.may_end = ends.max().unwrap_or(self.may_end);
         match answer.code.as_str() {
             "40001" => {
                 let has_partial_answer = answer.messages.len() > 2;
@@ -275,6 +285,10 @@ impl Pair {
                 require(
                     is_excused || matches!(self.block, Block::Exposed | Block::Lost),
                     "a needless 40001",
+                )?;
+                require(
+                    self.block == Block::None || self.may_end || answer.status != Some('I'),
+                    "a lost transaction ended without its client",
                 )?;
                 self.lose(request, answer).await;
                 return Ok(());
