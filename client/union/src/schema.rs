@@ -19,6 +19,7 @@ const MIGRATIONS: &[&str] = &[
     include_str!("../sql/migrations/3.sql"),
     include_str!("../sql/migrations/4.sql"),
     include_str!("../sql/migrations/5.sql"),
+    include_str!("../sql/migrations/6.sql"),
 ];
 
 /// A serial key must have room for this many rows in each region.
@@ -36,6 +37,7 @@ const LOCK: &str = include_str!("../sql/lock.sql");
 const FUNCTIONS: &[&str] = &[
     LOCK,
     include_str!("../sql/schema.sql"),
+    include_str!("../sql/formats.sql"),
     include_str!("../sql/rules.sql"),
     include_str!("../sql/losses.sql"),
     include_str!("../sql/shape.sql"),
@@ -91,6 +93,7 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/members/salvage.sql"),
     include_str!("../sql/check/inspect.sql"),
     include_str!("../sql/check/compare.sql"),
+    include_str!("../sql/problems.sql"),
     include_str!("../sql/report.sql"),
     include_str!("../sql/guard.sql"),
 ];

@@ -3,11 +3,19 @@
 use crate::regions::{ALL, Kind, Mutant, Regions, answer};
 use crate::server::Server;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-static FILES: LazyLock<[String; 6]> = LazyLock::new(|| {
-    ["cases.txt", "batches.txt", "members.txt", "storage.txt", "home.txt", "schema.txt"].map(read)
+/// `migrations.txt` has another format.
+static FILES: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let entries = std::fs::read_dir(format!("{}/tests/merging", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let names = BTreeSet::from_iter(entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()));
+    names
+        .iter()
+        .filter(|name| name.ends_with(".txt") && *name != "migrations.txt")
+        .map(|name| read(name))
+        .collect()
 });
 
 #[derive(Clone, Copy)]
@@ -34,7 +42,10 @@ fn cases() -> Vec<Case> {
                 "recommended" => Kind::Recommended,
                 "plain" => Kind::Plain,
                 "format 1" => Kind::Format1,
-                _ => panic!("case `{name}`: `{word}` is not one of recommended, plain and format 1"),
+                "format 2" => Kind::Format2,
+                _ => {
+                    panic!("case `{name}`: `{word}` is not one of recommended, plain, format 1 and format 2")
+                }
             };
             cases.push(Case { name, kind, lines });
         }
@@ -187,7 +198,7 @@ async fn play_all(cases: impl Iterator<Item = Case>) -> Vec<String> {
 }
 
 /// What each does wrong, and the case that has to notice it.
-const MUTANTS: [(&str, Mutant, &str); 32] = [
+const MUTANTS: &[(&str, Mutant, &str)] = &[
     (
         "rows are applied as superuser",
         ["owner_clause", "shared.policy is not null", "false"],
@@ -348,7 +359,7 @@ const MUTANTS: [(&str, Mutant, &str); 32] = [
 
 #[tokio::test]
 async fn each_wrong_rule_is_noticed() {
-    notice_all(&MUTANTS).await;
+    notice_all(MUTANTS).await;
 }
 
 pub async fn notice_all(mutants: &[(&str, Mutant, &str)]) {

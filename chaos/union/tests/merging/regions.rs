@@ -21,6 +21,8 @@ pub type Mutant = [&'static str; 3];
 pub enum Kind {
     /// As after `union create --from`: batches, all tables at once, home decides constraints, and deletes win.
     Recommended,
+    /// The same while an instance of 1.0.0 is left.
+    Format2,
     /// Batches, and a plain `union share TABLE` for each table.
     Plain,
     /// Such tables with single states, as in 0.3.0, until [`Regions::switch`].
@@ -68,7 +70,7 @@ fn parse_rules(words: &str) -> Rules {
 
 impl Region {
     async fn has_batches(&self) -> bool {
-        answer(&self.worker, "select format from regent.membership").await == "2"
+        answer(&self.worker, "select format >= 2 from regent.membership").await == "t"
     }
 
     pub async fn connect(server: &Server, name: String) -> Region {
@@ -191,7 +193,7 @@ impl<'a> Regions<'a> {
     pub async fn share_tables(&mut self, tables: &[(&str, &str)]) -> Result<(), Error> {
         const OTHERS: &str = "select regent.full_name(relation) from regent.shareable_tables() as relation
             where relation not in (select regent.named_relation(unnest($1::text[])))";
-        if self.kind != Kind::Recommended {
+        if matches!(self.kind, Kind::Plain | Kind::Format1) {
             for (table, rules) in tables {
                 self.share_plain(table, parse_rules(rules)).await?;
             }
@@ -297,6 +299,9 @@ impl<'a> Regions<'a> {
         for region in self.regions.values() {
             region.agent.prepare_for_batches().await.unwrap();
             assert_eq!(answer(region.agent.client(), statements).await, "t");
+            if self.kind != Kind::Format2 {
+                region.worker.batch_execute("update regent.membership set format = 3").await.unwrap();
+            }
         }
     }
 

@@ -1,0 +1,1 @@
+-- Format 3. docs/internals/protocol/union.md says what it changes.
