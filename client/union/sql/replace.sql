@@ -23,20 +23,23 @@ begin
             array[{{stamps}}]::bigint[] as stamps, array[{{records}}]::jsonb[] as records, state -> 'o' as overwrites, state -> 'to' as successor
         from (select places, states -> last_place as state from grouped offset 0) as newest offset 0
     ), judged as materialized (
-        select i.*, s.xmin as shadow_version, s.ctid as shadow_place, s.ctid is not null or i.vector ? '0.0' and exists (select from {{table}} t where {{row_of_state}}) as has_row,
+        select i.*, s.xmin as shadow_version, s.ctid as shadow_place,
+            s.ctid is not null or i.vector ? '0.0' and exists (select from {{table}} t where {{row_of_state}} offset 0) as has_row,
             (i.overwrites is not null and coalesce(i.deleted = i.vector, true) and case
                 when s.ctid is null then (i.deleted is null or i.vector ? '0.0')
                     and array_position(i.stamps, null) is null {{are_maps_plain}}
                 else s.generation = i.generation and s.deleted is null and s.overwrites is not null and i.vector @> (s.vector - writer)
                     and (i.vector -> writer > coalesce(s.vector -> writer, '0') or i.deleted = s.vector) {{covers_stamps}}{{are_maps_plain}}
             end{{keeps_identities}}) is true as is_covering
-        from (select *, {{typed_key}} from unpacked offset 0) as i left join regent.shadow_{{n}} s on {{shadow_of_state}}
+        from (select *, {{typed_key}} from unpacked offset 0) as i
+        -- `offset 0` forces a lookup by key. If ANALYZE has found a table empty, a join would read all of it for each state.
+        left join lateral (select s.*, s.xmin, s.ctid from regent.shadow_{{n}} s where {{shadow_of_state}} offset 0) as s on true
     ), covering as not materialized (
         select * from judged where is_covering
     ), updated_rows as (
         {{update_all}}
     ), deleted_rows as (
-        delete from {{table}} t using covering i where i.has_row and i.deleted is not null and {{row_of_state}} returning 1
+        delete from {{table}} t using covering i where i.has_row and i.deleted is not null and {{lookup_of_state}} returning 1
     ), inserted_rows as (
         insert into {{table}} ({{columns}}) overriding system value select {{values}} from covering i where not i.has_row and i.deleted is null
     ), updated_shadows as (

@@ -49,7 +49,12 @@ begin
         'key_of_row', regent.texts_of('t', key),
         'key_of_shadow', format('jsonb_object(array[%s], array[%s])', regent.list(key, '@name'), regent.list(key, 's.k@place::text collate "default"')),
         'key_is_respelled', regent.differ('changed', 'former', key),
-        'key_has_changed', regent.differ('new', 'old', key)
+        'key_has_changed', regent.differ('new', 'old', key),
+        -- For joins. With a plain `=`, the planner may read the whole index of a table that ANALYZE has found empty.
+        'lookup_of_state', array_to_string(array(
+            select regent.list(array[f], 't.@column @equals '
+                || case typcategory when 'A' then 'i.k@place' else 'any (array[i.k@place])' end)
+            from unnest(key) as f join pg_type t on t.oid = base_type::regtype order by place), ' and ')
     ) || (
         select jsonb_object_agg(subject || '_of_' || source, regent.list(key, own || ' @equals ' || other, ' and '))
         from (values ('row', 't.@column'), ('shadow', 's.k@place')) as subjects (subject, own), (values
@@ -111,7 +116,7 @@ begin
                 insert into {{table}} ({{columns}}) overriding system value select {{merged_values}} from gone;
             else ' || statement || ' end if;' end, fillings),
         'update_all', regent.fill(format(case when cardinality(settable) = 0 then 'select from {{table}} t, covering i where %s'
-            else 'update {{table}} t set {{from_state}} from covering i where %s returning 1' end, 'i.has_row and i.deleted is null and {{row_of_state}}'), fillings),
+            else 'update {{table}} t set {{from_state}} from covering i where %s returning 1' end, 'i.has_row and i.deleted is null and {{lookup_of_state}}'), fillings),
         'keeps_identities', regent.list(identities, ' and (i.stamps[@place] = coalesce(s.stamps[@place], 1) or s.ctid is null and not i.vector ? ''0.0'')', ''));
 end $$;
 
