@@ -36,6 +36,7 @@ static ProcessUtility_hook_type next_ProcessUtility = NULL;
 static object_access_hook_type prev_object_access = NULL;
 
 static bool replicates_ddl = true;
+static int	union_format = 3;
 static bool is_capturing = false;
 
 /* The first relation that the captured statement has created. */
@@ -238,6 +239,10 @@ ddl_hooks(void)
 							 "This gate replicates the schema changes of a union.",
 							 NULL, &replicates_ddl, true, PGC_INTERNAL,
 							 GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
+	DefineCustomIntVariable("regent.union_format",
+							"The highest format of a union that this gate supports.",
+							NULL, &union_format, union_format, union_format, union_format, PGC_INTERNAL,
+							GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
 	next_ProcessUtility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
 	ProcessUtility_hook = ddl_ProcessUtility;
 	prev_object_access = object_access_hook;

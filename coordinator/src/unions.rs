@@ -31,6 +31,7 @@ pub struct UnionAgents {
 struct Agent {
     instance: InstanceName,
     level: Level,
+    gate_format: Option<i16>,
     queue: mpsc::Sender<ToUnionAgent>,
     /// The id of the union, the version and the format of the last orders that it was sent.
     ordered: Option<(u64, u64, i16)>,
@@ -53,6 +54,7 @@ impl UnionAgents {
         let agent = Agent {
             instance,
             level,
+            gate_format: None,
             queue,
             ordered: None,
             report: None,
@@ -77,6 +79,11 @@ impl UnionAgents {
         let Some(agent) = agents.get_mut(group).and_then(|streams| streams.get_mut(&stream)) else { return };
         match message {
             FromUnionAgent::Report(report) => agent.report = Some((clock::now(), Arc::new(report))),
+            FromUnionAgent::GateFormat(format) => {
+                if agent.gate_format.replace(format) != Some(format) {
+                    self.attached.notify_one();
+                }
+            }
             FromUnionAgent::Answer(number, answer) => {
                 if let Some(caller) = agent.open_questions.remove(&number) {
                     // The caller may have given up.
@@ -132,7 +139,8 @@ impl UnionAgents {
             let mut agents = self.agents.locked();
             for group in union.groups() {
                 let readable_format = readable_format(state, group, |instance| {
-                    Some(agents.get(group)?.values().rfind(|agent| agent.instance == *instance)?.level)
+                    let agent = agents.get(group)?.values().rfind(|agent| agent.instance == *instance)?;
+                    Some((agent.level, agent.gate_format))
                 });
                 let present = Some((union.id, version(state, union), readable_format));
                 let streams = agents.get_mut(group).into_iter().flat_map(BTreeMap::values_mut);

@@ -2,6 +2,7 @@
 //! for that, but the change does not depend on it.
 
 mod check;
+mod cures;
 mod members;
 mod rejected;
 mod tables;
@@ -91,6 +92,10 @@ pub enum UnionCommand {
         #[arg(long, conflicts_with = "case")]
         all: bool,
     },
+    /// Correct a table or sequence that an earlier release has shared, if the status names it.
+    Convert(cures::Convert),
+    /// Cure a schema change that keeps failing in one region.
+    Resume(cures::Resume),
     /// Add regions while the others write. Copies roles, schema and rows.
     Add(members::Add),
     /// Remove a region. It keeps its rows, and refuses writes.
@@ -255,6 +260,8 @@ pub async fn run(
         UnionCommand::Rejected { union, case } => run.list_rejected(&union, case).await,
         UnionCommand::Restore(restore) => run.restore(restore).await,
         UnionCommand::Dismiss { union, case, all } => run.dismiss(&union, case, all).await,
+        UnionCommand::Convert(convert) => run.convert(convert).await,
+        UnionCommand::Resume(resume) => run.resume(resume).await,
         UnionCommand::Add(add) => Box::pin(run.add(add)).await,
         UnionCommand::Remove(remove) => run.remove(remove).await,
         UnionCommand::Home(home) => run.move_home(home).await,
@@ -295,7 +302,7 @@ impl<'b> Run<'_, 'b> {
         let is_linked = |status: &UnionOverview| {
             in_all_regions(status, |report| {
                 report.links.iter().all(LinkReport::is_whole) && !report.links.is_empty()
-            })
+            }) && has_switched(status)
         };
         let Some(status) = self.until(&union.name, wait, "not all its links work", is_linked).await? else {
             return Ok(Exit::Open);
@@ -561,6 +568,12 @@ fn expect_upgraded(overview: &UnionOverview) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Whether every region sends the highest format that all of them read.
+fn has_switched(overview: &UnionOverview) -> bool {
+    let common = overview.status.reports.values().map(|report| report.database.readable_format).min();
+    in_all_regions(overview, |report| Some(report.database.format) >= common)
+}
+
 fn has_one_schema(overview: &UnionOverview) -> bool {
     let newest = overview.status.reports.values().map(|report| report.database.schema_version).max();
     in_all_regions(overview, |report| Some(report.database.schema_version) == newest)
@@ -568,8 +581,14 @@ fn has_one_schema(overview: &UnionOverview) -> bool {
 
 fn is_settled(overview: &UnionOverview) -> bool {
     // No waiting ends these.
-    let lasting = [ProblemKind::UnionHazard, ProblemKind::UnionRejectedWrites];
+    let lasting = [
+        ProblemKind::UnionHazard,
+        ProblemKind::UnionRejectedWrites,
+        ProblemKind::UnionTableOutdated,
+        ProblemKind::UnionNumbersCollide,
+    ];
     overview.status.problems.iter().all(|problem| lasting.contains(&problem.kind))
         && in_all_regions(overview, Report::is_settled)
         && has_one_schema(overview)
+        && has_switched(overview)
 }

@@ -5,3 +5,30 @@
 create or replace function regent.has_format(wanted int) returns boolean language sql stable as $$
     select format >= wanted from regent.membership
 $$;
+
+create or replace function regent.all_read(wanted int) returns boolean language sql stable as $$
+    select m.readable_format >= wanted and not exists (
+        select from regent.sent left join regent.heard as h using (region) where ((h.view -> 'reads')::int >= wanted) is not true)
+    from regent.membership as m
+$$;
+
+create or replace function regent.enter_format_3() returns void language plpgsql as $$
+begin
+    update regent.membership set format = 3, readable_format = 3;
+end $$;
+
+-- Announces what this group reads, and switches to the highest format that all regions read. There is no way back.
+-- Returns whether this call has switched.
+create or replace function regent.switch_format(readable int) returns boolean language plpgsql as $$
+declare
+    former int := (select format from regent.membership);
+    oldest_table int := (select min(revision) from regent.shared);
+begin
+    if oldest_table < 3 then return false; end if;
+    if oldest_table < 6 then readable := least(readable, 2); end if;
+    update regent.membership set readable_format = greatest(readable, format) where readable_format <> greatest(readable, format);
+    -- A region that acknowledges batches has heard from all that they are ready, and sends nothing else any more.
+    if regent.all_read(2) or exists (select from regent.neighbor) then perform regent.switch_to_batches(); end if;
+    if former < 3 and regent.all_read(3) then perform regent.enter_format_3(); end if;
+    return regent.has_format(former + 1);
+end $$;

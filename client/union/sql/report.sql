@@ -35,6 +35,10 @@ begin
         'union_id', union_id,
         'region', regent.region(),
         'has_batches', regent.has_batches(),
+        'format', format,
+        'readable_format', readable_format,
+        -- A report has room for some only, so the kinds take turns.
+        'problems', array(select jsonb_build_array(kind, text) from regent.problems() order by row_number() over (partition by kind order by text), kind),
         'home', home,
         'shares_all', default_policy is not null,
         'schema_version', changes -> 'version',

@@ -4,8 +4,8 @@ use crate::{Database, Error};
 use tokio_postgres::SimpleQueryMessage;
 
 impl Database {
-    /// Announces the highest format that all instances of this group read, and switches to batches when every region
-    /// reads them. Returns whether this call has switched. It holds writers up for a moment.
+    /// Announces the highest format that all instances of this group read, and switches to it when every region
+    /// reads it. Returns whether this call has switched. It holds writers up for a moment.
     pub async fn switch_format(&self, readable: i16) -> Result<bool, Error> {
         self.is_true(&format!("select regent.switch_format({readable})")).await
     }

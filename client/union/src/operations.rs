@@ -33,6 +33,16 @@ impl Database {
         self.call("compare", &arguments.to_string()).await
     }
 
+    pub async fn convert(&self, arguments: &Value) -> Result<Value, Error> {
+        self.require_upgrade().await?;
+        self.call("convert", &arguments.to_string()).await
+    }
+
+    pub async fn resume(&self, arguments: &Value) -> Result<Value, Error> {
+        self.require_upgrade().await?;
+        self.call("resume", &arguments.to_string()).await
+    }
+
     pub(crate) async fn call(&self, function: &'static str, arguments: &str) -> Result<Value, Error> {
         json(
             &self.client,

@@ -124,7 +124,7 @@ impl Unions for Service {
         if operation.is_change() {
             self.group(&group)?.check_running().map_err(|paused| rejection(&paused))?;
         }
-        self.expect_agents(&group, Level::SEVENTH).await?;
+        self.expect_agents(&group, operation.level()).await?;
         let question = Question { database, topic: Topic::Operation { operation, arguments } };
         match self.ask(&group, question, deadline).await {
             Answer::Result(result) => reply(v1::OperateUnionResponse { result }),

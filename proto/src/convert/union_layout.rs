@@ -3,14 +3,14 @@
 use super::field::{
     ConvertError, at_most, few, fitting, name, number, optional_name, quoted, required, text,
 };
-use super::union::{database, region_number};
+use super::union::{MAX_REASONS, database, region_number};
 use crate::api::{UnionOperation, UnionOverview, UnionRoute, UnionRoutes};
 use crate::v1;
 use regent_core::ids::{Revision, UnionName};
 use regent_core::union::layout::{Layout, LayoutChange, Removed, Stage, Topology};
 use regent_core::union::question::Operation;
 use regent_core::union::report::{DatabaseReport, Standing};
-use regent_core::union::{KEY_STEP, MEMBERS, RegionNumber};
+use regent_core::union::{FORMAT, KEY_STEP, MEMBERS, RegionNumber};
 
 fn region_numbers(field: &str, got: Vec<u32>) -> Result<Vec<RegionNumber>, ConvertError> {
     at_most(field, got.len(), KEY_STEP as usize)?;
@@ -226,12 +226,25 @@ impl TryFrom<v1::UnionRoutes> for UnionRoutes {
     }
 }
 
+/// A later format counts as the present one.
+pub(super) fn known_format(format: u32) -> i16 {
+    i16::try_from(format).unwrap_or(FORMAT).min(FORMAT)
+}
+
 impl From<DatabaseReport> for v1::DatabaseReport {
     fn from(report: DatabaseReport) -> v1::DatabaseReport {
+        let problems = report.problems.into_iter().take(MAX_REASONS).map(|(kind, text)| v1::Problem {
+            kind,
+            text: fitting(text),
+            ..v1::Problem::default()
+        });
         v1::DatabaseReport {
             union_id: report.union_id,
             region: report.region.into(),
             has_batches: report.has_batches,
+            format: report.format.unsigned_abs().into(),
+            readable_format: report.readable_format.unsigned_abs().into(),
+            problems: problems.collect(),
             home: report.home.into(),
             shares_all: report.shares_all,
             schema_version: report.schema_version,
@@ -251,10 +264,18 @@ impl From<DatabaseReport> for v1::DatabaseReport {
 impl TryFrom<v1::DatabaseReport> for DatabaseReport {
     type Error = ConvertError;
     fn try_from(report: v1::DatabaseReport) -> Result<DatabaseReport, ConvertError> {
+        at_most("problems", report.problems.len(), MAX_REASONS)?;
+        let problems = report
+            .problems
+            .into_iter()
+            .map(|problem| Ok((text("kind", problem.kind)?, text("text", problem.text)?)));
         Ok(DatabaseReport {
             union_id: report.union_id,
             region: few("region", report.region)?,
             has_batches: report.has_batches,
+            format: known_format(report.format),
+            readable_format: known_format(report.readable_format),
+            problems: problems.collect::<Result<_, ConvertError>>()?,
             home: few("home", report.home)?,
             shares_all: report.shares_all,
             schema_version: report.schema_version,

@@ -3,7 +3,7 @@
 
 use super::field::{ConvertError, address, at_most, fitting, name, real_epoch, required, texts};
 use super::union::{MAX_REASONS, database, rules, table_name, wire_rules};
-use super::union_layout::operation;
+use super::union_layout::{known_format, operation};
 use crate::v1;
 use crate::v1::from_union_agent::Message as OfAgent;
 use crate::v1::to_union_agent::Message as OfNode;
@@ -11,7 +11,7 @@ use regent_core::union::orders::{Orders, Primary};
 use regent_core::union::question::{
     Answer, Digest, FromUnionAgent, MAX_RESULT, PARTS, Question, Spelling, TableFacts, ToUnionAgent, Topic,
 };
-use regent_core::union::{FORMAT, KEY_STEP, MAX_TABLES};
+use regent_core::union::{KEY_STEP, MAX_TABLES};
 
 /// The most lines about one table that fit into a message. Its fingerprint covers the others too.
 const MAX_LINES: usize = 300;
@@ -80,6 +80,7 @@ impl From<Orders> for v1::UnionOrders {
             version: orders.version,
             primaries: primaries.collect(),
             readable_format: orders.readable_format.unsigned_abs().into(),
+            takes_gate_format: orders.takes_gate_format,
         }
     }
 }
@@ -100,7 +101,8 @@ impl TryFrom<v1::UnionOrders> for Orders {
             union: required("union", orders.union)?.try_into()?,
             version: orders.version,
             primaries: primaries.collect::<Result<_, ConvertError>>()?,
-            readable_format: i16::try_from(orders.readable_format).unwrap_or(FORMAT).clamp(1, FORMAT),
+            readable_format: known_format(orders.readable_format).max(1),
+            takes_gate_format: orders.takes_gate_format,
         })
     }
 }
@@ -110,6 +112,7 @@ impl From<FromUnionAgent> for v1::AgentMessage {
         let (number, message) = match message {
             FromUnionAgent::Report(report) => (0, OfAgent::Report(report.into())),
             FromUnionAgent::Answer(number, answer) => (number, answer.into()),
+            FromUnionAgent::GateFormat(format) => (0, OfAgent::GateFormat(format.unsigned_abs().into())),
         };
         let message = v1::FromUnionAgent { number, message: Some(message) };
         v1::AgentMessage { message: Some(v1::agent_message::Message::Union(Box::new(message))) }
@@ -155,6 +158,7 @@ fn wire_lines(lines: Vec<String>) -> Vec<String> {
 fn read_agent(message: v1::FromUnionAgent) -> Result<FromUnionAgent, ConvertError> {
     let answer = match required("message", message.message)? {
         OfAgent::Report(report) => return report.try_into().map(FromUnionAgent::Report),
+        OfAgent::GateFormat(format) => return Ok(FromUnionAgent::GateFormat(known_format(format))),
         OfAgent::Refusals(refusals) if refusals.reasons.is_empty() => Answer::ServerIsReady,
         OfAgent::Refusals(refusals) => Answer::Refused(texts("reasons", refusals.reasons, MAX_REASONS)?),
         OfAgent::Result(result) => Answer::Result(result),

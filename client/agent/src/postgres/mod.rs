@@ -93,7 +93,7 @@ pub use synchronous::{Synchronous, at_places, is_own, places, wanted};
 pub use tail::{KeptTail, LostWal};
 pub use takeover::Back;
 pub(crate) use timelines::history_name;
-pub(crate) use union::{DumpRequest, Links, Remote, Slot as LinkSlot};
+pub(crate) use union::{DumpRequest, FORMAT_OF_ANY_GATE, Links, Remote, Slot as LinkSlot};
 pub use upstream::UpstreamFacts;
 pub(crate) use upstream::hostaddr;
 pub(crate) use user::run_as;

@@ -5,12 +5,13 @@ use super::failures::Failures;
 use super::joining::Joining;
 use super::links::{LinkKeeper, Site};
 use crate::Config;
-use crate::postgres::{DumpRequest, Links, Remote, Secret, Server};
+use crate::postgres::{DumpRequest, FORMAT_OF_ANY_GATE, Links, Remote, Secret, Server};
 use regent_core::ids::GroupName;
 use regent_core::union::layout::Stage;
 use regent_core::union::orders::{Duty, Orders, Peer};
+use regent_core::union::question::FromUnionAgent;
 use regent_core::union::report::{Report, WaitReason};
-use regent_core::union::{RegionNumber, Union};
+use regent_core::union::{FORMAT, RegionNumber, Union};
 use regent_union::{Database, Error, REVISION, Shared, Upgrade};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -85,11 +86,17 @@ impl Keeper {
         mut self,
         mut orders: watch::Receiver<Option<Arc<Orders>>>,
         mut is_primary: watch::Receiver<bool>,
-        reports: mpsc::Sender<Report>,
+        reports: mpsc::Sender<FromUnionAgent>,
     ) {
         let (mut session, mut calm_at, mut reported_at) = (None, Instant::now(), None::<Instant>);
+        let mut told_gate_at = None::<Instant>;
         while let Ok(present) = orders.wait_for(Option::is_some).await.map(|present| present.clone()) {
             let Some(present) = present else { continue };
+            if !present.union.is_deleted && told_gate_at.is_none_or(|last| last.elapsed() >= BEAT) {
+                told_gate_at = Some(Instant::now());
+                let format = self.server.gate_format().await.unwrap_or(FORMAT_OF_ANY_GATE);
+                let _ = reports.try_send(FromUnionAgent::GateFormat(format));
+            }
             let mut look = Look::default();
             if !*is_primary.borrow_and_update() {
                 (session, self.removed, self.workers) = (None, None, None);
@@ -110,7 +117,8 @@ impl Keeper {
             let has_news = look.report.is_some() || !failures.is_empty();
             if has_news && reported_at.is_none_or(|last| last.elapsed() >= SOON.1) {
                 reported_at = Some(Instant::now());
-                let _ = reports.try_send(Report { failures, ..look.report.unwrap_or_default() });
+                let _ = reports
+                    .try_send(FromUnionAgent::Report(Report { failures, ..look.report.unwrap_or_default() }));
             }
             if !look.is_pressing {
                 calm_at = Instant::now();
@@ -143,7 +151,12 @@ impl Keeper {
             }
         };
         let membership = session.database.membership().await?;
-        if is_new && membership.is_some() {
+        if is_new && let Some(membership) = membership {
+            if self.server.gate_format().await.is_some_and(|format| format < membership.format.min(FORMAT)) {
+                self.workers = None;
+                let reason = "PostgreSQL has loaded the gate of an earlier release: install the current one, and run `regent restart`";
+                return Err(Error::Refused(vec![reason.to_owned()]));
+            }
             session.database.prepare_to_join().await?;
         }
         let mut look = Look { report: None, is_pressing: true };
@@ -187,7 +200,7 @@ impl Keeper {
                     session.database.follow(orders.version).await?;
                 }
                 look.is_pressing |= self.follow(&mut session, &config, union, region, &peers).await?;
-                if !has_batches {
+                if membership.is_some_and(|membership| membership.format < FORMAT) {
                     look.is_pressing |= self.switch_format(&session.database, orders.readable_format).await?;
                 }
             }
@@ -293,15 +306,18 @@ impl Keeper {
         }
     }
 
-    /// Returns whether the database has switched to batches.
+    /// Returns whether the database has switched to a newer format.
     async fn switch_format(&mut self, database: &Database, readable: i16) -> Result<bool, Error> {
-        let task = "the database cannot switch to batches";
+        let task = "the database cannot switch to a newer format";
         if database.revision().await? < REVISION || self.failures.has_failed_within(task, TABLE_AGAIN) {
             return Ok(false);
         }
         let has_switched = self.failures.note(task, database.switch_format(readable).await).unwrap_or(false);
-        if has_switched {
-            tracing::info!("writes are sent in batches now, which earlier releases cannot read");
+        if has_switched && let Some(membership) = database.membership().await? {
+            tracing::info!(
+                "the union has format {} now, which earlier releases cannot read",
+                membership.format
+            );
         }
         Ok(has_switched)
     }
@@ -318,6 +334,8 @@ impl Keeper {
                 Upgrade::Common => "the schema regent".to_owned(),
                 Upgrade::Table(number) => match union.table(number) {
                     Some((name, _)) => format!("table {name}"),
+                    // Only the databases list it.
+                    None if number > union.last_table => format!("table {number}"),
                     None => continue,
                 },
             };

@@ -48,21 +48,25 @@ pub(crate) fn start(
 ) -> Inbox {
     let (inbox, mut messages) = mpsc::unbounded_channel::<FromNode>();
     let (newest, orders) = watch::channel(None::<Arc<Orders>>);
-    let (reporter, mut reports) = mpsc::channel(1);
+    let (reporter, mut reports) = mpsc::channel(2);
     task::auxiliary(
         "union upkeep",
         Box::pin(Keeper::new(server.clone(), configs.clone()).run(orders, monitor.primary(), reporter)),
     );
     task::auxiliary("union messages", async move {
-        let (mut nodes, questions) = (BTreeMap::new(), Arc::new(Semaphore::new(QUESTIONS)));
+        let (mut nodes, questions) = (BTreeMap::<_, (_, bool)>::new(), Arc::new(Semaphore::new(QUESTIONS)));
         loop {
             tokio::select! {
-                Some(report) = reports.recv() => {
-                    nodes.values().for_each(|node| send(node, FromUnionAgent::Report(Clone::clone(&report))));
+                Some(message) = reports.recv() => {
+                    for (node, takes_gate_format) in nodes.values() {
+                        if *takes_gate_format || !matches!(message, FromUnionAgent::GateFormat(_)) {
+                            send(node, message.clone());
+                        }
+                    }
                 }
                 Some(FromNode { node, message, back }) = messages.recv() => match message {
                     ToUnionAgent::Orders(orders) => {
-                        nodes.insert(node, back);
+                        nodes.insert(node, (back, orders.takes_gate_format));
                         if newest.borrow().as_ref().is_none_or(|last| orders.is_after(last)) {
                             newest.send_replace(Some(Arc::new(orders)));
                         }

@@ -29,6 +29,8 @@ pub(super) async fn run(asked: &Asked, name: &str, operation: Operation, argumen
         Operation::Dismiss => member(asked, name).await?.dismiss(&arguments).await?,
         Operation::Inspect => member(asked, name).await?.inspect(&arguments).await?,
         Operation::Compare => member(asked, name).await?.compare(&arguments).await?,
+        Operation::Convert => member(asked, name).await?.convert(&arguments).await?,
+        Operation::Resume => member(asked, name).await?.resume(&arguments).await?,
         Operation::Salvage => salvage(asked, name, RegionNumber::deserialize(&arguments["region"])?).await?,
     })
 }
@@ -53,8 +55,10 @@ async fn admission(asked: &Asked, name: &str, regions: u32) -> Result<Value> {
     let mut server = asked.server.facts_for_union(&database).await?;
     let is_logical = std::mem::replace(&mut server.wal_level, "logical".to_owned()) == "logical";
     server.has_schema = false;
+    let format = asked.server.gate_format().await.context("PostgreSQL does not answer: try again")?;
     Ok(json!({
         "version": server.version,
+        "format": format,
         "is_logical": is_logical,
         "refusals": server.refusals(&asked.config.group, regions),
         "locks_per_connection": locks_per_connection,

@@ -128,7 +128,7 @@ fn size(text: &str) -> Result<u64, String> {
 }
 
 /// By the name of its group or region.
-fn member<'a>(members: &'a Members, name: &str) -> Result<(&'a GroupName, &'a Member), Failure> {
+pub(super) fn member<'a>(members: &'a Members, name: &str) -> Result<(&'a GroupName, &'a Member), Failure> {
     let by_group = members.iter().find(|(group, _)| group.as_str() == name);
     by_group.or_else(|| members.iter().find(|(_, member)| member.region.as_str() == name)).ok_or_else(|| {
         let known = list(members.values().map(|member| &member.region));

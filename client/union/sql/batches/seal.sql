@@ -66,28 +66,13 @@ begin
     return true;
 end $$;
 
--- Announces what this group reads, and begins to send batches when all regions read them. There is no way back.
--- Returns whether this call has switched.
-create or replace function regent.switch_format(readable int) returns boolean language plpgsql as $$
-begin
-    if regent.has_batches() or exists (select from regent.shared where revision < 3) then return false; end if;
-    update regent.membership set readable_format = readable where readable_format <> readable;
-    -- A region that acknowledges batches has heard from all that they are ready, and sends nothing else any more.
-    if not exists (select from regent.neighbor) and (readable < 2
-        or exists (select from regent.sent left join regent.heard using (region) where (view -> 'reads' >= '2') is not true))
-    then
-        return false;
-    end if;
-    return regent.switch_to_batches();
-end $$;
-
 create or replace function regent.switch_to_batches() returns boolean language plpgsql as $$
 begin
     if regent.has_batches() then return false; end if;
     -- This waits for every transaction that has written to the journal through it.
     perform regent.lock_briefly('regent.outgoing');
     create or replace view regent.outgoing as select sender, recipient, kind, writer, table_number, content, is_copy from regent.outbox;
-    update regent.membership set format = 2, readable_format = 2;
+    update regent.membership set format = 2, readable_format = greatest(readable_format, 2);
     -- For regent.token and regent.await. Default privileges may have granted what the schema has hidden so far.
     execute (
         select concat('revoke all on all tables in schema regent from public', roles, '; revoke all on all sequences in schema regent from public', roles)

@@ -16,9 +16,12 @@ create or replace function regent.tracks_schema() returns boolean language sql s
     select exists (select from pg_event_trigger where evtname = 'regent_schema')
 $$;
 
-create or replace function regent.require_gate() returns event_trigger language plpgsql set search_path = pg_catalog, pg_temp as $$
+create or replace function regent.require_gate() returns event_trigger language plpgsql security definer
+set search_path = pg_catalog, pg_temp as $$
 begin
-    if current_setting('regent.replicates_ddl', true) is null then
+    if current_setting('regent.replicates_ddl', true) is null
+        or current_setting('regent.union_format', true) is null and (select format >= 3 from regent.membership)
+    then
         raise exception 'this server cannot send schema changes to the other regions, because it has not loaded the current regent_gate'
             using errcode = 'object_not_in_prerequisite_state', hint = 'Restart it with `regent restart`. In a copy of the database, run DROP SCHEMA regent CASCADE.';
     end if;

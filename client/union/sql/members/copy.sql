@@ -82,7 +82,7 @@ begin
     -- The restore has validated no foreign key.
     update regent.schema_state set may_have_orphans = true;
     perform regent.enter_state('joining');
-    update regent.membership set awaited = unsealed;
+    update regent.membership set awaited = unsealed, readable_format = format;
     perform regent.generate(number) from regent.shared order by number;
     perform setval('regent.timeline_of_keys', regent.timeline());
     perform regent.move_keys_on();

@@ -182,6 +182,9 @@ kinds! {
     UnionStranded = "union_stranded",
     UnionKeepLimit = "union_keep_limit",
     UnionRejectedWrites = "union_rejected_writes",
+    UnionSchemaDiffers = "union_schema_differs",
+    UnionTableOutdated = "union_table_outdated",
+    UnionNumbersCollide = "union_numbers_collide",
 }
 
 impl From<&str> for ProblemKind {

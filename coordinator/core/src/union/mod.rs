@@ -39,7 +39,7 @@ pub const KEY_STEP: i64 = 64;
 
 /// The highest version of the rows of the journal: 1 for single states, and 2 for numbered batches.
 /// The schema `regent` has its own revision, which differs during an upgrade.
-pub const FORMAT: i16 = 2;
+pub const FORMAT: i16 = 3;
 
 /// The number of a region in its union, from 1.
 pub type RegionNumber = u8;

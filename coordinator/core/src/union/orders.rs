@@ -23,6 +23,8 @@ pub struct Orders {
     pub primaries: BTreeMap<GroupName, Primary>,
     /// The highest format that every instance of the receiving group reads, as far as the sending node knows.
     pub readable_format: i16,
+    /// Nodes of 1.0.0 do not know that message.
+    pub takes_gate_format: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -87,7 +89,13 @@ impl Orders {
                 primaries.insert(group.name.clone(), primary);
             }
         }
-        Orders { union: union.clone(), version: version(state, union), primaries, readable_format: 1 }
+        Orders {
+            union: union.clone(),
+            version: version(state, union),
+            primaries,
+            readable_format: 1,
+            takes_gate_format: true,
+        }
     }
 
     /// Whether these replace other orders. Nodes apply the log at different times.
@@ -180,15 +188,21 @@ pub fn version(state: &State, union: &Union) -> u64 {
     union.revision.0 + union.layout.former_revisions + groups.map(|group| group.revision.0).sum::<u64>()
 }
 
-/// A standby whose agent lacks a format would stop the union when it takes over. `level_of` is `None` for an agent that
-/// is not connected.
+/// A standby whose agent or gate lacks a format would stop the union when it takes over. `abilities_of` gives the level
+/// of a connected agent, and the format of its gate once it has told that.
 pub fn readable_format(
     state: &State,
     group: &GroupName,
-    level_of: impl Fn(&InstanceName) -> Option<Level>,
+    abilities_of: impl Fn(&InstanceName) -> Option<(Level, Option<i16>)>,
 ) -> i16 {
     let instances = state.groups.get(group).into_iter().flat_map(|group| group.instances.keys());
-    if instances.map(level_of).min().flatten() >= Some(Level::SEVENTH) { 2 } else { 1 }
+    let formats = instances.map(|instance| match abilities_of(instance) {
+        Some((_, Some(format))) => format.min(FORMAT),
+        Some((Level::SEVENTH, None)) => 2,
+        // A later agent is about to tell. Waiting for that lets a new union skip format 2.
+        _ => 1,
+    });
+    formats.min().unwrap_or(1)
 }
 
 type End<'a> = (RegionNumber, &'a Primary);

@@ -2,7 +2,7 @@
 
 use super::layout::Stage;
 use super::report::{DatabaseReport, Difference, LinkReport, Report, Standing, WaitReason, Waiting};
-use super::{TableNumber, Union};
+use super::{FORMAT, TableNumber, Union};
 use crate::ids::GroupName;
 use crate::status::{Degree, Problem, ProblemKind};
 use crate::time::in_words;
@@ -76,10 +76,21 @@ fn of_database(union: &Union, group: &GroupName, database: &DatabaseReport, foun
     let name = &union.name;
     if let Some(change) = &database.stuck_change {
         let text = format!(
-            "a schema change fails here, and the writes of other regions wait behind it: {change}. Remove the cause; it is \
-             tried again"
+            "a schema change fails here, and the writes of other regions wait behind it: {change}. It is tried again. \
+             Remove the cause, or run `regent union resume {name} {group}` with --run, --set or --skip"
         );
         found.push(Problem::new(ProblemKind::UnionSchemaStuck, text));
+    }
+    found.extend(database.problems.iter().map(|(word, text)| match ProblemKind::from(word.as_str()) {
+        ProblemKind::UnionHazard => note(ProblemKind::UnionHazard, text.clone()),
+        kind => Problem::new(kind, text),
+    }));
+    if database.has_batches && (1..FORMAT).contains(&database.readable_format) {
+        let text = format!(
+            "the fixes of format {FORMAT} wait for this group. Every instance must run with the new agent and gate: \
+             upgrade each, and run `regent restart` for it"
+        );
+        found.push(note(ProblemKind::UnionHazard, text));
     }
     // Every region has the same cases.
     if database.open_cases > 0 && database.home == database.region {
@@ -201,6 +212,7 @@ fn of_waiting(table: &str, waiting: &Waiting) -> Option<Problem> {
         WaitReason::Lock => "a client to end its transaction",
         WaitReason::Row => "the whole row from another region",
         WaitReason::Claim => "another region to give up a unique value",
+        WaitReason::Misfit => "home to decide a constraint",
         WaitReason::Unknown => "an upgrade of this group's agents",
     };
     let text = format!("{states}, {} old, waiting for {cause}: {detail}", span(*oldest_ms));

@@ -1,6 +1,7 @@
 //! What a node asks the agent of a primary. No question passes through the log, and each may be repeated.
 
 use super::rule::Rules;
+use crate::log::level::Level;
 use std::collections::BTreeSet;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -43,10 +44,14 @@ pub enum Operation {
     /// One round of finding and repairing the rows that differ: the answer of one region, and what all answers show.
     Inspect,
     Compare,
+    /// Brings a table that an earlier release has shared under today's rules.
+    Convert,
+    /// Cures a schema change that keeps failing.
+    Resume,
 }
 
 impl Operation {
-    const WORDS: [(Operation, &str); 11] = [
+    const WORDS: [(Operation, &str); 13] = [
         (Operation::Admission, "admission"),
         (Operation::PlanSharing, "plan_sharing"),
         (Operation::ShareAll, "share_all"),
@@ -58,6 +63,8 @@ impl Operation {
         (Operation::Salvage, "salvage"),
         (Operation::Inspect, "inspect"),
         (Operation::Compare, "compare"),
+        (Operation::Convert, "convert"),
+        (Operation::Resume, "resume"),
     ];
 
     pub fn word(self) -> &'static str {
@@ -69,8 +76,13 @@ impl Operation {
     }
 
     pub fn is_change(self) -> bool {
-        use Operation::{Dismiss, Restore, Salvage, SetRule, ShareAll, Unshare};
-        matches!(self, ShareAll | Unshare | SetRule | Restore | Dismiss | Salvage)
+        use Operation::{Convert, Dismiss, Restore, Salvage, SetRule, ShareAll, Unshare};
+        matches!(self, ShareAll | Unshare | SetRule | Restore | Dismiss | Salvage | Convert)
+    }
+
+    /// That of the first agents that know it.
+    pub fn level(self) -> Level {
+        if matches!(self, Operation::Convert | Operation::Resume) { Level::EIGHTH } else { Level::SEVENTH }
     }
 }
 
@@ -133,4 +145,6 @@ pub enum ToUnionAgent {
 pub enum FromUnionAgent {
     Report(super::report::Report),
     Answer(u64, Answer),
+    /// The highest format that both the agent and the loaded gate support. Standbys send it too.
+    GateFormat(i16),
 }

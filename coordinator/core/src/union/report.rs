@@ -29,6 +29,11 @@ pub struct DatabaseReport {
     pub union_id: u64,
     pub region: RegionNumber,
     pub has_batches: bool,
+    /// The format that it sends, and the highest that its group reads. Both are 0 from 1.0.0.
+    pub format: i16,
+    pub readable_format: i16,
+    /// What only the database can tell is wrong: the word of a [`ProblemKind`](crate::status::ProblemKind), and a text.
+    pub problems: Vec<(String, String)>,
     /// The region that it takes for home.
     pub home: RegionNumber,
     pub shares_all: bool,
@@ -168,6 +173,8 @@ pub enum WaitReason {
     Error,
     /// The table is not shared here yet, or the state has a newer format.
     Unknown,
+    /// The state breaks a constraint here, and home has to decide.
+    Misfit,
 }
 
 impl WaitReason {
@@ -178,12 +185,14 @@ impl WaitReason {
             WaitReason::Claim => "claim",
             WaitReason::Error => "error",
             WaitReason::Unknown => "unknown",
+            WaitReason::Misfit => "misfit",
         }
     }
 
     /// A word of a later release counts as [`WaitReason::Unknown`].
     pub fn named(word: &str) -> WaitReason {
-        let reasons = [WaitReason::Lock, WaitReason::Row, WaitReason::Claim, WaitReason::Error];
+        let reasons =
+            [WaitReason::Lock, WaitReason::Row, WaitReason::Claim, WaitReason::Error, WaitReason::Misfit];
         reasons.into_iter().find(|reason| reason.word() == word).unwrap_or(WaitReason::Unknown)
     }
 }

@@ -158,9 +158,17 @@ fn a_link_has_the_epochs_of_both_primaries_and_no_agent_follows_old_orders() {
 }
 
 #[test]
-fn a_group_reads_batches_only_if_its_agents_are_known_to() {
+fn a_group_reads_a_format_only_if_its_agents_and_gates_are_known_to() {
     let state = regions();
-    for (level, format) in [(None, 1), (Some(Level::FIFTH), 1), (Some(Level::SEVENTH), 2)] {
+    for (level, format) in [
+        (None, 1),
+        (Some((Level::FIFTH, None)), 1),
+        (Some((Level::SEVENTH, None)), 2),
+        (Some((Level::EIGHTH, None)), 1),
+        (Some((Level::EIGHTH, Some(2))), 2),
+        (Some((Level::EIGHTH, Some(3))), 3),
+        (Some((Level::EIGHTH, Some(FORMAT + 1))), FORMAT),
+    ] {
         assert_eq!(regent_core::union::orders::readable_format(&state, &named("g1"), |_| level), format);
     }
 }
@@ -405,6 +413,15 @@ fn a_database_reports_its_problems_and_only_home_its_rejected_writes() {
             Some(ProblemKind::UnionSchemaStuck),
         ),
         (DatabaseReport { standing: Standing::Stranded, ..well.clone() }, Some(ProblemKind::UnionStranded)),
+        (DatabaseReport { has_batches: true, readable_format: FORMAT, ..well.clone() }, None),
+        (
+            DatabaseReport { has_batches: true, readable_format: 2, ..well.clone() },
+            Some(ProblemKind::UnionHazard),
+        ),
+        (
+            DatabaseReport { problems: vec![("union_schema_differs".into(), "x".into())], ..well.clone() },
+            Some(ProblemKind::UnionSchemaDiffers),
+        ),
         (DatabaseReport { is_over_limit: true, ..well.clone() }, Some(ProblemKind::UnionKeepLimit)),
     ] {
         let report = UnionReport { database, ..UnionReport::default() };

@@ -6,8 +6,8 @@ mod links;
 mod remote;
 mod role;
 
-use regent_core::union::admission;
 use regent_core::union::orders::SLOT_PREFIX;
+use regent_core::union::{FORMAT, admission};
 use regent_union::{Database, Error};
 use tokio_postgres::error::SqlState;
 
@@ -19,6 +19,9 @@ pub(crate) use role::LINK_USER;
 use super::columns::Columns;
 use super::settings::Settings;
 use super::{Server, login};
+
+/// Batches need nothing of the gate.
+pub(crate) const FORMAT_OF_ANY_GATE: i16 = 2;
 
 const FACTS: &str = "
 select current_setting('wal_level'),
@@ -69,6 +72,14 @@ impl Server {
             has_login: self.settings.has_link_login(),
             has_schema: row.column(4),
         })
+    }
+
+    /// The highest format that this agent and the loaded gate support. `None` if PostgreSQL does not answer.
+    pub(crate) async fn gate_format(&self) -> Option<i16> {
+        let query = "select current_setting('regent.union_format', true)::smallint";
+        let row =
+            self.query(|session| async move { session.client.query_one(query, &[]).await }).await.ok()?;
+        Some(row.column::<Option<i16>>(0).unwrap_or(FORMAT_OF_ANY_GATE).min(FORMAT))
     }
 
     /// Such slots would keep WAL and old rows permanently. Other parts of the agent notice a server that does not answer.

@@ -26,6 +26,8 @@ const SHARING_LOCKS: u64 = 15;
 #[derive(Deserialize)]
 struct Admission {
     version: u32,
+    /// The highest that its agent and gate support. 1.0.0 does not say, and supports 2.
+    format: Option<i16>,
     is_logical: bool,
     locks_per_connection: u64,
     connections: u64,
@@ -93,6 +95,12 @@ impl Admission {
                 "it has PostgreSQL {}, and cannot copy a source with {}",
                 self.version, source.version
             ));
+        }
+        if self.format.unwrap_or(2) < source.format.unwrap_or(2) {
+            return Some(
+                "its agent or gate is older than that of the source: upgrade it, and run `regent restart`"
+                    .to_owned(),
+            );
         }
         let (here, there) = self.contents.as_ref().zip(source.contents.as_ref())?;
         if here.has_schema {
