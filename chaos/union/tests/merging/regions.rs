@@ -92,7 +92,7 @@ impl<'a> Regions<'a> {
         Regions::of_kind(server, Kind::Recommended, mutant).await
     }
 
-    pub async fn of_kind(server: &'a Server, kind: Kind, mutant: Option<Mutant>) -> Regions<'a> {
+    fn without_databases(server: &'a Server, kind: Kind, mutant: Option<Mutant>) -> Regions<'a> {
         let members = ALL.map(|number| {
             (
                 format!("g{number}").parse().unwrap(),
@@ -110,7 +110,7 @@ impl<'a> Regions<'a> {
             layout: Default::default(),
             is_deleted: false,
         };
-        let mut regions = Regions {
+        Regions {
             server,
             union,
             regions: BTreeMap::new(),
@@ -120,7 +120,25 @@ impl<'a> Regions<'a> {
             carried: BTreeMap::new(),
             kind,
             mutant,
-        };
+        }
+    }
+
+    /// A union with one region on each server, in an existing database.
+    pub async fn on_servers(servers: &[&'a Server], database: &str) -> Regions<'a> {
+        let mut regions = Regions::without_databases(servers[0], Kind::Recommended, None);
+        regions.members.truncate(servers.len());
+        regions.union.members.retain(|_, member| regions.members.contains(&member.number));
+        for (number, server) in ALL.into_iter().zip(servers) {
+            let mut region = Region::connect(server, database.to_owned()).await;
+            region.agent.install(&regions.union, number).await.unwrap();
+            regions.regions.insert(number, region);
+        }
+        regions.switch().await;
+        regions
+    }
+
+    pub async fn of_kind(server: &'a Server, kind: Kind, mutant: Option<Mutant>) -> Regions<'a> {
+        let mut regions = Regions::without_databases(server, kind, mutant);
         let templates = server.templates.get_or_init(|| regions.install()).await;
         for (number, template) in ALL.into_iter().zip(templates) {
             let region = Region::connect(server, regions.create_database(template).await).await;

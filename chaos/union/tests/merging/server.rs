@@ -2,6 +2,7 @@
 
 use regent_test_support::server::{self, as_server_user, major_version, pg_bin, run};
 use regent_test_support::skip;
+use std::process::Command;
 use tokio::sync::OnceCell;
 use tokio_postgres::{Client, NoTls};
 
@@ -28,6 +29,13 @@ impl Server {
         let (client, connection) = config.application_name("test").connect(NoTls).await.unwrap();
         tokio::spawn(connection);
         client
+    }
+
+    /// A client program of PostgreSQL that connects to this server, whatever the environment says.
+    pub fn program(&self, name: &str) -> Command {
+        let mut command = Command::new(pg_bin(name));
+        command.env_clear().env("PGHOST", self.postgres.dir.path()).env("PGUSER", "postgres");
+        command
     }
 
     /// Makes a database with a dump of another one.
