@@ -8,9 +8,9 @@ use crate::postgres::Server;
 use crate::postgres::columns::Columns;
 use crate::postgres::tool::Piped;
 
-/// What is restored before and after the rows of large tables.
-const PARTS: [(i32, &[&str]); 2] =
-    [(1, &["--section=pre-data", "--section=data"]), (2, &["--section=post-data"])];
+/// Part 1 is restored before the rows of large tables, and part 2 after them. Rows are loaded as their table's owner, who
+/// needs its privileges by then. One run of `pg_dump` would put those last.
+const SECTIONS: [(i32, &str); 3] = [(1, "pre-data"), (1, "data"), (2, "post-data")];
 const TEXT_BYTES: usize = 1 << 20;
 
 pub(crate) struct DumpRequest {
@@ -39,11 +39,12 @@ impl DumpRequest {
     async fn dump(&self, server: &Server, name: &str, database: &Database) -> Result<()> {
         let insert =
             "insert into regent.dump_text values ($1, $2, $3, convert_from($4, getdatabaseencoding()))";
-        for (part, sections) in PARTS {
+        let mut places = 0..i32::MAX;
+        for (part, section) in SECTIONS {
             // A dump of large objects has a COMMIT.
             let tool = server.local_tool("pg_dump", name).args(["--no-tablespaces", "--no-blobs"]);
-            let mut dump = tool.args(sections).args(&self.options).piped()?;
-            for place in 0..i32::MAX {
+            let mut dump = tool.args(["--section", section]).args(&self.options).piped()?;
+            for place in places.by_ref() {
                 let Some(text) = next_lines(&mut dump).await? else { break };
                 database.client().execute(insert, &[&self.snapshot, &part, &place, &text]).await?;
             }
