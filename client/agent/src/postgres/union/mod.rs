@@ -76,10 +76,13 @@ impl Server {
 
     /// The highest format that this agent and the loaded gate support. `None` if PostgreSQL does not answer.
     pub(crate) async fn gate_format(&self) -> Option<i16> {
-        let query = "select current_setting('regent.union_format', true)::smallint";
+        let query = "select current_setting('regent.union_format', true)::int";
         let row =
             self.query(|session| async move { session.client.query_one(query, &[]).await }).await.ok()?;
-        Some(row.column::<Option<i16>>(0).unwrap_or(FORMAT_OF_ANY_GATE).min(FORMAT))
+        Some(
+            row.column::<Option<i32>>(0)
+                .map_or(FORMAT_OF_ANY_GATE, |format| format.min(FORMAT.into()) as i16),
+        )
     }
 
     /// Such slots would keep WAL and old rows permanently. Other parts of the agent notice a server that does not answer.
