@@ -82,6 +82,7 @@ begin
     for part in select * from regent.batch b where (writer, number, via) = (origin, batch_number, neighbor) order by b.part loop
         perform regent.apply_part(part);
     end loop;
+    perform regent.carry_late_writes();
     insert into regent.applied (writer, number) values (origin, batch_number);
     perform regent.forward(origin, batch_number);
     -- Older misfits mostly wait for home.

@@ -99,8 +99,8 @@ begin
         elsif regent.keeps_number(shared, change) then
             changed := changed || jsonb_build_object(shared.number, change);
         else
-            ended := ended || regent.ending(shared, 'replaced');
-            begun := begun || regent.beginning(relation, regent.remaining_rules(shared.rules, relation, renamed), shared.policy, false);
+            select ended || (effect -> 'ended'), begun || (effect -> 'begun') into ended, begun
+            from regent.replacement(shared, regent.remaining_rules(shared.rules, relation, renamed), change) as effect;
         end if;
     end loop;
     for relation in select unnest(shareable) except select unnest(relations) except select to_regclass(name) from regent.shared where number <> all (touched) loop
@@ -172,6 +172,7 @@ declare
     hazards jsonb := (select jsonb_object_agg(number, cardinality(s.hazards)) from regent.shared s where s.hazards <> '{}');
 begin
     change := change || (select jsonb_build_object('local_tables', local_tables) from regent.membership);
+    perform regent.keep_former_rows(change);
     perform regent.end_tables(change), regent.follow_change(change), regent.check_tables(change, hazards), regent.send_change(change);
     perform regent.send_copy(number::int, regent.row_state(number::int, key)) from jsonb_object_keys(change -> 'begun') as number, regent.table_keys(number::int) as key;
     perform regent.restamp(s, key, columns) from regent.shared s, lateral (

@@ -127,7 +127,7 @@ create or replace function regent.keeps_number(shared regent.shared, change json
         and not exists (select from jsonb_each(change -> 'computed') where value ? 'expression' and change -> 'former' ? key and not change -> 'dropped' ? key
             and regent.stamp_place(shared, key) is null)
     from (select array(select coalesce(change -> 'renamed' ->> name, name) from unnest(shared.key_columns) as name)) as key (former),
-        regent.key_columns(regent.relation_of(shared.number), former) as present
+        regent.next_key(shared, former) as present
 $$;
 
 -- The end of a table's number. Its `fate` is 'dropped', 'local', or 'replaced' by the rows of home.

@@ -126,6 +126,7 @@ declare
     late regent.late_write;
     deadline timestamptz := clock_timestamp() + interval '200 ms';
 begin
+    perform regent.carry_late_writes();
     for late in select * from regent.late_write order by batch loop
         begin
             if regent.answer_late_write(late) then delete from regent.late_write where id = late.id; end if;

@@ -1,1 +1,28 @@
 -- Format 3. docs/internals/protocol/union.md says what it changes.
+
+-- At home: the numbers whose late writes it carries over to a new number. ddl/former.sql explains both tables.
+create table regent.former_table (
+    number int primary key,
+    key_columns text[] not null,
+    is_keyless boolean not null,
+    -- {column outside the key: {"place" of its stamp or record, from 0}}
+    places jsonb not null,
+    stamp_count int not null,
+    -- The batches that have the schema change.
+    needed jsonb
+);
+
+create table regent.former_row (
+    table_number int,
+    hash bytea,
+    state jsonb not null,
+    -- How many of the later schema changes its values have passed.
+    change_count int not null default 0,
+    -- That of the row under the new number. 0 if its key belongs to another row there.
+    generation int not null default 1,
+    primary key (table_number, hash)
+);
+alter table regent.former_row alter hash set statistics 0, alter state set statistics 0;
+
+-- What is unusual about a shared table: see regent.note_traits.
+create table regent.table_trait (table_number int, trait text, primary key (table_number, trait));

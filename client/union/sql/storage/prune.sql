@@ -126,7 +126,7 @@ begin
         -- Beside a long transaction, each statement below passes all rows that it has deleted before.
         if kept >= '1 min' and not retention.is_over_limit and (select max(id) % 10 <> 0 from regent.beat) then return; end if;
         perform regent.record_replaced();
-        perform regent.prune_batches(kept), regent.prune_late_writes();
+        perform regent.prune_batches(kept), regent.prune_late_writes(), regent.prune_former_rows();
         perform regent.prune_journal(), regent.prune_dumps();
     end if;
     perform regent.prune_beats(kept);

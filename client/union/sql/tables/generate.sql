@@ -42,6 +42,7 @@ declare
     fillings jsonb;
 begin
     shared.outline := regent.shape(shared.name::regclass, false);
+    perform regent.note_traits(shared);
     fillings := regent.template_values(shared);
     shared.generated := jsonb_hash_extended(fillings, {{revision}});
     update regent.shared s set (rules, merged_columns, stamped_columns, recorded_columns, outline, generated)
@@ -136,6 +137,7 @@ begin
     delete from regent.replaced r where r.table_number = shared.number;
     delete from regent.sequence_floor f where f.table_number = shared.number;
     delete from regent.audit_progress p where p.table_number = shared.number;
+    delete from regent.table_trait t where t.table_number = shared.number;
     delete from regent.suspect s where s.table_number = shared.number;
     update regent.shared s set hazards = regent.hazards(to_regclass(s.name)) where to_regclass(s.name) in (select regent.related_tables(to_regclass(shared.name)));
     perform regent.list_tables();

@@ -29,6 +29,10 @@ begin
         select indexrelid from pg_index, regent.index_columns(indexrelid) as names
         where indrelid = relation and indisunique and (indisvalid or indisprimary) and indimmediate and not indisexclusion and indexprs is null and indpred is null
             and not exists (select from pg_attribute where attrelid = relation and attname = any (names) and (not attnotnull or attgenerated <> ''))
+            -- From PostgreSQL 18 on, NOT NULL can be NOT VALID.
+            and not exists (
+                select from pg_constraint
+                where conrelid = relation and contype = 'n' and not convalidated and regent.column_name(relation, conkey[1]) = any (names))
         order by names = preferred desc, indisprimary desc, indnkeyatts, names collate "C" limit 1);
 end $$;
 
