@@ -2,6 +2,8 @@
  * union.h - the files of the gate that serve the shared tables of a union.
  *
  *	union_rights.c	runs the functions of a table as its owner
+ *	union_guard.c	keeps the code of ordinary roles from running as a superuser
+ *	union_copies.c	hides the copies of rows in the schema "regent"
  *	union_capture.c	records the usual inserts and updates without PL/pgSQL
  *
  * The schema "regent" has no function in C.  The gate steps in when one of its
@@ -25,6 +27,35 @@ extern bool needs_no_adjustment(TriggerData *event);
 
 /* Until AtEOXact_GUC() with the returned level. */
 extern int	use_safe_path(void);
+
+extern bool is_union_schema(Oid schema);
+extern Oid	relation_owner(Oid relation);
+
+/* InvalidOid for any other relation. */
+extern Oid	table_of_shadow(Oid relation);
+
+/* The security context in which a role can neither be left, nor leave anything behind in the session. */
+#define RESTRICTED_ROLE (SECURITY_LOCAL_USERID_CHANGE | SECURITY_RESTRICTED_OPERATION)
+
+typedef enum Guard
+{
+	GUARD_OFF,					/* the role was chosen for this code */
+	GUARD_FUNCTIONS,			/* functions of ordinary roles run as their owners */
+	GUARD_DEFINITION			/* the same, and all others may only compute */
+} Guard;
+
+extern void guard_hooks(void);
+extern void copies_hook(void);
+extern Datum call_with_guard(Guard guard, PGFunction function, FunctionCallInfo fcinfo);
+
+/* Whether a caller has chosen a guard, even GUARD_OFF, for the present role. */
+extern bool has_guard_scope(void);
+extern bool is_guarded(void);
+
+/* Whether call_untrusted has to stand in for a function now. */
+extern bool is_untrusted(Oid function);
+extern bool guard_needs_hook(Oid function);
+extern Datum call_untrusted(PG_FUNCTION_ARGS);
 
 #pragma GCC visibility pop
 

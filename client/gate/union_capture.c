@@ -36,6 +36,9 @@
 
 #if PG_VERSION_NUM >= 150000
 
+/* The newest revision of the schema whose capture this file equals.  The agent can upgrade that under a running gate. */
+#define KNOWN_REVISION "6"
+
 /* Stamps count from 2020, and PostgreSQL from 2000. */
 #define STAMP_EPOCH INT64CONST(631152000000000)
 #define MARK_BITS 12
@@ -206,7 +209,8 @@ layout_of(Relation relation)
 	level = use_safe_path();
 	SPI_connect();
 	/* The schema of an earlier release lacks it. */
-	SPI_execute("select where to_regproc('regent.capture_layout') is not null", false, 0);
+	SPI_execute("select from regent.membership m where to_regproc('regent.capture_layout') is not null"
+				" and to_jsonb(m) -> 'revision' <= '" KNOWN_REVISION "'", false, 0);
 	if (SPI_processed > 0)
 		read_layout(layout, relation);
 	SPI_finish();

@@ -70,13 +70,22 @@ call_with_safe_path(PG_FUNCTION_ARGS)
 static Datum
 call_as_caller(PG_FUNCTION_ARGS)
 {
+	if (superuser() && !has_guard_scope())
+		return call_with_guard(GUARD_FUNCTIONS, plpgsql_handler, fcinfo);
 	if (superuser() || strcmp(namespace_search_path, SAFE_PATH) == 0)
 		return plpgsql_handler(fcinfo);
 	return call_with_safe_path(fcinfo);
 }
 
-static Oid
-owner_of(Oid relation)
+/* For a table that an earlier release has shared without home.  Its checks may rely on a superuser's rights. */
+static Datum
+call_unguarded(PG_FUNCTION_ARGS)
+{
+	return call_with_guard(GUARD_OFF, call_as_caller, fcinfo);
+}
+
+Oid
+relation_owner(Oid relation)
 {
 	HeapTuple	tuple = SearchSysCache1(RELOID, ObjectIdGetDatum(relation));
 	Oid			owner;
@@ -94,7 +103,7 @@ prepared_owner(const char *clause)
 {
 	char	   *table;
 	long		number = strtol(clause, &table, 10);
-	Oid			owner = owner_of(DatumGetObjectId(DirectFunctionCall1(regclassin, CStringGetDatum(table))));
+	Oid			owner = relation_owner(DatumGetObjectId(DirectFunctionCall1(regclassin, CStringGetDatum(table))));
 	Oid			shadow = get_relname_relid(psprintf("shadow_%ld", number), get_namespace_oid("regent", false));
 
 	if (pg_class_aclcheck(shadow, owner, ACL_UPDATE) != ACLCHECK_OK)
@@ -117,11 +126,11 @@ call_as_owner(PG_FUNCTION_ARGS)
 
 	if (!superuser())
 		return call_as_caller(fcinfo);
-	owner = strcmp(clause, "$1") == 0 ? owner_of(PG_ARGISNULL(0) ? InvalidOid : PG_GETARG_OID(0)) : prepared_owner(clause);
+	owner = strcmp(clause, "$1") == 0 ? relation_owner(PG_ARGISNULL(0) ? InvalidOid : PG_GETARG_OID(0)) : prepared_owner(clause);
 	GetUserIdAndSecContext(&caller, &context);
 	/* The region that has made a write has checked it against row security. */
-	SetUserIdAndSecContext(owner, context | SECURITY_LOCAL_USERID_CHANGE | SECURITY_RESTRICTED_OPERATION | SECURITY_NOFORCE_RLS);
-	result = call_with_safe_path(fcinfo);
+	SetUserIdAndSecContext(owner, context | RESTRICTED_ROLE | SECURITY_NOFORCE_RLS);
+	result = call_with_guard(GUARD_OFF, call_with_safe_path, fcinfo);
 	SetUserIdAndSecContext(caller, context);
 	return result;
 }
@@ -166,12 +175,59 @@ has_owner_clause(HeapTuple function)
 	return false;
 }
 
+bool
+is_union_schema(Oid schema)
+{
+	return schema == get_namespace_oid("regent", true) && OidIsValid(get_relname_relid("membership", schema));
+}
+
 static bool
 belongs_to_union(Form_pg_proc function)
 {
-	return function->prokind == PROKIND_FUNCTION && function->pronamespace == get_namespace_oid("regent", true) &&
-		function->prolang == get_language_oid("plpgsql", true) && superuser_arg(function->proowner) &&
-		OidIsValid(get_relname_relid("membership", function->pronamespace));
+	return function->prokind == PROKIND_FUNCTION && is_union_schema(function->pronamespace) &&
+		function->prolang == get_language_oid("plpgsql", true) && superuser_arg(function->proowner);
+}
+
+/* regent.to_row_N for a name that ends with _N, or NULL.  It returns the table's type.  The caller releases it. */
+static HeapTuple
+row_function_for(const char *name, Oid schema)
+{
+	const char *suffix = strrchr(name, '_');
+	Oid			argument = JSONBOID;
+	NameData	wanted;
+
+	if (!suffix || atoi(suffix + 1) == 0)
+		return NULL;
+	snprintf(NameStr(wanted), NAMEDATALEN, "to_row%s", suffix);
+	return SearchSysCache3(PROCNAMEARGSNSP, NameGetDatum(&wanted), PointerGetDatum(buildoidvector(&argument, 1)),
+						   ObjectIdGetDatum(schema));
+}
+
+Oid
+table_of_shadow(Oid relation)
+{
+	Oid			schema = get_rel_namespace(relation);
+	HeapTuple	function = is_union_schema(schema) ? row_function_for(get_rel_name(relation), schema) : NULL;
+	Oid			table;
+
+	if (!function)
+		return InvalidOid;
+	table = get_typ_typrelid(((Form_pg_proc) GETSTRUCT(function))->prorettype);
+	ReleaseSysCache(function);
+	return table;
+}
+
+static bool
+applies_as_superuser(Form_pg_proc function)
+{
+	HeapTuple	row_function = row_function_for(NameStr(function->proname), function->pronamespace);
+	bool		has_clause;
+
+	if (!row_function)
+		return false;
+	has_clause = has_owner_clause(row_function);
+	ReleaseSysCache(row_function);
+	return !has_clause;
 }
 
 /* What to call in place of a function, or NULL. */
@@ -188,7 +244,7 @@ choose_wrapper(Oid oid)
 	if (belongs_to_union(function))
 	{
 		if (function->prorettype != TRIGGEROID)
-			wrapper = has_owner_clause(tuple) ? call_as_owner : call_as_caller;
+			wrapper = has_owner_clause(tuple) ? call_as_owner : applies_as_superuser(function) ? call_unguarded : call_as_caller;
 		else if (strncmp(NameStr(function->proname), "capture_", strlen("capture_")) == 0)
 			wrapper = has_owner_clause(tuple) ? capture_as_owner : capture;
 		else if (strncmp(NameStr(function->proname), "adjust_", strlen("adjust_")) == 0)
@@ -223,7 +279,9 @@ needs_hook(Oid function)
 {
 	PGFunction	wrapper = function >= FirstNormalObjectId ? wrapper_of(function) : NULL;
 
-	return (prev_needs_hook && prev_needs_hook(function)) || wrapper == adjust || (wrapper && !superuser());
+	if (guard_needs_hook(function) || (prev_needs_hook && prev_needs_hook(function)))
+		return true;
+	return wrapper && (wrapper == adjust || !superuser() || !has_guard_scope() || (wrapper == call_unguarded && is_guarded()));
 }
 
 static void
@@ -233,6 +291,8 @@ wrap_call(FmgrHookEventType event, FmgrInfo *function, Datum *argument)
 
 	if (prev_hook)
 		prev_hook(event, function, argument);
+	if (event == FHET_START && is_untrusted(function->fn_oid))
+		function->fn_addr = call_untrusted;
 	if (event != FHET_START || (plpgsql_handler && function->fn_addr != plpgsql_handler))
 		return;
 	wrapper = wrapper_of(function->fn_oid);
@@ -247,6 +307,8 @@ void
 union_hooks(void)
 {
 	define_capture();
+	guard_hooks();
+	copies_hook();
 	CacheRegisterSyscacheCallback(PROCOID, forget_wrappers, 0);
 	prev_needs_hook = needs_fmgr_hook;
 	needs_fmgr_hook = needs_hook;
