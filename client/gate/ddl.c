@@ -8,12 +8,11 @@
  */
 #include "postgres.h"
 
+#include "access/htup_details.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
-#include "catalog/objectaccess.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_class.h"
-#include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "commands/event_trigger.h"
 #include "commands/extension.h"
@@ -33,23 +32,16 @@
 #if PG_VERSION_NUM >= 140000
 
 static ProcessUtility_hook_type next_ProcessUtility = NULL;
-static object_access_hook_type prev_object_access = NULL;
 
 static bool replicates_ddl = true;
 static int	union_format = 3;
 static bool is_capturing = false;
 
-/* The first relation that the captured statement has created. */
-static Oid	created = InvalidOid;
-
-/* Whether it has altered or dropped a permanent type or function.  Each table has a type. */
-static bool has_permanent_effect = false;
-
 /* The last transaction of this session that has recorded a schema change. */
 static FullTransactionId changed_in;
 
 /* Only a superuser can make an event trigger, and a dump restores it after all tables. */
-static bool
+bool
 is_tracked(void)
 {
 	return !IsBinaryUpgrade && OidIsValid(get_event_trigger_oid("regent_schema", true));
@@ -59,6 +51,21 @@ static void
 set_locally(const char *name, const char *value)
 {
 	set_config_option(name, value, PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+}
+
+/* A refusal is about the client's statement, so its context begins there.  Other errors keep the union's functions. */
+static void
+rethrow_for_client(MemoryContext memory)
+{
+	ErrorData  *error;
+
+	MemoryContextSwitchTo(memory);
+	error = CopyErrorData();
+	if (error->funcname == NULL || strcmp(error->funcname, "exec_stmt_raise") != 0)
+		PG_RE_THROW();
+	FlushErrorState();
+	error->context = NULL;
+	ThrowErrorData(error);
 }
 
 /* Runs a query for one value as a superuser.  After an error, the rollback restores user and settings. */
@@ -92,8 +99,16 @@ call_as_replica(const char *query, const char *statement, const char *outcome)
 	SessionReplicationRole = SESSION_REPLICATION_ROLE_REPLICA;
 	PushActiveSnapshot(GetTransactionSnapshot());
 	SPI_connect();
-	if (SPI_execute_with_args(query, lengthof(types), types, values, NULL, false, 0) != SPI_OK_SELECT)
-		elog(ERROR, "regent gate: could not run \"%s\"", query);
+	PG_TRY();
+	{
+		if (SPI_execute_with_args(query, lengthof(types), types, values, NULL, false, 0) != SPI_OK_SELECT)
+			elog(ERROR, "regent gate: could not run \"%s\"", query);
+	}
+	PG_CATCH();
+	{
+		rethrow_for_client(memory);
+	}
+	PG_END_TRY();
 	result = SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1);
 	result = MemoryContextStrdup(memory, result ? result : "");
 	SPI_finish();
@@ -121,42 +136,94 @@ capture(PlannedStmt *pstmt, const char *source, bool readOnlyTree, ProcessUtilit
 	bool		commits = is_concurrent(pstmt->utilityStmt);
 	Reach		reach = reach_of(pstmt->utilityStmt);
 	char	   *volatile statement = describe_statement(pstmt, source, is_nested);
-	char	   *conversions;
+	StringInfo	outcome = makeStringInfo();
 	CommandId	command;
-	int			earlier_flag;
-	volatile bool uses_temporary = false;
+	Watch	   *watch;
 
 	statement = call_as_replica("select regent.before_statement($1::jsonb)", statement, "");
-	conversions = describe_conversions(pstmt->utilityStmt);
+	appendStringInfo(outcome, "{\"conversions\": %s", describe_conversions(pstmt->utilityStmt));
 	command = next_command();
-	earlier_flag = MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE;
-	MyXactFlags &= ~XACT_FLAGS_ACCESSEDTEMPNAMESPACE;
-	if (!is_nested)
-	{
-		created = InvalidOid;
-		has_permanent_effect = false;
-	}
+	watch = begin_watch(pstmt->utilityStmt);
 	is_capturing = true;
 	PG_TRY();
 	{
 		next_ProcessUtility(pstmt, source, readOnlyTree, context, params, queryEnv, dest, qc);
-		uses_temporary = (MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE) != 0;
 	}
 	PG_FINALLY();
 	{
 		is_capturing = is_nested;
-		MyXactFlags |= earlier_flag;
+		end_watch(watch);
 	}
 	PG_END_TRY();
 
 	/* IF EXISTS and IF NOT EXISTS may have left nothing to do.  DROP SCHEMA regent ends the tracking. */
 	if ((next_command() == command && !commits) || !is_tracked() ||
-		(uses_temporary && reach == REACH_UNKNOWN && !has_permanent_effect))
+		(was_only_temporary(watch) && reach == REACH_UNKNOWN))
 		return;
-	call_as_replica("select regent.after_statement($1::jsonb || $2::jsonb)", statement,
-					psprintf("{\"conversions\": %s, \"created\": %u, \"uses_temporary\": %s}",
-							 conversions, created, uses_temporary ? "true" : "false"));
+	describe_use(outcome, watch);
+	appendStringInfoChar(outcome, '}');
+	call_as_replica("select regent.after_statement($1::jsonb || $2::jsonb)", statement, outcome->data);
 	changed_in = GetTopFullTransactionId();
+}
+
+/* The view that a statement fills for the first time, if the schema regent can tell the other regions. */
+static Oid
+first_refreshed_view(Node *stmt)
+{
+	RefreshMatViewStmt *refresh = (RefreshMatViewStmt *) stmt;
+	HeapTuple	tuple;
+	Form_pg_class view;
+
+	if (!IsA(stmt, RefreshMatViewStmt) || refresh->skipData || is_capturing || IsolationUsesXactSnapshot() ||
+		!OidIsValid(get_relname_relid("unfilled_view", get_namespace_oid("regent", true))))
+		return InvalidOid;
+	tuple = SearchSysCacheCopy1(RELOID, ObjectIdGetDatum(RangeVarGetRelid(refresh->relation, NoLock, true)));
+	view = HeapTupleIsValid(tuple) ? (Form_pg_class) GETSTRUCT(tuple) : NULL;
+	return view && !view->relispopulated ? view->oid : InvalidOid;
+}
+
+static void
+capture_refresh(PlannedStmt *pstmt, const char *source, bool readOnlyTree, ProcessUtilityContext context,
+				ParamListInfo params, QueryEnvironment *queryEnv, DestReceiver *dest, QueryCompletion *qc)
+{
+	StringInfo	statement = makeStringInfo();
+	Watch	   *watch;
+
+	appendStringInfo(statement, "{\"view\": %u", first_refreshed_view(pstmt->utilityStmt));
+	watch = begin_watch(pstmt->utilityStmt);
+	PG_TRY();
+	{
+		next_ProcessUtility(pstmt, source, readOnlyTree, context, params, queryEnv, dest, qc);
+	}
+	PG_FINALLY();
+	{
+		end_watch(watch);
+	}
+	PG_END_TRY();
+	add_settings(statement);
+	add_custom_settings(statement);
+	appendStringInfoChar(statement, '}');
+	if (strcmp(call_as_replica("select regent.after_first_refresh($1::jsonb)", statement->data, ""), "t") == 0)
+		changed_in = GetTopFullTransactionId();
+}
+
+static void
+run_truncate(PlannedStmt *pstmt, const char *source, bool readOnlyTree, ProcessUtilityContext context,
+			 ParamListInfo params, QueryEnvironment *queryEnv, DestReceiver *dest, QueryCompletion *qc)
+{
+	Truncation *outer = truncation;
+	Truncation	own = {CurrentMemoryContext, NIL};
+
+	truncation = &own;
+	PG_TRY();
+	{
+		next_ProcessUtility(pstmt, source, readOnlyTree, context, params, queryEnv, dest, qc);
+	}
+	PG_FINALLY();
+	{
+		truncation = outer;
+	}
+	PG_END_TRY();
 }
 
 static bool
@@ -171,7 +238,10 @@ ddl_ProcessUtility(PlannedStmt *pstmt, const char *source, bool readOnlyTree, Pr
 {
 	Node	   *stmt = pstmt->utilityStmt;
 	bool		is_whole = context != PROCESS_UTILITY_SUBCOMMAND && !creating_extension;
+	ProcessUtility_hook_type run = next_ProcessUtility;
 
+	if (is_whole)
+		watch_utility(stmt);
 	if (run_replay_command(stmt))
 		return;
 	if (IsA(stmt, TransactionStmt) && ((TransactionStmt *) stmt)->kind == TRANS_STMT_PREPARE &&
@@ -186,39 +256,13 @@ ddl_ProcessUtility(PlannedStmt *pstmt, const char *source, bool readOnlyTree, Pr
 		if (SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA)
 			pstmt = adapt_for_replay(pstmt, source);
 		else if (reach_of(stmt) != REACH_LOCAL)
-		{
-			capture(pstmt, source, readOnlyTree, context, params, queryEnv, dest, qc);
-			return;
-		}
+			run = capture;
+		else if (OidIsValid(first_refreshed_view(stmt)))
+			run = capture_refresh;
 	}
-	next_ProcessUtility(pstmt, source, readOnlyTree, context, params, queryEnv, dest, qc);
-}
-
-/* PostgreSQL notes the use of temporary relations, but not every change of a temporary type or function. */
-static void
-note_effect(Oid catalog, Oid object)
-{
-	Oid			schema = InvalidOid;
-
-	if (catalog == TypeRelationId)
-		schema = GetSysCacheOid1(TYPEOID, Anum_pg_type_typnamespace, ObjectIdGetDatum(object));
-	if (catalog == ProcedureRelationId)
-		schema = get_func_namespace(object);
-	if (isTempNamespace(schema))
-		MyXactFlags |= XACT_FLAGS_ACCESSEDTEMPNAMESPACE;
-	else if (OidIsValid(schema))
-		has_permanent_effect = true;
-}
-
-static void
-ddl_object_access(ObjectAccessType access, Oid classId, Oid objectId, int subId, void *arg)
-{
-	if (is_capturing && access == OAT_POST_CREATE && classId == RelationRelationId && !OidIsValid(created))
-		created = objectId;
-	if (is_capturing && (access == OAT_POST_ALTER || access == OAT_DROP))
-		note_effect(classId, objectId);
-	if (prev_object_access)
-		prev_object_access(access, classId, objectId, subId, arg);
+	if (IsA(stmt, TruncateStmt) && SessionReplicationRole != SESSION_REPLICATION_ROLE_REPLICA && is_tracked())
+		run = run_truncate;
+	run(pstmt, source, readOnlyTree, context, params, queryEnv, dest, qc);
 }
 
 /*
@@ -245,8 +289,8 @@ ddl_hooks(void)
 							GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
 	next_ProcessUtility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
 	ProcessUtility_hook = ddl_ProcessUtility;
-	prev_object_access = object_access_hook;
-	object_access_hook = ddl_object_access;
+	watch_hooks();
+	write_hooks();
 }
 
 #else

@@ -4,12 +4,17 @@
  *	ddl.c			calls client/union/sql/ddl around each statement
  *	ddl_describe.c	what only the parse tree knows of a statement
  *	ddl_replay.c	runs a statement of the home region in another one
+ *	ddl_watch.c		restricts a statement at home, and notes what it uses
+ *	ddl_settings.c	the settings that travel with it
+ *	ddl_writes.c	stops writes to shared tables that would not be captured
  *
  * docs/internals/protocol/schema.md has the protocol.
  */
 #ifndef REGENT_DDL_H
 #define REGENT_DDL_H
 
+#include "fmgr.h"
+#include "lib/stringinfo.h"
 #include "nodes/parsenodes.h"
 #include "nodes/plannodes.h"
 
@@ -25,6 +30,7 @@ typedef enum Reach
 /* ---------- ddl.c ---------- */
 
 extern void ddl_hooks(void);
+extern bool is_tracked(void);
 extern void seal_schema_changes(void);
 
 /* ---------- ddl_describe.c ---------- */
@@ -33,12 +39,57 @@ extern Reach reach_of(Node *stmt);
 extern bool is_concurrent(Node *stmt);
 extern char *describe_statement(PlannedStmt *pstmt, const char *source, bool is_nested);
 extern char *describe_conversions(Node *stmt);
+extern void add_json(StringInfo json, const char *key, const char *value);
+extern void add_text(StringInfo json, const char *key, const char *value);
+extern void add_flag(StringInfo json, const char *key, bool value);
+extern void add_oids(StringInfo json, const char *key, List *oids);
 
 /* ---------- ddl_replay.c ---------- */
 
 extern bool run_replay_command(Node *stmt);
 extern PlannedStmt *adapt_for_replay(PlannedStmt *pstmt, const char *source);
 extern bool is_restoring_region(void);
+extern bool is_script_of_superuser(Node *stmt);
+extern List **function_options(Node *stmt);
+extern void forbid_shared_writes(void);
+
+/* ---------- ddl_watch.c ---------- */
+
+typedef struct Watch Watch;
+
+extern void watch_hooks(void);
+extern Watch *begin_watch(Node *stmt);
+extern void end_watch(Watch *own);
+extern bool is_watching(void);
+extern void watch_relation(Oid relation, bool is_written);
+extern void watch_utility(Node *stmt);
+extern Datum call_unwatched(PGFunction function, FunctionCallInfo call);
+extern bool was_only_temporary(Watch *own);
+extern void describe_use(StringInfo json, Watch *own);
+
+/* ---------- ddl_settings.c ---------- */
+
+extern void add_settings(StringInfo json);
+extern void watch_custom_settings(void);
+extern void unwatch_custom_settings(void);
+extern void add_custom_settings(StringInfo json);
+extern List *stored_settings(Node *stmt);
+extern void add_stored_settings(StringInfo json, Node *stmt);
+
+/* ---------- ddl_writes.c ---------- */
+
+#define FORBIDS_WRITES "regent_union.forbids_writes"
+
+typedef struct Truncation
+{
+	MemoryContext memory;
+	List	   *tables;
+} Truncation;
+
+extern Truncation *truncation;
+
+extern void write_hooks(void);
+extern void note_truncation(Oid relation);
 
 #pragma GCC visibility pop
 

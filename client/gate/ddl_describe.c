@@ -6,8 +6,10 @@
 
 #include "access/relation.h"
 #include "access/sysattr.h"
+#include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
+#include "catalog/pg_constraint.h"
 #include "commands/dbcommands.h"
 #include "commands/tablecmds.h"
 #include "miscadmin.h"
@@ -28,19 +30,15 @@
 
 #if PG_VERSION_NUM >= 140000
 
-/* The settings that can change what a statement means. */
-static const char *const SETTINGS[] = {
-	"search_path", "timezone", "datestyle", "intervalstyle", "extra_float_digits", "bytea_output",
-	"standard_conforming_strings", "array_nulls", "transform_null_equals", "xmloption", "xmlbinary",
-	"default_text_search_config", "default_table_access_method", "createrole_self_grant"
-};
-
 /* The relation that a statement creates, or NULL. */
 static RangeVar *
 new_relation(Node *stmt)
 {
 	switch (nodeTag(stmt))
 	{
+		case T_CompositeTypeStmt:
+			return ((CompositeTypeStmt *) stmt)->typevar;
+		case T_CreateForeignTableStmt:
 		case T_CreateStmt:
 			return ((CreateStmt *) stmt)->relation;
 		case T_CreateSeqStmt:
@@ -51,6 +49,27 @@ new_relation(Node *stmt)
 			return ((ViewStmt *) stmt)->view;
 		default:
 			return NULL;
+	}
+}
+
+/* The name of the function, type, operator or similar object that a statement creates, or NIL. */
+static List *
+new_object(Node *stmt)
+{
+	switch (nodeTag(stmt))
+	{
+		case T_CreateFunctionStmt:
+			return ((CreateFunctionStmt *) stmt)->funcname;
+		case T_CreateDomainStmt:
+			return ((CreateDomainStmt *) stmt)->domainname;
+		case T_CreateEnumStmt:
+			return ((CreateEnumStmt *) stmt)->typeName;
+		case T_CreateRangeStmt:
+			return ((CreateRangeStmt *) stmt)->typeName;
+		case T_DefineStmt:
+			return ((DefineStmt *) stmt)->defnames;
+		default:
+			return NIL;
 	}
 }
 
@@ -180,21 +199,64 @@ is_invalid_index(Oid relation)
 	return get_rel_relkind(relation) == RELKIND_INDEX && !get_index_isvalid(relation);
 }
 
+static bool
+is_skipped(AlterTableCmd *command, Oid table)
+{
+	if (!command->missing_ok)
+		return false;
+	if (command->subtype == AT_AddColumn)
+		return get_attnum(table, castNode(ColumnDef, command->def)->colname) != InvalidAttrNumber;
+	if (command->subtype == AT_DropColumn)
+		return get_attnum(table, command->name) == InvalidAttrNumber;
+	return command->subtype == AT_DropConstraint && !OidIsValid(get_relation_constraint_oid(table, command->name, true));
+}
+
+static bool
+skips_all(AlterTableStmt *alter, Oid table)
+{
+	ListCell   *cell;
+
+	foreach(cell, alter->cmds)
+		if (!is_skipped(lfirst(cell), table))
+			return false;
+	return true;
+}
+
+/* Whether IF EXISTS and IF NOT EXISTS leave nothing to do.  The statement's own lock keeps it so. */
+static bool
+does_nothing(AlterTableStmt *alter)
+{
+	Oid			table = RangeVarGetRelid(alter->relation, NoLock, true);
+
+	return OidIsValid(table) && skips_all(alter, table) &&
+		AlterTableLookupRelation(alter, AccessExclusiveLock) == table && skips_all(alter, table);
+}
+
+/* A rule or a policy is as permanent as its table, whatever else it reads. */
+static RangeVar *
+table_of_rule(Node *stmt)
+{
+	if (IsA(stmt, RuleStmt))
+		return ((RuleStmt *) stmt)->relation;
+	if (IsA(stmt, CreatePolicyStmt))
+		return ((CreatePolicyStmt *) stmt)->table;
+	return IsA(stmt, AlterPolicyStmt) ? ((AlterPolicyStmt *) stmt)->table : NULL;
+}
+
 Reach
 reach_of(Node *stmt)
 {
 	RangeVar   *name = new_relation(stmt);
-	List	   *relations = targets(stmt);
-	char	   *function;
+	List	   *relations = with_relation(targets(stmt), table_of_rule(stmt));
+	char	   *last_name;
 	ListCell   *cell;
 
-	if (is_for_this_server(stmt))
+	if (is_for_this_server(stmt) || (IsA(stmt, AlterTableStmt) && does_nothing((AlterTableStmt *) stmt)))
 		return REACH_LOCAL;
 	if (name && (name->relpersistence == RELPERSISTENCE_TEMP || isTempNamespace(RangeVarGetCreationNamespace(name))))
 		return REACH_LOCAL;
-	if (IsA(stmt, CreateFunctionStmt))
-		return isTempNamespace(QualifiedNameGetCreationNamespace(((CreateFunctionStmt *) stmt)->funcname, &function)) ?
-			REACH_LOCAL : REACH_SHARED;
+	if (new_object(stmt) != NIL)
+		return isTempNamespace(QualifiedNameGetCreationNamespace(new_object(stmt), &last_name)) ? REACH_LOCAL : REACH_SHARED;
 	/* A view of a temporary table is temporary without saying so. */
 	if (name && !IsA(stmt, ViewStmt))
 		return REACH_SHARED;
@@ -249,7 +311,7 @@ separate(StringInfo json)
 }
 
 /* `value` is JSON, or the beginning of it. */
-static void
+void
 add_json(StringInfo json, const char *key, const char *value)
 {
 	separate(json);
@@ -257,7 +319,7 @@ add_json(StringInfo json, const char *key, const char *value)
 	appendStringInfo(json, ":%s", value);
 }
 
-static void
+void
 add_text(StringInfo json, const char *key, const char *value)
 {
 	if (value == NULL)
@@ -266,13 +328,13 @@ add_text(StringInfo json, const char *key, const char *value)
 	escape_json(json, value);
 }
 
-static void
+void
 add_flag(StringInfo json, const char *key, bool value)
 {
 	add_json(json, key, value ? "true" : "false");
 }
 
-static void
+void
 add_oids(StringInfo json, const char *key, List *oids)
 {
 	ListCell   *cell;
@@ -353,6 +415,46 @@ altered_types(Node *stmt)
 	return name == NIL ? NIL : list_make1_oid(typenameTypeId(NULL, makeTypeNameFromNameList(name)));
 }
 
+static List *
+with_type_source(List *oids, TypeName *type)
+{
+	if (type == NULL || !type->pct_type)
+		return oids;
+	return with_relation(oids, makeRangeVarFromNameList(list_delete_last(list_copy(type->names))));
+}
+
+/* The tables in the %TYPE clauses of a function, on which it will not depend. */
+static List *
+type_sources(Node *stmt)
+{
+	List	   *oids = NIL;
+	ListCell   *cell;
+
+	if (!IsA(stmt, CreateFunctionStmt))
+		return NIL;
+	foreach(cell, ((CreateFunctionStmt *) stmt)->parameters)
+		oids = with_type_source(oids, lfirst_node(FunctionParameter, cell)->argType);
+	return with_type_source(oids, ((CreateFunctionStmt *) stmt)->returnType);
+}
+
+/* Whether a bound has more than literals, MINVALUE and MAXVALUE. */
+static bool
+is_computed(PartitionBoundSpec *bound)
+{
+	ListCell   *cell;
+
+	foreach(cell, bound ? list_concat(list_concat_copy(bound->lowerdatums, bound->upperdatums), bound->listdatums) : NIL)
+	{
+		Node	   *value = lfirst(cell);
+
+		while (IsA(value, TypeCast))
+			value = ((TypeCast *) value)->arg;
+		if (!IsA(value, A_Const) && !IsA(value, ColumnRef))
+			return true;
+	}
+	return false;
+}
+
 char *
 describe_statement(PlannedStmt *pstmt, const char *source, bool is_nested)
 {
@@ -378,10 +480,14 @@ describe_statement(PlannedStmt *pstmt, const char *source, bool is_nested)
 		add_renaming(json, "renamed_columns", ((RenameStmt *) stmt)->subname, ((RenameStmt *) stmt)->newname);
 	if (IsA(stmt, AlterEnumStmt) && ((AlterEnumStmt *) stmt)->oldVal)
 		add_renaming(json, "renamed_labels", ((AlterEnumStmt *) stmt)->oldVal, ((AlterEnumStmt *) stmt)->newVal);
-	add_json(json, "settings", "{");
-	for (int i = 0; i < lengthof(SETTINGS); i++)
-		add_text(json, SETTINGS[i], GetConfigOption(SETTINGS[i], true, false));
-	appendStringInfoString(json, "}}");
+	add_oids(json, "type_sources", type_sources(stmt));
+	add_flag(json, "computes_bound",
+			 is_computed(IsA(stmt, CreateStmt) ? ((CreateStmt *) stmt)->partbound : attach ? attach->bound : NULL));
+	add_text(json, "clock",
+			 psprintf(INT64_FORMAT " " INT64_FORMAT, GetCurrentTransactionStartTimestamp(), GetCurrentStatementStartTimestamp()));
+	add_settings(json);
+	add_stored_settings(json, stmt);
+	appendStringInfoChar(json, '}');
 	return json->data;
 }
 

@@ -6,14 +6,24 @@
  *	SET regent.replay TO 'role', 'statement' [, 'setting', 'value' ...]
  *	SET regent.missing_value TO 'oid of a table', 'column', '{value}'
  *
+ * From format 3 on, these options can stand among the settings:
+ *
+ *	clock				when home's transaction and statement began
+ *	without writes		writing a shared table is an error
+ *	without data		a new materialized view stays unpopulated
+ *	without settings	a function's SET clauses are left out
+ *
  * As C functions they would tie every dump of the database to this library.
  */
 #include "postgres.h"
 
+#include "access/parallel.h"
 #include "access/relation.h"
+#include "access/xact.h"
 #include "catalog/heap.h"
 #include "catalog/namespace.h"
 #include "commands/tablecmds.h"
+#include "commands/tablespace.h"
 #include "commands/trigger.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
@@ -26,6 +36,8 @@
 
 /* The text that is being replayed, or NULL. */
 static const char *replayed = NULL;
+static bool omits_data = false;
+static bool omits_settings = false;
 
 typedef struct Caller
 {
@@ -65,24 +77,68 @@ argument(VariableSetStmt *command, int place)
 	return strVal(&value->val);
 }
 
+/* Until the end of the present level of settings. */
+void
+forbid_shared_writes(void)
+{
+	set_config_option(FORBIDS_WRITES, "on", PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+}
+
+/* PostgreSQL offers this only to a parallel worker, which takes over the times of its leader in the same way. */
+static void
+set_clock(TimestampTz transaction_start, TimestampTz statement_start)
+{
+	int			worker = ParallelWorkerNumber;
+
+	ParallelWorkerNumber = 0;
+	SetParallelStartTimestamps(transaction_start, statement_start);
+	ParallelWorkerNumber = worker;
+}
+
+static void
+take_option(const char *name, char *value)
+{
+	/* These may name a dropped object, or what this server lacks.  Most statements do not need them. */
+	bool		is_optional = strncmp(name, "default_", 8) == 0 || strncmp(name, "lc_", 3) == 0 || strchr(name, '.');
+
+	if (strcmp(name, "clock") == 0)
+	{
+		TimestampTz transaction_start = strtoll(value, &value, 10);
+
+		set_clock(transaction_start, strtoll(value, NULL, 10));
+	}
+	else if (strcmp(name, "without writes") == 0)
+		forbid_shared_writes();
+	else if (strcmp(name, "without data") == 0)
+		omits_data = true;
+	else if (strcmp(name, "without settings") == 0)
+		omits_settings = true;
+	else
+		set_config_option(name, value, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, is_optional ? LOG : ERROR, false);
+}
+
 static void
 replay(VariableSetStmt *command)
 {
 	Caller		caller = become(get_role_oid(argument(command, 0), false));
+	TimestampTz transaction_start = GetCurrentTransactionStartTimestamp();
+	TimestampTz statement_start = GetCurrentStatementStartTimestamp();
 
-	for (int i = 2; i < list_length(command->args); i += 2)
-		set_config_option(argument(command, i), argument(command, i + 1),
-						  PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
 	SPI_connect();
 	replayed = argument(command, 1);
 	PG_TRY();
 	{
+		for (int i = 2; i < list_length(command->args); i += 2)
+			take_option(argument(command, i), argument(command, i + 1));
 		if (SPI_execute(replayed, false, 0) < 0)
 			elog(ERROR, "regent gate: could not replay \"%s\"", argument(command, 1));
 	}
 	PG_FINALLY();
 	{
 		replayed = NULL;
+		omits_data = false;
+		omits_settings = false;
+		set_clock(transaction_start, statement_start);
 	}
 	PG_END_TRY();
 	SPI_finish();
@@ -164,6 +220,106 @@ is_restoring_region(void)
 	return SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA && setting && strcmp(setting, "on") == 0 && superuser();
 }
 
+static bool
+lacks_tablespace(const char *name)
+{
+	return name != NULL && !OidIsValid(get_tablespace_oid(name, true));
+}
+
+static void
+omit_if_missing(char **tablespace)
+{
+	if (lacks_tablespace(*tablespace))
+		*tablespace = NULL;
+}
+
+/* Each server has its own tablespaces.  Without the one that home has named, an object stays in its usual place. */
+static void
+omit_missing_tablespaces(void *node)
+{
+	ListCell   *cell;
+
+	switch (node ? nodeTag(node) : T_Invalid)
+	{
+		case T_List:
+			foreach(cell, (List *) node)
+				omit_missing_tablespaces(lfirst(cell));
+			break;
+		case T_CreateSchemaStmt:
+			omit_missing_tablespaces(((CreateSchemaStmt *) node)->schemaElts);
+			break;
+		case T_CreateStmt:
+			omit_if_missing(&((CreateStmt *) node)->tablespacename);
+			omit_missing_tablespaces(((CreateStmt *) node)->tableElts);
+			break;
+		case T_ColumnDef:
+			omit_missing_tablespaces(((ColumnDef *) node)->constraints);
+			break;
+		case T_Constraint:
+			omit_if_missing(&((Constraint *) node)->indexspace);
+			break;
+		case T_IndexStmt:
+			omit_if_missing(&((IndexStmt *) node)->tableSpace);
+			break;
+		case T_CreateTableAsStmt:
+			omit_if_missing(&((CreateTableAsStmt *) node)->into->tableSpaceName);
+			break;
+		case T_AlterTableStmt:
+			foreach(cell, ((AlterTableStmt *) node)->cmds)
+			{
+				AlterTableStmt *alter = node;
+				AlterTableCmd *command = lfirst(cell);
+
+				omit_missing_tablespaces(command->def);
+				if (command->subtype == AT_SetTableSpace && lacks_tablespace(command->name))
+					alter->cmds = foreach_delete_current(alter->cmds, cell);
+			}
+			break;
+		case T_AlterTableMoveAllStmt:
+			{
+				AlterTableMoveAllStmt *move = node;
+
+				if (lacks_tablespace(move->orig_tablespacename) || lacks_tablespace(move->new_tablespacename))
+					move->orig_tablespacename = move->new_tablespacename = get_tablespace_name(MyDatabaseTableSpace);
+				break;
+			}
+		default:
+			break;
+	}
+}
+
+/* Where a statement keeps the clauses of a function, or NULL. */
+List	  **
+function_options(Node *stmt)
+{
+	if (IsA(stmt, CreateFunctionStmt))
+		return &((CreateFunctionStmt *) stmt)->options;
+	return IsA(stmt, AlterFunctionStmt) ? &((AlterFunctionStmt *) stmt)->actions : NULL;
+}
+
+/* Such a script is trusted, and may need temporary tables. */
+bool
+is_script_of_superuser(Node *stmt)
+{
+	return (IsA(stmt, CreateExtensionStmt) || IsA(stmt, AlterExtensionStmt)) && superuser();
+}
+
+static void
+adapt_to_this_session(Node *stmt)
+{
+	List	  **options = function_options(stmt);
+	ListCell   *cell;
+
+	omit_missing_tablespaces(stmt);
+	if (omits_data && IsA(stmt, CreateTableAsStmt))
+		((CreateTableAsStmt *) stmt)->into->skipData = true;
+	foreach(cell, omits_settings && options ? *options : NIL)
+		if (strcmp(lfirst_node(DefElem, cell)->defname, "set") == 0)
+			*options = foreach_delete_current(*options, cell);
+	if (is_script_of_superuser(stmt))
+		SetUserIdAndSecContext(GetUserId(), SECURITY_LOCAL_USERID_CHANGE);
+}
+
 /* For each DDL statement of a replica's session in a union. */
 PlannedStmt *
 adapt_for_replay(PlannedStmt *pstmt, const char *source)
@@ -176,6 +332,8 @@ adapt_for_replay(PlannedStmt *pstmt, const char *source)
 		return pstmt;
 	pstmt = copyObject(pstmt);
 	stmt = pstmt->utilityStmt;
+	if (replayed != NULL)
+		adapt_to_this_session(stmt);
 	if (is_build)
 		pstmt->utilityStmt = analyze_as_owner((IndexStmt *) stmt, source);
 	if (IsA(stmt, AlterTableStmt))

@@ -28,6 +28,10 @@ begin
         from regent.referrers(relation) where not confkey @> (select conkey from pg_constraint k where k.conrelid = referrers.confrelid and k.contype = 'p')
             and relation <> all (checked)
         union all
+        select format('rule %I would fire again in every region: use ALTER TABLE %s ENABLE RULE, without ALWAYS or REPLICA',
+            rulename, ev_class::regclass)
+        from pg_rewrite where ev_class = relation and ev_enabled in ('A', 'R')
+        union all
         select regent.home_hazards(relation, checked) where checked <> '{}'
         union all
         select format('sequence %s of column %I gives the same numbers in all regions: use bigint with INCREMENT BY 1', serials.name, column_name)

@@ -1,5 +1,9 @@
 -- What only the database can tell is wrong, for the status. Each text says what to do. The agent asks every second.
 create or replace function regent.problems() returns table (kind text, text text) language plpgsql as $$
 begin
+    return query select 'union_schema_differs',
+        format('materialized view %s could not be filled here: %s. Remove the cause, and run REFRESH MATERIALIZED VIEW %1$s',
+            regent.full_name(relation), left(error, 500))
+        from regent.unfilled_view join pg_class on oid = relation where not relispopulated;
     return query select 'union_table_outdated', problem from regent.outdated_tables();
 end $$;

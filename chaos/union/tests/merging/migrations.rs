@@ -17,6 +17,16 @@ use tokio_postgres::Client;
 /// What each does wrong, and the case that has to notice it.
 const MUTANTS: &[(&str, Mutant, &str)] = &[
     (
+        "a replay reads its own clock",
+        ["run_in_session", "session -> 'clock'", "null"],
+        "session: settings and the clock travel",
+    ),
+    (
+        "a replay may write shared rows",
+        ["run_in_session", "session is not null", "false"],
+        "session: a replay writes no shared row",
+    ),
+    (
         "no row is lifted",
         ["run_with_lifting", "suspects <@ emptied", "true"],
         "schema: add, backfill and set not null while all write",
@@ -254,10 +264,10 @@ async fn attempt(client: &Client, statement: &str) -> bool {
     let Err(error) = client.batch_execute(statement).await else { return true };
     let error = error.as_db_error().unwrap();
     let context = error.where_().unwrap_or_default();
-    assert!(
-        !context.contains("regent.") || context.contains("require_home"),
-        "{statement}: {error}\n{context}"
-    );
+    let is_from_regent = context.contains("regent.") || error.routine() == Some("exec_stmt_raise");
+    let is_not_home = ["only the home region of a union", "has just become home"]
+        .map(|part| error.message().contains(part));
+    assert!(!is_from_regent || is_not_home.contains(&true), "{statement}: {error}\n{context}");
     false
 }
 

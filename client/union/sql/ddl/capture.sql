@@ -41,7 +41,7 @@ begin
         perform regent.refuse_statement('a local table as a partition of a shared one', 'Share it first, with `regent union rule`.');
     end if;
     statement := statement || jsonb_build_object('tables', regent.tables_of(targets || attached), 'related', regent.tables_related_to(targets::regclass[]),
-        'indexes', (
+        'roles', regent.roles_of(statement), 'indexes', (
             select coalesce(jsonb_object_agg(indexrelid, relname), '{}') from pg_index join pg_class on oid = indexrelid
             where indisunique and (indexrelid = any (targets) or indrelid = any (targets))),
         'local_partitions', array(select unnest(regent.relations(to_regclass(name)))::oid from regent.membership, unnest(local_tables) as name));
@@ -129,21 +129,20 @@ declare
 begin
     if statement -> 'is_nested' = 'true' then
         perform regent.refuse_statement('DDL that runs inside another DDL statement', 'Run it directly, not from an event trigger or an expression.');
-    elsif statement ->> 'tag' in ('CREATE TABLE AS', 'SELECT INTO') then
-        return jsonb_build_object('statement', regent.creation_of(created));
     elsif statement ->> 'tag' in ('EXPLAIN', 'EXECUTE') then
         perform regent.refuse_statement(format('DDL inside %s', statement ->> 'tag'), 'Run it directly.');
-    elsif statement -> 'uses_temporary' = 'true' and statement ->> 'tag' in ('CREATE TABLE', 'DROP TABLE', 'DROP VIEW', 'DROP SEQUENCE', 'GRANT', 'REVOKE')
-        or pg_my_temp_schema() <> 0 and code ~* '\mpg_temp(_\d+)?"?\.'
-    then
-        perform regent.refuse_statement('a statement on both permanent and temporary objects', 'Handle the temporary ones in a statement of their own.');
-    elsif code ~* '\m(to|from|by|role|user|authorization)\s+session_user\M' then
-        perform regent.refuse_statement('SESSION_USER as the name of a role', 'Use its name, or CURRENT_USER.');
+    end if;
+    perform regent.check_session(statement, code);
+    if statement ->> 'tag' in ('CREATE TABLE AS', 'SELECT INTO') then
+        return jsonb_build_object('statement', regent.creation_of(created));
     elsif statement ->> 'tag' = 'CREATE INDEX' and statement -> 'is_concurrent' = 'true' then
         -- Names may have changed during the build.
-        return jsonb_build_object('statement', pg_get_indexdef(created), 'index', regent.full_name(created));
+        return jsonb_build_object('statement', pg_get_indexdef(created), 'index', regent.full_name(created),
+            'settings', (select coalesce(jsonb_object_agg(key, value), '{}') from jsonb_each(statement -> 'settings')
+                where key ~ '_mem$|^max_parallel_'));
     end if;
     return jsonb_strip_nulls(jsonb_build_object('settings', statement -> 'settings', 'password_of', statement -> 'password_of',
+        'session', regent.session_of(statement),
         'verifier', (select rolpassword from pg_authid where rolname = statement ->> 'password_of'),
         'validated', case when statement -> 'validated' <> '[]' then jsonb_build_object('table', regent.full_name(target), 'names', statement -> 'validated') end));
 end $$;
@@ -193,7 +192,8 @@ begin
     if regent.is_home() then perform regent.lock_schema(); end if;
     perform regent.require_home();
     update regent.membership set local_tables = names where local_tables <> names;
-    change := regent.new_change(btrim(statement ->> 'text', e' \t\r\n')) || jsonb_build_object('role', statement -> 'role') || regent.replay_of(statement);
+    change := regent.new_change(btrim(statement ->> 'text', e' \t\r\n')) || regent.replay_of(statement)
+        || jsonb_strip_nulls(jsonb_build_object('role', statement -> 'role', 'roles', statement -> 'roles'));
     perform regent.make_change(change || regent.effects(statement));
     perform regent.write_rows(number, attached, 'insert') from unnest(regent.tables_of(array[attached])) as number;
 end $$;

@@ -55,7 +55,8 @@ create or replace function regent.new_change(statement text) returns jsonb langu
 $$;
 
 create or replace function regent.keep_change(change jsonb, writer text) returns void language sql as $$
-    insert into regent.schema_change (version, writer, content) values ((change -> 'version')::int, writer, change - '{verifier, changed, seen}'::text[])
+    insert into regent.schema_change (version, writer, content) values ((change -> 'version')::int, writer,
+        change - '{verifier, changed, seen, roles, session}'::text[] #- '{argument, session}')
 $$;
 
 create or replace function regent.send_change(change jsonb) returns void language sql as $$

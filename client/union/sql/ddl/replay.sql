@@ -1,12 +1,17 @@
 -- How the other regions apply a schema change. client/gate/ddl_replay.c has the two SET commands.
 
-create or replace function regent.run_statement(change jsonb) returns void language plpgsql set check_function_bodies = off as $$
+create or replace function regent.run_statement(change jsonb) returns void language plpgsql as $$
 begin
-    if current_setting('regent.replicates_ddl', true) is null then
-        raise exception 'this server has not loaded the current regent_gate: restart it with `regent restart`';
+    -- Home lists every word that is the name of a role, so the statement may not need them.
+    if regent.missing_roles(change -> 'roles') <> '{}' then
+        begin
+            perform regent.run_in_session(change);
+            return;
+        exception when undefined_object then
+            perform regent.create_missing_roles(change -> 'roles');
+        end;
     end if;
-    execute format('set regent.replay to %L, %L%s', change ->> 'role', change ->> 'statement',
-        (select string_agg(format(', %L, %L', key, value), '') from jsonb_each_text(change -> 'settings') where current_setting(key, true) is not null));
+    perform regent.run_in_session(change);
 end $$;
 
 -- Takes a row out of its table. It comes back as a misfit, if it fits or when home has answered.
@@ -44,11 +49,15 @@ begin
         begin
             perform regent.run_statement(change);
             return;
-        exception when data_exception or integrity_constraint_violation or program_limit_exceeded or plpgsql_error then
+        exception when data_exception or integrity_constraint_violation or program_limit_exceeded or plpgsql_error
+            or sql_routine_exception or undefined_object or undefined_table or insufficient_privilege
+        then
             get stacked diagnostics failed_schema = schema_name, failed_table = table_name;
             suspects := case when failed_table = '' then array(select jsonb_object_keys(change -> 'changed')::int)
                 else regent.tables_of(array[to_regclass(format('%I.%I', failed_schema, failed_table))]) end;
             if suspects <@ emptied then raise; end if;
+            -- Only a row that home has not seen can lead a function to something missing.
+            if suspects <@ lifted and sqlstate like '42%' then raise; end if;
         end;
         perform regent.lift_rows(s, case when not suspects <@ lifted then change -> 'seen' end) from regent.shared s where number = any (suspects);
         if suspects <@ lifted then emptied := emptied || suspects; end if;

@@ -32,7 +32,8 @@ create or replace function regent.assignment(name text, definition jsonb) return
 $$;
 
 -- The value as JSON, or SQL's null if the query fails on this row.
-create or replace function regent.evaluate(relation regclass, query text, texts jsonb, zone text) returns jsonb language plpgsql set timezone = 'UTC' as $$
+create or replace function regent.evaluate(relation regclass, query text, texts jsonb, zone text) returns jsonb language plpgsql set timezone = 'UTC'
+set regent_union.forbids_writes = on as $$
 begin
     perform set_config('timezone', zone, true);
     return coalesce((select regent.as_owner(relation, query, texts)), 'null');

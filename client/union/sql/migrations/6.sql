@@ -26,3 +26,6 @@ alter table regent.former_row alter hash set statistics 0, alter state set stati
 
 -- What is unusual about a shared table: see regent.note_traits.
 create table regent.table_trait (table_number int, trait text, primary key (table_number, trait));
+
+-- The materialized views that home has filled, and this region could not.
+create table regent.unfilled_view (relation regclass primary key, error text not null);

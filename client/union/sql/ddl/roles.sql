@@ -1,0 +1,77 @@
+-- Roles belong to a server, so home may have some that were made in another database. Only a region can tell that it lacks one.
+
+create or replace function regent.mentions(code text, name text) returns boolean language sql immutable as $$
+    select case when strpos(lower(code), lower(replace(name, '"', '""'))) > 0
+        then code ~* ('(?<!\w)' || regexp_replace(replace(name, '"', '""'), '[!-/:-@[-^{-~]', '\\\&', 'g') || '(?!\w)') end
+$$;
+
+-- Before a statement: its author, the roles that it may name, and those whose rights they have.
+create or replace function regent.roles_of(statement jsonb) returns jsonb language plpgsql stable as $$
+declare
+    author text := statement ->> 'role';
+    code text := statement ->> 'text';
+    may_name_roles boolean := statement ->> 'tag' ~ 'GRANT|REVOKE|ROLE|OWNED|PRIVILEGES|MAPPING|POLICY|SCHEMA'
+        or statement ->> 'tag' ~ '^(ALTER|COMMENT|SECURITY)' and code ~* '\m(owner|role)\M';
+begin
+    return (
+        with recursive needed (id) as (
+            select oid from pg_authid where rolname = author::name
+            union select oid from pg_authid where may_name_roles and regent.mentions(code, rolname)
+            union select roleid from needed join pg_auth_members on member = id where not (select rolsuper from pg_authid where oid = id)
+        )
+        select jsonb_object_agg(rolname, jsonb_build_object(
+            'attributes', concat_ws(' ', case when rolsuper then 'superuser' end, case when not rolinherit then 'noinherit' end,
+                case when rolcreaterole then 'createrole' end, case when rolcreatedb then 'createdb' end,
+                case when rolreplication then 'replication' end, case when rolbypassrls then 'bypassrls' end),
+            'member_of', (
+                select jsonb_object_agg(pg_get_userbyid(roleid), to_jsonb(m) - '{oid, roleid, member, grantor}'::text[])
+                from pg_auth_members m where member = id and roleid in (table needed))))
+        from needed join pg_authid on oid = id where rolname !~ '^pg_');
+end $$;
+
+create or replace function regent.missing_roles(roles jsonb) returns text[] language sql stable as $$
+    select array(select name from jsonb_object_keys(roles) as name where to_regrole(quote_ident(name)) is null)
+$$;
+
+-- Without LOGIN: a grant by any role must not open this server to another one.
+create or replace function regent.create_missing_roles(roles jsonb) returns void language plpgsql as $$
+declare
+    missing text[] := regent.missing_roles(roles);
+begin
+    perform regent.run_locally(format('create role %I nologin %s', name, roles -> name ->> 'attributes')) from unnest(missing) as name;
+    perform regent.run_locally(format('grant %I to %I %s', parent, member, case
+        when options ? 'set_option' and current_setting('server_version_num')::int >= 160000 then format(
+            'with admin %s, inherit %s, set %s', options -> 'admin_option', options -> 'inherit_option', options -> 'set_option')
+        when options -> 'admin_option' = 'true' then 'with admin option' end))
+    from jsonb_each(roles) as role (member, facts), jsonb_each(facts -> 'member_of') as membership (parent, options)
+    where array[member, parent] && missing and to_regrole(quote_ident(parent)) is not null;
+    raise log 'created the roles % without LOGIN, because a schema change of the union needs them', missing;
+end $$;
+
+-- `place` is {"role": a name or null for all, "is_in_database"}.
+create or replace function regent.defaults_at(place jsonb) returns setof pg_db_role_setting language sql stable as $$
+    select * from pg_db_role_setting where setrole = coalesce(quote_ident(place ->> 'role')::regrole, 0) and setdatabase = coalesce(
+        (select oid from pg_database where datname = current_database() and place -> 'is_in_database' = 'true'), 0)
+$$;
+
+-- Repeats the result of ALTER ROLE or ALTER DATABASE with SET or RESET. Home has checked the author's rights.
+create or replace function regent.store_default(stored jsonb) returns void language plpgsql as $$
+declare
+    name text := stored ->> 'name';
+    command text := concat('alter role ', coalesce(quote_ident(stored ->> 'role'), 'all'),
+        case when stored -> 'is_in_database' = 'true' then format(' in database %I', current_database()) end);
+begin
+    if name = '' then
+        perform regent.run_locally(format('%s reset %I', command, option_name))
+        from regent.defaults_at(stored), pg_options_to_table(setconfig) where (stored -> 'kept' ? option_name) is not true;
+    elsif stored ? 'value' then
+        execute format('%s set %I to %L', command, name, stored ->> 'value');
+        -- That has quoted a list as one name.
+        update pg_db_role_setting s set setconfig = array(
+            select option_name || '=' || case lower(option_name) when name then stored ->> 'value' else option_value end
+            from pg_options_to_table(s.setconfig))
+        where (setrole, setdatabase) = (select setrole, setdatabase from regent.defaults_at(stored));
+    else
+        execute format('%s reset %I', command, name);
+    end if;
+end $$;
