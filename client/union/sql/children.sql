@@ -2,7 +2,7 @@
 
 -- The foreign keys that may refer to a row of a table, as they were declared.
 create or replace function regent.referrers(parent regclass) returns setof pg_constraint language sql stable as $$
-    select * from pg_constraint where contype = 'f' and conparentid = 0
+    select * from pg_constraint where contype = 'f' and conparentid = 0 and regent.is_enforced(pg_constraint)
         and confrelid = any (regent.relations(parent) || array(select relid from pg_partition_ancestors(parent)))
 $$;
 

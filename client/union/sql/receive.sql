@@ -24,6 +24,11 @@ exception
     when integrity_constraint_violation then
         outcome := (select case when policy is null then 'error' else 'misfit' end from regent.shared where number = table_number);
         error := sqlerrm;
+    when data_exception or program_limit_exceeded or plpgsql_error then
+        outcome := (
+            select case when policy is null then 'error' when regent.can_merge(number, state) then 'misfit' else 'error' end
+            from regent.shared where number = table_number);
+        error := sqlerrm;
     when others then outcome := 'error'; error := sqlerrm;
 end $$;
 

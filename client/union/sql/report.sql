@@ -96,7 +96,9 @@ create or replace function regent.report() returns jsonb language sql as $$
                 -- At least 1 until all regions have the last of them.
                 'unsent_rows', greatest(unsent_rows, must_send::int, (sent_after >= (select coalesce(regent.settled_beat(), 0)))::int),
                 'waiting', array(
-                    select jsonb_build_object('reason', replace(waiting.reason, 'misfit', 'claim'), 'count', count,
+                    -- An agent of 1.0.0 knows no misfit.
+                    select jsonb_build_object('count', count,
+                        'reason', case when regent.has_format(3) then waiting.reason else replace(waiting.reason, 'misfit', 'claim') end,
                         'oldest_ms', regent.millis(greatest(clock_timestamp(), since) - since), 'detail', regent.describe(first))
                     from waiting join regent.waiting first on id = oldest where waiting.table_number = number order by waiting.reason))
             from regent.shared, lateral (select policy is not null or default_policy is not null from regent.membership) as log (is_unlisted)

@@ -48,7 +48,8 @@ begin
                 'full_type', format_type(atttypid, atttypmod),
                 'base_type', format_type(atttypid, null),
                 'collation', case when attcollation <> typcollation then attcollation::regcollation::text end,
-                'is_nullable', not attnotnull and not typnotnull,
+                'is_nullable', not typnotnull and (not attnotnull or attnum in (
+                    select conkey[1] from pg_constraint where conrelid = relation and contype = 'n' and not convalidated)),
                 'is_identity_always', attidentity = 'a',
                 'generated', case when attgenerated = '' then null when not has_texts then ''
                     else (select pg_get_expr(adbin, adrelid) from pg_attrdef where (adrelid, adnum) = (attrelid, attnum)) end)

@@ -76,11 +76,11 @@ begin
     with taken as (delete from regent.unsent where id = any (array(select id from regent.unsent order by id limit most)) returning unsent)
     select array_agg(unsent) into batch from taken;
     for source, rows in select table_number, count(*) from unnest(batch) group by 1 order by 1 loop
-        execute format($sql$
+        perform regent.with_stored_values(format($sql$
             insert into regent.outgoing (sender, kind, writer, table_number, content, is_copy)
             select regent.region(), 'state', regent.writer(), %1$s, state, true
-            from (select key from unnest($1) where table_number = %1$s offset 0) as unsent, regent.state_%1$s(key) as state
-            where state is not null$sql$, source) using batch;
+            from (select key from unnest(%2$L::regent.unsent[]) where table_number = %1$s offset 0) as unsent, regent.state_%1$s(key) as state
+            where state is not null returning kind$sql$, source, batch));
         update regent.shared set unsent_rows = unsent_rows - rows, sent_after = coalesce((select max(id) from regent.beat), 0) where number = source;
     end loop;
     return batch is not null;

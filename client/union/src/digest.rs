@@ -46,17 +46,19 @@ impl Database {
             digest.rows += rows;
             digest.hashes[part] = hash as u64;
         }
+        let name = literal(&shape.name);
+        let start = literal(&start);
         let batched = match revision {
             ..3 => String::new(),
             _ => format!(
-                "union all select regent.recent_states(number, '{LATELY}') -> 'row' from regent.shared where name = $1"
+                "union all select regent.recent_states(number, '{LATELY}') -> 'row' from regent.shared where name = {name}"
             ),
         };
         // This many keys reach every part.
         let keys = format!(
             "to_jsonb(array(select distinct jsonb_object(array[{}], array[{}]) from (
                 select content -> 'row' as texts from regent.journal join regent.shared on number = table_number
-                where name = $1 and kind = 'state' and transaction >= $2::text::xid8 {batched}
+                where name = {name} and kind = 'state' and transaction >= {start}::xid8 {batched}
             ) as states limit 50000))",
             list(&key, |column| literal(&column.name)),
             list(&key, |column| format!("texts ->> {}", literal(&column.name)))
@@ -67,9 +69,11 @@ impl Database {
         let query = |keys: &str| {
             format!("select distinct to_jsonb({busy}) from jsonb_array_elements({keys}) as texts")
         };
-        digest.busy =
-            json(&self.client, &as_owner(revision, &shape.name, query, &keys), &[&shape.name, &start])
-                .await?;
+        let mut query = as_owner(revision, &shape.name, query, &keys);
+        if revision >= 6 {
+            query = format!("select regent.with_stored_values({})", literal(&query));
+        }
+        digest.busy = json(&self.client, &query, &[]).await?;
         Ok(digest)
     }
 }

@@ -44,6 +44,7 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/tables/rights.sql"),
     include_str!("../sql/tables/layout.sql"),
     include_str!("../sql/tables/fields.sql"),
+    include_str!("../sql/home/held.sql"),
     include_str!("../sql/children.sql"),
     include_str!("../sql/sequences.sql"),
     include_str!("../sql/home/keys.sql"),

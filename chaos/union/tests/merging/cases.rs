@@ -221,8 +221,13 @@ const MUTANTS: &[(&str, Mutant, &str)] = &[
     ),
     (
         "no rows are written together",
-        ["settle_misfits", "perform regent.fit_together();", "null;"],
+        ["fit_or_reject", "perform regent.fit_together();", "null;"],
         "home: exchanged values and cycles",
+    ),
+    (
+        "a row passes its checks before home has accepted it",
+        ["held_rows", "key not in (table unjudged)", "true"],
+        "late: a check that has expired keeps out only what home has not accepted",
     ),
     (
         "home rejects while a state waits for a lock",

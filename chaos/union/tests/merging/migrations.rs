@@ -38,7 +38,7 @@ const MUTANTS: &[(&str, Mutant, &str)] = &[
     ),
     (
         "home does not stamp what it has computed",
-        ["answer_late_write", "translated.computed", "'{}'"],
+        ["answer_translated", "translated.computed", "'{}'"],
         "schema: the writes of a region that is cut off arrive converted",
     ),
     (

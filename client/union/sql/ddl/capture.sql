@@ -165,6 +165,14 @@ begin
     perform regent.refuse_table(name::regclass, hazards) from regent.shared where cardinality(hazards) > regent.number_in(former, number::text);
 end $$;
 
+create or replace function regent.send_changed_rows(change jsonb) returns void language plpgsql as $$
+begin
+    perform regent.send_copy(number::int, regent.row_state(number::int, key)) from jsonb_object_keys(change -> 'begun') as number, regent.table_keys(number::int) as key;
+    perform regent.restamp(s, key, columns) from regent.shared s, lateral (
+        select array_agg(key) from jsonb_each(change -> 'changed' -> number::text -> 'computed') where value -> 'is_repeatable' = 'false' having count(*) > 0
+    ) as unrepeatable (columns), regent.table_keys(case when columns is not null then number end) as key;
+end $$;
+
 -- Follows a change at home, and sends it with the rows that the other regions cannot compute.
 create or replace function regent.make_change(change jsonb) returns void language plpgsql as $$
 declare
@@ -173,10 +181,9 @@ begin
     change := change || (select jsonb_build_object('local_tables', local_tables) from regent.membership);
     perform regent.keep_former_rows(change);
     perform regent.end_tables(change), regent.follow_change(change), regent.check_tables(change, hazards), regent.send_change(change);
-    perform regent.send_copy(number::int, regent.row_state(number::int, key)) from jsonb_object_keys(change -> 'begun') as number, regent.table_keys(number::int) as key;
-    perform regent.restamp(s, key, columns) from regent.shared s, lateral (
-        select array_agg(key) from jsonb_each(change -> 'changed' -> number::text -> 'computed') where value -> 'is_repeatable' = 'false' having count(*) > 0
-    ) as unrepeatable (columns), regent.table_keys(case when columns is not null then number end) as key;
+    if change -> 'begun' <> '{}' or change @? '$.changed.*.computed.*' then
+        perform regent.with_stored_values(format('select regent.send_changed_rows(%L)', change));
+    end if;
 end $$;
 
 create or replace function regent.after_statement(statement jsonb) returns void language plpgsql

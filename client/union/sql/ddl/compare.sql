@@ -41,6 +41,15 @@ begin
         select distinct name from parts where type = any (types));
 end $$;
 
+-- The altered types whose stored values may not stay as they are. For a domain, that takes a validation.
+create or replace function regent.restricted_types(statement jsonb) returns oid[] language plpgsql stable as $$
+begin
+    return array(
+        select t.oid from pg_type t where t.oid = any (regent.texts_in(statement -> 'types')::oid[])
+            and (typtype <> 'd' or not regent.has_format(3) or typnotnull and regent.is_own(t.xmin)
+                or exists (select from pg_constraint k where contypid = t.oid and convalidated and regent.is_own(k.xmin))));
+end $$;
+
 -- Whether every value keeps its text, its order and its identity.
 create or replace function regent.is_widening(former jsonb, present jsonb) returns boolean language sql immutable as $$
     select (former -> 'collation' = present -> 'collation' and (old_type = new_type
@@ -94,7 +103,7 @@ declare
     relation regclass := regent.relation_of(shared.number);
     former jsonb := regent.recorded_definition(shared);
     present jsonb := regent.definition(relation);
-    retyped text[] := regent.columns_using(relation, regent.texts_in(statement -> 'types')::oid[]);
+    retyped text[] := regent.columns_using(relation, regent.restricted_types(statement));
     renamed jsonb;
     dropped jsonb;
     sources jsonb;

@@ -63,7 +63,8 @@ begin
             from pg_class where oid = reference.conrelid and has_table_privilege(relowner, reference.confrelid, 'select'))));
 end $$;
 
-create or replace function regent.lift_if_orphan(table_number int, key jsonb) returns boolean language plpgsql as $$
+create or replace function regent.lift_if_orphan(table_number int, key jsonb) returns boolean language plpgsql
+set regent_union.admits_orphans = 'on' as $$
 begin
     perform regent.check_keys(table_number, key, null);
     return false;

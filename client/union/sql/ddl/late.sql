@@ -31,11 +31,13 @@ begin
     perform regent.join_state(shared.number, state), regent.send_copy(shared.number, state);
 end $$;
 
--- The dropped columns to which a late write has given a value.
+-- The dropped columns to which a late write has given a value. Null is one too, except in a new row.
 create or replace function regent.dropped_writes(late regent.late_write, lost jsonb) returns text[] language sql stable as $$
     select array_agg(key) from unnest(regent.changes_since(late.table_number, late.state)) as change, jsonb_each_text(change -> 'dropped'),
         lateral (select (late.state -> 't' ->> value::int)::bigint) as written (stamp)
-    where lost -> (key || ' (dropped)') <> 'null' and late.state -> 'x' <> late.state -> 'v' and (value is null
+    where (lost -> (key || ' (dropped)') <> 'null' or value is not null and late.known_stamps is distinct from '[]'
+            and late.state -> 'v' <> jsonb_build_object(late.writer, 1))
+        and late.state -> 'x' <> late.state -> 'v' and (value is null
         or regent.region_of_stamp(stamp) = regent.region_of(late.writer) and stamp > coalesce((late.known_stamps ->> value::int)::bigint, 1))
 $$;
 
@@ -76,34 +78,54 @@ returns void language sql as $$
     select count(regent.send_rejection(rejection)) from recorded
 $$;
 
+-- Without a key, other copies of a deleted row may be left.
+create or replace function regent.is_late_delete(late regent.late_write, key_columns text[]) returns boolean
+language sql immutable as $$
+    select late.state -> 'x' = late.state -> 'v'
+        or (late.state -> 'row') - key_columns = '{}' and (late.state -> 'r' -> 0 -> late.writer -> 1 < '0') is true
+$$;
+
+-- A deleted row is still there if its partition has become a table of its own.
+create or replace function regent.answer_detached(late regent.late_write) returns void language plpgsql as $$
+begin
+    perform regent.record_late(late, s.name, s.key_columns, texts, 'delete', null, 'its partition was detached meanwhile')
+    from regent.table_version v join regent.schema_change c using (version)
+        join regent.shared s on c.content -> 'begun' ? s.number::text,
+        regent.translate_row(s.name::regclass, late.state -> 'row', array(
+            select change from regent.table_version e where e.table_number = s.number and e.version > 0
+                or e.table_number = v.table_number and e.version between coalesce((late.state -> 's')::int, 0) + 1 and v.version
+            order by e.version))
+    where v.table_number = late.table_number and case
+        when v.version > coalesce((late.state -> 's')::int, 0) and v.change -> 'has_lost_partition' = 'true'
+        then regent.lock_row(s.number, regent.key_of(s.number, texts)) is not null end;
+end $$;
+
 create or replace function regent.answer_ended(late regent.late_write) returns void language plpgsql as $$
 declare
     changes jsonb[] := regent.changes_since(late.table_number, late.state);
     ending jsonb := changes[cardinality(changes)];
     successor regclass := case when ending ->> 'fate' = 'replaced' then to_regclass(ending ->> 'name') end;
-    is_delete boolean := late.state -> 'x' = late.state -> 'v';
+    is_delete boolean := regent.is_late_delete(late, regent.texts_in(ending -> 'key'));
     written jsonb := late.state -> 'row';
 begin
-    if ending ->> 'fate' = 'local' or is_delete and ending ->> 'fate' = 'dropped' then return; end if;
+    -- The rows of a local table stay in their region, which records them if the table is shared again.
+    if ending ->> 'fate' = 'local' and not is_delete then return; end if;
     if successor is not null then select texts || lost into written from regent.translate_row(successor, written, trim_array(changes, 1)); end if;
     perform regent.record_late(late, ending ->> 'name', coalesce(regent.key_columns(successor), regent.texts_in(ending -> 'key')), written,
         case when is_delete then 'delete' else 'write' end, null,
-        case ending ->> 'fate' when 'dropped' then 'the table was dropped meanwhile' else 'the key or the rules of the table were changed meanwhile' end);
+        case ending ->> 'fate' when 'dropped' then 'the table was dropped meanwhile' when 'local' then 'the table became local meanwhile'
+            else 'the key or the rules of the table were changed meanwhile' end);
 end $$;
 
 -- Returns false while a state of the row waits, which may bring values that this region has computed.
-create or replace function regent.answer_late_write(late regent.late_write) returns boolean language plpgsql as $$
+create or replace function regent.answer_translated(late regent.late_write, translation jsonb) returns boolean language plpgsql as $$
 declare
     shared regent.shared := (select s from regent.shared s where number = late.table_number);
     translated record;
     key jsonb;
     texts jsonb;
 begin
-    if shared.number is null then
-        perform regent.answer_ended(late);
-        return true;
-    end if;
-    translated := regent.translate_state(shared.number, late.state);
+    select * into translated from jsonb_to_record(translation) as t (state jsonb, computed text[], failed text[], lost jsonb);
     texts := (translated.state -> 'row') || translated.lost;
     key := regent.key_of(shared.number, translated.state -> 'row');
     perform regent.lock_row(shared.number, key);
@@ -118,7 +140,19 @@ begin
         format('column %s was dropped meanwhile', array_to_string(names, ', ')))
     from regent.dropped_writes(late, translated.lost) as names where names is not null;
     perform regent.restamp(shared, key, translated.computed);
+    if regent.is_late_delete(late, shared.key_columns) then perform regent.answer_detached(late); end if;
     return true;
+end $$;
+
+create or replace function regent.answer_late_write(late regent.late_write) returns boolean language plpgsql as $$
+begin
+    if not exists (select from regent.shared where number = late.table_number) then
+        perform regent.answer_ended(late);
+        return true;
+    end if;
+    -- Domains must check the converted values, so the translation comes first.
+    return regent.with_stored_values(format('select regent.answer_translated(%L, %L)',
+        late, to_jsonb(regent.translate_state(late.table_number, late.state))));
 end $$;
 
 create or replace function regent.answer_late_writes() returns void language plpgsql set lock_timeout = '5ms' as $$
@@ -134,7 +168,8 @@ begin
             when lock_not_available or deadlock_detected then null;
             when others then
                 -- This must not stop the applier.
-                perform regent.record_late(late, name, key_columns, late.state -> 'row', 'update', null, 'it cannot be translated: ' || sqlerrm)
+                perform regent.record_late(late, name, key_columns, late.state -> 'row',
+                    case when regent.is_late_delete(late, key_columns) then 'delete' else 'update' end, null, 'it cannot be translated: ' || sqlerrm)
                 from regent.shared where number = late.table_number;
                 delete from regent.late_write where id = late.id;
         end;

@@ -59,7 +59,8 @@ begin
             -- Only a row that home has not seen can lead a function to something missing.
             if suspects <@ lifted and sqlstate like '42%' then raise; end if;
         end;
-        perform regent.lift_rows(s, case when not suspects <@ lifted then change -> 'seen' end) from regent.shared s where number = any (suspects);
+        perform regent.with_stored_values(format('select regent.lift_rows(%L, %L)', s, case when not suspects <@ lifted then change -> 'seen' end))
+        from regent.shared s where number = any (suspects);
         if suspects <@ lifted then emptied := emptied || suspects; end if;
         lifted := lifted || suspects;
     end loop;
@@ -70,11 +71,38 @@ create or replace function regent.discard_rows(name text) returns void language 
     select count(*) from regent.as_owner(name::regclass, format('with gone as (delete from %s) select null::jsonb', name))
 $$;
 
--- Home's rows will replace those that a local table has here.
+-- The rows with which home begins a table, later in the batch that is being applied, as this session spells them.
+create or replace function regent.first_rows(wanted int, relation regclass) returns setof jsonb language plpgsql as $$
+declare
+    origin text := (select writer from regent.schema_change where version = regent.schema_version());
+    query text := (
+        -- Without a key, a state counts the copies of its row.
+        select format($sql$select %s from (select %s from jsonb_array_elements($1) as state, generate_series(1, %s)
+                where not state ? 's') as t$sql$,
+            regent.texts_of_columns('t', regent.stored_columns(relation)),
+            string_agg(format('(state -> ''row'' ->> %1$L)::%2$s as %1$I', key, value ->> 'plain'), ', '),
+            case when regent.key_columns(relation) is null then 'regent.total(state -> ''r'' -> 0)' else '1' end)
+        from jsonb_each(regent.definition(relation) -> 'columns'));
+begin
+    return query select regent.as_owner(relation, query, content -> 'entries') from (
+        select distinct on (part) content from regent.batch
+        where (writer, number) = (origin, regent.number_in(regent.progress(), origin) + 1) and table_number = wanted and is_copy
+    ) as parts;
+exception when data_exception or integrity_constraint_violation then
+    -- A needless record is better than a replay that fails.
+    return;
+end $$;
+
+-- Home's rows will replace those that a local table has here. Equal ones are not lost.
 create or replace function regent.record_local_rows(table_number int, name text) returns void language sql as $$
-    select count(regent.record_late(row(null, table_number, regent.writer(), 0, false, texts, null), name, regent.key_columns(name::regclass), texts, 'insert', null,
-        'the table was local, and now has the rows of home'))
-    from regent.as_owner(name::regclass, format('select %s from %s t', regent.texts_of_columns('t', regent.stored_columns(name::regclass)), name)) as texts
+    select count(regent.record_late(row(null, table_number, regent.writer(), 0, false, jsonb_build_array(texts, copy), null), name,
+        regent.key_columns(name::regclass), texts, 'insert', null, 'the table was local, and now has the rows of home'))
+    from (
+        select texts, row_number() over (partition by texts) from (
+            select regent.as_owner(name::regclass, format('select %s from %s t', regent.texts_of_columns('t', regent.stored_columns(name::regclass)), name))
+            except all select regent.first_rows(table_number, name::regclass)
+        ) as lost (texts) where (select regent.has_rows(name::regclass))
+    ) as numbered (texts, copy)
 $$;
 
 -- DEFAULT now() has given the existing rows another value here than at home.

@@ -96,6 +96,14 @@ begin
     state := state || jsonb_build_object('row', texts, 's', shared.version);
 end $$;
 
+-- The stamps that the row of a state has here. A new row has none.
+create or replace function regent.known_stamps(table_number int, state jsonb) returns jsonb language plpgsql as $$
+declare
+    known jsonb := regent.with_stored_values(format('select regent.row_state(%s, %L)', table_number, state -> 'row'));
+begin
+    return case when known -> 'g' >= state -> 'g' then known -> 't' else '[]' end;
+end $$;
+
 -- The state to join, or null if only home can deal with it.
 create or replace function regent.receive_late(part regent.batch, state jsonb) returns jsonb language plpgsql as $$
 declare
@@ -103,7 +111,7 @@ declare
 begin
     translated := regent.translate_state(part.table_number, state);
     insert into regent.late_write (table_number, writer, batch, is_copy, state, known_stamps)
-    select part.table_number, part.writer, part.number, part.is_copy, state, regent.row_state(part.table_number, translated.state -> 'row') -> 't'
+    select part.table_number, part.writer, part.number, part.is_copy, state, regent.known_stamps(part.table_number, translated.state)
     where exists (select from unnest(regent.changes_since(part.table_number, state)) as change where regent.needs_answer(change));
     return case when translated.failed = '{}' then translated.state end;
 exception when data_exception or integrity_constraint_violation or plpgsql_error then
@@ -121,7 +129,7 @@ begin
     from regent.table_version where table_number = part.table_number order by version desc limit 1;
     if newest.fate is not null then
         insert into regent.late_write (table_number, writer, batch, is_copy, state)
-        select part.table_number, part.writer, part.number, false, jsonb_array_elements(states) where not part.is_copy and newest.fate <> 'local';
+        select part.table_number, part.writer, part.number, false, jsonb_array_elements(states) where not part.is_copy;
         return '[]';
     elsif coalesce(newest.version, 0) = 0 or not jsonb_path_exists(states, '$[*] ? (!(@.s == $version))', jsonb_build_object('version', newest.version)) then
         return states;

@@ -20,14 +20,42 @@ create or replace function regent.misfits() returns table (table_number int, key
 $$;
 
 -- Joins a state if it fits. Otherwise returns why not, and for a missing parent which one.
+-- `violated` is null unless home may reject it: a claim waits for the region that has to give the value up.
 create or replace function regent.try_to_fit(table_number int, state jsonb, out error text, out parent jsonb, out violated text) language plpgsql as $$
 declare
     detail text;
 begin
     perform regent.join_state(table_number, state);
-exception when integrity_constraint_violation then
+exception when integrity_constraint_violation or data_exception or program_limit_exceeded or plpgsql_error then
     get stacked diagnostics error = message_text, detail = pg_exception_detail, violated = constraint_name;
     parent := case when sqlstate = '23503' then detail::jsonb end;
+    if sqlstate <> '23R01' then return; end if;
+    violated := null;
+    if current_setting('regent_union.is_rejecting', true) is distinct from 'on' or not exists (
+        select from regent.waiting w where w.table_number = $1 and w.state -> 'row' @> regent.key_of($1, detail::jsonb))
+    then
+        return;
+    end if;
+    -- Rows that have exchanged values would wait for each other forever if one of them also breaks another constraint.
+    begin
+        perform set_config('regent_union.wins_claims', 'on', true);
+        select coalesce(other.error, try_to_fit.error), other.parent, other.violated into error, parent, violated
+        from regent.try_to_fit(table_number, state) as other;
+        raise sqlstate 'RG000';
+    exception when sqlstate 'RG000' then
+        null;
+    end;
+end $$;
+
+-- Whether the merged row can be computed, so that only its table refuses it. An overflowing counter waits for a wider column.
+create or replace function regent.can_merge(table_number int, state jsonb) returns boolean language plpgsql as $$
+declare
+    key jsonb := regent.key_of(table_number, state -> 'row');
+begin
+    perform regent.lock_row(table_number, key), regent.merged_state(table_number, key, array[state]);
+    return true;
+exception when others then
+    return false;
 end $$;
 
 -- Tries each misfit alone, for as long as that helps. Returns whether some are left.
@@ -90,13 +118,9 @@ exception when sqlstate 'RG000' then
     null;
 end $$;
 
--- Writes the misfits that fit only together: cycles of foreign keys, exchanged values, and several states of one row.
-create or replace function regent.fit_together() returns void language plpgsql as $$
+-- The same, but it leaves the offenders out.
+create or replace function regent.fit_rows(entries jsonb[]) returns void language plpgsql as $$
 declare
-    -- An existing row has the first claim to a value.
-    entries jsonb[] := array(
-        select jsonb_build_array(table_number, key, regent.merged_state(table_number, key, states), former)
-        from regent.misfits() with ordinality, regent.lock_row(table_number, key) as former order by former is null, ordinality);
     offenders int[];
 begin
     loop
@@ -106,16 +130,31 @@ begin
     end loop;
 end $$;
 
--- Fits in what it can. Home rejects the rest, and elsewhere it waits for that. After a lock timeout, the next call tries again.
-create or replace function regent.settle_misfits() returns void language plpgsql set lock_timeout = '50ms' as $$
+-- Writes the misfits that fit only together: cycles of foreign keys, exchanged values, and several states of one row.
+create or replace function regent.fit_together() returns void language plpgsql as $$
 begin
-    -- The agent's retry may be at work on the same states.
-    if not pg_try_advisory_xact_lock('regent.waiting'::regclass::oid::int, 0) or not regent.fit_singly() then return; end if;
+    -- An existing row has the first claim to a value.
+    perform regent.fit_rows(array(
+        select jsonb_build_array(table_number, key, regent.merged_state(table_number, key, states), former)
+        from regent.misfits() with ordinality, regent.lock_row(table_number, key) as former order by former is null, ordinality));
+end $$;
+
+create or replace function regent.fit_or_reject() returns void language plpgsql as $$
+begin
+    if regent.admit_held_rows() then perform regent.fit_singly(); end if;
     perform regent.fit_together();
     if regent.fit_singly() and regent.may_reject() then
         perform regent.reject_misfits();
         perform regent.fit_singly();
     end if;
+end $$;
+
+-- Fits in what it can. Home rejects the rest, and elsewhere it waits for that. After a lock timeout, the next call tries again.
+create or replace function regent.settle_misfits() returns void language plpgsql set lock_timeout = '50ms' as $$
+begin
+    -- The agent's retry may be at work on the same states.
+    if not pg_try_advisory_xact_lock('regent.waiting'::regclass::oid::int, 0) or not regent.fit_singly() then return; end if;
+    perform regent.with_stored_values('select regent.fit_or_reject()');
 exception
     when lock_not_available or deadlock_detected then null;
     -- This must not stop other batches. The retry sorts the states again, and the status shows those that keep failing.
@@ -148,7 +187,7 @@ exception when lock_not_available or deadlock_detected then
 end $$;
 
 -- For the agent's retry. While home is away, many misfits get at most a tenth of its time.
-create or replace function regent.retry_misfits() returns void language plpgsql as $$
+create or replace function regent.retry_misfits() returns void language plpgsql set regent_union.is_retry = 'on' as $$
 declare
     began bigint := regent.clock();
 begin

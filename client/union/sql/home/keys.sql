@@ -41,7 +41,7 @@ end $$;
 -- Statements that raise an error if the row `new` has got a parent that is not here. The detail names that parent.
 create or replace function regent.parent_check(shared regent.shared, reference pg_constraint) returns text language sql as $$
     select format($sql$
-    if num_nulls(%1$s) < %8$s and record_image_ne(row(%1$s), row(%2$s)) %7$s then
+    if num_nulls(%1$s) < %8$s and record_image_ne(row(%1$s), row(%2$s)) %7$s%9$s then
         %3$s
         if not found then raise foreign_key_violation using message = %4$L, detail = jsonb_build_object('table', %5$L, 'row', jsonb_build_object(%6$s)); end if;
     end if;$sql$,
@@ -52,7 +52,9 @@ create or replace function regent.parent_check(shared regent.shared, reference p
         (select string_agg(format('%L, new.%I::text', regent.column_name(reference.confrelid, parent), regent.column_name(reference.conrelid, child)), ', ')
             from unnest(reference.conkey, reference.confkey) as part (child, parent)),
         'and (select ' || pg_get_partition_constraintdef(reference.conrelid) || ' from (select new.*) as c)',
-        case reference.confmatchtype when 'f' then cardinality(reference.conkey) else 1 end)
+        case reference.confmatchtype when 'f' then cardinality(reference.conkey) else 1 end,
+        case when not reference.convalidated
+            then ' and current_setting(''regent_union.admits_orphans'', true) is distinct from ''on''' end)
 $$;
 
 -- The same if the row `old` has left children behind. Other regions let it go, because home will answer for the children.
@@ -101,7 +103,7 @@ begin
     if shared.policy is null and not is_for_restore then return; end if;
     select concat(string_agg(regent.child_check(shared, k), '' order by conname, conrelid::regclass::text) filter (where confrelid = any (family)),
         string_agg(regent.parent_check(shared, k), '' order by conname, conrelid::regclass::text) filter (where conrelid = any (family)))
-    into checks from pg_constraint k where contype = 'f' and conparentid = 0;
+    into checks from pg_constraint k where contype = 'f' and conparentid = 0 and regent.is_enforced(k);
     body := concat(head, regent.number_checks(shared),
         e'\n    if current_setting(''regent_union.defers_keys'', true) = ''on'' then return null; end if;', checks, e'\n    return null;\nend');
     if not exists (select from pg_proc where oid = to_regproc('regent.after_apply_' || table_number) and prosrc = body) then
@@ -144,6 +146,7 @@ begin
         select format('foreign key %I connects %s and %s: share them together with --all, or keep both local', conname, conrelid::regclass, confrelid::regclass)
         from pg_constraint, regent.relations(relation) as family, lateral (select array[regent.root(conrelid), regent.root(confrelid)]) as pair (ends)
         where contype = 'f' and conparentid = 0 and case when conrelid = any (family) or confrelid = any (family) then ends && checked and not ends <@ checked end
+            and regent.is_enforced(pg_constraint)
         union all
         select format('its owner %s applies the rows of other regions, and lacks the privilege %s: grant that, or give the table another owner', owner, privilege)
         from regent.owner_of(relation) as owner, unnest('{SELECT, INSERT, UPDATE, DELETE}'::text[]) as privilege

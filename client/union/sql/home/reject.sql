@@ -112,7 +112,7 @@ begin
     rejection.columns := array(select key from jsonb_each(merged -> 'row') where value <> rejection.kept_row -> key order by key);
 end $$;
 
-create or replace function regent.reject_misfits() returns void language plpgsql as $$
+create or replace function regent.reject_misfits() returns void language plpgsql set regent_union.is_rejecting = 'on' as $$
 declare
     misfit record;
     rejection regent.rejection;
@@ -130,7 +130,7 @@ begin
         merged := regent.merged_state(misfit.table_number, misfit.key, misfit.states);
         rejection := null;
         select * into rejection.reason, parent, rejection.constraint_name from regent.try_to_fit(misfit.table_number, merged);
-        continue when rejection.reason is null; -- it has needed what an earlier verdict has let pass
+        continue when rejection.constraint_name is null; -- it is a claim, or has needed what an earlier verdict has let pass
         rejection.id := gen_random_uuid();
         rejection.case_id := rejection.id;
         rejection.rejected_at := clock_timestamp();

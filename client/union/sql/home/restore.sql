@@ -99,18 +99,19 @@ declare
         where rejection.columns is null or key = any (rejection.columns));
     unknown text := (select string_agg(name, ', ') from jsonb_object_keys(changes - shared.key_columns - shared.merged_columns) as name);
 begin
-    if rejection.operation = 'delete' then
-        raise exception 'a delete cannot be restored' using hint = 'Delete the row and its children again, and dismiss the case.';
-    elsif unknown is not null then
+    if unknown is not null then
         raise exception 'table % has no column % that can be set', shared.name, unknown using errcode = 'undefined_column';
     elsif changes ?| shared.key_columns and not shared.is_keyless and (rejection.operation <> 'insert'
         or exists (select from regent.rejection r where r.case_id = rejection.case_id and r.id <> rejection.id and r.resolution is null))
     then
         raise exception 'only an insert without children can get another key' using hint = 'Copy the rows from regent.rejected_writes, and dismiss the case.';
     end if;
+    -- New values take the place of those whose columns were dropped.
+    if changes <> '{}' then texts := texts - array(select name from jsonb_object_keys(texts) as name where name like '% (dropped)'); end if;
     select string_agg(name, ', ') into unknown from jsonb_object_keys(texts - shared.key_columns - shared.merged_columns) as name;
     if unknown is not null then
-        raise exception 'table % no longer has the column %', shared.name, unknown using hint = 'Copy the row from regent.rejected_writes, and dismiss the case.';
+        raise exception 'table % no longer has the column %', shared.name, unknown
+            using hint = 'If its value has moved to another column, set that with --set. Or copy the row from regent.rejected_writes, and dismiss the case.';
     end if;
     texts := texts || changes;
     -- Fails for a value that regent.to_row_N would cut.
@@ -173,6 +174,35 @@ exception when unique_violation then
     return null;
 end $$;
 
+-- Deletes a row again, if it still has the values that the delete has seen. Returns the same as regent.restore_row.
+create or replace function regent.restore_delete(rejection regent.rejection) returns jsonb language plpgsql as $$
+declare
+    shared regent.shared := regent.table_of(rejection);
+    advice constant text := 'Delete the row yourself if it has to go, and dismiss the case.';
+    key jsonb := regent.key_of(shared.number, rejection.rejected_row);
+    former text;
+    present jsonb;
+begin
+    if shared.policy is null or not rejection.rejected_row ?& shared.key_columns then
+        raise exception 'this delete cannot be restored, because table % %', shared.name,
+            case when shared.policy is null then 'has no home' else 'has another key now' end using hint = advice;
+    end if;
+    perform regent.resolve(rejection.id, 'restored');
+    former := regent.lock_row(shared.number, key);
+    if former is null then return null; end if;
+    present := case when shared.is_keyless then regent.respelled(shared, key) else regent.row_state(shared.number, key) -> 'row' end;
+    if regent.respelled(shared, present || rejection.rejected_row) <> present then
+        raise exception 'row % of % has changed since this delete', key, shared.name using hint = advice;
+    end if;
+    perform regent.as_owner(shared.name::regclass, format(case when shared.is_keyless
+        then 'with gone as (delete from %2$s t using regent.copies_%1$s($1, 1) as c where (t.ctid, t.tableoid) = (c.place, c.relation)
+            returning 1) select to_jsonb(count(regent.write_%1$s($1, -1))) from gone'
+        else 'select to_jsonb(count(regent.write_%1$s(t.*, t.*, ''delete''))) from regent.to_row_%1$s($1) as t' end,
+        shared.number, shared.name), present);
+    execute format('select regent.lift_%s($1)', shared.number) using key;
+    return jsonb_build_array(shared.number, key, former);
+end $$;
+
 -- Writes all rows of a case again, or none, and returns how many. `changes` has other values for the row that has
 -- caused it. With `into_winner` that row stays away, and its children go to the row that has its unique value.
 create or replace function regent.restore(case_id uuid, changes jsonb default '{}', into_winner boolean default false) returns bigint language plpgsql strict
@@ -187,7 +217,12 @@ begin
     end if;
     for rejection in select * from regent.open_case(case_id) loop
         rejection := regent.modernized(rejection);
-        if written is not null or not into_winner then
+        if rejection.operation = 'delete' then
+            if changes <> '{}' or into_winner then
+                raise exception 'case % is a delete, which takes no values', case_id using hint = 'Leave out --set and --into-winner.';
+            end if;
+            written := array_append(written, regent.restore_delete(rejection));
+        elsif written is not null or not into_winner then
             written := array_append(written, regent.restore_row(rejection, case when written is null then changes else '{}' end));
         elsif regent.merge_into_winner(rejection, rejection.constraint_name, rejection.rejected_row) then
             written := '{null}';

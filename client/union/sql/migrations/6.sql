@@ -29,3 +29,6 @@ create table regent.table_trait (table_number int, trait text, primary key (tabl
 
 -- The materialized views that home has filled, and this region could not.
 create table regent.unfilled_view (relation regclass primary key, error text not null);
+
+-- home/held.sql needs a check that always passes, in the stored form that only PostgreSQL can write.
+create domain regent.anything as boolean check (true);

@@ -27,6 +27,8 @@ create or replace function regent.kind_refusal(shape jsonb, is_checked boolean) 
         when 'unlogged' then 'it is unlogged, so a failover empties it: use ALTER TABLE ... SET LOGGED'
         else case
             when key is null and not is_checked then 'it has no primary key, by which regions know the same row: add one'
+            when exists (select from pg_index where indrelid = to_regclass(shape ->> 'name') and indisprimary and indisexclusion)
+                then 'its primary key is WITHOUT OVERLAPS, by which regions cannot know the same row: make that a UNIQUE constraint'
             when key -> 'is_plain' = 'false' then 'its primary key is deferrable, so two rows can have one key for a while: make it NOT DEFERRABLE'
             when regent.first_generated(shape, regent.columns_of(key)) is not null
                 then 'its primary key has a generated column: use the columns from which that is generated' end end
