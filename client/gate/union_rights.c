@@ -97,7 +97,7 @@ relation_owner(Oid relation)
 	return owner;
 }
 
-/* The owner that a clause names.  A new one gets its privileges first. */
+/* The owner that a clause names.  A new one gets its privileges first, unless the number is 0. */
 static Oid
 prepared_owner(const char *clause)
 {
@@ -106,7 +106,7 @@ prepared_owner(const char *clause)
 	Oid			owner = relation_owner(DatumGetObjectId(DirectFunctionCall1(regclassin, CStringGetDatum(table))));
 	Oid			shadow = get_relname_relid(psprintf("shadow_%ld", number), get_namespace_oid("regent", false));
 
-	if (pg_class_aclcheck(shadow, owner, ACL_UPDATE) != ACLCHECK_OK)
+	if (number != 0 && pg_class_aclcheck(shadow, owner, ACL_UPDATE) != ACLCHECK_OK)
 	{
 		SPI_connect();
 		SPI_execute(psprintf("select regent.grant_rights(%ld)", number), false, 0);

@@ -10,7 +10,7 @@ create or replace function regent.is_shared(relation regclass) returns boolean l
     select (select regent.full_name(coalesce(pg_partition_root(relation), relation))) in (select name from regent.shared)
 $$;
 
--- An action runs the checks and index expressions of the child as superuser. Only the owner of a shared table is trusted with that.
+-- An action runs the checks of the child, which can hold the agent up. Only the owner of a shared table is trusted with that.
 create or replace function regent.may_act_on(child regclass, shared regclass) returns boolean language sql stable as $$
     select pg_has_role(c.relowner, s.relowner, 'member') from pg_class c, pg_class s where c.oid = child and s.oid = shared
 $$;
@@ -30,64 +30,111 @@ begin
         from unnest(reference.conkey, reference.confkey, reference.conpfeqop) as part (child_column, parent_column, equals));
 end $$;
 
--- Runs the actions for a row of `parent` that was `former` and is `changed` now, or deleted if that is null. Both are
--- the texts of whole rows. Raises foreign_key_violation if a child would be left without its parent.
+-- The type below all domains. A cast to it runs none of their checks.
+create or replace function regent.base_type_of(type oid) returns text language plpgsql stable as $$
+begin
+    return (
+        select case typtype when 'd' then regent.base_type_of(typbasetype) else format_type(oid, -1) end from pg_type
+        where oid = type);
+end $$;
+
+-- The expression for a column of a row whose texts are $1 -> `place`.
+create or replace function regent.given_column(place int, relation oid, number int) returns text language plpgsql stable as $$
+begin
+    return (
+        select format('($1 -> %s ->> %L)::%s', place, attname, regent.base_type_of(atttypid)) from pg_attribute
+        where (attrelid, attnum) = (relation, number));
+end $$;
+
+-- The condition that the row `c` refers to the parent $1 -> 0.
+create or replace function regent.refers_to_given(reference pg_constraint) returns text language plpgsql stable as $$
+begin
+    return (
+        select string_agg(format('%s %s c.%I', regent.given_column(0, reference.confrelid, parent), regent.operator(equals),
+            regent.column_name(reference.conrelid, child)), ' and ')
+        from unnest(reference.conkey, reference.confkey, reference.conpfeqop) as part (child, parent, equals));
+end $$;
+
+-- As in PostgreSQL, each end of a foreign key is read and written as its own owner. So rows pass between them as texts.
+create or replace function regent.has_child(reference pg_constraint, parent jsonb) returns boolean language plpgsql as $$
+begin
+    return regent.as_owner(reference.conrelid, format('select to_jsonb(exists (select from %s c where %s))',
+        regent.rows_of(reference.conrelid), regent.refers_to_given(reference)), jsonb_build_array(parent))::boolean;
+end $$;
+
+-- Whether these columns of a row have no null, and name no parent.
+create or replace function regent.lacks_parent(reference pg_constraint, relation oid, columns smallint[], texts jsonb)
+returns boolean language sql as $$
+    select regent.as_owner(reference.confrelid,
+        format('select to_jsonb(num_nulls(%s) = 0 and not exists (select from %s p where %s))',
+            string_agg(given, ', '), regent.rows_of(reference.confrelid), string_agg(comparison || given, ' and ')),
+        jsonb_build_array(texts))::boolean
+    from unnest(columns, reference.confkey, reference.conppeqop) as part (own, parent, equals),
+        regent.given_column(0, relation, own) as given,
+        format('p.%I %s ', regent.column_name(reference.confrelid, parent), regent.operator(equals)) as comparison
+$$;
+
+-- Runs an action for the parent $1, which is [former, changed]. Returns the same for each child.
+create or replace function regent.action_query(reference pg_constraint, action "char", is_delete boolean) returns text
+language plpgsql stable as $$
+declare
+    names text[] := array(
+        select regent.column_name(reference.conrelid, unnest(reference.conkey))
+        union select regent.column_name(confrelid, unnest(confkey)) from regent.referrers(reference.conrelid));
+begin
+    return format(case when action = 'c' and is_delete then 'delete from %s c where %s returning jsonb_build_array(%s)'
+        else 'update %1$s c set %5$s from %1$s o where (o.tableoid, o.ctid) = (c.tableoid, c.ctid) and %2$s
+            returning jsonb_build_array(%4$s, %3$s)' end,
+        regent.rows_of(reference.conrelid), regent.refers_to_given(reference),
+        regent.texts_of_columns('c', names), regent.texts_of_columns('o', names), (
+            select string_agg(format('%I = %s', regent.column_name(reference.conrelid, child), case action
+                when 'n' then 'null' when 'd' then 'default' else regent.given_column(1, reference.confrelid, parent) end), ', ')
+            from unnest(reference.conkey, reference.confkey) as part (child, parent)
+            where not is_delete or child = any (coalesce(reference.confdelsetcols, reference.conkey))));
+end $$;
+
+-- Runs the actions for a row of `parent` that was `former` and is `changed` now, or deleted if that is null.
+-- Raises foreign_key_violation if a child would be left without its parent.
 -- Without `is_certain` the row may only have got another key, so no child is touched.
-create or replace function regent.run_actions(shared regclass, parent regclass, former text, changed text, is_certain boolean)
+create or replace function regent.run_actions(shared regclass, parent regclass, former jsonb, changed jsonb, is_certain boolean)
 returns void language plpgsql as $$
 declare
     reference pg_constraint;
     action "char";
-    children text;
-    is_child text;
-    lacks_parent text;
-    assignments text;
-    columns text;
+    has_orphan boolean;
     has_referrers boolean;
-    child record;
+    child jsonb;
 begin
     -- Actions come first: they may remove a child that another foreign key protects.
     for reference in
         select * from regent.referrers(parent) order by case when changed is null then confdeltype else confupdtype end in ('a', 'r'), oid
     loop
+        continue when not regent.has_child(reference, former)
+            or not regent.lacks_parent(reference, reference.confrelid, reference.confkey, former);
         action := case when changed is null then reference.confdeltype else reference.confupdtype end;
-        if not is_certain or regent.is_shared(reference.conrelid) or not regent.may_act_on(reference.conrelid, shared) then action := 'r'; end if;
-        children := regent.rows_of(reference.conrelid);
-        is_child := regent.refers(reference, 'c', format('($1::%s)', parent));
-        lacks_parent := format('not exists (select from %s p where %s)', regent.rows_of(reference.confrelid), regent.refers(reference, 'c', 'p'));
+        has_orphan := action in ('a', 'r') or not is_certain or regent.is_shared(reference.conrelid)
+            or not regent.may_act_on(reference.conrelid, shared);
         has_referrers := exists (select from regent.referrers(reference.conrelid));
-        select string_agg(format('c.%I', name), ', '),
-            string_agg(format('%I = %s', name, case action when 'n' then 'null' when 'd' then 'default'
-                else format('($2::%s).%I', parent, regent.column_name(reference.confrelid, parent_column)) end), ', ')
-            filter (where changed is not null or child_column = any (coalesce(reference.confdelsetcols, reference.conkey)))
-        into columns, assignments
-        from unnest(reference.conkey, reference.confkey) as part (child_column, parent_column), regent.column_name(reference.conrelid, child_column) as name;
-
-        for child in execute format(case
-            when action in ('a', 'r') then 'select true as is_orphan from %1$s c where %2$s and %3$s limit 1'
-            when action = 'c' and changed is null then
-                'delete from %1$s c where %2$s and %3$s returning false as is_orphan, (c.*)::text as former, null::text as changed'
-            else 'update %1$s c set %4$s from %1$s o where (o.tableoid, o.ctid) = (c.tableoid, c.ctid) and %2$s and %3$s
-                returning num_nulls(%5$s) = 0 and %3$s as is_orphan, (o.*)::text as former, (c.*)::text as changed'
-            end, children, is_child, lacks_parent, assignments, columns) using former, changed
+        for child in
+            select distinct * from regent.run_as_owner(reference.conrelid,
+                regent.action_query(reference, action, changed is null), jsonb_build_array(former, changed))
+            where not has_orphan
         loop
-            if child.is_orphan then
-                raise foreign_key_violation using message = format('table %s refers to it by %I', regent.full_name(reference.conrelid), reference.conname);
-            end if;
-            if has_referrers then perform regent.run_actions(shared, reference.conrelid, child.former, child.changed, is_certain); end if;
+            has_orphan := child -> 1 is not null and regent.lacks_parent(reference, reference.conrelid, reference.conkey, child -> 1);
+            exit when has_orphan;
+            if has_referrers then perform regent.run_actions(shared, reference.conrelid, child -> 0, child -> 1, is_certain); end if;
         end loop;
+        if has_orphan then
+            raise foreign_key_violation using message = format('table %s refers to it by %I', regent.full_name(reference.conrelid), reference.conname);
+        end if;
     end loop;
 end $$;
 
 -- Runs all actions for a deleted row of a shared table. Or it runs none, and returns why the row is still needed.
-create or replace function regent.release_children(table_number int, shared regclass, last jsonb, successor jsonb) returns text language plpgsql as $$
-declare
-    former text;
-    changed text;
+create or replace function regent.release_children(shared regclass, last jsonb, successor jsonb) returns text language plpgsql as $$
 begin
-    execute format('select regent.to_row_%s($1)::text', table_number) into former using last;
-    if jsonb_typeof(successor) = 'object' then execute format('select regent.to_row_%s($1)::text', table_number) into changed using successor; end if;
-    perform regent.run_actions(shared, shared, former, changed, is_certain => coalesce(successor, 'null') <> 'null');
+    perform regent.run_actions(shared, shared, last, case when jsonb_typeof(successor) = 'object' then successor end,
+        is_certain => coalesce(successor, 'null') <> 'null');
     return null;
 exception
     when lock_not_available or transaction_rollback or insufficient_resources then raise;

@@ -12,6 +12,7 @@ declare
 begin
     -- Who keeps a unique value depends on the order of the states.
     if {{has_claims}} then return states; end if;
+    if not ({{reads_parents}}) then return states; end if;
     {{immediate}}
     with grouped as (
         -- A write covers the earlier ones of its region to the same generation of the row.
@@ -51,13 +52,14 @@ begin
         insert into regent.shadow_{{n}}
         select {{key}}, i.generation, i.vector, i.deleted, case when i.deleted is not null then i.texts end, i.stamps, {{zeros}}, i.records, i.overwrites
         from covering i where i.shadow_place is null
-    ){{missing_parents}}
+    )
     select count(*) filter (where has_row) = (select count(*) from updated_rows) + (select count(*) from deleted_rows)
             and count(shadow_place) = (select count(*) from updated_shadows) as is_complete,
-        sum(cardinality(places)) as joined,
+        sum(cardinality(places)) as joined, {{missing_parents}}::jsonb as missing,
         (select coalesce(jsonb_agg(states -> place order by place), '[]') from judged, unnest(places) as place where not is_covering) as rest
     into counts from covering;
     if not counts.is_complete then raise serialization_failure; end if;
+    if counts.missing is not null then perform regent.note_{{n}}('missing', null, counts.missing); end if;
     if counts.joined > 0 then perform setval('regent.joined_{{n}}', nextval('regent.joined_{{n}}') + counts.joined - 1); end if;
     return counts.rest;
 end {{quote}};

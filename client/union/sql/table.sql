@@ -249,8 +249,8 @@ begin
         if not is_alive then
             if has_row then delete from {{table}} t where {{row_of_incoming}}; end if;
             if not {{has_policy}} then
-                perform regent.note_missing_parent({{n}}, regent.key_of({{n}}, state -> 'row'),
-                    jsonb_build_object('g', shadow.generation, 'x', shadow.deleted, 'to', state -> 'to'));
+                perform regent.note_{{n}}('missing', null, jsonb_build_array(jsonb_build_object('key', state -> 'row',
+                    'deletion', jsonb_build_object('g', shadow.generation, 'x', shadow.deleted, 'to', state -> 'to'))));
             elsif not was_alive and shadow.last <> earlier.last then
                 perform regent.note_{{n}}('late write', shadow.last, state);
             end if;

@@ -6,16 +6,24 @@ begin
     values (table_number, key, deletion, coalesce((select max(id) from regent.beat), 0));
 end $$;
 
--- The query for a child of a row of this table, whose key is $1. Null if no foreign key refers to the table.
-create or replace function regent.child_query(parent regclass) returns text language sql stable as $$
-    select 'select ' || string_agg(format('exists (select from %s c where %s)', conrelid::regclass, (
-        select string_agg(format('($1 ->> %L)::%s %s c.%I', p.attname, format_type(p.atttypid, p.atttypmod), regent.operator(equals), c.attname), ' and ')
-        from unnest(conkey, confkey, conpfeqop) as part (child_column, parent_column, equals)
-        join pg_attribute c on (c.attrelid, c.attnum) = (conrelid, child_column)
-        join pg_attribute p on (p.attrelid, p.attnum) = (confrelid, parent_column)
-    )), ' or ')
-    from regent.referrers(parent)
-$$;
+-- For rows of this table that were deleted, {"key", "deletion"}, and for parents that it may lack, {"number", "key"}.
+create or replace function regent.note_missing_rows(child int, entries jsonb) returns void language plpgsql as $$
+declare
+    entry record;
+    is_missing boolean;
+begin
+    for entry in select * from jsonb_to_recordset(entries) as listed (number int, key jsonb, deletion jsonb) loop
+        if entry.deletion is not null then
+            perform regent.note_missing_parent(child, regent.key_of(child, entry.key), entry.deletion);
+        elsif exists (
+            select from regent.shared c, regent.shared p where (c.number, p.number) = (child, entry.number)
+                and c.outline -> 'foreign_keys' @> jsonb_build_array(jsonb_build_object('parent', p.name)))
+        then
+            execute format('select regent.locker_%s($1) is null', entry.number) into is_missing using entry.key;
+            if is_missing then perform regent.note_missing_parent(entry.number, entry.key); end if;
+        end if;
+    end loop;
+end $$;
 
 -- A deleted row returns with its last values if a child still refers to it after the actions of local tables. That is a write of this region.
 -- It waits until every region has answered a later beat: the delete of the child may be on its way.
@@ -26,14 +34,13 @@ declare
     key jsonb;
     state jsonb;
     deletion jsonb;
-    has_child boolean;
     obstacle text;
 begin
     for parent in
-        select number, name, case when policy is null then regent.child_query(to_regclass(name)) end as query from regent.shared
+        select number, name, array(select regent.referrers(to_regclass(name)) where policy is null) as referrers from regent.shared
         where number in (select table_number from regent.missing_parent)
     loop
-        delete from regent.missing_parent where table_number = parent.number and parent.query is null;
+        delete from regent.missing_parent where table_number = parent.number and cardinality(parent.referrers) = 0;
         continue when exists (select from regent.heard where gap_since is not null) or exists (select from regent.waiting where reason = 'lock');
         for key, deletion in
             delete from regent.missing_parent
@@ -43,9 +50,8 @@ begin
             execute format('select regent.state_%s($1)', parent.number) into state using key;
             continue when state is null or regent.is_alive(state -> 'v', nullif(state -> 'x', 'null'));
             continue when (deletion -> 'g', deletion -> 'x') <> (state -> 'g', state -> 'x'); -- a later delete has its own entry
-            execute parent.query into has_child using state -> 'row';
-            continue when not has_child;
-            obstacle := regent.release_children(parent.number, parent.name::regclass, state -> 'row', deletion -> 'to');
+            continue when not exists (select from unnest(parent.referrers) as r where regent.has_child(r, state -> 'row'));
+            obstacle := regent.release_children(parent.name::regclass, state -> 'row', deletion -> 'to');
             continue when obstacle is null;
             state := jsonb_set(state, array['v', regent.writer()], to_jsonb(coalesce((state -> 'v' ->> regent.writer())::bigint, 0) + 1));
             if regent.join_state(parent.number, state) = 'claim' then

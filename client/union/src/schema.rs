@@ -42,6 +42,7 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/losses.sql"),
     include_str!("../sql/shape.sql"),
     include_str!("../sql/tables/rights.sql"),
+    include_str!("../sql/tables/owners.sql"),
     include_str!("../sql/tables/layout.sql"),
     include_str!("../sql/tables/fields.sql"),
     include_str!("../sql/home/held.sql"),
@@ -103,6 +104,7 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/problems.sql"),
     include_str!("../sql/report.sql"),
     include_str!("../sql/guard.sql"),
+    include_str!("../sql/grants.sql"),
 ];
 
 /// One step of an upgrade. It holds writers up for a moment, and can be repeated after a failure.

@@ -81,7 +81,6 @@ begin
             where relnamespace = 'regent'::regnamespace and grantee <> 0 and case when grantee <> 0 then not has_schema_privilege(grantee, 'regent', 'usage') end
         ) as hidden (roles));
     grant usage on schema regent to public;
-    grant execute on function regent.token, regent.await to public;
     return true;
 end $$;
 

@@ -67,6 +67,7 @@ declare
 begin
     return array(
         select number from regent.shared s where case
+            when number = any ((select regent.tables_with_changed_rights(tag))::int[]) then true
             when tag in ('GRANT', 'REVOKE') then false
             when tag in ('ALTER SCHEMA', 'ALTER EXTENSION', 'ALTER COLLATION', 'REASSIGN OWNED', 'DROP OWNED', 'DROP SCHEMA') then true
             when tag in ('ALTER TYPE', 'ALTER DOMAIN') then regent.table_change(s, statement) is not null

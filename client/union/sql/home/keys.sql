@@ -26,10 +26,15 @@ end $$;
 -- Statements that set FOUND by a query about the row `variable`. A table of another owner is read by a function that runs as that owner.
 create or replace function regent.probe(shared regent.shared, target regclass, variable text, query text) returns text language plpgsql as $$
 declare
-    clause text := (select regent.owner_clause(s) from regent.shared s where s.name = (select regent.full_name(regent.root(target))));
+    target_name text := regent.full_name(regent.root(target));
+    -- Only a table without a policy can be related to one that is local, or that a superuser applies.
+    clause text := case when shared.policy is null then format('set regent_union.owner_of = %L', '0 ' || target_name)
+        else (select regent.owner_clause(s) from regent.shared s where s.name = target_name) end;
     name text := format('regent.probe_%s_%s', to_hex(hashtextextended(clause || query collate "C", 0)), shared.number);
 begin
-    if clause is null or regent.owner_of(target) = regent.owner_of(shared.name::regclass) then return format('perform %s;', query); end if;
+    if clause is null or regent.owner_clause(shared) is null or regent.owner_of(target) = regent.owner_of(shared.name::regclass) then
+        return format('perform %s;', query);
+    end if;
     if to_regproc(name) is null then
         perform regent.run_locally(format(
             'create function %s(%s %s) returns boolean language plpgsql security definer %s set search_path = pg_catalog, pg_temp as %L',
@@ -116,7 +121,6 @@ begin
         perform regent.run_locally(format('alter table %s enable replica trigger regent_foreign_keys', shared.name));
     end if;
     perform regent.run_locally(enabling) from regent.rechecks(shared.name::regclass) where enabling is not null;
-    perform regent.grant_rights(table_number);
 end $$;
 
 -- Checks a row that was written with deferred keys. `former` is what regent.lock_row had returned before.
@@ -127,7 +131,9 @@ declare
     rows jsonb := jsonb_build_array(former, regent.lock_row(table_number, key));
 begin
     if shared.policy is null then
-        perform regent.link_table(table_number, is_for_restore => true);
+        perform regent.link_table(table_number, is_for_restore => true), regent.grant_rights(table_number);
+    end if;
+    if regent.owner_clause(shared) is null then
         execute query using rows;
     else
         perform regent.as_owner(shared.name::regclass, query, rows);
@@ -146,12 +152,5 @@ begin
         select format('foreign key %I connects %s and %s: share them together with --all, or keep both local', conname, conrelid::regclass, confrelid::regclass)
         from pg_constraint, regent.relations(relation) as family, lateral (select array[regent.root(conrelid), regent.root(confrelid)]) as pair (ends)
         where contype = 'f' and conparentid = 0 and case when conrelid = any (family) or confrelid = any (family) then ends && checked and not ends <@ checked end
-            and regent.is_enforced(pg_constraint)
-        union all
-        select format('its owner %s applies the rows of other regions, and lacks the privilege %s: grant that, or give the table another owner', owner, privilege)
-        from regent.owner_of(relation) as owner, unnest('{SELECT, INSERT, UPDATE, DELETE}'::text[]) as privilege
-        where relation = any (checked) and not has_table_privilege(owner, relation, privilege)
-        union all
-        select format('its owner %s applies the rows of other regions, and may not use schema %s: grant USAGE', relowner::regrole, relnamespace::regnamespace)
-        from pg_class where oid = relation and relation = any (checked) and not has_schema_privilege(relowner, relnamespace, 'usage');
+            and regent.is_enforced(pg_constraint);
 end $$;

@@ -32,3 +32,8 @@ create table regent.unfilled_view (relation regclass primary key, error text not
 
 -- home/held.sql needs a check that always passes, in the stored form that only PostgreSQL can write.
 create domain regent.anything as boolean check (true);
+
+-- The tables without a policy whose rows are applied as their owner. Those from before format 3 need regent.convert.
+create table regent.owner_applied (number int primary key);
+drop function if exists regent.child_query(regclass), regent.run_actions(regclass, regclass, text, text, boolean),
+    regent.release_children(int, regclass, jsonb, jsonb);

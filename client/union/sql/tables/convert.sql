@@ -74,6 +74,7 @@ begin
             using errcode = 'object_not_in_prerequisite_state', hint = 'Upgrade all agents, and restart PostgreSQL everywhere.';
     end if;
     perform regent.lock_schema(), regent.require_home();
+    lines := lines || regent.convert_rights(relation);
     lines := lines || regent.convert_rows(relation);
     return to_jsonb(coalesce(nullif(lines, '{}'), array[format('table %s needs no conversion', relation)]));
 end $$;

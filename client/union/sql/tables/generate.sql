@@ -22,8 +22,9 @@ begin
     execute regent.fill(concat(case when is_new then regent.shadow_template() end, regent.row_template(), case
         when shared.is_keyless then regent.keyless_template()
         else regent.table_template() || regent.replace_template() || regent.checked_template() end), fillings);
+    perform regent.omit_statistics(('regent.shadow_' || shared.number)::regclass);
     -- Default privileges may have let others put triggers on the shadow.
-    if is_new and shared.policy is not null then
+    if is_new and regent.owner_clause(shared) is not null then
         perform regent.grant_only(null, c.oid::regclass::text, relacl, relowner, relowner) from pg_class c where c.oid = any (regent.bookkeeping(shared.number));
     end if;
     if is_new and shared.is_keyless then execute format('select regent.count_%s()', shared.number); end if;
@@ -73,8 +74,9 @@ begin
     select table_number, regent.full_name(relation), coalesce(key, regent.stored_columns(relation)), key is null, limits, '{}', must_send, {{revision}}, rules, policy
     from regent.key_columns(relation) as key;
     update regent.numbering set last_table = table_number where last_table < table_number;
+    if policy is null and regent.has_format(3) then insert into regent.owner_applied values (table_number); end if;
     perform regent.generate(table_number), regent.list_tables();
-    if policy is null then perform regent.hide(); end if;
+    if not regent.applies_as_owner(relation) then perform regent.hide(); end if;
     -- Their foreign keys may have waited for this table.
     update regent.shared set hazards = regent.hazards(to_regclass(name)) where hazards <> '{}' and to_regclass(name) in (select regent.related_tables(relation));
     return highest;
@@ -132,6 +134,7 @@ begin
     end loop;
     perform regent.drop_functions(table_number);
     execute format('drop table regent.shadow_%1$s; drop sequence if exists regent.joined_%1$s, regent.conflicts_%1$s, regent.generation_%1$s', table_number);
+    delete from regent.owner_applied o where o.number = shared.number;
     delete from regent.unsent u where u.table_number = shared.number;
     delete from regent.missing_parent m where m.table_number = shared.number;
     delete from regent.replaced r where r.table_number = shared.number;

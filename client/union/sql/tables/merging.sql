@@ -109,13 +109,20 @@ create or replace function regent.claim_statements(shared regent.shared, fields 
 $$;
 
 -- Without a policy, both ways of applying note the parents that are not here. They may still arrive, or have to return.
+-- Only a role that may apply the parent's rows looks for them here. For the others, regent.note_missing_rows does.
 create or replace function regent.parent_statements(shared regent.shared, fields regent.field[]) returns jsonb language sql stable as $$
     select jsonb_build_object(
         'parents', string_agg(format($sql$
-        if is_alive and (not has_row or %s) and num_nulls(%s) = 0 and not exists (select from %s t where %s) then
-            perform regent.note_missing_parent(%s, jsonb_object(array[%s], array[%s]));
-        end if;$sql$, regent.differ('merged', 'present', referring), regent.list(referring, 'merged.@column'), parent.name, is_parent,
-            parent.number, names, regent.list(referring, 'merged.@column::text collate "default"')), '' order by reference ->> 'name'),
+        if is_alive and (not has_row or %s) and num_nulls(%s) = 0 then
+            found := false;
+            if %s then perform from %s t where %s; end if;
+            if not found then
+                perform regent.note_%s('missing', null,
+                    jsonb_build_array(jsonb_build_object('number', %s, 'key', jsonb_object(array[%s], array[%s]))));
+            end if;
+        end if;$sql$, regent.differ('merged', 'present', referring), regent.list(referring, 'merged.@column'), may_read, parent.name, is_parent,
+            shared.number, parent.number, names, regent.list(referring, 'merged.@column::text collate "default"')), '' order by reference ->> 'name'),
+        'reads_parents', coalesce(string_agg(distinct may_read, ' and '), 'true'),
         'missing_parents', string_agg(format($sql$
             union all select %s, jsonb_object(array[%s], array[%3$s]), null from covering i
             where i.deleted is null and num_nulls(%3$s) = 0 and not exists (select from %s t where %s)$sql$,
@@ -126,5 +133,6 @@ create or replace function regent.parent_statements(shared regent.shared, fields
             string_agg(comparison || regent.list(array[f], '(i.texts ->> @name)::@type'), ' and ') as is_parent_of_state
         from jsonb_array_elements(reference -> 'parts') as part join unnest(fields) as f on f.name = part ->> 'column',
             format('t.%s %s ', regent.quoted(part ->> 'parent_column'), part ->> 'equals') as comparison
-    ) as parts where cardinality(referring) = jsonb_array_length(reference -> 'parts')
+    ) as parts, format('has_table_privilege(to_regclass(''regent.shadow_%s''), ''update'')', parent.number) as may_read
+    where cardinality(referring) = jsonb_array_length(reference -> 'parts')
 $$;

@@ -19,10 +19,10 @@ begin
 end $$;
 
 -- Even planning a query can run the functions in a table's indexes. The query returns jsonb, and $1 is the argument.
--- Sharing a table without a policy is an admin's decision to trust its owner, and needs no privilege of that owner.
+-- A local table, or one that a superuser applies, needs no privilege of its owner. The gate guards its functions.
 create or replace function regent.as_owner(relation regclass, query text, argument jsonb default null) returns setof jsonb language plpgsql as $$
 begin
-    if regent.owner_can_read(relation) or regent.shares_all() or regent.root(relation) = any (regent.checked_tables()) then
+    if regent.owner_can_read(relation) or regent.shares_all() or regent.applies_as_owner(relation) then
         return query select * from regent.run_as_owner(relation, query, argument);
     else
         return query execute query using argument;
@@ -40,8 +40,32 @@ end $$;
 
 -- The clause that lets a function run as the owner of this table.
 create or replace function regent.owner_clause(shared regent.shared) returns text language sql stable as $$
-    select format('set regent_union.owner_of = %L', shared.number || ' ' || shared.name) where shared.policy is not null
+    select format('set regent_union.owner_of = %L', shared.number || ' ' || shared.name)
+    where shared.policy is not null or exists (select from regent.owner_applied where number = shared.number)
 $$;
+
+create or replace function regent.applies_as_owner(relation regclass) returns boolean language plpgsql stable as $$
+begin
+    return (select regent.owner_clause(s) from regent.shared s where name = (select regent.full_name(regent.root(relation))))
+        is not null;
+end $$;
+
+-- pg_stats would show the values of rows, and ANALYZE calls the subtype_diff of a range as the owner of the shadow.
+-- A shadow is read by its key or as a whole, so its plans need no statistics.
+create or replace function regent.omit_statistics(relation regclass) returns void language plpgsql as $$
+declare
+    columns smallint[] := array(
+        select attnum from pg_attribute join pg_class c on c.oid = attrelid
+        where attrelid = relation and attnum > 0 and not attisdropped and attstattarget is distinct from 0
+            and (relname ~ '^shadow_' or atttypid = any ('{jsonb, jsonb[], bytea}'::regtype[])
+                or attname in ('content', 'error') or (relname, attname) = ('rejection', 'reason')));
+begin
+    if columns = '{}' then return; end if;
+    perform regent.run_locally(format('alter table %s %s', relation,
+        string_agg(format('alter %I set statistics 0', regent.column_name(relation, number)), ', ')))
+    from unnest(columns) as number;
+    delete from pg_statistic where starelid = relation and staattnum = any (columns);
+end $$;
 
 -- Lets one role use an object, and takes back what a former owner or default privileges have got.
 create or replace function regent.grant_only(privileges text, object text, acl aclitem[], owner oid, wanted regrole) returns void language plpgsql as $$
@@ -66,15 +90,17 @@ $$;
 -- An owner may use the bookkeeping of its own table. The gate calls this too, because REASSIGN OWNED fires no event trigger.
 create or replace function regent.grant_rights(table_number int) returns void language plpgsql set search_path = pg_catalog, pg_temp as $$
 declare
-    owner regrole := (select regent.owner_of(name::regclass) from regent.shared where number = table_number and policy is not null);
+    owner regrole := (select regent.owner_of(name::regclass) from regent.shared s
+        where number = table_number and regent.owner_clause(s) is not null);
     missing text;
 begin
     if owner is null then return; end if;
     perform pg_advisory_xact_lock('regent.rejection'::regclass::oid::int, table_number);
-    if not has_function_privilege(owner, ('regent.join_' || table_number)::regproc, 'execute') or not has_function_privilege(owner, 'regent.total'::regproc, 'execute') then
+    if not has_function_privilege(owner, ('regent.join_' || table_number)::regproc, 'execute') then
         -- Default privileges may have closed what PostgreSQL opens to all.
         select string_agg(oid::regprocedure::text, ', ') into missing from pg_proc
-        where pronamespace = 'regent'::regnamespace and proacl is not null and prokind = 'f' and not prosecdef and not has_function_privilege(owner, oid, 'execute');
+        where pronamespace = 'regent'::regnamespace and proname ~ ('_' || table_number || '$')
+            and (not prosecdef or prorettype = 'trigger'::regtype) and not has_function_privilege(owner, oid, 'execute');
         if missing is not null then perform regent.run_locally(format('grant execute on function %s to public', missing)); end if;
     end if;
     perform regent.grant_only(case relkind when 'S' then 'usage, update' else 'select, insert, update, delete' end, c.oid::regclass::text, relacl, relowner, owner)
@@ -106,7 +132,6 @@ create or replace function regent.write_span() returns jsonb language plpgsql se
 begin
     return jsonb_build_array(regent.region(), pg_current_xact_id()::text, regent.schema_version());
 end $$;
-grant execute on function regent.home_region, regent.write_span to public;
 
 -- All that a write or a join records outside the shadow. It comes through regent.note_N, which fixes the table.
 create or replace function regent.note(table_number int, what text, texts jsonb, detail jsonb) returns void language plpgsql as $$
@@ -117,6 +142,7 @@ begin
         when 'old delete' then perform regent.judge_replaced(table_number, detail);
         when 'late write' then perform regent.amend_rejection(table_number, texts, (detail -> 'g')::int);
         when 'number' then perform regent.pass_number(table_number, detail ->> 0, (detail -> 1)::bigint);
+        when 'missing' then perform regent.note_missing_rows(table_number, detail);
         when 'retract' then
             delete from regent.outbox o where o.table_number = note.table_number and kind = 'state' and ctid = (
                 select ctid from regent.outbox where transaction = pg_current_xact_id() and place >= detail::bigint order by place limit 1);

@@ -24,7 +24,7 @@ begin
         'as_owner', regent.owner_clause(shared),
         -- An owner can define the cast from a partition's row to its table's.
         'partitions_as_owner', case when pg_partition_root(shared.name::regclass) is not null then regent.owner_clause(shared) end,
-        'for_owner', case when shared.policy is not null then 'security definer set search_path = pg_catalog, pg_temp' end,
+        'for_owner', case when regent.owner_clause(shared) is not null then 'security definer set search_path = pg_catalog, pg_temp' end,
         'immediate', (select 'set constraints ' || string_agg(distinct constraint_name, ', ') || ' immediate;' from regent.rechecks(shared.name::regclass)),
         'has_policy', shared.policy is not null,
         'deletes_win', coalesce(shared.policy -> 'deletes_win', 'false'), 'is_owned', coalesce(shared.policy -> 'is_owned', 'false'),
@@ -151,20 +151,18 @@ declare
     fillings jsonb := regent.table_values(shared, fields);
 begin
     fillings := fillings || regent.key_values(key) || regent.shadow_values(shared, fields) || regent.rule_values(shared, fields)
-        || regent.audit_values(shared, key, merged) || '{"claims": null, "omissions": null, "parents": null, "missing_parents": null}';
+        || regent.audit_values(shared, key, merged) || '{"claims": null, "omissions": null, "parents": null, "missing_parents": "null"}'
+        || '{"reads_parents": true}';
     if shared.rules -> 'first_claims' <> '[]' then
         fillings := fillings || jsonb_build_object('claims', regent.claim_statements(shared, fields, fillings));
     end if;
     -- With a policy, a batch has only the last state of each row, which must be complete.
     if shared.policy is null then
         fillings := fillings || regent.parent_statements(shared, fields) || jsonb_build_object('omissions', regent.omit_statements(fields));
-        fillings := fillings || jsonb_build_object('missing_parents', regent.fill($sql$, missing_parents as (
-        insert into regent.missing_parent (table_number, key, deletion, beat)
-        select *, coalesce((select max(id) from regent.beat), 0) from (
+        fillings := fillings || jsonb_build_object('missing_parents', regent.fill($sql$(select jsonb_agg(missing) from (
             select {{n}}, {{key_object}}, jsonb_build_object('g', i.generation, 'x', i.deleted, 'to', i.successor) from covering i where i.deleted is not null
             {{missing_parents}}
-        ) as missing
-    )$sql$, fillings));
+        ) as missing (number, key, deletion))$sql$, fillings));
     elsif shared.is_keyless then
         return fillings || regent.keyless_values(fields);
     end if;
