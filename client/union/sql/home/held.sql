@@ -51,7 +51,20 @@ begin
     end loop;
 end $$;
 
--- Those of a table that its rows at home may violate. A new home keeps the validated ones, as nobody would correct it.
+-- The copy of a region loads its rows between these two calls, in one transaction.
+create or replace function regent.begin_loading() returns void language plpgsql as $$
+begin
+    create temp table regent_checks on commit drop as
+    select k as saved from pg_constraint k where contype = 'c' and contypid <> 'regent.anything'::regtype;
+    perform regent.switch_constraints(array(select saved from pg_temp.regent_checks), false);
+end $$;
+
+create or replace function regent.end_loading() returns void language plpgsql as $$
+begin
+    perform regent.switch_constraints(array(select saved from pg_temp.regent_checks), true);
+end $$;
+
+-- The constraints of a table that its rows at home may violate. A new home keeps the validated ones, as nobody corrects it.
 create or replace function regent.waivable_constraints(table_number int) returns setof pg_constraint language plpgsql stable as $$
 declare
     family oid[] := (select regent.relations(to_regclass(name)) from regent.shared where number = table_number);

@@ -10,7 +10,13 @@ use crate::postgres::tool::Piped;
 
 /// Part 1 is restored before the rows of large tables, and part 2 after them. Rows are loaded as their table's owner, who
 /// needs its privileges by then. One run of `pg_dump` would put those last.
-const SECTIONS: [(i32, &str); 3] = [(1, "pre-data"), (1, "data"), (2, "post-data")];
+///
+/// The statement before a section turns checks off or on: a stored row may no longer pass one that reads the clock.
+const SECTIONS: [(i32, Option<&str>, &str); 3] = [
+    (1, None, "pre-data"),
+    (1, Some("do 'begin perform regent.begin_loading(); end';"), "data"),
+    (2, Some("do 'begin perform regent.end_loading(); end';"), "post-data"),
+];
 const TEXT_BYTES: usize = 1 << 20;
 
 pub(crate) struct DumpRequest {
@@ -40,7 +46,13 @@ impl DumpRequest {
         let insert =
             "insert into regent.dump_text values ($1, $2, $3, convert_from($4, getdatabaseencoding()))";
         let mut places = 0..i32::MAX;
-        for (part, section) in SECTIONS {
+        let can_skip_checks = database.revision().await? >= 6;
+        for (part, opening, section) in SECTIONS {
+            if can_skip_checks && let Some(statement) = opening {
+                let place = places.next();
+                let text = statement.as_bytes();
+                database.client().execute(insert, &[&self.snapshot, &part, &place, &text]).await?;
+            }
             // A dump of large objects has a COMMIT.
             let tool = server.local_tool("pg_dump", name).args(["--no-tablespaces", "--no-blobs"]);
             let mut dump = tool.args(["--section", section]).args(&self.options).piped()?;
