@@ -205,6 +205,11 @@ const MUTANTS: &[(&str, Mutant, &str)] = &[
         "home: the code of an owner never runs as superuser",
     ),
     (
+        "shadows have statistics",
+        ["omit_statistics", "columns = '{}'", "true"],
+        "rights: copies of rows are as hidden as the rows",
+    ),
+    (
         "a replaced row is a new one",
         ["write_span", "pg_current_xact_id()", "random()"],
         "home: a delete and an insert in one transaction are an update",
