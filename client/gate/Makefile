@@ -8,6 +8,7 @@ OBJS += ddl.o ddl_describe.o ddl_replay.o ddl_watch.o ddl_settings.o ddl_writes.
 EXTENSION = regent
 DATA = regent--1.0.sql
 OBJS += union_rights.o union_guard.o union_copies.o union_capture.o
+OBJS += union_numbers.o
 PGFILEDESC = "regent_gate - no commit is acknowledged without a lease"
 PG_CFLAGS = -Wall -Wextra -Wno-unused-parameter -Wno-sign-compare $(GATE_CFLAGS)
 

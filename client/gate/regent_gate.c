@@ -175,6 +175,7 @@ _PG_init(void)
 	define_sessions();
 	define_outcomes();
 	union_hooks();
+	numbers_hooks();
 #if PG_VERSION_NUM >= 150000
 	MarkGUCPrefixReserved("regent");
 #else

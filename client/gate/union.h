@@ -5,6 +5,7 @@
  *	union_guard.c	keeps the code of ordinary roles from running as a superuser
  *	union_copies.c	hides the copies of rows in the schema "regent"
  *	union_capture.c	records the usual inserts and updates without PL/pgSQL
+ *	union_numbers.c	keeps sequences on the numbers of this region
  *
  * The schema "regent" has no function in C.  The gate steps in when one of its
  * PL/pgSQL functions is called, so a dump can be restored without the gate.
@@ -17,6 +18,7 @@
 #pragma GCC visibility push(hidden)
 
 extern void union_hooks(void);
+extern void numbers_hooks(void);
 extern void define_capture(void);
 
 /* Returns false, without any change, for an event that the trigger's own function has to record. */

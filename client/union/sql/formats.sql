@@ -15,6 +15,7 @@ $$;
 create or replace function regent.enter_format_3() returns void language plpgsql as $$
 begin
     update regent.membership set format = 3, readable_format = 3;
+    perform regent.separate_numbers();
 end $$;
 
 -- Announces what this group reads, and switches to the highest format that all regions read. There is no way back.

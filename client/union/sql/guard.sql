@@ -28,7 +28,8 @@ begin
         execute format('create or replace trigger regent_truncate before truncate on %s execute function regent.capture_truncate()', relation);
         if shared.sequences <> '{}' then
             execute format('create or replace trigger regent_keys before insert on %s execute function regent.before_insert(%s)',
-                relation, (select string_agg(quote_literal(name), ', ') from jsonb_object_keys(shared.sequences) as name));
+                relation, (select string_agg(quote_literal(name), ', ') from jsonb_object_keys(shared.sequences) as name
+                    where (select seqincrement from pg_sequence where seqrelid = to_regclass(name)) = {{key_step}}));
         end if;
     end loop;
     for relation in select unnest(shared.relations) except select unnest(present) loop
@@ -93,6 +94,7 @@ begin
             raise exception 'table % is shared with other regions, and %', shared.name, hazard using errcode = 'feature_not_supported';
         end if;
     end loop;
+    if tg_tag in ('ALTER SEQUENCE', 'ALTER TABLE') then perform regent.after_restart(); end if;
 end $$;
 
 drop event trigger if exists regent_guard;

@@ -1,6 +1,7 @@
 -- What only the database can tell is wrong, for the status. Each text says what to do. The agent asks every second.
 create or replace function regent.problems() returns table (kind text, text text) language plpgsql as $$
 begin
+    return query select 'union_numbers_collide', regent.number_problems();
     return query select 'union_hazard', regent.tables_applied_as_superuser();
     return query select 'union_schema_differs',
         format('materialized view %s could not be filled here: %s. Remove the cause, and run REFRESH MATERIALIZED VIEW %1$s',

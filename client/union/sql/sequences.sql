@@ -1,10 +1,11 @@
 -- Which sequences number the rows of a table, and how the regions come to interleave their numbers.
 
 -- The sequences that a column owns, or has in its default or in that of its domain. `most` fits both.
+-- As in numbers/positions.sql, the numbers of a descending sequence are negated.
 create or replace function regent.serials(relation regclass)
 returns table (name text, column_name text, increment bigint, most bigint, is_integer boolean) language sql stable as $$
     select distinct regent.full_name(seqrelid), attname::text, seqincrement,
-        least(seqmax, case base when 'int2'::regtype then 32767 when 'int4'::regtype then 2147483647 end),
+        least(regent.last_number(seqincrement, seqmin, seqmax), case base when 'int2'::regtype then 32767 when 'int4'::regtype then 2147483647 end),
         base in ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
     from unnest(regent.relations(relation)) as member join pg_attribute on attrelid = member and attnum > 0
     join pg_type t on t.oid = atttypid, coalesce(nullif(typbasetype, 0), atttypid) as base, lateral (
@@ -24,11 +25,14 @@ $$;
 create or replace function regent.highest_number(relation regclass, sequence text, column_name text, is_integer boolean) returns bigint
 language plpgsql as $$
 declare
-    highest bigint;
+    present record := regent.position_of(sequence::regclass);
+    highest numeric;
 begin
-    if is_integer then highest := regent.as_owner(relation, format('select to_jsonb(max(%I)) from %s', column_name, regent.full_name(relation))); end if;
-    execute format('select greatest(last_value, $1, 0) from %s', sequence) into highest using highest;
-    return highest;
+    if is_integer then
+        highest := regent.as_owner(relation, format('select to_jsonb(%s(%I)) from %s',
+            case present.direction when 1 then 'max' else 'min' end, column_name, regent.full_name(relation)));
+    end if;
+    return least(greatest(present.latest, highest * present.direction, 0), 9223372036854775807);
 end $$;
 
 -- As coordinator/core/src/union/shape.rs describes them.
@@ -37,17 +41,6 @@ create or replace function regent.sequences(relation regclass) returns jsonb lan
         'highest', regent.highest_number(relation, name, column_name, is_integer), 'limit', most) order by name), '[]')
     from regent.serials(relation)
 $$;
-
--- Lets a sequence give out only the numbers of this region, above `in_use`. Returns the highest number in use.
--- As a replica it does not fire the guard.
-create or replace function regent.interleave(sequence text, in_use bigint) returns bigint language plpgsql set session_replication_role = replica as $$
-begin
-    -- From this statement on, no client gets a number until the commit.
-    execute format('alter sequence %s increment by {{key_step}}', sequence);
-    execute format('select greatest(last_value, $1) from %s', sequence) into in_use using in_use;
-    execute format('alter sequence %s restart with %s', sequence, (in_use / {{key_step}} + 1) * {{key_step}} + regent.region());
-    return in_use;
-end $$;
 
 -- Interleaves the sequences that a table has got since it became shared. One that `share` would refuse is left as a hazard.
 create or replace function regent.adopt_sequences(shared regent.shared) returns void language plpgsql as $$
@@ -58,7 +51,8 @@ begin
     for serial in
         select *, regent.highest_number(shared.name::regclass, name, column_name, is_integer) as highest
         from regent.serials(shared.name::regclass)
-        where not shared.sequences ? name and increment in (1, {{key_step}})
+        where not shared.sequences ? name
+            and (not regent.is_striped(increment) or regent.shares_all() and abs(increment::numeric) <= regent.largest_increment())
             and most - {{key_room}}::numeric * {{key_step}} >= coalesce(pg_sequence_last_value(name::regclass), 0)
         order by highest
     loop
@@ -78,7 +72,8 @@ $$;
 
 create or replace function regent.pass_floors() returns void language plpgsql as $$
 begin
-    -- No trigger notices when a client sets one of these.
+    perform regent.skip_lost_numbers();
+    -- Neither a trigger nor the gate of 1.0 notices when a client sets one of these.
     if exists (select from regent.free_sequence) then perform regent.move_keys_on(); end if;
     perform count(regent.interleave(name, floor)) from (
         select name, max((view -> 'floors' ->> (table_number || ' ' || column_name))::bigint) as floor
@@ -91,7 +86,7 @@ create or replace function regent.forget_sequences(shared regent.shared) returns
 declare
     kept jsonb := (
         select coalesce(jsonb_object_agg(name, most order by most desc), '{}') from regent.serials(shared.name::regclass)
-        where shared.sequences ? name and increment = {{key_step}});
+        where shared.sequences ? name and increment <> 1);
 begin
     if kept = shared.sequences then return; end if;
     update regent.shared s set sequences = kept, relations = '{}' where s.number = shared.number;
@@ -102,11 +97,16 @@ end $$;
 -- The sequences that no column owns or has in its default. An application may number anything with them.
 create or replace function regent.free_sequences() returns table (name text, most bigint, increment bigint, can_interleave boolean) language plpgsql as $$
 begin
-    return query select regent.full_name(seqrelid), seqmax, seqincrement, seqincrement = {{key_step}}
-        or seqincrement = 1 and seqmax - {{key_room}}::numeric * {{key_step}} >= regent.highest_number(null, regent.full_name(seqrelid), null, false)
-    from regent.user_relations('{S}') as sequence join pg_sequence on seqrelid = sequence
+    return query select regent.full_name(seqrelid), last, seqincrement, case seqincrement
+        when {{key_step}} then true
+        when 1 then last - {{key_room}}::numeric * {{key_step}} >= regent.highest_number(null, regent.full_name(seqrelid), null, false)
+        else abs(seqincrement::numeric) <= regent.largest_increment()
+            and last - {{key_room}}::numeric * {{key_step}} >= greatest(seqstart * sign(seqincrement::numeric), 0) end
+    from regent.user_relations('{S}') as sequence join pg_sequence on seqrelid = sequence, regent.last_number(seqincrement, seqmin, seqmax) as last
     where not exists (select from pg_depend where (classid, objid) = ('pg_class'::regclass, seqrelid) and deptype in ('a', 'i'))
-        and not exists (select from pg_depend where (refclassid, refobjid, classid) = ('pg_class'::regclass, seqrelid, 'pg_attrdef'::regclass));
+        and (not exists (select from pg_depend where (refclassid, refobjid, classid) = ('pg_class'::regclass, seqrelid, 'pg_attrdef'::regclass))
+            -- A later default, as in a temporary table, does not end the application's own use of it.
+            or seqrelid in (select to_regclass(f.name) from regent.free_sequence f));
 end $$;
 
 -- `highest` is {sequence: the highest number that another region uses}.
@@ -114,24 +114,22 @@ create or replace function regent.share_sequences(highest jsonb default '{}') re
 declare
     free record;
     names text[] := '{}';
+    used bigint;
 begin
     for free in select * from regent.free_sequences() where can_interleave loop
         names := names || free.name;
-        continue when free.increment = {{key_step}} and exists (select from regent.free_sequence where (name, most) = (free.name, free.most));
-        perform regent.interleave(free.name, (highest -> free.name)::bigint);
+        continue when free.increment <> 1 and exists (select from regent.free_sequence where (name, most) = (free.name, free.most));
+        used := regent.interleave(free.name, (highest -> free.name)::bigint);
+        -- Until now it has counted here without regard to the others.
+        if used > 1 and not highest ? free.name then perform regent.announce_number(free.name::regclass, used); end if;
         insert into regent.free_sequence values (free.name, free.most) on conflict (name) do update set most = excluded.most;
     end loop;
     delete from regent.free_sequence where name <> all (names);
 end $$;
 
--- Moves a sequence past a number that has arrived, unless that would use it up. Over a short distance clients could
--- overtake setval, which would then move it backwards.
+-- Moves a sequence past a number that has arrived, unless that would use it up.
 create or replace function regent.pass_number(table_number int, sequence text, arrived bigint) returns void language plpgsql as $$
-declare
-    last bigint;
 begin
-    if not exists (select from regent.shared where number = table_number and (sequences -> sequence)::numeric - {{key_room}} * {{key_step}} >= arrived) then return; end if;
-    execute format('select last_value - (not is_called)::int from %s', sequence) into last;
-    if arrived > last::numeric + 100000 * {{key_step}} then last := setval(sequence, arrived); end if;
-    while last < arrived loop last := nextval(sequence); end loop;
+    perform regent.advance_sequence(sequence::regclass, arrived) from regent.shared
+    where number = table_number and (sequences -> sequence)::numeric - {{key_room}} * {{key_step}} >= arrived;
 end $$;

@@ -92,34 +92,6 @@ begin
     return batch is not null;
 end $$;
 
--- Lets the sequences give out only keys that no region has. A new primary may lack the last keys that the old one gave
--- out, and their rows may come back from other regions. A client may have set a sequence to the key of another region.
-create or replace function regent.move_keys_on() returns void language plpgsql as $$
-declare
-    promotions int;
-    name text;
-    most bigint;
-    last bigint;
-    next bigint;
-    is_called boolean;
-begin
-    perform pg_advisory_xact_lock('regent.timeline_of_keys'::regclass::oid::int, 0);
-    -- Each timeline that this server has not seen may have made its own jump.
-    promotions := greatest(regent.timeline() - pg_sequence_last_value('regent.timeline_of_keys'), 0);
-    for name, most in
-        select key, min(value) from (select key, value::bigint from regent.shared, jsonb_each(sequences) union all table regent.free_sequence) as listed
-        where to_regclass(key) is not null group by key
-    loop
-        execute format('select last_value, is_called from %s', name) into last, is_called;
-        next := last + ((regent.region() - last) % {{key_step}} + {{key_step}}) % {{key_step}};
-        next := next + {{key_step}} * least(promotions::bigint * case when most > 2147483647 then 16777216 else 65536 end, (most - next) / {{key_step}});
-        if next <> last then perform setval(name, next, is_called); end if;
-    end loop;
-    if promotions > 0 then perform setval('regent.timeline_of_keys', regent.timeline()); end if;
-    raise sqlstate 'RG000'; -- releases the lock before the transaction ends, and leaves the sequences as they are
-exception when sqlstate 'RG000' then
-    null;
-end $$;
 select setval('regent.timeline_of_keys', regent.timeline()) where pg_sequence_last_value('regent.timeline_of_keys') is null;
 
 -- A statement trigger fires before any default is evaluated. Therefore no insert has to wait for the agent.

@@ -58,6 +58,8 @@ begin
             perform regent.replay(content -> 'entries' -> 0, part.writer);
         when 'keys' then
             insert into regent.highest_keys values (part.table_number, content -> 'entries' -> 0) on conflict do nothing;
+        when 'numbers' then
+            perform regent.pass_announced(content -> 'entries');
         when 'rejection' then
             perform regent.keep_rejection(entry) from jsonb_array_elements(content -> 'entries') as entry;
         when 'generation' then

@@ -44,6 +44,7 @@ begin
         'roles', regent.roles_of(statement), 'indexes', (
             select coalesce(jsonb_object_agg(indexrelid, relname), '{}') from pg_index join pg_class on oid = indexrelid
             where indisunique and (indexrelid = any (targets) or indrelid = any (targets))),
+        'sequences', case when tag in ('ALTER SEQUENCE', 'ALTER TABLE') then regent.alterable_sequences(targets) end,
         'local_partitions', array(select unnest(regent.relations(to_regclass(name)))::oid from regent.membership, unnest(local_tables) as name));
     -- The functions would prevent a drop, and the triggers an attachment. A role without the right fails before it locks anything.
     perform regent.lock_table(name), regent.drop_functions(number)
@@ -202,6 +203,6 @@ begin
     update regent.membership set local_tables = names where local_tables <> names;
     change := regent.new_change(btrim(statement ->> 'text', e' \t\r\n')) || regent.replay_of(statement)
         || jsonb_strip_nulls(jsonb_build_object('role', statement -> 'role', 'roles', statement -> 'roles'));
-    perform regent.make_change(change || regent.effects(statement));
+    perform regent.make_change(change || regent.number_effects(statement) || regent.effects(statement));
     perform regent.write_rows(number, attached, 'insert') from unnest(regent.tables_of(array[attached])) as number;
 end $$;

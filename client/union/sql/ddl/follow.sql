@@ -103,6 +103,7 @@ declare
 begin
     update regent.membership set local_tables = names from regent.texts_in(change -> 'local_tables') as names where local_tables <> names;
     perform regent.follow_names(s) from regent.shared s where changed ? number::text;
+    perform regent.follow_numbers(change);
     perform regent.begin_version(s, changed -> number::text, (change -> 'version')::int, change -> 'seen') from regent.shared s where changed -> number::text <> 'null';
     update regent.shared set rules = regent.remaining_rules(coalesce(change -> 'rules', rules), name::regclass, change -> 'renamed_indexes'),
         policy = coalesce(change -> 'policy', policy)

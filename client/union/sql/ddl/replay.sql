@@ -116,6 +116,7 @@ end $$;
 create or replace function regent.replay_statement(change jsonb) returns void language plpgsql as $$
 begin
     perform regent.end_tables(change);
+    change := regent.with_own_numbers(change);
     perform regent.discard_rows(value ->> 'name') from jsonb_each(change -> 'ended') where value ->> 'fate' = 'replaced';
     -- As with a new foreign key, home judges the rows that it has not seen.
     if change ? 'validated' then

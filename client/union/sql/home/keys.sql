@@ -80,9 +80,12 @@ $$;
 -- A client can give a row any number, also one that this region's sequence has not reached yet.
 create or replace function regent.number_checks(shared regent.shared) returns text language sql stable as $$
     select string_agg(format($sql$
-    if new.%1$s %% {{key_step}} = regent.region() and new.%1$s is distinct from old.%1$s then
-        perform regent.note_%2$s('number', null, jsonb_build_array(%3$L, new.%1$s));
-    end if;$sql$, regent.quoted(column_name), shared.number, name), '' order by name, column_name) from regent.serials(shared.name::regclass) where is_integer
+    if %4$s / %5$s %% {{key_step}} = regent.region() and new.%1$s is distinct from old.%1$s then
+        perform regent.note_%2$s('number', null, jsonb_build_array(%3$L, %4$s));
+    end if;$sql$, regent.quoted(column_name), shared.number, name,
+        case when increment < 0 then '-' else '' end || 'new.' || regent.quoted(column_name),
+        case when regent.is_striped(increment) then regent.stripe_width() else 1 end), '' order by name, column_name)
+    from regent.serials(shared.name::regclass) where is_integer
 $$;
 
 -- PostgreSQL's triggers for deferrable unique and exclusion constraints. Unlike a query, they also see uncommitted rows.

@@ -37,3 +37,6 @@ create domain regent.anything as boolean check (true);
 create table regent.owner_applied (number int primary key);
 drop function if exists regent.child_query(regclass), regent.run_actions(regclass, regclass, text, text, boolean),
     regent.release_children(int, regclass, jsonb, jsonb);
+
+-- A change of a schema makes every session plan its statements again, so that the gate can replace nextval and setval.
+grant usage on schema regent to current_user;

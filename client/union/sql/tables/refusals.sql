@@ -124,10 +124,18 @@ $$;
 
 create or replace function regent.sequence_refusal(name text, column_name text, increment bigint, room numeric) returns text language sql stable as $$
     select case
-        when increment not in (1, {{key_step}}) then format('sequence %s counts by %s, and regions need to take its numbers in turns: let it count by 1, '
-            'and let applications ask it for each key', name, increment)
+        when abs(increment::numeric) > regent.largest_increment() then
+            format('sequence %s counts by %s: let it count by at most %s', name, increment, regent.largest_increment())
+        when regent.is_striped(increment) and not (select regent.has_format(3) or union_name = '' from regent.membership) then
+            format('sequence %s counts by %s, and an instance still runs Regent 1.0: finish the upgrade, or let it count by 1', name, increment)
         when room < {{key_room}} * {{key_step}} then format('regions take the keys of column %s {{key_step}} apart, which leaves room for %s rows in each: make '
             'the column and sequence %s bigint', column_name, div(greatest(room, 0), {{key_step}}), name) end
+$$;
+
+-- Only replicated DDL keeps the increment equal in all regions.
+create or replace function regent.increment_refusals(relation regclass) returns setof text language sql stable as $$
+    select format('sequence %s counts by %s: share all tables with --all, or let it count by 1', name, increment)
+    from regent.serials(relation) where regent.is_striped(increment)
 $$;
 
 -- Everything that keeps a table from being shared with these rules. With `is_checked`, home decides its constraints.
@@ -156,6 +164,8 @@ begin
         union all
         select format('trigger %s would fire again in every region: use ALTER TABLE ... ENABLE TRIGGER, without ALWAYS or REPLICA', name)
         from jsonb_array_elements_text(shape -> 'replica_triggers') as name
+        union all
+        select regent.increment_refusals(relation) where not is_checked
         union all
         select regent.sequence_refusal(name, column_name, increment, most::numeric - regent.highest_number(relation, name, column_name, is_integer))
         from regent.serials(relation)), null);

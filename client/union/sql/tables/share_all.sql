@@ -31,6 +31,8 @@ create or replace function regent.option_refusals(options jsonb, chosen regclass
         select jsonb_array_elements_text(options -> list) from unnest('{tables, owned, local}'::text[]) as list union select jsonb_object_keys(options -> 'rules')
     ) as named (name) where (regent.named_relation(name) = any (chosen)) is not true
     union all
+    select regent.increment_refusals(unnest(chosen)) where options ? 'tables' and not regent.shares_all()
+    union all
     select format('table %s cannot be both owned and local', relation)
     from unnest(regent.named_relations(options -> 'owned')) as relation where relation = any (regent.named_relations(options -> 'local'))
     union all

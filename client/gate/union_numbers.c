@@ -1,0 +1,476 @@
+/*
+ * union_numbers.c - keeps the sequences of a union on the numbers of this region.
+ *
+ * PostgreSQL has no hook in nextval() or setval(), so the planner replaces their
+ * calls by regent.nextval() and regent.setval().  The usual sequence needs no
+ * help to count, and its nextval() stays.  client/union/sql/numbers has the rules.
+ */
+#include "postgres.h"
+
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/namespace.h"
+#include "catalog/objectaccess.h"
+#include "catalog/pg_authid.h"
+#include "catalog/pg_language.h"
+#include "catalog/pg_proc.h"
+#include "catalog/pg_sequence.h"
+#include "catalog/pg_type.h"
+#include "commands/copy.h"
+#include "commands/event_trigger.h"
+#include "commands/sequence.h"
+#include "commands/trigger.h"
+#include "executor/functions.h"
+#include "executor/spi.h"
+#include "miscadmin.h"
+#include "nodes/makefuncs.h"
+#include "nodes/nodeFuncs.h"
+#include "optimizer/planner.h"
+#include "parser/parse_coerce.h"
+#include "rewrite/rewriteHandler.h"
+#include "tcop/utility.h"
+#include "utils/acl.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/guc.h"
+#include "utils/lsyscache.h"
+#include "utils/rel.h"
+#include "utils/snapmgr.h"
+#include "utils/syscache.h"
+
+#include "ddl.h"
+#include "union.h"
+
+#if PG_VERSION_NUM >= 150000
+
+/* KEY_STEP in coordinator/core/src/union. */
+#define KEY_STEP 64
+
+/* Marks the call for an identity column, which needs no privilege.  The parser gives no call this location. */
+#define IDENTITY_LOCATION (-2)
+
+static planner_hook_type next_planner = NULL;
+static ProcessUtility_hook_type next_ProcessUtility = NULL;
+static object_access_hook_type prev_object_access = NULL;
+static needs_fmgr_hook_type prev_needs_hook = NULL;
+static fmgr_hook_type prev_fmgr_hook = NULL;
+
+/* Only a superuser can make an event trigger, and a dump restores it after the positions of sequences. */
+static bool
+is_union(void)
+{
+	return !IsBinaryUpgrade && OidIsValid(get_event_trigger_oid("regent_guard", true)) && !is_restoring_region();
+}
+
+/* InvalidOid before revision 6. */
+static Oid
+replacement(const char *name, int arguments)
+{
+	static const Oid types[] = {REGCLASSOID, INT8OID, BOOLOID};
+
+	return GetSysCacheOid3(PROCNAMEARGSNSP, Anum_pg_proc_oid, CStringGetDatum(name),
+						   PointerGetDatum(buildoidvector(types, arguments)),
+						   ObjectIdGetDatum(get_namespace_oid("regent", true)));
+}
+
+static bool
+has_replacements(void)
+{
+	return is_union() && OidIsValid(replacement("nextval", 1));
+}
+
+static bool
+may_be_shared(Oid sequence)
+{
+	return get_rel_relkind(sequence) == RELKIND_SEQUENCE && get_rel_persistence(sequence) != RELPERSISTENCE_TEMP &&
+		get_rel_namespace(sequence) != get_namespace_oid("regent", true);
+}
+
+typedef enum Counting
+{
+	COUNTING_SAFE,				/* never reaches a number of another region */
+	COUNTING_CYCLIC,			/* does when it wraps around */
+	COUNTING_STRIPED			/* does at the end of each stripe */
+} Counting;
+
+static Counting
+counting_of(Oid sequence)
+{
+	HeapTuple	tuple = SearchSysCache1(SEQRELID, ObjectIdGetDatum(sequence));
+	Form_pg_sequence form;
+	Counting	counting = COUNTING_STRIPED;
+
+	if (!HeapTupleIsValid(tuple))
+		return COUNTING_SAFE;
+	form = (Form_pg_sequence) GETSTRUCT(tuple);
+	if (form->seqincrement == 1 || form->seqincrement == KEY_STEP)
+		counting = form->seqcycle ? COUNTING_CYCLIC : COUNTING_SAFE;
+	ReleaseSysCache(tuple);
+	return counting != COUNTING_SAFE && may_be_shared(sequence) ? counting : COUNTING_SAFE;
+}
+
+/* ---------- calls ---------- */
+
+/* After an error, the rollback restores user and settings. */
+static void
+run_as_superuser(const char *query)
+{
+	int			level = use_safe_path();
+	Oid			user;
+	int			security;
+
+	GetUserIdAndSecContext(&user, &security);
+	SetUserIdAndSecContext(BOOTSTRAP_SUPERUSERID, security | SECURITY_LOCAL_USERID_CHANGE);
+	PushActiveSnapshot(GetTransactionSnapshot());
+	SPI_connect();
+	if (SPI_execute(query, false, 0) != SPI_OK_SELECT)
+		elog(ERROR, "regent gate: could not run \"%s\"", query);
+	SPI_finish();
+	PopActiveSnapshot();
+	SetUserIdAndSecContext(user, security);
+	AtEOXact_GUC(false, level);
+}
+
+/* Whether the union's own SQL is the caller. */
+static bool
+is_moving_sequences(void)
+{
+	const char *setting = GetConfigOption("regent_union.moves_sequences", true, false);
+
+	return setting && strcmp(setting, "on") == 0 && superuser();
+}
+
+/* Before the first number of each session.  Once a session can write, its timeline stays. */
+static void
+skip_lost_numbers(void)
+{
+	static bool has_skipped = false;
+
+	if (has_skipped || XactReadOnly || IsInParallelMode() || !is_union() || is_moving_sequences())
+		return;
+	run_as_superuser("select regent.move_keys_on() where pg_sequence_last_value('regent.timeline_of_keys') < regent.timeline()");
+	has_skipped = true;
+}
+
+static Datum
+call_as_superuser(PG_FUNCTION_ARGS)
+{
+	Oid			user;
+	int			security;
+	Datum		result;
+
+	skip_lost_numbers();
+	GetUserIdAndSecContext(&user, &security);
+	SetUserIdAndSecContext(BOOTSTRAP_SUPERUSERID, security | SECURITY_LOCAL_USERID_CHANGE);
+	result = fmgr_sql(fcinfo);
+	SetUserIdAndSecContext(user, security);
+	return result;
+}
+
+static bool
+is_permitted(Oid sequence, AclMode privileges)
+{
+	return pg_class_aclcheck(sequence, GetUserId(), privileges) == ACLCHECK_OK;
+}
+
+/* PostgreSQL's own functions raise the errors. */
+static Datum
+next_number(PG_FUNCTION_ARGS)
+{
+	Oid			sequence = PG_GETARG_OID(0);
+	Node	   *call = fcinfo->flinfo->fn_expr;
+	bool		is_identity = call && IsA(call, FuncExpr) && ((FuncExpr *) call)->location == IDENTITY_LOCATION;
+
+	InvokeFunctionExecuteHook(F_NEXTVAL);
+	if (XactReadOnly || counting_of(sequence) == COUNTING_SAFE || is_moving_sequences() ||
+		!(is_identity || is_permitted(sequence, ACL_USAGE | ACL_UPDATE)))
+		PG_RETURN_INT64(nextval_internal(sequence, !is_identity));
+	return call_as_superuser(fcinfo);
+}
+
+static Datum
+set_number(PG_FUNCTION_ARGS)
+{
+	Oid			sequence = PG_GETARG_OID(0);
+
+	InvokeFunctionExecuteHook(F_SETVAL_REGCLASS_INT8_BOOL);
+	if (XactReadOnly || !may_be_shared(sequence) || is_moving_sequences() || !is_permitted(sequence, ACL_UPDATE))
+		return setval3_oid(fcinfo);
+	return call_as_superuser(fcinfo);
+}
+
+/* Both replacements have a SET clause, so they reach this hook. */
+static void
+wrap_call(FmgrHookEventType event, FmgrInfo *function, Datum *argument)
+{
+	if (prev_fmgr_hook)
+		prev_fmgr_hook(event, function, argument);
+	if (event != FHET_START || function->fn_addr != fmgr_sql || !function->fn_strict || !is_union())
+		return;
+	if (function->fn_oid == replacement("nextval", 1))
+		function->fn_addr = next_number;
+	else if (function->fn_oid == replacement("setval", 3))
+		function->fn_addr = set_number;
+}
+
+static void
+numbers_object_access(ObjectAccessType access, Oid classId, Oid objectId, int subId, void *arg)
+{
+	if (prev_object_access)
+		prev_object_access(access, classId, objectId, subId, arg);
+	if (access == OAT_FUNCTION_EXECUTE && objectId == F_NEXTVAL)
+		skip_lost_numbers();
+}
+
+/* ---------- plans ---------- */
+
+static bool
+is_call_of(Node *node, Oid function)
+{
+	return IsA(node, FuncExpr) && ((FuncExpr *) node)->funcid == function;
+}
+
+static bool
+is_nextval(Node *node)
+{
+	return IsA(node, NextValueExpr) || is_call_of(node, F_NEXTVAL);
+}
+
+/* InvalidOid if it is not a constant. */
+static Oid
+sequence_of(Node *call)
+{
+	Node	   *argument;
+
+	if (IsA(call, NextValueExpr))
+		return ((NextValueExpr *) call)->seqid;
+	argument = linitial(((FuncExpr *) call)->args);
+	return IsA(argument, Const) && !((Const *) argument)->constisnull ? DatumGetObjectId(((Const *) argument)->constvalue) : InvalidOid;
+}
+
+static bool
+needs_replacement(Node *node)
+{
+	if (is_nextval(node))
+		return !OidIsValid(sequence_of(node)) || counting_of(sequence_of(node)) != COUNTING_SAFE;
+	if (is_call_of(node, F_SETVAL_REGCLASS_INT8) || is_call_of(node, F_SETVAL_REGCLASS_INT8_BOOL))
+		return !OidIsValid(sequence_of(node)) || may_be_shared(sequence_of(node));
+	return false;
+}
+
+static bool
+has_call_to_replace(Node *node, void *context)
+{
+	if (node == NULL)
+		return false;
+	if (IsA(node, Query))
+		return query_tree_walker((Query *) node, has_call_to_replace, context, 0);
+	return needs_replacement(node) || expression_tree_walker(node, has_call_to_replace, context);
+}
+
+static Node *
+identity_call(NextValueExpr *identity)
+{
+	Const	   *sequence = makeConst(REGCLASSOID, -1, InvalidOid, sizeof(Oid), ObjectIdGetDatum(identity->seqid), false, true);
+	FuncExpr   *call = makeFuncExpr(replacement("nextval", 1), INT8OID, list_make1(sequence), InvalidOid, InvalidOid, COERCE_EXPLICIT_CALL);
+
+	call->location = IDENTITY_LOCATION;
+	return coerce_to_target_type(NULL, (Node *) call, INT8OID, identity->typeId, -1, COERCION_ASSIGNMENT, COERCE_IMPLICIT_CAST, -1);
+}
+
+static Node *
+replace_calls(Node *node, void *context)
+{
+	FuncExpr   *call;
+
+	if (node == NULL)
+		return NULL;
+	if (IsA(node, Query))
+		return (Node *) query_tree_mutator((Query *) node, replace_calls, context, 0);
+	node = expression_tree_mutator(node, replace_calls, context);
+	if (!needs_replacement(node))
+		return node;
+	if (IsA(node, NextValueExpr))
+		return identity_call((NextValueExpr *) node);
+	call = (FuncExpr *) node;
+	if (call->funcid == F_SETVAL_REGCLASS_INT8)
+		call->args = lappend(call->args, makeBoolConst(true, false));
+	call->funcid = call->funcid == F_NEXTVAL ? replacement("nextval", 1) : replacement("setval", 3);
+	return node;
+}
+
+static PlannedStmt *
+numbers_planner(Query *query, const char *source, int options, ParamListInfo params)
+{
+	if (is_union() && has_call_to_replace((Node *) query, NULL) && has_replacements())
+		query = (Query *) replace_calls((Node *) query, NULL);
+	return next_planner(query, source, options, params);
+}
+
+static bool
+mentions_sequence_call(HeapTuple function)
+{
+	bool		is_null;
+	Datum		body = SysCacheGetAttr(PROCOID, function, Anum_pg_proc_prosqlbody, &is_null);
+
+	if (!is_null)
+		return has_call_to_replace(stringToNode(TextDatumGetCString(body)), NULL);
+	for (char *rest = TextDatumGetCString(SysCacheGetAttr(PROCOID, function, Anum_pg_proc_prosrc, &is_null)); *rest; rest++)
+		if (pg_strncasecmp(rest, "nextval", strlen("nextval")) == 0 || pg_strncasecmp(rest, "setval", strlen("setval")) == 0)
+			return true;
+	return false;
+}
+
+/* The planner inlines functions after the replacement, but none that needs the hook. */
+static bool
+needs_hook(Oid oid)
+{
+	HeapTuple	tuple;
+	Form_pg_proc function;
+	bool		is_needed;
+
+	if (prev_needs_hook && prev_needs_hook(oid))
+		return true;
+	if (oid < FirstNormalObjectId || !HeapTupleIsValid(tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(oid))))
+		return false;
+	function = (Form_pg_proc) GETSTRUCT(tuple);
+	is_needed = function->prolang == SQLlanguageId && function->provolatile == PROVOLATILE_VOLATILE && is_union() &&
+		mentions_sequence_call(tuple);
+	ReleaseSysCache(tuple);
+	return is_needed;
+}
+
+/* ---------- statements without a plan ---------- */
+
+static void
+refuse_if_striped(Oid sequence)
+{
+	if (counting_of(sequence) == COUNTING_STRIPED)
+		run_as_superuser(psprintf("select regent.refuse_bulk_numbers(%u)", sequence));
+}
+
+static bool
+check_default(Node *node, void *context)
+{
+	if (node && is_nextval(node))
+		refuse_if_striped(sequence_of(node));
+	return expression_tree_walker(node, check_default, context);
+}
+
+static void
+check_copy(CopyStmt *copy)
+{
+	Relation	table = table_openrv(copy->relation, RowExclusiveLock);
+	List	   *given = CopyGetAttnums(RelationGetDescr(table), table, copy->attlist);
+	ListCell   *cell;
+
+	foreach(cell, copy->options)
+		if (strcmp(lfirst_node(DefElem, cell)->defname, "default") == 0)
+			given = NIL;
+	for (int column = 1; column <= RelationGetNumberOfAttributes(table); column++)
+		if (!list_member_int(given, column) && !TupleDescAttr(RelationGetDescr(table), column - 1)->attisdropped)
+			check_default(build_column_default(table, column), NULL);
+	table_close(table, NoLock);
+}
+
+static bool
+is_raw_nextval(Node *node)
+{
+	List	   *parts = node && IsA(node, FuncCall) ? ((FuncCall *) node)->funcname : NIL;
+
+	return parts != NIL && strcmp(strVal(llast(parts)), "nextval") == 0 && list_length(((FuncCall *) node)->args) == 1 &&
+		(list_length(parts) == 1 || strcmp(strVal(linitial(parts)), "pg_catalog") == 0);
+}
+
+static bool
+check_raw_value(Node *node, void *context)
+{
+	Node	   *name = is_raw_nextval(node) ? linitial(((FuncCall *) node)->args) : NULL;
+
+	while (name && IsA(name, TypeCast))
+		name = ((TypeCast *) name)->arg;
+	if (name && IsA(name, A_Const) && IsA(&((A_Const *) name)->val, String))
+		refuse_if_striped(DatumGetObjectId(DirectFunctionCall1(regclassin, CStringGetDatum(strVal(&((A_Const *) name)->val)))));
+	return raw_expression_tree_walker(node, check_raw_value, context);
+}
+
+/* The default of a new column, and USING. */
+static void
+check_new_values(AlterTableStmt *alter)
+{
+	ListCell   *command;
+	ListCell   *constraint;
+
+	foreach(command, alter->cmds)
+	{
+		ColumnDef  *column = (ColumnDef *) lfirst_node(AlterTableCmd, command)->def;
+
+		if (column == NULL || !IsA(column, ColumnDef))
+			continue;
+		check_raw_value(column->raw_default, NULL);
+		foreach(constraint, column->constraints)
+			check_raw_value(lfirst_node(Constraint, constraint)->raw_expr, NULL);
+	}
+}
+
+/* In place, for the arguments of EXECUTE. */
+static bool
+replace_raw_calls(Node *node, void *context)
+{
+	if (is_raw_nextval(node))
+		((FuncCall *) node)->funcname = list_make2(makeString("regent"), makeString("nextval"));
+	return raw_expression_tree_walker(node, replace_raw_calls, context);
+}
+
+static void
+numbers_ProcessUtility(PlannedStmt *pstmt, const char *source, bool readOnlyTree, ProcessUtilityContext context,
+					   ParamListInfo params, QueryEnvironment *queryEnv, DestReceiver *dest, QueryCompletion *qc)
+{
+	Node	   *stmt = pstmt->utilityStmt;
+	bool		restarts = IsA(stmt, TruncateStmt) && ((TruncateStmt *) stmt)->restart_seqs && has_replacements();
+
+	if (restarts)
+		skip_lost_numbers();
+	else if (IsA(stmt, CopyStmt) && ((CopyStmt *) stmt)->is_from && !XactReadOnly && has_replacements())
+		check_copy((CopyStmt *) stmt);
+	else if (IsA(stmt, AlterTableStmt) && SessionReplicationRole != SESSION_REPLICATION_ROLE_REPLICA && has_replacements())
+		check_new_values((AlterTableStmt *) stmt);
+	else if (IsA(stmt, CallStmt) && has_call_to_replace((Node *) ((CallStmt *) stmt)->funcexpr, NULL) && has_replacements())
+	{
+		pstmt = copyObject(pstmt);
+		((CallStmt *) pstmt->utilityStmt)->funcexpr = (FuncExpr *) replace_calls((Node *) ((CallStmt *) stmt)->funcexpr, NULL);
+	}
+	else if (IsA(stmt, ExecuteStmt) && has_replacements() && OidIsValid(get_event_trigger_oid("regent_schema", true)))
+	{
+		pstmt = copyObject(pstmt);
+		replace_raw_calls((Node *) ((ExecuteStmt *) pstmt->utilityStmt)->params, NULL);
+	}
+	next_ProcessUtility(pstmt, source, readOnlyTree, context, params, queryEnv, dest, qc);
+	if (restarts)
+		run_as_superuser("select regent.after_truncate()");
+}
+
+void
+numbers_hooks(void)
+{
+	next_planner = planner_hook ? planner_hook : standard_planner;
+	planner_hook = numbers_planner;
+	next_ProcessUtility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = numbers_ProcessUtility;
+	prev_object_access = object_access_hook;
+	object_access_hook = numbers_object_access;
+	prev_needs_hook = needs_fmgr_hook;
+	needs_fmgr_hook = needs_hook;
+	prev_fmgr_hook = fmgr_hook;
+	fmgr_hook = wrap_call;
+}
+
+#else
+
+void
+numbers_hooks(void)
+{
+}
+
+#endif
