@@ -64,6 +64,7 @@ extern bool is_watching(void);
 extern void watch_relation(Oid relation, bool is_written);
 extern void watch_utility(Node *stmt);
 extern Datum call_unwatched(PGFunction function, FunctionCallInfo call);
+extern Oid	schema_of(Oid catalog, Oid object);
 extern bool was_only_temporary(Watch *own);
 extern void describe_use(StringInfo json, Watch *own);
 

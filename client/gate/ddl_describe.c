@@ -243,6 +243,20 @@ table_of_rule(Node *stmt)
 	return IsA(stmt, AlterPolicyStmt) ? ((AlterPolicyStmt *) stmt)->table : NULL;
 }
 
+/* PostgreSQL notes that only for relations and their parts. */
+static bool
+comments_on_temporary(CommentStmt *comment)
+{
+	ObjectType	type = comment->objtype;
+	Relation	no_relation;
+	ObjectAddress object;
+
+	if (type != OBJECT_STATISTIC_EXT && type != OBJECT_TYPE && type != OBJECT_DOMAIN && type != OBJECT_FUNCTION)
+		return false;
+	object = get_object_address(type, comment->object, &no_relation, ShareUpdateExclusiveLock, false);
+	return isAnyTempNamespace(schema_of(object.classId, object.objectId));
+}
+
 Reach
 reach_of(Node *stmt)
 {
@@ -254,6 +268,8 @@ reach_of(Node *stmt)
 	if (is_for_this_server(stmt) || (IsA(stmt, AlterTableStmt) && does_nothing((AlterTableStmt *) stmt)))
 		return REACH_LOCAL;
 	if (name && (name->relpersistence == RELPERSISTENCE_TEMP || isTempNamespace(RangeVarGetCreationNamespace(name))))
+		return REACH_LOCAL;
+	if (IsA(stmt, CommentStmt) && comments_on_temporary((CommentStmt *) stmt))
 		return REACH_LOCAL;
 	if (new_object(stmt) != NIL)
 		return isTempNamespace(QualifiedNameGetCreationNamespace(new_object(stmt), &last_name)) ? REACH_LOCAL : REACH_SHARED;

@@ -159,7 +159,7 @@ watch_utility(Node *stmt)
 	watch->uses_prepared |= IsA(stmt, ExecuteStmt) || IsA(stmt, FetchStmt);
 }
 
-static Oid
+Oid
 schema_of(Oid catalog, Oid object)
 {
 	if (!is_objectclass_supported(catalog) || get_object_attnum_namespace(catalog) == InvalidAttrNumber)

@@ -17,7 +17,8 @@ begin
         with recursive needed (id) as (
             select oid from pg_authid where rolname = author::name
             union select oid from pg_authid where may_name_roles and regent.mentions(code, rolname)
-            union select roleid from needed join pg_auth_members on member = id where not (select rolsuper from pg_authid where oid = id)
+            union select roleid from needed join pg_auth_members on member = id
+            where not (select rolsuper from pg_authid where oid = id)
         )
         select jsonb_object_agg(rolname, jsonb_build_object(
             'attributes', concat_ws(' ', case when rolsuper then 'superuser' end, case when not rolinherit then 'noinherit' end,
@@ -38,7 +39,8 @@ create or replace function regent.create_missing_roles(roles jsonb) returns void
 declare
     missing text[] := regent.missing_roles(roles);
 begin
-    perform regent.run_locally(format('create role %I nologin %s', name, roles -> name ->> 'attributes')) from unnest(missing) as name;
+    perform regent.run_locally(format('create role %I nologin %s', name, roles -> name ->> 'attributes'))
+    from unnest(missing) as name;
     perform regent.run_locally(format('grant %I to %I %s', parent, member, case
         when options ? 'set_option' and current_setting('server_version_num')::int >= 160000 then format(
             'with admin %s, inherit %s, set %s', options -> 'admin_option', options -> 'inherit_option', options -> 'set_option')
@@ -50,7 +52,8 @@ end $$;
 
 -- `place` is {"role": a name or null for all, "is_in_database"}.
 create or replace function regent.defaults_at(place jsonb) returns setof pg_db_role_setting language sql stable as $$
-    select * from pg_db_role_setting where setrole = coalesce(quote_ident(place ->> 'role')::regrole, 0) and setdatabase = coalesce(
+    select * from pg_db_role_setting
+    where setrole = coalesce(quote_ident(place ->> 'role')::regrole, 0) and setdatabase = coalesce(
         (select oid from pg_database where datname = current_database() and place -> 'is_in_database' = 'true'), 0)
 $$;
 

@@ -134,7 +134,8 @@ begin
         'settings', (statement -> 'optional_settings') || (statement -> 'read_settings'), 'stored', stored,
         'clock', case when freezes_clock then statement -> 'clock' end,
         'view', (select regent.full_name(oid) from pg_class
-            where oid = (statement ->> 'created')::oid and relispopulated and statement ->> 'tag' = 'CREATE MATERIALIZED VIEW')) end;
+            where oid = (statement ->> 'created')::oid and relispopulated
+                and statement ->> 'tag' = 'CREATE MATERIALIZED VIEW')) end;
 end $$;
 
 -- Without those that only another version of PostgreSQL has.

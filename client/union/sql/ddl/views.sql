@@ -11,7 +11,8 @@ begin
     if not regent.acts_as_home() then return false; end if;
     perform regent.send_change(regent.new_change('REFRESH MATERIALIZED VIEW ' || name) || jsonb_build_object(
         'function', 'fill_view', 'argument', jsonb_build_object('settings', statement -> 'settings', 'session',
-            jsonb_build_object('view', name, 'settings', (statement -> 'optional_settings') || (statement -> 'read_settings')))));
+            jsonb_build_object('view', name,
+                'settings', (statement -> 'optional_settings') || (statement -> 'read_settings')))));
     return true;
 end $$;
 
@@ -25,7 +26,8 @@ create or replace function regent.views_to_fill(wanted regclass) returns setof r
         -- Views can form a cycle.
         where refobjid <> relation and depth < 100
     )
-    select relation from sources join pg_class on oid = relation where not relispopulated group by relation order by max(depth) desc
+    select relation from sources join pg_class on oid = relation where not relispopulated
+    group by relation order by max(depth) desc
 $$;
 
 create or replace function regent.fill_view(change jsonb) returns void language plpgsql as $$
