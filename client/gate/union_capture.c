@@ -141,6 +141,9 @@ read_column(Layout *layout, Relation relation, int row)
 	column->merging = DatumGetChar(fetched(row, "merging"));
 	type = TupleDescAttr(relation->rd_att, column->index)->atttypid;
 	column->is_cast = find_coercion_pathway(TEXTOID, type, COERCION_EXPLICIT, &function) == COERCION_PATH_FUNC;
+	/* As in regent.spelling. */
+	if (type == BPCHAROID && TupleDescAttr(relation->rd_att, column->index)->atttypmod < 0)
+		column->is_cast = false;
 	if (!column->is_cast)
 		getTypeOutputInfo(type, &function, &is_varlena);
 	fmgr_info_cxt(function, &column->to_text, layout->memory);

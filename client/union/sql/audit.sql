@@ -50,6 +50,13 @@ begin
     from regent.shared left join regent.audit_progress on table_number = number
     where revision > 1 and (due_at > now()) is not true order by due_at nulls first, number limit 1;
     if not found then return null; end if;
+    if (select not regent.continue_census(s) from regent.shared s
+        where number = (sample ->> 'table')::int and is_keyless and sample -> 'after' = 'null' and regent.has_format(3))
+    then
+        insert into regent.audit_progress values ((sample ->> 'table')::int, null, now())
+        on conflict (table_number) do update set due_at = now();
+        return null;
+    end if;
     select sample || jsonb_build_object('buckets', jsonb_object_agg(bucket, hashes)), (array_agg(last_key) filter (where last_key is not null))[1]
     into sample, upto from regent.buckets(sample, 1000);
     insert into regent.audit_progress
@@ -89,6 +96,7 @@ create or replace function regent.fingerprint(table_number int, key jsonb) retur
 declare
     fingerprint jsonb;
 begin
+    if jsonb_typeof(key) = 'string' then return regent.counted_fingerprint(table_number, key); end if;
     execute format('select regent.fingerprint_%s($1)', table_number) into fingerprint using key;
     return fingerprint;
 end $$;
@@ -120,7 +128,7 @@ end $$;
 
 -- Reads the messages that have arrived, and prepares the one for the next beat. `asks` and `answers` are lists of
 -- [region, table, key], and an answer has the fingerprint as well.
-create or replace function regent.run_audit() returns void language plpgsql set lock_timeout = '20ms' as $$
+create or replace function regent.exchange_audit() returns void language plpgsql set lock_timeout = '20ms' as $$
 declare
     inbox record;
     peer smallint;
@@ -162,4 +170,9 @@ begin
             from regent.sent left join regent.heard using (region)) then regent.next_sample() end);
 exception when lock_not_available or deadlock_detected then
     null; -- VACUUM FULL or the like has a table
+end $$;
+
+create or replace function regent.run_audit() returns void language plpgsql as $$
+begin
+    perform regent.with_stored_values('select regent.exchange_audit()');
 end $$;

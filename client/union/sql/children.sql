@@ -86,7 +86,7 @@ begin
         else 'update %1$s c set %5$s from %1$s o where (o.tableoid, o.ctid) = (c.tableoid, c.ctid) and %2$s
             returning jsonb_build_array(%4$s, %3$s)' end,
         regent.rows_of(reference.conrelid), regent.refers_to_given(reference),
-        regent.texts_of_columns('c', names), regent.texts_of_columns('o', names), (
+        regent.texts_of_columns('c', reference.conrelid, names), regent.texts_of_columns('o', reference.conrelid, names), (
             select string_agg(format('%I = %s', regent.column_name(reference.conrelid, child), case action
                 when 'n' then 'null' when 'd' then 'default' else regent.given_column(1, reference.confrelid, parent) end), ', ')
             from unnest(reference.conkey, reference.confkey) as part (child, parent)

@@ -86,6 +86,7 @@ begin
         then
             perform regent.refuse_change(shared.name, change, tg_tag);
         end if;
+        if tg_tag = 'CREATE CAST' and shared.revision = {{revision}} then perform regent.generate(shared.number); end if;
         perform regent.protect(shared);
         -- A new name changes the text of a hazard, but not their number.
         select entry into hazard from regent.shared s, unnest(s.hazards) as entry

@@ -65,7 +65,11 @@ end {{quote}};
 create or replace function regent.handle_{{n}}(operation text, old {{table}}, new {{table}}, written_by xid, place tid) returns void language plpgsql {{as_owner}}
 set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as {{quote}}
 begin
-    if operation = 'UPDATE' and record_image_eq(old, new) then return; end if;
+    if operation = 'UPDATE' and record_image_eq(old, new) then
+        -- The row has moved, so a running census must not judge it.
+        update regent.shadow_{{n}} s set events = s.events where s.k1 = regent.hash_{{n}}(regent.to_texts_{{n}}(new));
+        return;
+    end if;
     if operation <> 'INSERT' then perform regent.write_{{n}}(regent.to_texts_{{n}}(old), -1); end if;
     if operation <> 'DELETE' then perform regent.write_{{n}}(regent.to_texts_{{n}}(new), 1); end if;
 end {{quote}};
@@ -78,7 +82,7 @@ declare
     incoming {{table}} := regent.to_row_{{n}}(texts);
 begin
     texts := regent.to_texts_{{n}}(incoming);
-    return query select t.tableoid, t.ctid, (t.*)::text from {{table}} t where {{is_like_incoming}} {{key_of_row}} = texts limit most for no key update;
+    return query select t.tableoid, t.ctid, concat(t.*) from {{table}} t where {{is_like_incoming}} {{key_of_row}} = texts limit most for no key update;
 end {{quote}};
 
 -- With `is_lifted`, it changes only the counter, and the next join adjusts the table.
@@ -108,7 +112,7 @@ begin
     perform regent.store_{{n}}(texts, shadow);
     if shadow.events[1] > earlier.events[1] then
         merged := regent.to_row_{{n}}(texts);
-        insert into {{table}} ({{columns}}) overriding system value select {{merged_values}} from generate_series(earlier.events[1] + 1, shadow.events[1]);
+        insert into {{table}} {{column_list}} overriding system value select {{merged_values}} from generate_series(earlier.events[1] + 1, shadow.events[1]);
     elsif shadow.events[1] < earlier.events[1] then
         for surplus in select * from regent.copies_{{n}}(texts, earlier.events[1] - shadow.events[1]) loop
             delete from {{table}} t where t.ctid = surplus.place and t.tableoid = surplus.relation;
@@ -163,9 +167,11 @@ begin
         (select nullif(count(*), 0) from regent.copies_{{n}}(key, null)));
 end {{quote}};
 
--- The background audit needs an order of keys, so only `regent union check` compares these rows.
 create or replace function regent.scan_{{n}}(after jsonb, upto jsonb, most int)
-returns table (key jsonb, version bigint, content bigint, is_cut boolean) language plpgsql stable as 'begin end';
+returns table (key jsonb, version bigint, content bigint, is_cut boolean) language plpgsql stable as {{quote}}
+begin
+    return query select * from regent.scan_counted({{n}}, after, upto, most);
+end {{quote}};
 
 -- No two rows exchange a value: the deletes make room for the inserts.
 create or replace function regent.lift_{{n}}(key jsonb) returns void language plpgsql as 'begin end';
@@ -195,7 +201,7 @@ declare
     merged {{table}} := regent.to_row_{{n}}(texts);
 begin
     {{immediate}}
-    insert into {{table}} ({{columns}}) overriding system value values ({{merged_values}});
+    insert into {{table}} {{column_list}} overriding system value select {{merged_values}};
     perform regent.write_{{n}}(regent.to_texts_{{n}}(merged), 1);
 end {{quote}};
 $template$ $function$;

@@ -32,8 +32,8 @@ begin
 end $$;
 
 create or replace function regent.key_of(table_number int, whole_row jsonb) returns jsonb language sql stable as $$
-    select jsonb_object_agg(name, whole_row -> name)
-    from (select unnest(key_columns) from regent.shared where number = table_number) as key_column (name)
+    select (select coalesce(jsonb_object_agg(part, whole_row -> part), '{}') from unnest(key_columns) as part)
+    from regent.shared where number = table_number
 $$;
 
 -- For every session that joins states. Values travel as text, which must not depend on settings.

@@ -56,7 +56,7 @@ impl Database {
         };
         // This many keys reach every part.
         let keys = format!(
-            "to_jsonb(array(select distinct jsonb_object(array[{}], array[{}]) from (
+            "to_jsonb(array(select distinct jsonb_object(array[{}]::text[], array[{}]::text[]) from (
                 select content -> 'row' as texts from regent.journal join regent.shared on number = table_number
                 where name = {name} and kind = 'state' and transaction >= {start}::xid8 {batched}
             ) as states limit 50000))",

@@ -69,6 +69,7 @@ begin
     return array(
         select number from regent.shared s where case
             when number = any ((select regent.tables_with_changed_rights(tag))::int[]) then true
+            when statement -> 'retexted' @> to_jsonb(number) then true
             when tag in ('GRANT', 'REVOKE') then false
             when tag in ('ALTER SCHEMA', 'ALTER EXTENSION', 'ALTER COLLATION', 'REASSIGN OWNED', 'DROP OWNED', 'DROP SCHEMA') then true
             when tag in ('ALTER TYPE', 'ALTER DOMAIN') then regent.table_change(s, statement) is not null
@@ -98,7 +99,7 @@ begin
                 when regent.root(to_regclass(shared.name)) = any (shareable) then 'replaced' else 'local' end);
         elsif relation <> all (shareable) then
             ended := ended || regent.ending(shared, 'local');
-        elsif regent.keeps_number(shared, change) then
+        elsif regent.keeps_number(shared, change) and not statement -> 'respelled' @> to_jsonb(shared.number) then
             changed := changed || jsonb_build_object(shared.number, change);
         else
             select ended || (effect -> 'ended'), begun || (effect -> 'begun') into ended, begun
@@ -203,6 +204,6 @@ begin
     update regent.membership set local_tables = names where local_tables <> names;
     change := regent.new_change(btrim(statement ->> 'text', e' \t\r\n')) || regent.replay_of(statement)
         || jsonb_strip_nulls(jsonb_build_object('role', statement -> 'role', 'roles', statement -> 'roles'));
-    perform regent.make_change(change || regent.number_effects(statement) || regent.effects(statement));
+    perform regent.make_change(change || regent.number_effects(statement) || regent.effects(regent.with_spellings(statement)));
     perform regent.write_rows(number, attached, 'insert') from unnest(regent.tables_of(array[attached])) as number;
 end $$;

@@ -10,7 +10,7 @@ declare
 begin
     return (
         select state from (
-            select regent.row_state(shared.number, key), null
+            select regent.with_stored_values(format('select regent.row_state(%s, %L)', shared.number, key))::jsonb, null
             union all select state, id from regent.waiting where table_number = shared.number and state -> 'row' @> key
         ) as known (state, id)
         where state is not null order by state -> 'g' desc, state -> 'v' -> carrier desc nulls last, id desc nulls first limit 1);

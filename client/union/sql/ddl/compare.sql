@@ -31,14 +31,7 @@ $$;
 create or replace function regent.columns_using(relation regclass, types oid[]) returns text[] language plpgsql stable as $$
 begin
     if types = '{}' then return '{}'; end if;
-    return array(
-        with recursive parts (name, type) as (
-            select attname, atttypid from pg_attribute where attrelid = relation and attnum > 0 and attgenerated = ''
-            union
-            select name, unnest(array[typbasetype, typelem] || array(select atttypid from pg_attribute where attrelid = typrelid and attnum > 0))
-            from parts join pg_type on oid = type
-        )
-        select distinct name from parts where type = any (types));
+    return array(select distinct name from regent.column_types(relation) where type = any (types));
 end $$;
 
 -- The altered types whose stored values may not stay as they are. For a domain, that takes a validation.

@@ -5,9 +5,12 @@ begin
     if to_regclass(name) is not null then execute format('lock table %s in exclusive mode', name); end if;
 end $$;
 
--- The expression for some columns of a row, as in a state.
-create or replace function regent.texts_of_columns(variable text, columns text[]) returns text language sql stable as $$
-    select format('jsonb_object(%L::text[], array[%s]::text[])', columns, string_agg(format('%s.%I::text collate "default"', variable, name), ', ')) from unnest(columns) as name
+-- The expression for some columns of a row, as in a state. Its table need not be shared.
+create or replace function regent.texts_of_columns(variable text, relation regclass, columns text[]) returns text
+language sql stable as $$
+    select format('jsonb_object(array[%s]::text[], array[%s]::text[])', string_agg(quote_literal(name), ', '),
+        string_agg(regent.as_text(format('%s.%I', variable, name), needs_output) || ' collate "default"', ', '))
+    from unnest(columns) as name left join regent.odd_spellings(relation) using (name)
 $$;
 
 -- Of all rows and tombstones.

@@ -120,7 +120,9 @@ declare
     texts jsonb := regent.kept_values(shared, nullif(state -> 'row', 'null'), changes);
 begin
     if texts is null or state -> 't' @> 'null' then return null; end if;
-    return '{"o": {}}' || state || jsonb_build_object('row', regent.respelled(shared, texts),
+    return '{"o": {}}' || state || jsonb_build_object(
+        'row', regent.with_stored_values(
+            format('select regent.respelled(s, %L) from regent.shared s where number = %s', texts, shared.number))::jsonb,
         't', regent.padded(regent.texts_in(state -> 't')::bigint[], array_fill(1::bigint, array[stamp_count])));
 end $$;
 

@@ -51,6 +51,7 @@ $$;
 -- The fields that every schema change has. `follows` is the writer of the one before.
 create or replace function regent.new_change(statement text) returns jsonb language sql stable as $$
     select jsonb_build_object('statement', statement, 'version', regent.schema_version() + 1, 'seen', regent.settled_progress(),
+        'has_exact_texts', regent.has_exact_texts(),
         'follows', (select writer from regent.schema_change where version = regent.schema_version()))
 $$;
 

@@ -58,7 +58,7 @@ $$;
 create or replace function regent.suspected_orphans(shared regent.shared, reference pg_constraint) returns setof jsonb language plpgsql set enable_seqscan = on as $$
 begin
     return query select * from regent.as_owner(reference.conrelid, format('select %s from %s c where num_nulls(%s) = 0 %s',
-        regent.texts_of_columns('c', shared.key_columns), regent.rows_of(reference.conrelid), regent.fields('c', reference.conrelid, reference.conkey),
+        regent.texts_of('c', regent.with_rule(regent.fields_of(shared), 'key')), regent.rows_of(reference.conrelid), regent.fields('c', reference.conrelid, reference.conkey),
         (select format('and not exists (select from %s p where %s)', regent.rows_of(reference.confrelid), regent.refers(reference, 'c', 'p'))
             from pg_class where oid = reference.conrelid and has_table_privilege(relowner, reference.confrelid, 'select'))));
 end $$;

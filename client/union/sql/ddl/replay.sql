@@ -79,7 +79,7 @@ declare
         -- Without a key, a state counts the copies of its row.
         select format($sql$select %s from (select %s from jsonb_array_elements($1) as state, generate_series(1, %s)
                 where not state ? 's') as t$sql$,
-            regent.texts_of_columns('t', regent.stored_columns(relation)),
+            regent.texts_of_columns('t', relation, regent.stored_columns(relation)),
             string_agg(format('(state -> ''row'' ->> %1$L)::%2$s as %1$I', key, value ->> 'plain'), ', '),
             case when regent.key_columns(relation) is null then 'regent.total(state -> ''r'' -> 0)' else '1' end)
         from jsonb_each(regent.definition(relation) -> 'columns'));
@@ -99,7 +99,8 @@ create or replace function regent.record_local_rows(table_number int, name text)
         regent.key_columns(name::regclass), texts, 'insert', null, 'the table was local, and now has the rows of home'))
     from (
         select texts, row_number() over (partition by texts) from (
-            select regent.as_owner(name::regclass, format('select %s from %s t', regent.texts_of_columns('t', regent.stored_columns(name::regclass)), name))
+            select regent.as_owner(name::regclass, format('select %s from %s t',
+                regent.texts_of_columns('t', name::regclass, regent.stored_columns(name::regclass)), name))
             except all select regent.first_rows(table_number, name::regclass)
         ) as lost (texts) where (select regent.has_rows(name::regclass))
     ) as numbered (texts, copy)

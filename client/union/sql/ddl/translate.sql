@@ -13,9 +13,11 @@ $$;
 -- The query for a computed column of the row $1. A type that was dropped since is read as text.
 create or replace function regent.computation(change jsonb, name text, failed text[]) returns text language sql stable as $$
     select case
-        when source ? 'expression' then format('select to_jsonb((%s)::%s::text) from (select %s) as t', source ->> 'expression',
-            case when to_regtype(target) is null then 'text' else target end, (
-                select string_agg(format('($1 ->> %1$L)::%2$s as %1$I', key, case when to_regtype(type) is null then 'text' else type end), ', ')
+        when source ? 'expression' then format('select to_jsonb(%s) from (select %s) as t', case
+                when target = 'text' or to_regtype(target) is null
+                    then regent.printed(format('(%s)', source ->> 'expression'), change #>> array['definition', 'columns', name, 'type'])
+                else regent.printed(format('(%s)::%s', source ->> 'expression', target), target) end, (
+                select string_agg(format('($1 ->> %1$L)::%2$s as %1$I', key, case when to_regtype(type) is null then 'text' else regent.reading(type) end), ', ')
                 from jsonb_each(change -> 'former'), lateral (
                     select case when source -> 'is_cast' = 'true' and value ->> 'plain' = 'text' then 'text' else value ->> 'type' end) as read (type)
                 where key <> all (failed)))
@@ -27,8 +29,10 @@ $$;
 
 -- The query that reads a column of the row $1 as an assignment would. A cast would cut a long string silently.
 create or replace function regent.assignment(name text, definition jsonb) returns text language sql stable as $$
-    select format(case when definition ->> 'plain' ~ '^(character varying|bpchar|"bit"|bit varying)'
-        then 'select to_jsonb(t.%1$I::text) from jsonb_to_record($1) as t (%1$I %2$s)' else 'select to_jsonb(($1 ->> %1$L)::%2$s::text)' end, name, definition ->> 'type')
+    select case when definition ->> 'plain' ~ '^(character varying|bpchar|"bit"|bit varying)'
+        then format('select to_jsonb(%s) from jsonb_to_record($1) as t (%I %s)', regent.printed(format('t.%I', name), type), name, type)
+        else format('select to_jsonb(%s)', regent.printed(format('($1 ->> %L)::%s', name, regent.reading(type)), type)) end
+    from jsonb_extract_path_text(definition, 'type') as type
 $$;
 
 -- The value as JSON, or SQL's null if the query fails on this row.

@@ -130,7 +130,8 @@ end $$;
 create or replace function regent.check_keys(table_number int, key jsonb, former text) returns void language plpgsql as $$
 declare
     shared regent.shared := (select s from regent.shared s where number = table_number);
-    query text := format('select null::jsonb from regent.check_keys_%1$s(($1 ->> 0)::%2$s, ($1 ->> 1)::%2$s)', table_number, shared.name);
+    query text := format('select null::jsonb from regent.check_keys_%1$s(($1 ->> 0)::%2$s, ($1 ->> 1)::%2$s)',
+        table_number, regent.reading(shared.name));
     rows jsonb := jsonb_build_array(former, regent.lock_row(table_number, key));
 begin
     if shared.policy is null then

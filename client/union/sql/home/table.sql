@@ -4,7 +4,7 @@ create or replace function regent.checked_template() returns text language sql i
 create or replace function regent.lock_row_{{n}}(key jsonb) returns text language plpgsql {{as_owner}} as {{quote}}
 #variable_conflict use_variable
 begin
-    return (select (t.*)::text from {{table}} t where {{row_of_key}} for no key update);
+    return (select concat(t.*) from {{table}} t where {{row_of_key}} for no key update);
 end {{quote}};
 
 -- Moves a row into its shadow, where no constraint sees it. The next join puts it back, before the transaction ends.

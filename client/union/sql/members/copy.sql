@@ -4,7 +4,7 @@
 create or replace function regent.private_tables() returns text[] language sql immutable as $$
     select array(select 'regent.' || unnest(array['journal', 'beat', 'heard', 'neighbor', 'told', 'conflict', 'conflict_count', 'replaced',
         'unsent', 'audit_inbox', 'audit_progress', 'suspect', 'sweep', 'dump', 'dump_text', 'common_progress',
-        'former_table', 'former_row']))
+        'former_table', 'former_row', 'census', 'tally', 'surplus']))
 $$;
 
 create or replace function regent.dump_pattern(relation regclass) returns text language sql stable as $$

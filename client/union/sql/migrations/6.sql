@@ -40,3 +40,28 @@ drop function if exists regent.child_query(regclass), regent.run_actions(regclas
 
 -- A change of a schema makes every session plan its statements again, so that the gate can replace nextval and setval.
 grant usage on schema regent to current_user;
+
+-- From regent.spelling. Both are null where plain casts are used.
+alter type regent.field add attribute needs_output boolean, add attribute read_as text;
+
+-- check/census.sql explains these three tables. After a crash or a failover, each census begins again.
+create unlogged table regent.census (
+    table_number int primary key,
+    -- All earlier transactions had ended at its beginning.
+    began xid8 not null,
+    -- The table or its partitions, with their file nodes and sizes at that time.
+    relations oid[] not null,
+    files oid[] not null,
+    pages bigint[],
+    -- Where counting continues, and then judging.
+    place int not null,
+    page bigint not null,
+    last_hash bytea not null
+);
+create unlogged table regent.tally (
+    table_number int, hash bytea, copies bigint not null, had_shadow boolean not null, primary key (table_number, hash));
+-- `written_by` is the xmin of the shadow.
+create table regent.surplus (table_number int, hash bytea, copies bigint not null, written_by xid, primary key (table_number, hash));
+alter table regent.tally alter hash set statistics 0;
+alter table regent.surplus alter hash set statistics 0;
+drop function if exists regent.texts_of_columns;

@@ -5,6 +5,7 @@ create or replace function regent.fields_of(shared regent.shared) returns regent
 declare
     relation regclass := shared.name;
     key_index oid := regent.key_index(relation, shared.key_columns);
+    is_exact boolean := not regent.has_old_texts(shared);
 begin
     return array(
         select row(attname, format_type(atttypid, atttypmod), format_type(atttypid, null),
@@ -12,8 +13,10 @@ begin
             case when key_place is not null then 'key' else regent.rule_of(shared.rules, attname) end,
             coalesce(key_place, array_position(shared.recorded_columns, attname::text),
                 (select place from jsonb_array_elements(shared.stamped_columns) with ordinality as stamp (names, place) where names ? attname)),
-            regent.index_operator(key_index, key_place, 3), attidentity = 'a')::regent.field
-        from pg_attribute join pg_type t on t.oid = atttypid, array_position(shared.key_columns, attname::text) as key_place
+            regent.index_operator(key_index, key_place, 3), attidentity = 'a', needs_output, nullif(read_as, 'text'))::regent.field
+        from pg_attribute join pg_type t on t.oid = atttypid
+            left join regent.odd_spellings(relation) as odd on is_exact and odd.name = attname,
+            array_position(shared.key_columns, attname::text) as key_place
         where attrelid = relation and attnum > 0 and not attisdropped and attgenerated = '' order by key_place, attname);
 end $$;
 
@@ -27,10 +30,10 @@ create or replace function regent.quoted(name text) returns text language sql im
     select '"' || replace(name, '"', '""') || '"'
 $$;
 
--- Repeats a pattern for each field. The pattern must have no text of a user.
+-- Repeats a pattern for each field. The pattern must have no text of a user. `::@type` reads a text.
 create or replace function regent.list(fields regent.field[], pattern text, separator text default ', ') returns text language plpgsql stable as $$
 declare
-    words constant text[] := '{@column, @name, @type, @collate, @place, @equals}';
+    words constant text[] := '{@column, @name, ::@type, @type, @collate, @place, @equals}';
     field regent.field;
     items text[] := '{}';
 begin
@@ -38,14 +41,22 @@ begin
         pattern := replace(pattern, words[place], '%' || place || '$s');
     end loop;
     foreach field in array fields loop
-        items := items || format(pattern, regent.quoted(field.name), quote_literal(field.name), field.full_type, field.collate_clause, field.place, field.equals);
+        items := items || format(pattern, regent.quoted(field.name), quote_literal(field.name),
+            concat('::' || field.read_as, '::', field.full_type), field.full_type, field.collate_clause, field.place, field.equals);
     end loop;
     return array_to_string(items, separator);
 end $$;
 
+-- The texts of these fields, separated by commas. `value` is a pattern for regent.list.
+create or replace function regent.listed_texts(fields regent.field[], value text) returns text language plpgsql stable as $$
+begin
+    return array_to_string(array(
+        select regent.list(array[f], regent.as_text(value, needs_output) || ' collate "default"') from unnest(fields) as f), ', ');
+end $$;
+
 -- An expression for these fields of a row, as a JSON object of texts.
 create or replace function regent.texts_of(variable text, fields regent.field[]) returns text language sql stable as $$
-    select format('jsonb_object(array[%s]::text[], array[%s]::text[])', regent.list(fields, '@name'), regent.list(fields, variable || '.@column::text collate "default"'))
+    select format('jsonb_object(array[%s]::text[], array[%s]::text[])', regent.list(fields, '@name'), regent.listed_texts(fields, variable || '.@column'))
 $$;
 
 -- Compares bytes: some types have no `=`, and some take different values for equal.
@@ -90,5 +101,9 @@ create or replace function regent.capture_layout(relation oid) returns table (
     from regent.shared s, unnest(regent.fields_of(s)) with ordinality as f join pg_attribute on (attrelid, attname) = (relation, f.name::name)
     where s.name = (select regent.full_name(coalesce(pg_partition_root(relation), relation::regclass))) and generated is not null and not is_keyless and policy -> 'is_owned' is distinct from 'true'
         and (select format >= 2 from regent.membership) and (f.place is not null or rule in ('max', 'min'))
+        -- Among the types whose cast changes values, the gate knows only bpchar, and that of release 1.0.0 knows none.
+        and not exists (
+            select from regent.odd_spellings(relation) as odd join pg_attribute a on (a.attrelid, a.attname) = (relation, odd.name::name)
+            where odd.needs_output and (a.atttypid <> 'bpchar'::regtype or current_setting('regent.union_format', true) is null))
     order by ordinality
 $$;

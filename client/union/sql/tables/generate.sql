@@ -141,6 +141,9 @@ begin
     delete from regent.sequence_floor f where f.table_number = shared.number;
     delete from regent.audit_progress p where p.table_number = shared.number;
     delete from regent.table_trait t where t.table_number = shared.number;
+    delete from regent.census c where c.table_number = shared.number;
+    delete from regent.tally t where t.table_number = shared.number;
+    delete from regent.surplus s where s.table_number = shared.number;
     delete from regent.suspect s where s.table_number = shared.number;
     update regent.shared s set hazards = regent.hazards(to_regclass(s.name)) where to_regclass(s.name) in (select regent.related_tables(to_regclass(shared.name)));
     perform regent.list_tables();

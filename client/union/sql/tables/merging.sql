@@ -121,7 +121,7 @@ create or replace function regent.parent_statements(shared regent.shared, fields
                     jsonb_build_array(jsonb_build_object('number', %s, 'key', jsonb_object(array[%s], array[%s]))));
             end if;
         end if;$sql$, regent.differ('merged', 'present', referring), regent.list(referring, 'merged.@column'), may_read, parent.name, is_parent,
-            shared.number, parent.number, names, regent.list(referring, 'merged.@column::text collate "default"')), '' order by reference ->> 'name'),
+            shared.number, parent.number, names, regent.listed_texts(referring, 'merged.@column')), '' order by reference ->> 'name'),
         'reads_parents', coalesce(string_agg(distinct may_read, ' and '), 'true'),
         'missing_parents', string_agg(format($sql$
             union all select %s, jsonb_object(array[%s], array[%3$s]), null from covering i

@@ -162,6 +162,9 @@ begin
         union all
         select regent.unchecked_refusals(shape, key_names, rules) where not is_checked
         union all
+        select format('the type of column %s has own casts from text, varchar and bpchar, which could change its values: drop one', name)
+        from regent.odd_spellings(relation) where read_as is null
+        union all
         select format('trigger %s would fire again in every region: use ALTER TABLE ... ENABLE TRIGGER, without ALWAYS or REPLICA', name)
         from jsonb_array_elements_text(shape -> 'replica_triggers') as name
         union all

@@ -47,7 +47,7 @@ begin
         'typed_key', regent.list(key, '(texts ->> @name)::@type@collate as k@place'),
         'key_object', format('jsonb_build_object(%s)', regent.list(key, '@name, i.texts -> @name')),
         'key_of_row', regent.texts_of('t', key),
-        'key_of_shadow', format('jsonb_object(array[%s], array[%s])', regent.list(key, '@name'), regent.list(key, 's.k@place::text collate "default"')),
+        'key_of_shadow', format('jsonb_object(array[%s], array[%s])', regent.list(key, '@name'), regent.listed_texts(key, 's.k@place')),
         'key_is_respelled', regent.differ('changed', 'former', key),
         'key_has_changed', regent.differ('new', 'old', key),
         -- For joins. With a plain `=`, the planner may read the whole index of a table that ANALYZE has found empty.
@@ -138,6 +138,7 @@ end $$;
 -- Columns of these types narrow the search for a row, and let it use an index.
 create or replace function regent.keyless_values(fields regent.field[]) returns jsonb language sql stable as $$
     select jsonb_build_object('key_definitions', 'k1 bytea', 'shadow_key', 'k1', 'listed_texts', regent.list(fields, 'texts ->> @name'),
+        'column_list', '(' || nullif(regent.list(fields, '@column'), '') || ')',
         'is_like_incoming', regent.list(
             array(select f from unnest(fields) as f where base_type ~ '^(smallint|integer|bigint|numeric|text|character.*|uuid|bytea|date|timestamp.*)$'),
             '(incoming.@column is null or t.@column = incoming.@column) and ', ''))
