@@ -1,7 +1,7 @@
 -- What a statement has taken from its session travels with it, or home refuses the statement before its commit.
 -- client/gate/ddl_watch.c notes what it has used. `code` is its text without strings, and null for a function.
 
-create or replace function regent.require_format_3(what text) returns void language plpgsql as $$
+create or replace function regent.require_upgraded_union(what text) returns void language plpgsql as $$
 begin
     if not regent.has_format(3) then
         perform regent.refuse_statement('until the upgrade is finished, ' || what,
@@ -53,7 +53,7 @@ begin
         'Each region would write those rows again. Add the column without a default, and fill it with UPDATE.')
     from unnest(regent.texts_in(statement -> 'written')::oid[]::regclass[]) as relation where regent.is_shared(relation);
     if statement ->> 'tag' = 'CREATE MATERIALIZED VIEW' then
-        perform regent.require_format_3('a materialized view that reads another one')
+        perform regent.require_upgraded_union('a materialized view that reads another one')
         from pg_class where oid = any (read) and relkind = 'm' and oid <> (statement ->> 'created')::oid;
     elsif statement -> 'tables' <> '[]' then
         -- PostgreSQL reads the other table of a foreign key to validate it.
@@ -106,7 +106,7 @@ declare
     place jsonb := jsonb_build_object('role', statement -> 'stored_for', 'is_in_database', statement -> 'is_stored_in_database');
 begin
     if name is null then return null; end if;
-    perform regent.require_format_3(case name when '' then 'RESET ALL' else format('a stored setting of %s', name) end);
+    perform regent.require_upgraded_union(case name when '' then 'RESET ALL' else format('a stored setting of %s', name) end);
     if statement -> 'defined_function' <> '0' then
         return (select jsonb_build_object('function', oid::regprocedure, 'entries', proconfig)
             from pg_proc where oid = (statement ->> 'defined_function')::oid);
@@ -125,10 +125,10 @@ declare
     freezes_clock boolean := statement -> 'computes_bound' = 'true' or statement ->> 'tag' !~ 'COMMENT|TYPE'
         and statement ->> 'text' ~* '[''$]([[({][^'']*)?[\s\d:]*\m(now|today|tomorrow|yesterday)\M(?!\s*\(|''::text)';
 begin
-    perform regent.require_format_3(format('a statement that reads the setting %s', name))
+    perform regent.require_upgraded_union(format('a statement that reads the setting %s', name))
     from jsonb_object_keys(statement -> 'read_settings') as name;
     if freezes_clock and statement ->> 'tag' !~ 'FUNCTION|PROCEDURE' then
-        perform regent.require_format_3('a computed partition bound, or a time such as ''now''');
+        perform regent.require_upgraded_union('a computed partition bound, or a time such as ''now''');
     end if;
     return case when regent.has_format(3) then jsonb_build_object(
         'settings', (statement -> 'optional_settings') || (statement -> 'read_settings'), 'stored', stored,

@@ -62,7 +62,7 @@ begin
         using errcode = 'feature_not_supported', hint = advice;
 end $$;
 
-create or replace function regent.require_format_3_for(sequence regclass) returns void language sql as $$
+create or replace function regent.require_upgraded_union_for(sequence regclass) returns void language sql as $$
     select regent.refuse_sequence(sequence, 'an instance still runs Regent 1.0',
         'Finish the upgrade: upgrade and restart every instance of the union.') where not regent.has_format(3)
 $$;
@@ -80,7 +80,7 @@ begin
             format('Give it room for %s numbers and an increment up to %s, or make it OWNED BY a column of a local table.',
                 {{key_room}} * {{key_step}}, regent.largest_increment()))
         from regent.colliding_sequences() as c where c.name::regclass = made.seqrelid;
-        if regent.is_striped(made.seqincrement) then perform regent.require_format_3_for(made.seqrelid); end if;
+        if regent.is_striped(made.seqincrement) then perform regent.require_upgraded_union_for(made.seqrelid); end if;
         -- pg_dump empties the path, and a dump of a union has this increment for every interleaved sequence.
         if made.seqincrement = {{key_step}} and statement -> 'settings' ->> 'search_path' <> '' then
             raise warning 'other regions give out the numbers between those of sequence %', made.seqrelid::regclass
@@ -106,7 +106,7 @@ begin
         perform regent.refuse_sequence(sequence, 'its range is too small',
             format('Leave room for %s numbers.', {{key_room}} * {{key_step}}));
     end if;
-    if is_redivided or is_restart then perform regent.require_format_3_for(sequence); end if;
+    if is_redivided or is_restart then perform regent.require_upgraded_union_for(sequence); end if;
     if is_redivided then
         -- The other regions divide its numbers in the former way until they have replayed this.
         select greatest(used, max(regent.highest_number(s.name::regclass, serial.name, serial.column_name, serial.is_integer)))
