@@ -5,6 +5,7 @@ OBJS = regent_gate.o lease.o callers.o confirm.o bound.o origin.o restored.o sta
 OBJS += position.o reports.o tiers.o pins.o settings.o sessions.o outcomes.o wal_scan.o
 OBJS += refusals.o descriptions.o defaults.o leftovers.o
 OBJS += ddl.o ddl_describe.o ddl_replay.o ddl_watch.o ddl_settings.o ddl_writes.o
+OBJS += ddl_objects.o union_locks.o
 EXTENSION = regent
 DATA = regent--1.0.sql
 OBJS += union_rights.o union_guard.o union_copies.o union_capture.o

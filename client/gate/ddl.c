@@ -134,6 +134,7 @@ capture(PlannedStmt *pstmt, const char *source, bool readOnlyTree, ProcessUtilit
 {
 	bool		is_nested = is_capturing;
 	bool		commits = is_concurrent(pstmt->utilityStmt);
+	bool		had_lock = holds_schema_lock();
 	Reach		reach = reach_of(pstmt->utilityStmt);
 	char	   *volatile statement = describe_statement(pstmt, source, is_nested);
 	StringInfo	outcome = makeStringInfo();
@@ -159,7 +160,11 @@ capture(PlannedStmt *pstmt, const char *source, bool readOnlyTree, ProcessUtilit
 	/* IF EXISTS and IF NOT EXISTS may have left nothing to do.  DROP SCHEMA regent ends the tracking. */
 	if ((next_command() == command && !commits) || !is_tracked() ||
 		(was_only_temporary(watch) && reach == REACH_UNKNOWN))
+	{
+		if (!had_lock)
+			release_schema_lock();
 		return;
+	}
 	describe_use(outcome, watch);
 	appendStringInfoChar(outcome, '}');
 	call_as_replica("select regent.after_statement($1::jsonb || $2::jsonb)", statement, outcome->data);
@@ -290,6 +295,7 @@ ddl_hooks(void)
 	next_ProcessUtility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
 	ProcessUtility_hook = ddl_ProcessUtility;
 	watch_hooks();
+	union_lock_hooks();
 	write_hooks();
 }
 

@@ -3,6 +3,7 @@
  *
  *	ddl.c			calls client/union/sql/ddl around each statement
  *	ddl_describe.c	what only the parse tree knows of a statement
+ *	ddl_objects.c	the objects that a statement has touched
  *	ddl_replay.c	runs a statement of the home region in another one
  *	ddl_watch.c		restricts a statement at home, and notes what it uses
  *	ddl_settings.c	the settings that travel with it
@@ -15,6 +16,7 @@
 
 #include "fmgr.h"
 #include "lib/stringinfo.h"
+#include "catalog/objectaccess.h"
 #include "nodes/parsenodes.h"
 #include "nodes/plannodes.h"
 
@@ -91,6 +93,17 @@ extern Truncation *truncation;
 
 extern void write_hooks(void);
 extern void note_truncation(Oid relation);
+
+/* ---------- ddl_objects.c ---------- */
+
+extern void list_object(StringInfo objects, ObjectAccessType access, Oid catalog, Oid object, int column, void *detail);
+extern char *describe_objects(StringInfo objects, Node *stmt);
+
+/* ---------- union_locks.c ---------- */
+
+extern void union_lock_hooks(void);
+extern bool holds_schema_lock(void);
+extern void release_schema_lock(void);
 
 #pragma GCC visibility pop
 

@@ -29,6 +29,8 @@ struct Watch
 	int			earlier_flag;	/* XACT_FLAGS_ACCESSEDTEMPNAMESPACE before the statement */
 
 	List	   *objects;		/* created or altered */
+	StringInfo	touched;		/* for ddl_objects.c */
+	Node	   *statement;
 	List	   *catalogs;		/* one for each of them */
 	List	   *read;			/* relations in the queries of its functions */
 	List	   *written;
@@ -89,6 +91,8 @@ begin_watch(Node *stmt)
 		watch_custom_settings();
 	own->outer = watch;
 	own->memory = CurrentMemoryContext;
+	own->touched = makeStringInfo();
+	own->statement = stmt;
 	own->restrictions = restrictions & ~change_security(restrictions, 0);
 	own->earlier_flag = MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE;
 	MyXactFlags &= ~XACT_FLAGS_ACCESSEDTEMPNAMESPACE;
@@ -217,6 +221,8 @@ watch_object_access(ObjectAccessType access, Oid catalog, Oid object, int part, 
 		note_effect(watch, catalog, object);
 	else if (watch && access == OAT_FUNCTION_EXECUTE)
 		note_call(object);
+	if (watch)
+		list_object(watch->touched, access, catalog, object, part, arg);
 	if (prev_object_access)
 		prev_object_access(access, catalog, object, part, arg);
 }
@@ -233,6 +239,7 @@ was_only_temporary(Watch *own)
 void
 describe_use(StringInfo json, Watch *own)
 {
+	add_json(json, "objects", describe_objects(own->touched, own->statement));
 	add_json(json, "created", psprintf("%u", own->created));
 	add_json(json, "defined_function", psprintf("%u", own->function));
 	add_flag(json, "uses_temporary", own->uses_temporary);

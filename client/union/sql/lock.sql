@@ -14,3 +14,18 @@ begin
     end if;
     execute format('lock table %s', target);
 end $$;
+
+-- An advisory lock that is named after a table of this schema. It lasts for the transaction, or with 'keep' until 'release'.
+-- Returns false if a 'try' fails. The gate replaces this body, whose keys any role could take: see union_locks.c. It sees only
+-- the calls of functions with a SET clause.
+create or replace function regent.lock(subject regclass, action text default 'wait', part int default 0) returns boolean
+language sql strict set jit = off as $$
+    select case action
+        when 'wait' then pg_advisory_xact_lock(subject::int, part) is not null
+        when 'share' then pg_advisory_xact_lock_shared(subject::int, part) is not null
+        when 'try' then pg_try_advisory_xact_lock(subject::int, part)
+        when 'try share' then pg_try_advisory_xact_lock_shared(subject::int, part)
+        when 'keep' then pg_advisory_lock(subject::int, part) is not null
+        when 'keep share' then pg_advisory_lock_shared(subject::int, part) is not null
+        when 'release' then pg_advisory_unlock(subject::int, part) end
+$$;

@@ -1,6 +1,9 @@
 -- What only the database can tell is wrong, for the status. Each text says what to do. The agent asks every second.
 create or replace function regent.problems() returns table (kind text, text text) language plpgsql as $$
 begin
+    return query select 'union_schema_stuck', regent.holder_problems();
+    return query select 'union_schema_stuck', regent.index_problems();
+    return query select 'union_schema_differs', regent.difference_problems();
     return query select 'union_numbers_collide', regent.number_problems();
     return query select 'union_hazard', regent.tables_applied_as_superuser();
     return query select 'union_schema_differs',

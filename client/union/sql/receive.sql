@@ -37,7 +37,7 @@ end $$;
 -- A sender's tcp_user_timeout closes a connection that is not read for 10 s. Before that the worker ends, with no work to lose.
 create or replace function regent.wait_for_turn() returns void language plpgsql set lock_timeout = '5s' as $$
 begin
-    perform pg_advisory_xact_lock('regent.waiting'::regclass::oid::int, 0);
+    perform regent.lock('regent.waiting');
 end $$;
 
 -- A subtransaction for each state would be expensive, so a state that fails ends its apply worker. PostgreSQL starts
@@ -117,7 +117,7 @@ begin
     if regent.lacks_gate() or has_misfits and not regent.pause_applier() then return false; end if;
     deadline := clock_timestamp() + interval '100 ms';
     -- The retry needs a turn too: a state that is sent again may already wait here. The agent has other work, so it does not queue.
-    if not pg_try_advisory_xact_lock('regent.waiting'::regclass::oid::int, 0) then return false; end if;
+    if not regent.lock('regent.waiting', 'try') then return false; end if;
     if exists (select from regent.waiting) then perform regent.record_unshared(); end if;
     for attempt in
         select * from regent.waiting

@@ -20,4 +20,5 @@ mod refusals;
 mod regions;
 mod released;
 mod server;
+mod stalls;
 mod upgrade;

@@ -3,7 +3,7 @@
 //! `REGENT_TEST_SEEDS` is the number of random runs, and `REGENT_TEST_FIRST_SEED` the first one.
 
 use crate::home::ids;
-use crate::regions::{ALL, Mutant, Regions, answer};
+use crate::regions::{ALL, Mutant, Regions};
 use crate::server::Server;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -80,15 +80,7 @@ const ORPHANS: &str =
 impl Regions<'_> {
     /// What the agent runs outside a transaction.
     pub async fn run_statements(&self, number: u8) {
-        let client = self.region(number).agent.client();
-        loop {
-            let statement = answer(client, "select regent.next_statement()").await;
-            if statement == "null" {
-                return;
-            }
-            let error = client.batch_execute(&statement).await.err().map(|error| error.to_string());
-            client.execute("select regent.statement_ended($1)", &[&error]).await.unwrap();
-        }
+        self.region(number).agent.run_statements().await.unwrap();
     }
 
     async fn schema_differences(&self) -> Vec<String> {
@@ -224,7 +216,7 @@ async fn a_failover_at_any_point_of_a_migration_leaves_one_history() {
         Point::Behind("begin; lock public.item in row exclusive mode"),
         Point::Behind("begin isolation level repeatable read; table public.item"),
         Point::Behind("begin; lock regent.schema_change in share mode"),
-        Point::Behind("begin; select pg_advisory_xact_lock('regent.outbox'::regclass::oid::int, 0)"),
+        Point::Behind("begin; select regent.lock('regent.outbox')"),
         Point::OnStandby,
         Point::InRegions(&[]),
         Point::InRegions(&[2]),

@@ -465,7 +465,13 @@ impl<'a> Regions<'a> {
             }
         }
         for number in &self.members {
-            let report = self.region(*number).agent.report().await.unwrap();
+            let agent = &self.region(*number).agent;
+            if agent.revision().await.unwrap() == REVISION {
+                let problems =
+                    agent.client().query("select regent.difference_problems()", &[]).await.unwrap();
+                found.extend(problems.iter().map(|row| format!("in {number}: {}", row.get::<_, &str>(0))));
+            }
+            let report = agent.report().await.unwrap();
             found.extend(
                 report
                     .tables

@@ -107,11 +107,11 @@ begin
     if regent.lacks_gate() then
         raise exception 'rows cannot be applied with the rights of their owners without the current regent_gate: restart PostgreSQL with `regent restart`';
     end if;
-    -- A migration at home holds this lock.
-    if not pg_try_advisory_xact_lock('regent.applied'::regclass::oid::int, 0) then return false; end if;
+    -- regent.lock_schema and the retry take this lock too.
+    if not regent.lock('regent.applied', 'try') then return false; end if;
     progress := regent.progress();
     if reads_acknowledgements then
-        perform regent.follow_home();
+        perform regent.end_snapshot_wait(), regent.follow_home();
         if regent.skip_pruned(progress) then return true; end if;
     end if;
     -- Finding the heads costs as much as a small batch, so a backlog shares one search.
@@ -128,6 +128,7 @@ begin
             if not has_applied then perform regent.try_schema_batch(head.writer, head.number, head.via); end if;
             return true;
         end if;
+        continue when not regent.reserve_tables(head.writer, head.number);
         perform regent.apply_batch(head.writer, head.number, head.via);
         if not head.has_others then return false; end if;
         has_applied := true;

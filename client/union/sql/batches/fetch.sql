@@ -6,7 +6,7 @@ create or replace function regent.store(message regent.journal) returns void lan
 declare
     batch_number bigint := message.content ->> 'number';
 begin
-    perform pg_advisory_xact_lock_shared('regent.arrivals'::regclass::oid::int, 0), case when message.kind = 'batch' then nextval('regent.arrivals') end;
+    perform regent.lock('regent.arrivals', 'share'), case when message.kind = 'batch' then nextval('regent.arrivals') end;
     if exists (select from regent.removed where region = message.sender) then return; end if;
     if message.kind = 'acknowledgement' then
         insert into regent.neighbor values (message.sender, message.writer, clock_timestamp(), message.content, nullif(message.content -> 'pruned', 'null'))
@@ -213,7 +213,7 @@ begin
         select * from regent.heads(reachable)
         where stored_at <= now() - least(kept, (select interval '30 s' from regent.removed where region = regent.region_of(writer)))
     loop
-        if not pg_try_advisory_xact_lock('regent.applied'::regclass::oid::int, 0) then return; end if;
+        if not regent.lock('regent.applied', 'try') then return; end if;
         reachable := regent.join_vectors(reachable, regent.progress());
         for peer in select * from regent.acknowledgements loop
             if (peer.arrived_at > head.stored_at and regent.is_recent(peer.arrived_at)) is not true then return; end if;

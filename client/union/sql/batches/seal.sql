@@ -21,7 +21,7 @@ declare
     next bigint;
 begin
     if not exists (select from regent.outbox where transaction >= pg_snapshot_xmax(sealed) or transaction = any (open_then)) then return false; end if;
-    perform pg_advisory_xact_lock('regent.outbox'::regclass::oid::int, 0);
+    perform regent.lock('regent.outbox');
     perform set_config('regent_union.sealed_snapshot', pg_current_snapshot()::text, false);
     own := regent.writer();
     -- One statement has one snapshot. So a batch has whole transactions, and all that they have read is in it or before it.

@@ -47,7 +47,7 @@ begin
         present := coalesce(pg_sequence_last_value('regent.arrivals'), 0);
         exit when present is distinct from known;
     end loop;
-    return case when pg_try_advisory_xact_lock('regent.arrivals'::regclass::oid::int, 0) then present end;
+    return case when regent.lock('regent.arrivals', 'try') then present end;
 end $$;
 
 create or replace procedure regent.keep_applying() language plpgsql as $$

@@ -30,8 +30,9 @@ begin
     elsif tag = 'ALTER TABLE' and statement -> 'is_concurrent' = 'true' then
         perform regent.refuse_statement('DETACH PARTITION CONCURRENTLY', 'Leave out CONCURRENTLY.');
     elsif regent.is_home() and not (tag in ('DROP TABLE', 'DROP VIEW', 'DROP INDEX', 'DROP SEQUENCE') and targets = '{}') then
-        -- Applications run DROP TABLE IF EXISTS before they make a temporary table, which must not hold the applier up.
-        perform regent.lock_schema();
+        -- Applications run DROP TABLE IF EXISTS before they make a temporary table, which must not wait for a migration.
+        -- The gate releases this lock if the statement turns out to change nothing permanent.
+        perform regent.lock('regent.shared');
     end if;
     -- Other statements are cheap, and may turn out to be temporary or to do nothing.
     if targets <> '{}' and not exists (select from pg_index join pg_class on oid = indexrelid where indrelid = targets[1] and relname = statement ->> 'unless_exists') then
@@ -45,11 +46,13 @@ begin
             select coalesce(jsonb_object_agg(indexrelid, relname), '{}') from pg_index join pg_class on oid = indexrelid
             where indisunique and (indexrelid = any (targets) or indrelid = any (targets))),
         'sequences', case when tag in ('ALTER SEQUENCE', 'ALTER TABLE') then regent.alterable_sequences(targets) end,
+        'invalid_indexes', regent.invalid_indexes(),
         'local_partitions', array(select unnest(regent.relations(to_regclass(name)))::oid from regent.membership, unnest(local_tables) as name));
+    if regent.is_home() then perform regent.hold_targets(statement); end if;
     -- The functions would prevent a drop, and the triggers an attachment. A role without the right fails before it locks anything.
     perform regent.lock_table(name), regent.drop_functions(number)
     from pg_class c join pg_namespace n on n.oid = relnamespace join regent.shared on name = format('%I.%I', nspname, relname)
-    where c.oid = any (case tag when 'DROP TABLE' then targets else attached end)
+    where c.oid = any (case tag when 'DROP TABLE' then targets else attached end) and targets <> '{}'
         and (pg_has_role(statement ->> 'role', relowner, 'usage') or pg_has_role(statement ->> 'role', nspowner, 'usage'));
     return statement;
 end $$;
@@ -181,6 +184,7 @@ create or replace function regent.make_change(change jsonb) returns void languag
 declare
     hazards jsonb := (select jsonb_object_agg(number, cardinality(s.hazards)) from regent.shared s where s.hazards <> '{}');
 begin
+    perform regent.hold_changed(change);
     change := change || (select jsonb_build_object('local_tables', local_tables) from regent.membership);
     perform regent.keep_former_rows(change);
     perform regent.end_tables(change), regent.follow_change(change), regent.check_tables(change, hazards), regent.send_change(change);
@@ -199,11 +203,13 @@ declare
     attached regclass := (select oid from pg_class where oid = (statement -> 'attached' ->> 0)::oid and relkind in ('r', 'p'));
 begin
     if statement -> 'is_concurrent' = 'true' and (statement -> 'targets' = '[]' or statement ->> 'tag' = 'CREATE INDEX' and statement -> 'created' = '0') then return; end if;
-    if regent.is_home() then perform regent.lock_schema(); end if;
+    if regent.is_home() then perform regent.lock('regent.shared'); end if;
     perform regent.require_home();
     update regent.membership set local_tables = names where local_tables <> names;
     change := regent.new_change(btrim(statement ->> 'text', e' \t\r\n')) || regent.replay_of(statement)
         || jsonb_strip_nulls(jsonb_build_object('role', statement -> 'role', 'roles', statement -> 'roles'));
+    change := change || regent.reserved_names(statement) || regent.results_of(statement);
+    perform regent.follow_differences(change);
     perform regent.make_change(change || regent.number_effects(statement) || regent.effects(regent.with_spellings(statement)));
     perform regent.write_rows(number, attached, 'insert') from unnest(regent.tables_of(array[attached])) as number;
 end $$;

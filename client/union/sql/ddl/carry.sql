@@ -238,6 +238,7 @@ begin
             select batch, array_agg(id) as ids from regent.late_write where table_number = f.number group by writer, batch
         ) as batches order by batch, f.number
     loop
+        continue when not regent.lock('regent.applied', 'try share', (part.former).number);
         perform regent.carry_batch(part.former, part.ids);
         perform regent.answer_ended(l) from regent.late_write l where id = any (part.ids);
         delete from regent.late_write where id = any (part.ids);

@@ -37,7 +37,7 @@ end $$;
 
 -- Excludes other schema changes, the dump for a new region, the applier and the retry, until the transaction ends.
 create or replace function regent.lock_schema() returns void language sql as $$
-    select count(pg_advisory_xact_lock(name::regclass::oid::int, 0)) from unnest(array['regent.shared', 'regent.applied', 'regent.waiting']) as name
+    select count(regent.lock(name::regclass)) from unnest(array['regent.shared', 'regent.applied', 'regent.waiting']) as name
 $$;
 
 -- The batches whose states are all in the tables now. A schema change has been checked against exactly these.
@@ -57,7 +57,7 @@ $$;
 
 create or replace function regent.keep_change(change jsonb, writer text) returns void language sql as $$
     insert into regent.schema_change (version, writer, content) values ((change -> 'version')::int, writer,
-        change - '{verifier, changed, seen, roles, session}'::text[] #- '{argument, session}')
+        change - '{verifier, changed, results, seen, roles, session}'::text[] #- '{argument, session}')
 $$;
 
 create or replace function regent.send_change(change jsonb) returns void language sql as $$
@@ -79,7 +79,7 @@ begin
     return (
         select jsonb_build_object('version', regent.schema_version(), 'home', (select home from regent.membership),
             'awaited_regions', case when regent.has_batches() and regent.is_home() and not regent.acts_as_home() then regent.awaited_regions() else '{}' end,
-            'building', array(select name from regent.pending_index),
+            'building', array(select name from regent.pending_index where error is null),
             'stuck', case when failure is not null then jsonb_build_object('statement', left(failure ->> 'statement', 1000), 'error', left(failure ->> 'error', 1000),
                 'age_ms', greatest(0, date_part('epoch', now() - (failure ->> 'since')::timestamptz) * 1000)::bigint) end)
         from regent.schema_state);

@@ -162,6 +162,7 @@ declare
 begin
     perform regent.carry_late_writes();
     for late in select * from regent.late_write order by batch loop
+        continue when not regent.lock('regent.applied', 'try share', late.table_number);
         begin
             if regent.answer_late_write(late) then delete from regent.late_write where id = late.id; end if;
         exception

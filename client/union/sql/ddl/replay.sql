@@ -124,7 +124,7 @@ begin
         update pg_constraint set convalidated = true
         where contype = 'f' and conrelid = any (regent.relations((change -> 'validated' ->> 'table')::regclass)) and change -> 'validated' -> 'names' ? conname;
     end if;
-    if change ? 'role' and (select (change -> 'version')::int <> all (skipped) from regent.schema_state) then perform regent.run_with_lifting(change); end if;
+    if change ? 'role' and (select (change -> 'version')::int <> all (skipped) from regent.schema_state) then perform regent.run_with_names_reserved(change); end if;
     if change ? 'password_of' then execute format('alter role %I password %L', change ->> 'password_of', change ->> 'verifier'); end if;
     perform regent.set_missing_values(regent.relation_of(key::int), value -> 'missing') from jsonb_each(change -> 'changed') where value -> 'missing' <> '{}';
     perform regent.lock_table(value ->> 'name') from jsonb_each(change -> 'begun');
@@ -138,15 +138,18 @@ begin
     perform regent.follow_change(change);
 end $$;
 
--- The hint of an error is the version. Its detail is the statement, without options, which may hold a password.
+-- The detail of an error has the fields for regent.schema_state.failure.
 create or replace function regent.replay(change jsonb, origin text) returns void language plpgsql set enable_seqscan = on set client_min_messages = error as $$
+declare
+    detail text;
 begin
     if (change -> 'version')::int <> regent.schema_version() + 1
         or change ->> 'follows' is distinct from (select writer from regent.schema_change where version = regent.schema_version())
     then
         raise exception 'this region has another history of schema changes than home: remove it from the union, and add it again';
     end if;
-    perform regent.lock_schema(), regent.finish_index(), regent.keep_change(change, origin);
+    perform regent.lock_schema(), regent.finish_indexes(change), regent.recheck_differences(), regent.keep_change(change, origin);
+    change := regent.with_settings(change, (select extra_settings -> (change ->> 'version') from regent.schema_state));
     update regent.schema_state set may_have_orphans = true where not may_have_orphans;
     if change ? 'function' then
         execute format('select regent.%I($1)', change ->> 'function') using change -> 'argument';
@@ -155,8 +158,13 @@ begin
     else
         perform regent.replay_statement(change);
     end if;
+    perform regent.compare_results(change);
 exception when others then
-    raise using errcode = sqlstate, message = sqlerrm, hint = change ->> 'version', detail = regexp_replace(change ->> 'statement', '\m(options\s*\().*', '\1...)', 'i');
+    get stacked diagnostics detail = pg_exception_detail;
+    -- These details name the objects in the way. Others may show rows.
+    raise sqlstate 'RG001' using message = concat_ws(': ', sqlerrm, case when sqlstate in ('2BP01', '0A000') then nullif(detail, '') end),
+        detail = jsonb_build_object('version', change ->> 'version', 'statement', regent.shown_statement(change),
+            'role', change -> 'role', 'settings', change -> 'settings', 'obstacle', regent.skip_obstacle(change));
 end $$;
 
 create or replace function regent.changes_schema(origin text, batch_number bigint) returns boolean language plpgsql stable as $$
@@ -175,21 +183,16 @@ end $$;
 -- Applies a batch with schema changes, or notes why that fails. Clients queue behind its locks, so it pauses between attempts.
 create or replace function regent.try_schema_batch(origin text, batch_number bigint, neighbor smallint) returns void language plpgsql as $$
 declare
-    statement text;
-    hint text;
+    detail text;
+    failed jsonb;
 begin
     perform regent.apply_batch(origin, batch_number, neighbor);
     update regent.schema_state set failure = null where failure is not null;
 exception when others then
-    get stacked diagnostics statement = pg_exception_detail, hint = pg_exception_hint;
-    update regent.schema_state set failure = jsonb_build_object('version', substring(hint from '^\d+$'), 'statement', statement, 'error', sqlerrm,
+    get stacked diagnostics detail = pg_exception_detail;
+    failed := case sqlstate when 'RG001' then detail else '{"statement": "the writes of a migration"}' end;
+    -- Release 1.0.0 has let any statement be skipped.
+    update regent.schema_state set skipped = array_remove(skipped, (failed ->> 'version')::int) where failed ->> 'obstacle' is not null;
+    update regent.schema_state set failure = failed || jsonb_build_object('error', sqlerrm,
         'since', coalesce(failure -> 'since', to_jsonb(now())), 'retry_at', clock_timestamp() + least(2 * (clock_timestamp() - now()) + interval '0.2 s', '1 min'));
-end $$;
-
--- For an administrator, if the failing statement is not needed in this region. Returns that statement.
-create or replace function regent.skip_statement(out statement text) language plpgsql as $$
-begin
-    update regent.schema_state set skipped = skipped || (failure ->> 'version')::int, failure = failure - 'retry_at' where failure ->> 'version' is not null
-    returning failure ->> 'statement' into statement;
-    if not found then raise exception 'no statement fails in this region' using hint = '`regent union status` names the region.'; end if;
 end $$;

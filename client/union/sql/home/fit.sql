@@ -153,7 +153,7 @@ end $$;
 create or replace function regent.settle_misfits() returns void language plpgsql set lock_timeout = '50ms' as $$
 begin
     -- The agent's retry may be at work on the same states.
-    if not pg_try_advisory_xact_lock('regent.waiting'::regclass::oid::int, 0) or not regent.fit_singly() then return; end if;
+    if not regent.lock('regent.waiting', 'try') or not regent.fit_singly() then return; end if;
     perform regent.with_stored_values('select regent.fit_or_reject()');
 exception
     when lock_not_available or deadlock_detected then null;
@@ -169,7 +169,7 @@ begin
         or regent.may_reject()
     then
         perform regent.settle_misfits();
-    elsif pg_try_advisory_xact_lock('regent.waiting'::regclass::oid::int, 0) then
+    elsif regent.lock('regent.waiting', 'try') then
         perform regent.fit_singly(min(id)) from regent.waiting where reason = 'misfit' and (writer, batch) = (origin, batch_number);
     end if;
 exception when others then
@@ -180,7 +180,7 @@ end $$;
 -- Fitting locks rows. A batch that met those locks would leave states waiting, and they would keep home from rejecting.
 create or replace function regent.pause_applier() returns boolean language plpgsql set lock_timeout = '1s' as $$
 begin
-    perform pg_advisory_xact_lock('regent.applied'::regclass::oid::int, 0);
+    perform regent.lock('regent.applied');
     return true;
 exception when lock_not_available or deadlock_detected then
     return false;

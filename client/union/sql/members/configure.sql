@@ -44,7 +44,7 @@ end $$;
 create or replace function regent.remove_member(other smallint) returns void language plpgsql as $$
 begin
     -- From here on, regent.store takes nothing from it.
-    perform pg_advisory_xact_lock('regent.arrivals'::regclass::oid::int, 0);
+    perform regent.lock('regent.arrivals');
     insert into regent.removed (region) values (other);
     -- Single states have no numbers by which the others could ask for them.
     update regent.shared set must_send = true

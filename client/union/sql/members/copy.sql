@@ -42,7 +42,7 @@ begin
     elsif regent.standing() ->> 'state' not in ('member', 'leaving') then
         raise exception 'the source is not a full member' using errcode = 'object_not_in_prerequisite_state', hint = 'Copy from another region.';
     end if;
-    perform pg_advisory_lock_shared('regent.shared'::regclass::oid::int, 0);
+    perform regent.lock('regent.shared', 'keep share');
     return jsonb_build_object('dump_options', regent.dump_options());
 end $$;
 revoke all on function regent.begin_copy from public;

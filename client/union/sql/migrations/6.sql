@@ -65,3 +65,27 @@ create table regent.surplus (table_number int, hash bytea, copies bigint not nul
 alter table regent.tally alter hash set statistics 0;
 alter table regent.surplus alter hash set statistics 0;
 drop function if exists regent.texts_of_columns;
+
+-- regent.lock has other keys, so no migration, copy, batch or retry may be under way with the former ones.
+select pg_advisory_xact_lock(unnest('{regent.shared, regent.applied, regent.waiting}'::regclass[])::int, 0);
+
+-- The objects that a schema change has left otherwise here than at home. ddl/hashes.sql explains addresses and hashes.
+create table regent.schema_difference (
+    address jsonb not null,
+    -- Home's hashes, its major version of PostgreSQL, and the change.
+    expected jsonb not null,
+    major int not null,
+    version int not null,
+    -- The object that this region had there at the last look. Only a confirmed difference is reported.
+    catalog oid,
+    id oid,
+    confirmed_at timestamptz
+);
+create unique index on regent.schema_difference (jsonb_hash_extended(address, 0));
+alter table regent.schema_difference replica identity full;
+
+-- Since when the build only waits for old snapshots, and whether later changes have gone ahead of it.
+alter table regent.pending_index add completed_at timestamptz, add is_postponed boolean not null default false;
+
+-- {version: the settings that `regent union resume` has given its statement}
+alter table regent.schema_state add extra_settings jsonb not null default '{}';

@@ -79,7 +79,7 @@ create or replace function regent.lock_position(sequence regclass) returns void 
 begin
     -- This waits for an open ALTER SEQUENCE, whose transaction may need the other lock.
     perform pg_sequence_last_value(sequence);
-    perform pg_advisory_xact_lock('regent.free_sequence'::regclass::oid::int, sequence::oid::int);
+    perform regent.lock('regent.free_sequence', 'wait', sequence::oid::int);
 end $$;
 
 -- Moves a sequence forward to the numbers of this region, and past `used`, while clients use it.
@@ -147,7 +147,7 @@ declare
     promotions int;
 begin
     if pg_sequence_last_value('regent.timeline_of_keys') >= regent.timeline() then return; end if;
-    perform pg_advisory_xact_lock('regent.timeline_of_keys'::regclass::oid::int, 0);
+    perform regent.lock('regent.timeline_of_keys');
     -- Each timeline that this server has not seen may have made its own jump.
     promotions := regent.timeline() - pg_sequence_last_value('regent.timeline_of_keys');
     if promotions > 0 then

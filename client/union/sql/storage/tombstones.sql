@@ -8,7 +8,7 @@ $$;
 
 create or replace function regent.raise_generation(table_number int, generation int) returns void language plpgsql as $$
 begin
-    perform pg_advisory_xact_lock('regent.sweep'::regclass::oid::int, table_number);
+    perform regent.lock('regent.sweep', 'wait', table_number);
     perform setval(to_regclass('regent.generation_' || table_number), generation) where generation > regent.first_generation(table_number);
 end $$;
 

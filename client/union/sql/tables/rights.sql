@@ -95,7 +95,7 @@ declare
     missing text;
 begin
     if owner is null then return; end if;
-    perform pg_advisory_xact_lock('regent.rejection'::regclass::oid::int, table_number);
+    perform regent.lock('regent.rejection', 'wait', table_number);
     if not has_function_privilege(owner, ('regent.join_' || table_number)::regproc, 'execute') then
         -- Default privileges may have closed what PostgreSQL opens to all.
         select string_agg(oid::regprocedure::text, ', ') into missing from pg_proc
