@@ -1,7 +1,8 @@
 -- What coordinator/core/src/union/report.rs describes, and the same for people.
 
 create or replace view regent.conflicts as
-select noted_at, name as table_name, kind, key, lost, winner from regent.conflict left join regent.shared on number = table_number;
+select noted_at, coalesce(s.name, u.name) as table_name, kind, key, lost, winner
+from regent.conflict left join regent.shared s on s.number = table_number left join regent.unshared u on u.number = table_number;
 
 create or replace view regent.differences as
 select found_at, name as table_name, key, region from regent.suspect join regent.shared on number = table_number where is_confirmed;

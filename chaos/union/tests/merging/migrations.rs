@@ -56,6 +56,31 @@ const MUTANTS: &[(&str, Mutant, &str)] = &[
         ["is_vouched_for", "first_writer = regent.writer()", "true"],
         "schema: a change of a former primary arrives too late",
     ),
+    (
+        "a unique constraint stays the key",
+        ["next_key", "primary_key is null", "true"],
+        "keys: a primary key wins, also after the rows and a unique constraint",
+    ),
+    (
+        "home carries a late write over in its own name",
+        ["carry_step", "late.writer ||", "regent.writer() ||"],
+        "keys: a conversion keeps the writes of all regions",
+    ),
+    (
+        "late inserts still merge by the former key",
+        ["are_rivals", "or shared.is_keyless", "or true"],
+        "keys: a conversion keeps the writes of all regions",
+    ),
+    (
+        "each region chooses its texts by its own format",
+        ["has_old_texts", "regent.has_exact_texts()", "regent.has_format(3)"],
+        "exact: a table without a key keeps the texts of 1.0.0 until it is converted",
+    ),
+    (
+        "a census judges rows that were written meanwhile",
+        ["judge_tally", "age($3)", "-100000000"],
+        "exact: the audit covers a table without a key",
+    ),
 ];
 
 #[tokio::test]
