@@ -41,6 +41,13 @@ impl Database {
         Ok(self.client.batch_execute("call regent.keep_applying()").await?)
     }
 
+    /// Changes when a schema change has arrived, or has failed for the first time.
+    pub async fn last_replay(&self) -> Result<(i32, bool), Error> {
+        let query = "select regent.schema_version(), failure is not null from regent.schema_state";
+        let row = self.client.query_one(query, &[]).await?;
+        Ok((row.try_get(0)?, row.try_get(1)?))
+    }
+
     /// Runs the schema changes that wait for a session outside a transaction. They may take hours.
     pub async fn run_statements(&self) -> Result<(), Error> {
         const NEXT: &str = "select regent.next_statement()";

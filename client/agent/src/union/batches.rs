@@ -3,7 +3,6 @@
 
 use crate::postgres::Server;
 use regent_union::Error;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -37,7 +36,7 @@ impl Worker {
         let (outcomes, outcome) = watch::channel(Ok(()));
         let task = tokio::spawn(async move {
             loop {
-                let Err(error) = Box::pin(work(job, &server, &database, &outcomes)).await;
+                let Err(error) = Box::pin(work(job, &server, &database, &outcomes)).await else { continue };
                 let _ = outcomes.send(Err(error.to_string()));
                 sleep(AGAIN).await;
             }
@@ -59,17 +58,19 @@ impl Worker {
     }
 }
 
+/// Ends when it needs a new session: PostgreSQL cannot undefine a custom setting that a replay has brought.
 async fn work(
     job: Job,
     server: &Server,
     name: &str,
     outcomes: &watch::Sender<Result<(), String>>,
-) -> Result<Infallible, Error> {
+) -> Result<(), Error> {
     let database = server.union_database(name).await?;
     match job {
         Job::Send | Job::Apply => database.prepare_for_batches().await?,
         Job::Build => database.client().batch_execute("set lock_timeout = 0").await?,
     }
+    let first_replay = database.last_replay().await?;
     loop {
         match job {
             Job::Send => database.keep_sending().await?,
@@ -80,5 +81,8 @@ async fn work(
             }
         }
         let _ = outcomes.send(Ok(()));
+        if matches!(job, Job::Apply) && database.last_replay().await? != first_replay {
+            return Ok(());
+        }
     }
 }

@@ -208,7 +208,7 @@ impl Keeper {
         let database = &session.database;
         let has_more = self.failures.note("waiting states cannot be tried", database.retry(BEAT).await);
         look.is_pressing |= has_more.unwrap_or(false);
-        let report = match database.report().await {
+        let mut report = match database.report().await {
             Ok(report) => report,
             Err(error) => {
                 // A migration that drops a table would block a new session too, and with it beats and links.
@@ -216,6 +216,11 @@ impl Keeper {
                 return Err(error);
             }
         };
+        // The database does not know the name of its group.
+        let resume = format!("regent union resume {}", union.name);
+        for (_, text) in &mut report.database.problems {
+            *text = text.replace(&format!("{resume} GROUP"), &format!("{resume} {}", config.group));
+        }
         let waiting = report.tables.iter().flat_map(|table| &table.waiting);
         look.is_pressing |= waiting.into_iter().any(|waiting| waiting.reason == WaitReason::Unknown);
         if report.tables.iter().any(|table| table.unsent_rows > 0) {

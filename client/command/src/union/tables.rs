@@ -74,6 +74,9 @@ pub struct NewRule {
 pub(super) struct Plan {
     pub refusals: Vec<String>,
     pub warnings: Vec<String>,
+    /// The same with one line for each kind. `None` from 1.0.0.
+    #[serde(skip_serializing)]
+    warning_summary: Option<Vec<String>>,
     tables: Vec<PlannedTable>,
 }
 
@@ -230,7 +233,7 @@ impl Run<'_, '_> {
 
     /// Prints all warnings and refusals, and fails if there is a refusal.
     pub(super) fn show_findings(&mut self, plan: &Plan) -> Result<(), Failure> {
-        for warning in &plan.warnings {
+        for warning in plan.warning_summary.as_ref().unwrap_or(&plan.warnings) {
             self.session.remark(&format!("regent: warning: {}", clean(warning)))?;
         }
         if !plan.refusals.is_empty() {
