@@ -88,10 +88,12 @@ begin
         select hash, coalesce(version, 0), nullif(
             coalesce(s.copies, 0) + coalesce(case when s.written_by is not distinct from u.written_by then u.copies end, 0), 0)
         from (
-            select k1 as hash, regent.version(generation, vector, deleted, stamps) as version, events[1] as copies, xmin as written_by
+            select k1 as hash, regent.version(generation, vector, deleted, stamps) as version,
+                events[1] as copies, xmin as written_by
             from regent.shadow_%1$s where k1 >= $1 and ($2 is null or k1 <= $2) order by k1 limit $3
         ) as s full join (
-            select * from regent.surplus where table_number = %1$s and hash >= $1 and ($2 is null or hash <= $2) order by hash limit $3
+            select * from regent.surplus where table_number = %1$s and hash >= $1 and ($2 is null or hash <= $2)
+            order by hash limit $3
         ) as u using (hash) order by hash limit $3$sql$, table_number) using first, last, most;
 end $$;
 
@@ -100,7 +102,8 @@ end $$;
 create or replace function regent.scan_counted(table_number int, after jsonb, upto jsonb, most int)
 returns table (key jsonb, version bigint, content bigint, is_cut boolean) language sql stable as $$
     select to_jsonb(encode(hash, 'hex')), case when copies is null then 0 else version end, copies, ordinality = most
-    from regent.counted_rows(table_number, decode(concat(after ->> 0, '00'), 'hex'), decode(upto ->> 0, 'hex'), most) with ordinality
+    from regent.counted_rows(table_number, decode(concat(after ->> 0, '00'), 'hex'), decode(upto ->> 0, 'hex'), most)
+        with ordinality
     where regent.has_format(3) and (copies is not null or ordinality = most)
 $$;
 

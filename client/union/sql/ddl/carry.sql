@@ -13,7 +13,8 @@ begin
             select regent.with_stored_values(format('select regent.row_state(%s, %L)', shared.number, key))::jsonb, null
             union all select state, id from regent.waiting where table_number = shared.number and state -> 'row' @> key
         ) as known (state, id)
-        where state is not null order by state -> 'g' desc, state -> 'v' -> carrier desc nulls last, id desc nulls first limit 1);
+        where state is not null
+        order by state -> 'g' desc, state -> 'v' -> carrier desc nulls last, id desc nulls first limit 1);
 end $$;
 
 create or replace function regent.send_carried(shared regent.shared, late regent.late_write, state jsonb) returns void
@@ -53,7 +54,8 @@ begin
     state := regent.with_event(state, carrier);
     perform regent.send_carried(shared, late, state || jsonb_build_object(
         'x', case when added < 0 and copies = 1 then state -> 'v' end,
-        'r', array[regent.write_counter(state -> 'r' -> 0, added - least(copies, 0), carrier, (state -> 'v' -> carrier)::bigint)]));
+        'r', array[regent.write_counter(state -> 'r' -> 0,
+            added - least(copies, 0), carrier, (state -> 'v' -> carrier)::bigint)]));
     return true;
 end $$;
 
@@ -91,7 +93,8 @@ end $$;
 create or replace function regent.with_late_elements(record jsonb, before jsonb, after jsonb, carrier text, event jsonb)
 returns jsonb language sql stable as $$
     select record - array(select key from jsonb_each(before) where not after ? key)
-        || coalesce(jsonb_object_agg(key, jsonb_build_object(carrier, jsonb_set(regent.newest_entry(value), '{0}', event))), '{}')
+        || coalesce(jsonb_object_agg(key,
+            jsonb_build_object(carrier, jsonb_set(regent.newest_entry(value), '{0}', event))), '{}')
     from jsonb_each(after) where value is distinct from before -> key
 $$;
 
@@ -113,7 +116,8 @@ begin
         state := case when place is null then regent.with_extreme(shared, name, state, step -> 'after')
             else regent.with_record(state, name, rule, place, case rule
                 when 'counter'
-                    then regent.write_counter(state -> 'r' -> place, regent.total(after) - regent.total(before), carrier, event::bigint)
+                    then regent.write_counter(state -> 'r' -> place,
+                        regent.total(after) - regent.total(before), carrier, event::bigint)
                 else regent.with_late_elements(state -> 'r' -> place, before, after, carrier, event) end) end;
     end loop;
     return state;
@@ -141,7 +145,8 @@ begin
     else
         -- A late delete has seen no write of a client under this number.
         state := jsonb_set(state, '{x}', regent.join_vectors(nullif(state -> 'x', 'null'), (
-            select coalesce(jsonb_object_agg(key, value), '{}') from jsonb_each(state -> 'v') where key = '0.0' or key like '%.%.%')));
+            select coalesce(jsonb_object_agg(key, value), '{}') from jsonb_each(state -> 'v')
+            where key = '0.0' or key like '%.%.%')));
     end if;
     perform regent.send_carried(shared, late, state);
     return state -> 'g';
@@ -158,7 +163,9 @@ declare
 begin
     if is_carried and shared.is_keyless then
         if step ? 'before' then is_carried := regent.carry_copy(shared, late, carrier, step #> '{before, row}', -1); end if;
-        if step ? 'after' and is_carried then perform regent.carry_copy(shared, late, carrier, step #> '{after, row}', 1); end if;
+        if step ? 'after' and is_carried then
+            perform regent.carry_copy(shared, late, carrier, step #> '{after, row}', 1);
+        end if;
     elsif is_carried then
         written := regent.carry_row(shared, late, carrier, former.places, step);
         is_carried := written > 0;
@@ -169,10 +176,12 @@ begin
 end $$;
 
 -- Updates come first, then deletes, then inserts. A delete and an insert of the same present key make one step.
-create or replace function regent.ordered_steps(shared regent.shared, steps jsonb[]) returns setof jsonb language sql stable as $$
+create or replace function regent.ordered_steps(shared regent.shared, steps jsonb[]) returns setof jsonb
+language sql stable as $$
     with listed as (
         select step, kind, key, row_number() over (partition by kind, key) as copy from (
-            select step, step ->> 'kind', regent.key_hash(shared.key_columns, coalesce(step -> 'after', step -> 'before') -> 'row')
+            select step, step ->> 'kind',
+                regent.key_hash(shared.key_columns, coalesce(step -> 'after', step -> 'before') -> 'row')
             from unnest(steps) as step
         ) as keyed (step, kind, key)
     )
@@ -202,18 +211,20 @@ declare
 begin
     if shared.number is null then return; end if;
     foreach change in array successor.changes loop
-        former.places := (select jsonb_object_agg(coalesce(change -> 'renamed' ->> key, key), value) from jsonb_each(former.places));
+        former.places := (select jsonb_object_agg(coalesce(change -> 'renamed' ->> key, key), value)
+            from jsonb_each(former.places));
     end loop;
     -- The last state of each row and generation covers the others.
     for late in
         select distinct on (hash, state -> 'g') id, writer, hash, state || jsonb_build_object('row', texts) as state
         from regent.late_write,
             regent.kept_values(shared, state -> 'row', trim_array(regent.changes_since(table_number, state), 1)) as texts,
-            lateral (select case when texts is null then uuid_send(id) else regent.key_hash(former.key_columns, texts) end) as h (hash)
+            lateral (select case when texts is null then uuid_send(id) else regent.key_hash(former.key_columns, texts) end)
+                as h (hash)
         where id = any (ids) order by hash, state -> 'g', regent.event_count(state) desc, state -> 'x' = state -> 'v' desc
     loop
         for step in select * from regent.late_steps(former, shared, successor.changes, late.hash,
-            regent.with_present_columns(shared, late.state, successor.changes, former.stamp_count), late.writer)
+            regent.with_present_columns(former, shared, late.state, successor.changes), late.writer)
         loop
             steps := array_append(steps, step || jsonb_build_object('id', late.id));
         end loop;

@@ -57,20 +57,23 @@ begin
     select table_number, writer, batch, false, state from regent.waiting
     where change -> 'ended' ? table_number::text and state -> 'v' ?| array(select writer || '.' || number from regent.unshared)
         and batch is not null;
-    for shared in select s.* from jsonb_each(change -> 'ended') join regent.shared s on number = key::int where value ? 'successor'
+    for shared in
+        select s.* from jsonb_each(change -> 'ended') join regent.shared s on number = key::int where value ? 'successor'
     loop
         perform regent.lock_table(shared.name);
         insert into regent.former_table
         select shared.number, shared.key_columns, shared.is_keyless, coalesce(jsonb_object_agg(name, jsonb_build_object(
             'place', coalesce(regent.stamp_place(shared, name), array_position(shared.recorded_columns, name) - 1))), '{}'),
-            jsonb_array_length(shared.stamped_columns)
+            jsonb_array_length(shared.stamped_columns),
+            (shared.number, 'old texts') in (table regent.table_trait)
         from unnest(shared.merged_columns) as name;
         if shared.is_keyless then
             execute format($sql$insert into regent.former_row
                 select %1$s, k1, jsonb_build_object('g', generation, 'r', records) from regent.shadow_%1$s$sql$, shared.number);
         else
             insert into regent.former_row
-            select shared.number, regent.key_hash(shared.key_columns, state -> 'row'), state from regent.all_states(shared) as state
+            select shared.number, regent.key_hash(shared.key_columns, state -> 'row'), state
+            from regent.all_states(shared) as state
             on conflict do nothing;
         end if;
     end loop;
@@ -114,16 +117,25 @@ begin
 end $$;
 
 -- A former state with the present columns, and with all its stamps. Null if its values do not convert.
-create or replace function regent.with_present_columns(shared regent.shared, state jsonb, changes jsonb[], stamp_count int)
-returns jsonb language plpgsql as $$
+create or replace function regent.with_present_columns(
+    former regent.former_table, shared regent.shared, state jsonb, changes jsonb[]
+) returns jsonb language plpgsql as $$
 declare
     texts jsonb := regent.kept_values(shared, nullif(state -> 'row', 'null'), changes);
 begin
     if texts is null or state -> 't' @> 'null' then return null; end if;
+    if former.has_old_texts and not state ? 'is_exact' and not regent.has_old_texts(shared) then
+        -- Its region has meant these texts for the type's own cast.
+        select texts || coalesce(jsonb_object_agg(name, exact), '{}') into texts
+        from unnest(regent.fields_of(shared)), regent.as_owner(shared.name::regclass,
+            format('select to_jsonb(concat(($1 ->> %L)::%s))', name, full_type), texts) as exact
+        where read_as is not null and texts ->> name is not null;
+        state := state || '{"is_exact": true}';
+    end if;
     return '{"o": {}}' || state || jsonb_build_object(
         'row', regent.with_stored_values(
             format('select regent.respelled(s, %L) from regent.shared s where number = %s', texts, shared.number))::jsonb,
-        't', regent.padded(regent.texts_in(state -> 't')::bigint[], array_fill(1::bigint, array[stamp_count])));
+        't', regent.padded(regent.texts_in(state -> 't')::bigint[], array_fill(1::bigint, array[former.stamp_count])));
 end $$;
 
 create or replace function regent.with_record(state jsonb, name text, rule text, place int, record jsonb) returns jsonb
@@ -139,7 +151,8 @@ $$;
 create or replace function regent.with_extreme(shared regent.shared, name text, ours jsonb, theirs jsonb) returns jsonb
 language sql as $$
     select jsonb_set(ours, array['row', name], coalesce(extreme, 'null')) from regent.as_owner(shared.name::regclass, format(
-        'select texts -> %1$L from jsonb_array_elements($1) as texts order by (regent.to_row_%2$s(texts)).%1$I %3$s nulls last limit 1',
+        'select texts -> %1$L from jsonb_array_elements($1) as texts
+        order by (regent.to_row_%2$s(texts)).%1$I %3$s nulls last limit 1',
         name, shared.number, case regent.rule_of(shared.rules, name) when 'max' then 'desc' end
     ), jsonb_build_array(ours -> 'row', theirs -> 'row')) as extreme
 $$;
@@ -170,8 +183,10 @@ begin
             winner := case when ours -> 't' -> place > theirs -> 't' -> place then ours else theirs end;
             loser := case when winner = ours then theirs else ours end;
             stamp := winner -> 't' -> place;
-            joined := jsonb_set(jsonb_set(joined, array['t', place::text], to_jsonb(stamp)), array['row', name], winner -> 'row' -> name);
-            continue when regent.overwrite(overwrites, place + 1, (loser -> 't' -> place)::bigint, (stamp & 4095)::int) = overwrites;
+            joined := jsonb_set(jsonb_set(joined, array['t', place::text], to_jsonb(stamp)),
+                array['row', name], winner -> 'row' -> name);
+            continue when regent.overwrite(overwrites, place + 1,
+                (loser -> 't' -> place)::bigint, (stamp & 4095)::int) = overwrites;
             losses := losses || regent.loss('value_replaced', jsonb_build_object(name, loser -> 'row' -> name), stamp);
             joined := jsonb_set(joined, '{o}', regent.overwrite(joined -> 'o', place + 1, (loser -> 't' -> place)::bigint, 0));
         end if;
@@ -188,7 +203,8 @@ begin
         return false;
     end if;
     return exists (
-        select from unnest((regent.join_former(shared, places, ours, theirs)).losses) as loss where loss -> 'lost' ?| shared.key_columns);
+        select from unnest((regent.join_former(shared, places, ours, theirs)).losses) as loss
+        where loss -> 'lost' ?| shared.key_columns);
 end $$;
 
 -- How many rows a former state stands for.
@@ -232,7 +248,7 @@ create or replace function regent.late_steps(
 declare
     stored regent.former_row := (select r from regent.former_row r where (table_number, hash) = (former.number, wanted));
     known jsonb := case when former.is_keyless then arrived || (stored.state - 'row')
-        else regent.with_present_columns(shared, stored.state, changes[stored.change_count + 1:], former.stamp_count) end;
+        else regent.with_present_columns(former, shared, stored.state, changes[stored.change_count + 1:]) end;
     joined jsonb := arrived;
     losses jsonb[];
 begin

@@ -8,6 +8,7 @@ create table regent.former_table (
     -- {column outside the key: {"place" of its stamp or record, from 0}}
     places jsonb not null,
     stamp_count int not null,
+    has_old_texts boolean not null,
     -- The batches that have the schema change.
     needed jsonb
 );

@@ -23,7 +23,8 @@ end $$;
 -- regent.generate stores these, because the status and every schema change look for them in all tables.
 create or replace function regent.note_traits(shared regent.shared) returns void language plpgsql as $$
 declare
-    traits text[] := array(select 'wrong key' where regent.ignores_primary_key(shared) union select regent.spelling_traits(shared));
+    traits text[] := array(select 'wrong key' where regent.ignores_primary_key(shared)
+        union select regent.spelling_traits(shared));
 begin
     delete from regent.table_trait where table_number = shared.number and trait <> all (traits);
     insert into regent.table_trait select shared.number, unnest(traits) on conflict do nothing;
@@ -38,12 +39,14 @@ $$;
 create or replace function regent.outdated_tables() returns table (number int, problem text) language plpgsql stable as $$
 begin
     return query
-        select s.number, format('table %s identifies its rows by (%s) and not by its primary key, so two rows can merge into one: %s',
+        select s.number,
+            format('table %s identifies its rows by (%s) and not by its primary key, so two rows can merge into one: %s',
             name, array_to_string(key_columns, ', '), regent.convert_advice(name))
         from regent.table_trait join regent.shared s on s.number = table_number where trait = 'wrong key' order by name;
     return query
         select s.number, format('table %s sends values through casts that can change them, so its rows can differ: %s', name,
-            case when regent.tracks_schema() then regent.convert_advice(name) else 'after the upgrade, unshare it and share it again' end)
+            case when regent.tracks_schema() then regent.convert_advice(name)
+                else 'after the upgrade, unshare it and share it again' end)
         from regent.table_trait join regent.shared s on s.number = table_number where trait = 'old texts' order by name;
 end $$;
 
@@ -55,7 +58,8 @@ begin
     if not exists (select from regent.outdated_tables() where number = shared.number) then return '{}'; end if;
     if not regent.tracks_schema() then
         raise exception 'table % can be converted only in a union that shares all tables', relation
-            using errcode = 'feature_not_supported', hint = 'Run `regent union share --all`, or unshare the table and share it again.';
+            using errcode = 'feature_not_supported',
+                hint = 'Run `regent union share --all`, or unshare the table and share it again.';
     end if;
     perform regent.lock_table(shared.name);
     perform regent.make_change(regent.new_change('regent union convert ' || shared.name)

@@ -1,14 +1,16 @@
 -- Values travel as text. For most types a cast gives that text and reads it. This file has the exceptions.
 
 -- The types of a table's stored columns, and all types inside those.
-create or replace function regent.column_types(relation regclass) returns table (name text, type oid) language plpgsql stable as $$
+create or replace function regent.column_types(relation regclass) returns table (name text, type oid)
+language plpgsql stable as $$
 begin
     return query
         with recursive parts (part_of, part) as (
             select attname, atttypid from pg_attribute where attrelid = relation and attnum > 0 and attgenerated = ''
             union
             select part_of, unnest((
-                select array[typbasetype, typelem] || array(select atttypid from pg_attribute where attrelid = typrelid and attnum > 0)
+                select array[typbasetype, typelem]
+                    || array(select atttypid from pg_attribute where attrelid = typrelid and attnum > 0)
                     || array(select rngsubtype from pg_range where typtype in ('r', 'm') and part in (rngtypid, rngmultitypid))
                 from pg_type where oid = part))
             from parts
@@ -44,7 +46,8 @@ language plpgsql stable rows 1 as $$
 begin
     return query
         select attname::text, s.* from pg_attribute, regent.spelling(atttypid, atttypmod) as s
-        where attrelid = relation and attnum > 0 and not attisdropped and attgenerated = '' and (s.needs_output or s.read_as is distinct from 'text')
+        where attrelid = relation and attnum > 0 and not attisdropped and attgenerated = ''
+            and (s.needs_output or s.read_as is distinct from 'text')
             and (atttypid >= 10000 or atttypid = 'bpchar'::regtype
                 or atttypid = any (array(select unnest(array[castsource, casttarget]) from pg_cast where oid >= 16384)));
 end $$;
@@ -76,7 +79,9 @@ end $$;
 -- its text changed, and it reads texts through own casts. In all other tables, it understands exact texts.
 create or replace function regent.has_old_texts(shared regent.shared) returns boolean language plpgsql stable as $$
 begin
-    if not exists (select from regent.odd_spellings(shared.name::regclass) where shared.is_keyless or read_as is distinct from 'text') then
+    if not exists (
+        select from regent.odd_spellings(shared.name::regclass) where shared.is_keyless or read_as is distinct from 'text')
+    then
         return false;
     end if;
     return exists (select from regent.table_trait where (table_number, trait) = (shared.number, 'old texts'))
@@ -103,7 +108,8 @@ end $$;
 -- The expression that identifies the row `t` of a table without a key, like regent.hash_N.
 create or replace function regent.row_hash(shared regent.shared) returns text language plpgsql stable as $$
 begin
-    return format('sha256(convert_to(array[%s]::text[]::text, ''UTF8''))', regent.listed_texts(regent.fields_of(shared), 't.@column'));
+    return format('sha256(convert_to(array[%s]::text[]::text, ''UTF8''))',
+        regent.listed_texts(regent.fields_of(shared), 't.@column'));
 end $$;
 
 -- Whether a row of a table without a key no longer has the text by which the regions know it. It reads the table.
@@ -112,11 +118,14 @@ set timezone = 'UTC' set bytea_output = hex set quote_all_identifiers = off as $
 declare
     relation regclass := regent.relation_of(shared.number);
 begin
-    if relation is null or not shared.is_keyless or regent.stored_columns(relation) <> shared.key_columns then return false; end if;
+    if relation is null or not shared.is_keyless or regent.stored_columns(relation) <> shared.key_columns then
+        return false;
+    end if;
     if to_regclass(shared.name) = relation then perform regent.grant_rights(shared.number); end if;
     shared.name := regent.full_name(relation);
     return regent.has_rows(relation,
-        format('not exists (select from regent.shadow_%s s where s.k1 = %s and s.last is null)', shared.number, regent.row_hash(shared)));
+        format('not exists (select from regent.shadow_%s s where s.k1 = %s and s.last is null)',
+            shared.number, regent.row_hash(shared)));
 end $$;
 
 -- Adds what a statement has done to the texts of tables that it does not name: the changed row types to "types", those
@@ -134,10 +143,13 @@ begin
     if statement ->> 'tag' = 'CREATE CAST' then
         recast := array(select number from regent.shared where exists (select from regent.odd_spellings(name::regclass)));
     end if;
-    if statement ->> 'tag' ~ '^DROP|CAST' or statement ->> 'tag' ~ '^ALTER' and statement ->> 'text' ~* '\m(rename|schema|drop)\M' then
+    if statement ->> 'tag' ~ '^DROP|CAST'
+        or statement ->> 'tag' ~ '^ALTER' and statement ->> 'text' ~* '\m(rename|schema|drop)\M'
+    then
         respelled := array(
             select number from regent.shared s where case
-                when number = any (recast || array(select table_number from regent.table_trait where trait in ('names', 'old texts')))
+                when number = any (recast
+                    || array(select table_number from regent.table_trait where trait in ('names', 'old texts')))
                 then regent.has_respelled_rows(s) end);
     end if;
     return statement || jsonb_build_object('types', regent.texts_in(statement -> 'types')::oid[] || types,
