@@ -237,6 +237,33 @@ has_changed_schema(void)
 	return FullTransactionIdIsValid(changed_in) && FullTransactionIdEquals(changed_in, GetTopFullTransactionIdIfAny());
 }
 
+/* A copy of the database is dumped without the publications. */
+static bool
+has_links(void)
+{
+	return *call_as_replica("select exists (select from pg_publication where pubname ~ '^regent_to_')", "", "") == 't';
+}
+
+/*
+ * pg_restore --clean begins with the event triggers, and would then replace the
+ * tables in this region alone.  It goes on after an error, so the session ends.
+ */
+static void
+protect_event_triggers(DropStmt *drop)
+{
+	ListCell   *cell;
+
+	if (drop->removeType != OBJECT_EVENT_TRIGGER || SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA || !is_tracked())
+		return;
+	foreach(cell, drop->objects)
+		if (strncmp(strVal(lfirst(cell)), "regent_", strlen("regent_")) == 0 && superuser() && has_links())
+			ereport(FATAL,
+					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+					 errmsg("cannot drop event trigger \"%s\", because the union needs it", strVal(lfirst(cell))),
+					 errhint("To restore a dump of the union, see docs/union-tools.md. "
+							 "In a copy of the database, run DROP SCHEMA regent CASCADE first.")));
+}
+
 static void
 ddl_ProcessUtility(PlannedStmt *pstmt, const char *source, bool readOnlyTree, ProcessUtilityContext context,
 				   ParamListInfo params, QueryEnvironment *queryEnv, DestReceiver *dest, QueryCompletion *qc)
@@ -249,6 +276,8 @@ ddl_ProcessUtility(PlannedStmt *pstmt, const char *source, bool readOnlyTree, Pr
 		watch_utility(stmt);
 	if (run_replay_command(stmt))
 		return;
+	if (IsA(stmt, DropStmt))
+		protect_event_triggers((DropStmt *) stmt);
 	if (IsA(stmt, TransactionStmt) && ((TransactionStmt *) stmt)->kind == TRANS_STMT_PREPARE &&
 		IsTransactionState() && has_changed_schema())
 		ereport(ERROR,

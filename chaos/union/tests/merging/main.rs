@@ -21,4 +21,5 @@ mod regions;
 mod released;
 mod server;
 mod stalls;
+mod tools;
 mod upgrade;

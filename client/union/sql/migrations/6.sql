@@ -90,3 +90,5 @@ alter table regent.pending_index add completed_at timestamptz, add is_postponed 
 
 -- {version: the settings that `regent union resume` has given its statement}
 alter table regent.schema_state add extra_settings jsonb not null default '{}';
+
+drop function if exists regent.usage_warnings;

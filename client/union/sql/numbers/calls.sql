@@ -59,8 +59,6 @@ set search_path = pg_catalog, pg_temp as 'select regent.next_number($1)';
 create or replace function regent.setval(regclass, bigint, boolean) returns bigint language sql strict
 set search_path = pg_catalog, pg_temp as 'select regent.set_number($1, $2, $3)';
 
-grant execute on function regent.nextval, regent.setval to public;
-
 -- After TRUNCATE ... RESTART IDENTITY, or a RESTART that is not replicated. Their lock keeps other clients away.
 create or replace function regent.after_restart() returns void language plpgsql as $$
 declare

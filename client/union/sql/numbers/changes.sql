@@ -158,3 +158,19 @@ begin
     update regent.shared set relations = '{}' where change -> 'changed' ? number::text
         and sequences ?| array(select key from jsonb_each(change -> 'numbers') where value -> 'is_redivided' = 'true');
 end $$;
+
+-- {striped sequence: its increment}, for the dry run.
+create or replace function regent.increments() returns jsonb language sql stable as $$
+    select coalesce(jsonb_object_agg(regent.full_name(s.seqrelid), s.seqincrement), '{}')
+    from pg_sequence as s inner join pg_class as c on s.seqrelid = c.oid
+    where regent.is_striped(s.seqincrement) and c.relpersistence <> 't'
+$$;
+
+-- The stripes of one region would have the interleaved numbers of another.
+create or replace function regent.increment_differences(others jsonb) returns setof text language sql stable as $$
+    select format('sequence %s counts by %s at home and by %s in %s: give it one increment',
+        name, coalesce(own ->> name, '1'), coalesce(other.value -> 'increments' ->> name, '1'), other.key)
+    from regent.increments() as own, jsonb_each(others) as other, jsonb_object_keys(own || (other.value -> 'increments')) as name
+    where own -> name is distinct from other.value -> 'increments' -> name
+        and other.value -> 'sequences' ? name and to_regclass(name) is not null
+$$;

@@ -33,6 +33,8 @@ create or replace function regent.option_refusals(options jsonb, chosen regclass
     union all
     select regent.increment_refusals(unnest(chosen)) where options ? 'tables' and not regent.shares_all()
     union all
+    select regent.increment_differences(options -> 'others')
+    union all
     select format('table %s cannot be both owned and local', relation)
     from unnest(regent.named_relations(options -> 'owned')) as relation where relation = any (regent.named_relations(options -> 'local'))
     union all
@@ -162,14 +164,13 @@ begin
             'policy', jsonb_build_object('deletes_win', coalesce((options ->> 'deletes_win')::boolean, true), 'is_owned', false),
             'local', array(select entry -> 'name' from unnest(tables) as entry where entry ->> 'mode' = 'local'),
             'tables', array(
-                select entry - '{definition, refusals, warnings}'::text[] || jsonb_build_object('number', case when entry -> 'is_new' = 'true' then regent.next_table_number() end)
+                select entry - '{definition, refusals}'::text[] || jsonb_build_object('number', case when entry -> 'is_new' = 'true' then regent.next_table_number() end)
                 from unnest(tables) as entry where entry ->> 'mode' <> 'local')));
     end if;
     return jsonb_build_object('region', regent.region(), 'is_shared', refusals = '{}' and not is_dry, 'refusals', refusals, 'sequences', coalesce(sequences, '{}'),
-        'warnings', regent.findings(tables, 'warnings') || array(
-            select format('sequence %s gives the same numbers in all regions: make it bigint, with INCREMENT BY 1', name)
-            from regent.free_sequences() where not can_interleave and not options ? 'tables'),
-        'tables', array(select entry - '{rules, refusals, warnings, holders}'::text[] from unnest(tables) as entry order by entry ->> 'name'));
+        'increments', regent.increments(),
+        'tables', array(select entry - '{rules, refusals, holders}'::text[] from unnest(tables) as entry order by entry ->> 'name'))
+        || regent.sharing_warnings(tables, checked, not options ? 'tables');
 end $$;
 
 -- For a table that regent.share_all has shared by name.

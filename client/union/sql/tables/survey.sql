@@ -4,6 +4,8 @@
 create or replace function regent.user_relations(kinds "char"[]) returns setof regclass language sql stable as $$
     select c.oid from pg_class c join pg_namespace n on n.oid = relnamespace
     where relkind = any (kinds) and not relispartition and nspname !~ '^(pg_|regent$|information_schema$)'
+        -- pg_repack makes its work tables there, in one region.
+        and (nspname <> 'repack' or not exists (select from pg_extension where extname = 'pg_repack'))
         and not exists (select from pg_depend where (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e'))
 $$;
 
@@ -44,28 +46,6 @@ create or replace function regent.hash_rows(relation regclass) returns jsonb lan
         (select string_agg(format('t.%I', name), ', ') from unnest(regent.stored_columns(relation)) as name), relation))
 $$;
 
--- Only names can suggest how an application uses a table.
-create or replace function regent.usage_warnings(relation regclass, rules jsonb) returns setof text language sql stable as $$
-    select format('column %1$I may be a counter, and concurrent increments would overwrite each other: if so, %3$sadd --column %2$s.%1$s=counter',
-        attname, relation, concat(case when not attnotnull then 'make it NOT NULL and ' end, (
-            select string_agg(format('drop its check %I and ', conname), '' order by conname)
-            from pg_constraint where conrelid = relation and contype = 'c' and conkey && array[attnum, 0]::smallint[])))
-    from pg_attribute, regent.key_columns(relation) as key
-    where attrelid = relation and atttypid = any ('{int2, int4, int8, numeric}'::regtype[]) and attgenerated = '' and attname <> all (key)
-        and rules -> 'columns' -> attname::text is null and attname !~* '(^[fp]k_|_id$)'
-        and attname ~* '(^|_)(count|counter|total|views|likes|hits|votes|visits|clicks|downloads|stock|score|points|credits|attempts)(_|$)|balance$|^num_'
-    union all
-    select warning from regent.stored_columns(relation) as columns, lateral (values
-        (relation::text ~* '[.].*(job|queue|task|outbox|execution)'
-            and array_to_string(columns, ' ') ~* 'lock|stat(e|us)|run_at|attempt|schedul|claim|queue|priority|processed',
-            'it may be a job queue. Locks are local, so each region would run every job: use --local, or run the workers in one region'),
-        (columns @> '{path, depth, numchild}' or columns @> '{lft}' and columns && '{rgt, rght}',
-            'it may be a tree whose positions are computed from other rows, and those collide: use --owned'),
-        (regent.key_columns(relation) is null,
-            'it has no key, so concurrent updates of one row leave two rows: add a primary key if its rows are updated')
-    ) as found (applies, warning) where applies
-$$;
-
 create or replace function regent.survey_table(relation regclass, mode text, rules jsonb, checked regclass[]) returns jsonb language plpgsql as $$
 declare
     shared regent.shared := (select s from regent.shared s where name = (select regent.full_name(relation)));
@@ -83,8 +63,7 @@ begin
         entry := entry || jsonb_build_object('definition', regent.definition_hashes(relation));
         if shared.number is null and refusals = '{}' and not regent.is_home() then entry := entry || regent.hash_rows(relation); end if;
     end if;
-    return entry || jsonb_build_object('rules', rules, 'refusals', refusals,
-        'warnings', array(select regent.usage_warnings(relation, rules) where mode = 'shared' and shared.number is null));
+    return entry || jsonb_build_object('rules', rules, 'refusals', refusals);
 end $$;
 
 -- The findings of the other regions about one table.
