@@ -12,6 +12,7 @@
 #include "catalog/pg_constraint.h"
 #include "commands/dbcommands.h"
 #include "commands/tablecmds.h"
+#include "commands/user.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "optimizer/optimizer.h"
@@ -142,6 +143,13 @@ is_other_database(const char *name)
 	return name != NULL && get_database_oid(name, true) != MyDatabaseId;
 }
 
+static bool
+is_local_kind(ObjectType type)
+{
+	return type == OBJECT_DATABASE || type == OBJECT_TABLESPACE || type == OBJECT_PUBLICATION ||
+		type == OBJECT_SUBSCRIPTION || type == OBJECT_EVENT_TRIGGER || type == OBJECT_LARGEOBJECT;
+}
+
 /* Whether a statement concerns what each server has for itself. */
 static bool
 is_for_this_server(Node *stmt)
@@ -157,14 +165,13 @@ is_for_this_server(Node *stmt)
 	if (grant && grant->objtype == OBJECT_DATABASE)
 		return list_length(grant->objects) > 1 || is_other_database(strVal(linitial(grant->objects)));
 	if (grant)
-		return grant->objtype == OBJECT_TABLESPACE;
+		return is_local_kind(grant->objtype);
 	if (IsA(stmt, CommentStmt))
-	{
-		ObjectType	type = ((CommentStmt *) stmt)->objtype;
-
-		return type == OBJECT_DATABASE || type == OBJECT_TABLESPACE || type == OBJECT_PUBLICATION ||
-			type == OBJECT_SUBSCRIPTION || type == OBJECT_EVENT_TRIGGER || type == OBJECT_LARGEOBJECT;
-	}
+		return is_local_kind(((CommentStmt *) stmt)->objtype);
+	if (IsA(stmt, SecLabelStmt) && ((SecLabelStmt *) stmt)->objtype == OBJECT_DATABASE)
+		return is_other_database(strVal(((SecLabelStmt *) stmt)->object));
+	if (IsA(stmt, SecLabelStmt))
+		return is_local_kind(((SecLabelStmt *) stmt)->objtype);
 	switch (CreateCommandTag(stmt))
 	{
 		case CMDTAG_CREATE_DATABASE:
@@ -489,6 +496,8 @@ describe_statement(PlannedStmt *pstmt, const char *source, bool is_nested)
 	add_oids(json, "attached", with_relation(NIL, attach ? attach->name : NULL));
 	add_names(json, "dropped_columns", subcommands(stmt, AT_DropColumn));
 	add_names(json, "validated", subcommands(stmt, AT_ValidateConstraint));
+	if (IsA(stmt, DropOwnedStmt))
+		add_oids(json, "owners", roleSpecsToIds(((DropOwnedStmt *) stmt)->roles));
 	if (IsA(stmt, IndexStmt) && ((IndexStmt *) stmt)->if_not_exists)
 		add_text(json, "unless_exists", ((IndexStmt *) stmt)->idxname);
 	if (IsA(stmt, RenameStmt) &&

@@ -18,6 +18,15 @@ create or replace function regent.tables_related_to(relations regclass[]) return
     select regent.tables_of(array(select regent.related_tables(relation)::oid from unnest(relations) as relation))
 $$;
 
+-- The shadow of a table that is being dropped must not keep the same statement from dropping the types of its key.
+create or replace function regent.release_types(table_number int) returns void language plpgsql as $$
+declare
+    shadow regclass := 'regent.shadow_' || table_number;
+begin
+    perform regent.run_locally(format('alter table %s drop %I cascade', shadow, attname)) from pg_attribute
+    where attrelid = shadow and exists (select from pg_depend where (classid, objid, objsubid) = ('pg_class'::regclass, attrelid, attnum));
+end $$;
+
 -- Returns the statement with what the catalog will no longer tell afterwards.
 create or replace function regent.before_statement(statement jsonb) returns jsonb language plpgsql as $$
 declare
@@ -50,9 +59,12 @@ begin
         'local_partitions', array(select unnest(regent.relations(to_regclass(name)))::oid from regent.membership, unnest(local_tables) as name));
     if regent.is_home() then perform regent.hold_targets(statement); end if;
     -- The functions would prevent a drop, and the triggers an attachment. A role without the right fails before it locks anything.
-    perform regent.lock_table(name), regent.drop_functions(number)
+    perform regent.lock_table(name), regent.drop_functions(number), case when tag ~ '^DROP' then regent.release_types(number) end
     from pg_class c join pg_namespace n on n.oid = relnamespace join regent.shared on name = format('%I.%I', nspname, relname)
-    where c.oid = any (case tag when 'DROP TABLE' then targets else attached end) and targets <> '{}'
+    where c.oid = any (case tag
+            when 'DROP TABLE' then targets
+            when 'DROP OWNED' then array(select oid from pg_class where relowner = any (regent.texts_in(statement -> 'owners')::oid[]))
+            else case when targets <> '{}' then attached end end)
         and (pg_has_role(statement ->> 'role', relowner, 'usage') or pg_has_role(statement ->> 'role', nspowner, 'usage'));
     return statement;
 end $$;

@@ -128,7 +128,8 @@ begin
     insert into regent.unshared values (table_number, shared.name, shared.key_columns) on conflict do nothing;
     for object in
         select tgname, tgrelid::regclass from pg_trigger
-        where tgrelid = any (regent.relations(to_regclass(shared.name))) and tgname in ('regent_truncate', 'regent_keys')
+        where tgrelid = any (regent.relations(coalesce(regent.relation_of(table_number), to_regclass(shared.name))))
+            and tgname in ('regent_truncate', 'regent_keys')
     loop
         execute format('drop trigger %I on %s', object.tgname, object.tgrelid);
     end loop;

@@ -28,7 +28,7 @@ impl Dump {
         for line in roles.lines().chain(database.lines()) {
             if !is_in_copy && (line.starts_with("-- Name: ") || line.starts_with("-- Data for Name: ")) {
                 heading = line;
-            } else if is_in_copy || !is_filler(line) {
+            } else if is_in_copy || !is_ignored(line) {
                 entries.entry(heading.to_owned()).or_default().push(line.to_owned());
                 is_in_copy = heading.starts_with("-- Data") && line != "\\.";
             }
@@ -58,9 +58,10 @@ impl Dump {
     }
 }
 
-/// Lines between entries. Those with a backslash have a random key.
-fn is_filler(line: &str) -> bool {
+/// Lines between entries. Those with a backslash have a random key. `CLUSTER` is local, and marks its index.
+fn is_ignored(line: &str) -> bool {
     ["", "--", "-- PostgreSQL database dump complete"].contains(&line)
+        || line.starts_with("ALTER TABLE ") && line.contains(" CLUSTER ON ")
         || line.starts_with("\\restrict ")
         || line.starts_with("\\unrestrict ")
 }

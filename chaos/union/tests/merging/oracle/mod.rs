@@ -14,6 +14,7 @@ use psql::Psql;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
+use tokio_postgres::Client;
 
 /// PostgreSQL's regression files expect this name.
 const DATABASE: &str = "regression";
@@ -34,6 +35,12 @@ const UNFINISHED: &str = "select coalesce(
 const PROBLEMS: &str = "select 'problem: ' || text from regent.problems()
     union all select 'a write was rejected in ' || table_name from regent.rejection";
 
+/// Makes a query for the statements that give another server the same next numbers.
+const SEQUENCES: &str = "select concat(string_agg(format(
+        'select format(%L, %L, %s, last_value, is_called) from %2$s',
+        'alter sequence %s increment %s; select setval(%1$L, %3$s, %4$L)', oid::regclass, seqincrement), ' union all '))
+    from pg_sequence join pg_class on oid = seqrelid where relpersistence <> 't' and relnamespace <> 'regent'::regnamespace";
+
 #[derive(Default)]
 struct Outcome {
     statements: usize,
@@ -48,6 +55,8 @@ struct Outcome {
 struct Oracle<'a> {
     servers: [&'a Server; 2],
     regions: Regions<'a>,
+    /// A session on the plain server that fires no event trigger.
+    plain: Client,
     permitted: Vec<String>,
     /// What home has accepted since the last comparison.
     uncompared: Vec<String>,
@@ -86,6 +95,9 @@ impl Oracle<'_> {
                     return self.fault("the rest of the file was not run".to_owned());
                 }
             }
+            if begins_with(&statement, &["insert", "copy"]) && self.is_between_transactions().await {
+                self.align_sequences().await;
+            }
             assert!(plain.next.is_some(), "only home runs {statement}");
             self.step(statement, &mut home, &mut plain).await;
         }
@@ -115,6 +127,15 @@ impl Oracle<'_> {
                 }
                 self.uncompared.push(statement);
             }
+        }
+    }
+
+    /// Home counts 65, 129, and so on. A file that expects 1 and 2 has to fail on the plain server too.
+    async fn align_sequences(&self) {
+        let query = self.ask(HOME, SEQUENCES).await;
+        for row in self.regions.region(HOME).agent.client().query(&query, &[]).await.unwrap() {
+            // The plain server may lack the sequence after a fault.
+            answer(&self.plain, row.get(0)).await;
         }
     }
 
@@ -209,9 +230,15 @@ async fn judge(file: &Path) -> Option<Outcome> {
     let servers = [&home, &other];
     let mut regions = Regions::on_servers(&servers, DATABASE).await;
     regions.share_all(json!({})).await.unwrap();
-    let permitted = permitted_refusals();
-    let mut oracle =
-        Oracle { servers, regions, permitted, uncompared: Vec::new(), outcome: Outcome::default() };
+    let mut oracle = Oracle {
+        servers,
+        regions,
+        plain: plain.connect(DATABASE).await,
+        permitted: permitted_refusals(),
+        uncompared: Vec::new(),
+        outcome: Outcome::default(),
+    };
+    oracle.plain.batch_execute("set session_replication_role = replica").await.unwrap();
     let first_version = oracle.schema_version(OTHER).await;
     oracle.play(Psql::start(&home, file), Psql::start(&plain, file)).await;
     oracle.outcome.changes = oracle.schema_version(OTHER).await - first_version;

@@ -15,6 +15,10 @@ create table shop.special () inherits (shop.item);
 insert into shop.special (name) values ('refused');
 alter table shop.item enable row level security;
 commit;
+create type shop.size as enum ('small');
+create table shop.box (size shop.size primary key);
 \c - postgres
+select lo_create(7);
+grant select on large object 7 to shopkeeper;
 drop owned by shopkeeper;
 drop role shopkeeper;
