@@ -4,6 +4,8 @@
  * Any role may take any advisory lock, and would stop a union with one of its
  * keys.  PostgreSQL's functions put 1 or 2 into the last field of the lock tag,
  * which pg_locks shows as objsubid.  This replacement puts 3 there.
+ *
+ * Temporary objects hold a replay up like locks, so it also shows whose they are.
  */
 #include "postgres.h"
 
@@ -13,7 +15,10 @@
 #include "fmgr.h"
 #include "miscadmin.h"
 #include "storage/lock.h"
+#include "storage/proc.h"
+#include "storage/procarray.h"
 #include "utils/builtins.h"
+#include "utils/guc.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 
@@ -22,6 +27,7 @@
 #define KEY_SPACE 3
 
 static fmgr_hook_type prev_hook = NULL;
+static char *unused_value;
 
 static LOCKTAG
 tag_of(Oid subject, int32 part)
@@ -103,9 +109,28 @@ release_schema_lock(void)
 		LockRelease(&tag, ExclusiveLock, false);
 }
 
+/* {OID of a temporary schema in this database: its process}.  SQL cannot tell that on PostgreSQL 15. */
+static const char *
+show_temporary_schemas(void)
+{
+	StringInfo	entries = makeStringInfo();
+
+	for (int place = 0; ProcGlobal && place < MaxBackends; place++)
+	{
+		PGPROC	   *process = &ProcGlobal->allProcs[place];
+
+		if (process->databaseId == MyDatabaseId && OidIsValid(process->tempNamespaceId) && BackendPidGetProc(process->pid) == process)
+			appendStringInfo(entries, "%s\"%u\":%d", entries->len > 0 ? "," : "", process->tempNamespaceId, process->pid);
+	}
+	return psprintf("{%s}", entries->data);
+}
+
 void
 union_lock_hooks(void)
 {
+	DefineCustomStringVariable("regent.temporary_schemas", "The process of each temporary schema.",
+							   NULL, &unused_value, "", PGC_INTERNAL,
+							   GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE | GUC_SUPERUSER_ONLY, NULL, NULL, show_temporary_schemas);
 	prev_hook = fmgr_hook;
 	fmgr_hook = replace_lock_function;
 }

@@ -99,6 +99,7 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/ddl/hashes.sql"),
     include_str!("../sql/ddl/results.sql"),
     include_str!("../sql/ddl/holds.sql"),
+    include_str!("../sql/ddl/temporary.sql"),
     include_str!("../sql/ddl/leftovers.sql"),
     include_str!("../sql/ddl/indexes.sql"),
     include_str!("../sql/ddl/resume.sql"),

@@ -63,3 +63,29 @@ async fn an_old_snapshot_holds_no_index_build_up_and_keeps_its_rows() {
     assert_eq!(answer(&reader, QUERY).await, "2");
     assert_eq!(regions.sql(2, "select text from regent.problems()").await, "");
 }
+
+#[tokio::test]
+async fn only_the_sessions_whose_temporary_objects_prevent_a_replay_are_ended() {
+    const LATER: &str = "update regent.schema_state set failure = jsonb_set(failure - 'retry_at', '{since}', to_jsonb(now() - interval '1 min'))";
+    let Some(server) = Server::start().await else { return };
+    let mut regions = with_items(&server, Kind::Recommended, 1, None).await;
+    assert_eq!(regions.sql(2, "create temp view harmless as select id from item").await, "");
+    for (object, migration) in [
+        ("create temp view names as select name from item", "alter table item drop name"),
+        ("create temp table copies (items item[])", "alter table item add n float default random()"),
+    ] {
+        let client = server.connect(&regions.region(2).name).await;
+        client.batch_execute(object).await.unwrap();
+        assert_eq!(regions.sql(1, migration).await, "");
+        regions.carry(1, 2).await;
+        assert_eq!(answer(&client, "select failure is not null from regent.schema_state").await, "t");
+        until("the replay has succeeded", async || {
+            regions.sql(2, LATER).await;
+            regions.deliver(2, &[]).await;
+            regions.sql(2, "select failure from regent.schema_state").await == "null"
+        })
+        .await;
+        assert!(client.batch_execute("select").await.is_err());
+    }
+    assert_eq!(regions.sql(2, "select count(n) from item natural join harmless").await, "1");
+}

@@ -164,7 +164,8 @@ exception when others then
     -- These details name the objects in the way. Others may show rows.
     raise sqlstate 'RG001' using message = concat_ws(': ', sqlerrm, case when sqlstate in ('2BP01', '0A000') then nullif(detail, '') end),
         detail = jsonb_build_object('version', change ->> 'version', 'statement', regent.shown_statement(change),
-            'role', change -> 'role', 'settings', change -> 'settings', 'obstacle', regent.skip_obstacle(change));
+            'role', change -> 'role', 'settings', change -> 'settings', 'obstacle', regent.skip_obstacle(change),
+            'temporary_schemas', regent.schemas_in_the_way(change, sqlstate, detail));
 end $$;
 
 create or replace function regent.changes_schema(origin text, batch_number bigint) returns boolean language plpgsql stable as $$
@@ -195,4 +196,5 @@ exception when others then
     update regent.schema_state set skipped = array_remove(skipped, (failed ->> 'version')::int) where failed ->> 'obstacle' is not null;
     update regent.schema_state set failure = failed || jsonb_build_object('error', sqlerrm,
         'since', coalesce(failure -> 'since', to_jsonb(now())), 'retry_at', clock_timestamp() + least(2 * (clock_timestamp() - now()) + interval '0.2 s', '1 min'));
+    perform regent.clear_the_way(failure) from regent.schema_state;
 end $$;
