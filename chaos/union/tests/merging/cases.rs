@@ -317,7 +317,17 @@ const MUTANTS: &[(&str, Mutant, &str)] = &[
     (
         "a new primary gives out the same keys",
         ["before_insert", "perform regent.move_keys_on();", "null;"],
-        "a standby that lacks writes takes over",
+        "numbers: a new primary skips ahead before its first nextval",
+    ),
+    (
+        "a block may reach into the next stripe",
+        ["own_number", "and width - step", "and width"],
+        "numbers: blocks never overlap, through a failover and in a new region",
+    ),
+    (
+        "a replayed restart moves a sequence back",
+        ["with_own_numbers", "to_jsonb(used)", "entry -> 'used'"],
+        "numbers: setval and restarts",
     ),
     ("beats send nothing again", ["missed", "and kind <> 'beat'", "and false"], "a lost slot"),
     (
