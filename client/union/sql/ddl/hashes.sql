@@ -8,7 +8,7 @@
 create or replace function regent.words_of(expression text) returns text[] language plpgsql immutable strict as $$
 begin
     return array(
-        select distinct word[1] collate "C"
+        select distinct case word[1] when 'TRUE' then 'true' else word[1] end collate "C"
         from regexp_matches(expression collate "C", '''[^'']*''|(?:::|AS )?(?:"[^"]*"|[^][\s(),.:;''"]+)', 'g') as word
         where not starts_with(word[1], '::') and not starts_with(word[1], 'AS ') order by 1);
 end $$;
@@ -79,7 +79,8 @@ begin
     return (
         select jsonb_build_array(
             jsonb_build_array(contype, condeferrable, condeferred, confrelid::regclass, confupdtype, confdeltype,
-                case when contype <> 'c' then regent.column_names(conrelid, conkey) end, regent.column_names(confrelid, confkey)),
+                case when contype <> 'c' then regent.column_names(conrelid, conkey) end,
+                regent.column_names(confrelid, confkey)),
             regent.words_of(pg_get_constraintdef(oid)))
         from pg_constraint where oid = id and contype not in ('n', 't') and conparentid = 0);
 end $$;

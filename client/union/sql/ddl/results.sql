@@ -103,6 +103,7 @@ begin
             case when expected = '[]' then 'still exists here' when id is null then 'is missing here'
                 else 'is not the same here as at home' end,
             left(regent.shown_statement(content), 200), count(*) over (), union_name)
-        from regent.schema_difference d join regent.schema_change using (version), (select union_name from regent.membership) as m
+        from regent.schema_difference d join regent.schema_change using (version),
+            (select union_name from regent.membership) as m
         where confirmed_at is not null order by d.version, address limit 5;
 end $$;

@@ -1,10 +1,12 @@
 -- `regent union resume`, for a statement that fails in this region, an index that cannot be built, or objects that differ.
 
 -- Whether the rows of shared tables depend on this result of a change.
-create or replace function regent.is_needed_for_rows(change jsonb, address jsonb, id oid) returns boolean language sql stable as $$
+create or replace function regent.is_needed_for_rows(change jsonb, address jsonb, id oid) returns boolean
+language sql stable as $$
     select case
         when address ->> 0 in ('type', 'domain constraint') then exists (
-            select from regent.shared where regent.columns_using(to_regclass(name), array[to_regtype(address #>> '{1,0}')]) <> '{}')
+            select from regent.shared
+            where regent.columns_using(to_regclass(name), array[to_regtype(address #>> '{1,0}')]) <> '{}')
         when change -> 'changed' = '{}' then false
         when address ->> 0 = 'index' then
             change ->> 'statement' ~* '\munique\M' or exists (select from pg_index where indexrelid = id and indisunique)
@@ -134,7 +136,8 @@ begin
         select content from regent.schema_difference join regent.schema_change using (version)
         where confirmed_at is not null order by version limit 1));
     if subject is null then
-        raise exception 'no schema change fails or differs in this region' using hint = '`regent union status` names the region.';
+        raise exception 'no schema change fails or differs in this region'
+            using hint = '`regent union status` names the region.';
     elsif settings <> '{}' and failed ->> 'version' is null and pending.name is null then
         raise exception '--set is for a statement that fails, and none does in this region' using hint = 'Use --run.';
     end if;
@@ -175,5 +178,6 @@ begin
 end $$;
 
 create or replace function regent.with_settings(change jsonb, settings jsonb) returns jsonb language sql immutable as $$
-    select change || jsonb_build_object('settings', coalesce(nullif(change -> 'settings', 'null'), '{}') || coalesce(settings, '{}'))
+    select change
+        || jsonb_build_object('settings', coalesce(nullif(change -> 'settings', 'null'), '{}') || coalesce(settings, '{}'))
 $$;
