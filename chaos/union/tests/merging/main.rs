@@ -15,6 +15,7 @@ mod losses;
 mod members;
 mod migrations;
 mod model;
+mod numbers;
 mod oracle;
 mod refusals;
 mod regions;

@@ -1,7 +1,7 @@
 -- What clients do to sequences without a schema change. client/gate/union_numbers.c leads their calls here.
 
 create or replace function regent.next_number(sequence regclass, out number bigint) language plpgsql
-set regent_union.moves_sequences = 'on' as $$
+set "regent_union.moves_sequences" = 'on' as $$
 declare
     bounds record;
     counted numeric;
@@ -32,7 +32,7 @@ create or replace function regent.may_lack_own_rows() returns boolean language s
 $$;
 
 create or replace function regent.set_number(sequence regclass, wanted bigint, is_called boolean) returns bigint
-language plpgsql set regent_union.moves_sequences = 'on' as $$
+language plpgsql set "regent_union.moves_sequences" = 'on' as $$
 declare
     bounds record := pg_sequence_parameters(sequence);
     counted numeric := wanted * sign(bounds.increment::numeric);

@@ -66,7 +66,7 @@ $$;
 
 -- Like setval, with the next number of this region. If there is none, the sequence is used up.
 create or replace function regent.place_sequence(sequence regclass, wanted numeric, is_called boolean) returns void
-language plpgsql set regent_union.moves_sequences = 'on' as $$
+language plpgsql set "regent_union.moves_sequences" = 'on' as $$
 declare
     present record := regent.position_of(sequence);
     own numeric := regent.own_number(wanted, present.increment);
@@ -84,7 +84,7 @@ end $$;
 
 -- Moves a sequence forward to the numbers of this region, and past `used`, while clients use it.
 create or replace function regent.advance_sequence(sequence regclass, used numeric default null) returns void
-language plpgsql set regent_union.moves_sequences = 'on' as $$
+language plpgsql set "regent_union.moves_sequences" = 'on' as $$
 declare
     present record;
     step bigint;
