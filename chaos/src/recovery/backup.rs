@@ -73,7 +73,12 @@ fn fork(line: &str) -> Option<(u32, u64)> {
 }
 
 /// Recovers a data directory in place, without Regent's configuration, and reads the table.
-pub fn recovered_rows(cluster: &Cluster, dir: &Path, restore_command: &str) -> anyhow::Result<Rows> {
+pub fn recovered_rows(
+    cluster: &Cluster,
+    dir: &Path,
+    restore_command: &str,
+    timeline: &str,
+) -> anyhow::Result<Rows> {
     let user = cluster.run_dir().user();
     for name in ["standby.signal", "postmaster.pid", "postgresql.auto.conf"] {
         if dir.join(name).exists() {
@@ -88,20 +93,22 @@ pub fn recovered_rows(cluster: &Cluster, dir: &Path, restore_command: &str) -> a
     }
     let log = dir.join("recovery.log");
     let mut postgres = processes::command(cluster.postgres_bin().join("postgres"), user);
-    postgres.args(["--single", "-D", ".", &format!("--restore_command={restore_command}"), "postgres"]);
+    postgres.args(["--single", "-D", ".", &format!("--recovery_target_timeline={timeline}")]);
+    postgres.args([&format!("--restore_command={restore_command}"), "postgres"]);
     postgres.current_dir(dir).stdin(File::open(dir.join("query"))?).stderr(File::create(&log)?);
     ensure!(postgres.output()?.status.success(), "the recovery failed: see {}", log.display());
     fs::read_to_string(dir.join("rows"))?.lines().map(|id| Ok(id.parse()?)).collect()
 }
 
 /// The rows in all data directories that agents have moved aside.
-pub fn replaced_rows(cluster: &Cluster) -> anyhow::Result<Rows> {
+pub fn replaced_rows(cluster: &Cluster, may_have_failed_over: bool) -> anyhow::Result<Rows> {
     let mut rows = Rows::new();
     for dir in directories(cluster, "postgres.replaced-")? {
-        match recovered_rows(cluster, &dir, "false") {
+        match recovered_rows(cluster, &dir, "false", "current") {
             Ok(found) => rows.extend(found),
-            // A fault may have interrupted its rewind. The ledger notices if it was needed.
-            Err(error) => println!("{error:#}"),
+            // The restore may have interrupted its rewind. The ledger notices if it was needed.
+            Err(error) if may_have_failed_over => println!("{error:#}"),
+            Err(error) => return Err(error.context("a replaced data directory does not start")),
         }
     }
     Ok(rows)

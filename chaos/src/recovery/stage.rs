@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 
 use super::backup;
-use super::episode::{Episode, Plan};
+use super::episode::{Episode, Interruption, Plan};
 use super::ledger::{Evidence, Ledger, Rows, Target, expect_same};
 use super::operator::{Running, Status, say, words};
 use super::tally::Tally;
@@ -144,7 +144,8 @@ impl Stage {
         if let Some(target) = self.target.take()
             && self.last_replacement().await? != target.last_replacement
         {
-            evidence.restore = Some((target, backup::replaced_rows(&self.cluster)?));
+            let may_have_failed_over = plan.has_fault() && plan.interruption == Interruption::Fault;
+            evidence.restore = Some((target, backup::replaced_rows(&self.cluster, may_have_failed_over)?));
         }
         ensure!(
             plan.has_fault()
@@ -181,7 +182,7 @@ impl Stage {
     pub async fn check_first_backup(&self) -> anyhow::Result<()> {
         backup::until_archived(&self.cluster, self.primary().await?).await?;
         let dir = backup::unpack(&self.cluster, 0)?;
-        let rows = backup::recovered_rows(&self.cluster, &dir, &self.cluster.restore_command())?;
+        let rows = backup::recovered_rows(&self.cluster, &dir, &self.cluster.restore_command(), "latest")?;
         expect_same(&rows, &self.ledger.rows).with_context(|| dir.display().to_string())?;
         say(format!("the first backup restores all {} rows", rows.len()));
         backup::remove_leftovers(&self.cluster)

@@ -581,6 +581,7 @@ impl Shell {
                     database: agent.restorable(),
                     is_outdated: agent.is_outdated(),
                     timeline: agent.timeline(),
+                    logged_timeline: agent.group().and_then(|group| group.timeline_of(group.last_epoch())),
                     may_confirm: agent.may_confirm(),
                     first_waits: agent.first_waits(),
                     instances: agent

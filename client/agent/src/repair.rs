@@ -124,7 +124,7 @@ impl Worker {
                 server.prepare_replacement(plan, ticket, &live, cancel).await?;
                 Outcome::Prepared
             }
-            Job::Install(plan) => Outcome::Installed(server.install_replacement(plan, ticket).await?),
+            Job::Install(plan) => Outcome::Installed(server.install_replacement(plan, ticket, &live).await?),
         })
     }
 
@@ -134,6 +134,7 @@ impl Worker {
             system_id: group.system_id,
             former_systems: group.repairs.former_systems.clone(),
             timeline: group.timeline_of(group.last_epoch()).unwrap_or_default(),
+            lease: group.longest_ttl(),
             allowed: group.repairs.active().map(Replacement::allowed).unwrap_or_default(),
             ..LiveGroup::default()
         };

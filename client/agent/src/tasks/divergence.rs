@@ -30,7 +30,8 @@ impl Tasks {
 impl Runner {
     async fn divergence(&self, inquiry: Inquiry) -> Divergence {
         let mut lost = LostWal::default();
-        let search = async { self.server.find_lost_wal(&self.route(&inquiry.primary)?, &mut lost).await };
+        let search =
+            async { self.server.find_lost_wal(&self.route(&inquiry.primary)?, None, &mut lost).await };
         let result = tokio::time::timeout(LIMIT, Box::pin(search)).await;
         let uncertainty = match result {
             Ok(Ok(())) => lost.uncertainty.take(),

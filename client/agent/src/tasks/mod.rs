@@ -91,6 +91,8 @@ pub(super) struct Known {
     pub is_outdated: bool,
     /// The timeline of the primary.
     pub timeline: Option<u32>,
+    /// The newest timeline according to the log, which may be behind.
+    pub logged_timeline: Option<u32>,
     /// Whether commits of a new primary may wait for this instance.
     pub may_confirm: bool,
     /// The standbys that commits will wait for after a promotion, if PostgreSQL has others.
@@ -291,9 +293,9 @@ impl Runner {
                 *self.copied_from.locked() = Some(self.route(from)?);
                 Ok(())
             }
-            Task::Keep { from, epoch } => self.keep_lost_wal(from, *epoch).await,
+            Task::Keep { from, epoch } => self.keep_lost_wal(from, *epoch, known.logged_timeline).await,
             Task::Rewind(from) => {
-                self.rewind(from).await?;
+                self.rewind(from, known.logged_timeline).await?;
                 *self.copied_from.locked() = Some(self.route(from)?);
                 Ok(())
             }
@@ -424,9 +426,14 @@ impl Runner {
         Ok(())
     }
 
-    async fn keep_lost_wal(&self, from: &Upstream, epoch: Epoch) -> Result<(), PostgresError> {
+    async fn keep_lost_wal(
+        &self,
+        from: &Upstream,
+        epoch: Epoch,
+        logged: Option<u32>,
+    ) -> Result<(), PostgresError> {
         let upstream = self.route(from)?;
-        let Some(kept) = self.server.keep_lost_wal(&upstream, &self.lost, epoch.0).await? else {
+        let Some(kept) = self.server.keep_lost_wal(&upstream, &self.lost, epoch.0, logged).await? else {
             return Ok(());
         };
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -444,8 +451,8 @@ impl Runner {
         Ok(())
     }
 
-    async fn rewind(&self, from: &Upstream) -> Result<(), PostgresError> {
-        match self.server.rewind_from(&self.route(from)?).await? {
+    async fn rewind(&self, from: &Upstream, logged: Option<u32>) -> Result<(), PostgresError> {
+        match self.server.rewind_from(&self.route(from)?, logged).await? {
             Rewind::NotNeeded => tracing::info!("no rewind was needed to follow {}", from.instance),
             Rewind::Rewound { diverged_at, timeline } => {
                 tracing::warn!(

@@ -74,7 +74,7 @@ async fn instances_with_certificates_need_no_password() {
     let bench = Bench::with(move |settings| secured(&same, settings));
     // Copying, streaming, asking and rewinding: everything that one instance does at another one.
     let (a, b) = diverged_on(&bench).await;
-    assert!(matches!(a.rewind_from(&at(&b)).await.unwrap(), Rewind::Rewound { .. }));
+    assert!(matches!(a.rewind_from(&at(&b), None).await.unwrap(), Rewind::Rewound { .. }));
     start_standby(&a, &b).await;
     let encrypted = "select bool_and(ssl) from pg_stat_replication join pg_stat_ssl using (pid)";
     assert!(value::<bool>(&b, encrypted).await);

@@ -32,7 +32,7 @@ async fn a_rewind_destroys_no_file_of_the_operator() {
     set_mode(bench.path("a/server.key"), 0o400);
     std::os::unix::fs::symlink("dump.sql", bench.path("a/latest")).unwrap();
 
-    let rewind = a.rewind_from(&at(&b)).await.unwrap();
+    let rewind = a.rewind_from(&at(&b), None).await.unwrap();
     assert!(matches!(rewind, Rewind::Rewound { .. }), "{rewind:?}");
     for name in kept.iter().chain(&["latest"]) {
         assert_eq!(fs::read_to_string(bench.path("a").join(name)).expect(name), "of a");
@@ -45,6 +45,24 @@ async fn a_rewind_destroys_no_file_of_the_operator() {
     assert_eq!(fs::read_dir(aside).unwrap().count(), 1, "all other files are back");
     start_standby(&a, &b).await;
     shows_rows(&a, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rewind_waits_for_room_but_not_for_the_log() {
+    let (bench, a, b) = diverged().await;
+    b.checkpoint().await.unwrap();
+    write(&bench, "b/base/1/99999", "");
+    let sparse = fs::File::options().write(true).open(bench.path("b/base/1/99999")).unwrap();
+    sparse.set_len(1 << 43).unwrap();
+    // Without the check, this keeps pg_rewind from filling the disk.
+    fs::create_dir(bench.path("a/base/1/99999")).unwrap();
+    give_to_postgres(&bench.path("a/base/1/99999"));
+    let error = a.rewind_from(&at(&b), None).await.unwrap_err().to_string();
+    assert!(error.contains("no room") && !a.half_rewound(), "{error}");
+
+    fs::remove_dir(bench.path("a/base/1/99999")).unwrap();
+    sparse.set_len(0).unwrap();
+    assert!(matches!(a.rewind_from(&at(&b), Some(1)).await.unwrap(), Rewind::Rewound { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -64,13 +82,13 @@ async fn an_unreadable_file_is_reported_and_costs_no_full_copy() {
             "{name}"
         );
     }
-    let error = a.rewind_from(&at(&b)).await.unwrap_err().to_string();
+    let error = a.rewind_from(&at(&b), None).await.unwrap_err().to_string();
     assert!(error.contains("old/notes") && !a.half_rewound(), "{error}");
 
     set_mode(bench.path("b/base/1/notes"), 0o600);
     set_mode(bench.path("b/old/notes"), 0o600);
     assert_eq!(b.inaccessible_files(&mut PermissionCheck::default()).await, None);
-    assert!(matches!(a.rewind_from(&at(&b)).await.unwrap(), Rewind::Rewound { .. }));
+    assert!(matches!(a.rewind_from(&at(&b), None).await.unwrap(), Rewind::Rewound { .. }));
 }
 
 #[test]

@@ -68,7 +68,7 @@ async fn a_server_that_was_not_given_to_an_agent_stays_as_it_is() {
     for refusal in [
         agent.start(&Role::Primary).await.unwrap_err(),
         agent.clone_from(&at(&plain), &mut |_| ()).await.unwrap_err(),
-        agent.rewind_from(&at(&plain)).await.unwrap_err(),
+        agent.rewind_from(&at(&plain), None).await.unwrap_err(),
     ] {
         assert!(refusal.to_string().contains("run `regent-agent adopt`"), "{refusal}");
     }
@@ -128,10 +128,10 @@ async fn a_standby_whose_wal_was_removed_cannot_be_rewound_unless_the_archive_ha
         sql(&a, "checkpoint").await;
     }
     assert_eq!(supply().await, regent_core::agent::Supply::Removed);
-    let rewind = b.rewind_from(&at(&a)).await.unwrap();
+    let rewind = b.rewind_from(&at(&a), None).await.unwrap();
     assert!(matches!(&rewind, Rewind::Failed { reason } if reason.contains("has removed")), "{rewind:?}");
 
     let command = format!("restore_command = 'cp {}/%f %p'\n", archive.display());
     fs::write(bench.path("b/postgresql.auto.conf"), command).unwrap();
-    assert_eq!(b.rewind_from(&at(&a)).await.unwrap(), Rewind::NotNeeded);
+    assert_eq!(b.rewind_from(&at(&a), None).await.unwrap(), Rewind::NotNeeded);
 }

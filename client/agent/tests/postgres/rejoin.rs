@@ -36,7 +36,7 @@ async fn an_old_primary_with_more_log_is_rewound() {
     let (_bench, a, b) = diverged().await;
     // The checkpoint is not awaited first, because a rewind must wait for it by itself.
     let new = at(&b);
-    let (rewound, checkpointed) = tokio::join!(a.rewind_from(&new), b.checkpoint());
+    let (rewound, checkpointed) = tokio::join!(a.rewind_from(&new, None), b.checkpoint());
     checkpointed.unwrap();
     match rewound.unwrap() {
         Rewind::Rewound { diverged_at, timeline: 1 } => assert!(diverged_at > Lsn(0)),
@@ -45,7 +45,7 @@ async fn an_old_primary_with_more_log_is_rewound() {
     start_standby(&a, &b).await;
     shows_rows(&a, 2).await;
     assert_eq!(a.observe().await.timeline, Some(2));
-    assert!(matches!(a.rewind_from(&at(&b)).await, Err(PostgresError::Running { .. })));
+    assert!(matches!(a.rewind_from(&at(&b), None).await, Err(PostgresError::Running { .. })));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -75,7 +75,7 @@ async fn an_instance_keeps_its_configuration_in_a_rewind_and_in_a_new_copy() {
             assert!(text.contains("# of a") && !text.contains("# of b"), "{name} after {after}: {text}");
         }
     };
-    assert!(matches!(a.rewind_from(&at(&b)).await.unwrap(), Rewind::Rewound { .. }));
+    assert!(matches!(a.rewind_from(&at(&b), None).await.unwrap(), Rewind::Rewound { .. }));
     is_own("a rewind");
     a.clone_from(&at(&b), &mut |_| ()).await.unwrap();
     is_own("a copy");
@@ -97,7 +97,7 @@ async fn a_rewound_server_has_no_wal_of_its_own_to_fall_back_on() {
     let command = format!("restore_command = 'cp {}/%f %p'\n", bench.path("").display());
     std::fs::write(bench.path("a/postgresql.auto.conf"), command).unwrap();
 
-    let rewind = a.rewind_from(&at(&b)).await.unwrap();
+    let rewind = a.rewind_from(&at(&b), None).await.unwrap();
     assert!(matches!(rewind, Rewind::Rewound { .. }), "{rewind:?}");
     assert!(!bench.path("a/pg_wal").join(former).exists(), "it has the row that only a had");
     start_standby(&a, &b).await;
@@ -123,7 +123,7 @@ async fn a_rewound_server_without_its_first_wal_is_copied_at_once() {
     diverge(&a, &b).await;
     b.checkpoint().await.unwrap();
 
-    let error = a.rewind_from(&at(&b)).await.unwrap_err().to_string();
+    let error = a.rewind_from(&at(&b), None).await.unwrap_err().to_string();
     assert!(error.contains(&first) && error.contains("copied again"), "{error}");
     assert!(a.half_rewound());
     a.clone_from(&at(&b), &mut |_| ()).await.unwrap();
@@ -146,7 +146,7 @@ async fn an_old_primary_with_its_configuration_elsewhere_is_rewound() {
     std::fs::remove_file(inside).unwrap();
     let own = Own { config_file: Some(config_file), ..Own::default() };
     let a = Server::new(Settings { own: Some(own), ..a.settings().clone() }).unwrap();
-    let rewound = a.rewind_from(&at(&b)).await.unwrap();
+    let rewound = a.rewind_from(&at(&b), None).await.unwrap();
     assert!(matches!(rewound, Rewind::Rewound { timeline: 1, .. }), "{rewound:?}");
     start_standby(&a, &b).await;
 }
@@ -170,7 +170,7 @@ async fn overtaken() -> (Bench, Server, Server) {
 async fn a_killed_standby_that_went_too_far_is_rewound() {
     let (_bench, b, c) = overtaken().await;
     kill_server(&c).await;
-    assert!(matches!(c.rewind_from(&at(&b)).await.unwrap(), Rewind::Rewound { timeline: 1, .. }));
+    assert!(matches!(c.rewind_from(&at(&b), None).await.unwrap(), Rewind::Rewound { timeline: 1, .. }));
     start_standby(&c, &b).await;
     assert_eq!(count(&c).await, 0);
 }
@@ -308,14 +308,14 @@ async fn a_twin_of_the_upstreams_timeline_is_not_taken_for_it() {
         twin.checkpoint().await.unwrap();
     }
     b.stop(Mode::Fast, PATIENCE).await.unwrap();
-    match b.rewind_from(&at(&c)).await.unwrap() {
+    match b.rewind_from(&at(&c), None).await.unwrap() {
         Rewind::Failed { reason } => assert!(reason.contains("timeline 2"), "{reason}"),
         other => panic!("expected to be told apart, got {other:?}"),
     }
     // A server that really shares the timeline needs no rewind.
     let d = bench.standby("d", &c).await;
     d.stop(Mode::Fast, PATIENCE).await.unwrap();
-    assert_eq!(d.rewind_from(&at(&c)).await.unwrap(), Rewind::NotNeeded);
+    assert_eq!(d.rewind_from(&at(&c), None).await.unwrap(), Rewind::NotNeeded);
 }
 
 /// The standby's receiver works all the time, on the part of the old timeline that the new primary has.
@@ -335,7 +335,7 @@ async fn a_rewound_server_that_needs_wal_of_a_lost_one_is_to_be_copied_again() {
     until("b is alone", || async { b.observe().await.standbys.is_empty() }).await;
     sql(&b, "insert into t values (4)").await;
     b.checkpoint().await.unwrap();
-    assert!(matches!(a.rewind_from(&at(&b)).await.unwrap(), Rewind::Rewound { .. }));
+    assert!(matches!(a.rewind_from(&at(&b), None).await.unwrap(), Rewind::Rewound { .. }));
     a.expect_reachable(&at(&b)).await.unwrap();
     kill_server(&b).await;
     a.expect_reachable(&at(&c)).await.unwrap(); // a standby proves nothing
@@ -354,7 +354,7 @@ async fn a_rewound_server_that_needs_wal_of_a_lost_one_is_to_be_copied_again() {
 async fn a_rewound_server_is_a_copy_until_it_answers() {
     let (_bench, a, b) = diverged().await;
     b.checkpoint().await.unwrap();
-    assert!(matches!(a.rewind_from(&at(&b)).await.unwrap(), Rewind::Rewound { .. }));
+    assert!(matches!(a.rewind_from(&at(&b), None).await.unwrap(), Rewind::Rewound { .. }));
     // `pg_rewind` copies WAL first, so what was written meanwhile is missing.
     let there = std::fs::read_dir(a.settings().data_dir.join("pg_wal")).unwrap().flatten();
     for file in there.filter(|file| file.file_name().to_string_lossy().starts_with("000000020000")) {
@@ -376,7 +376,7 @@ async fn a_clean_old_primary_needs_no_rewind() {
     a.stop(Mode::Fast, PATIENCE).await.unwrap();
     promote(&b).await;
     sql(&b, "insert into t values (2)").await;
-    assert_eq!(a.rewind_from(&at(&b)).await.unwrap(), Rewind::NotNeeded);
+    assert_eq!(a.rewind_from(&at(&b), None).await.unwrap(), Rewind::NotNeeded);
     start_standby(&a, &b).await;
 }
 
@@ -389,7 +389,7 @@ async fn what_cannot_be_rewound_is_cloned_and_the_old_directory_kept() {
     assert_eq!(b.ask(&at(&stranger)).await.unwrap().system_id, old);
     assert!(matches!(stranger.clone_from(&at(&b), &mut |_| ()).await, Err(PostgresError::Running { .. })));
     stranger.stop(Mode::Fast, PATIENCE).await.unwrap();
-    match stranger.rewind_from(&at(&b)).await.unwrap() {
+    match stranger.rewind_from(&at(&b), None).await.unwrap() {
         Rewind::Failed { reason } => assert!(reason.contains("system identifier"), "{reason}"),
         other => panic!("expected a failure, got {other:?}"),
     }
@@ -469,7 +469,7 @@ async fn a_rewind_that_fails_leaves_a_directory_that_nothing_starts() {
             std::fs::remove_file(segment.path()).unwrap();
         }
     }
-    assert!(matches!(a.rewind_from(&at(&b)).await.unwrap(), Rewind::Failed { .. }));
+    assert!(matches!(a.rewind_from(&at(&b), None).await.unwrap(), Rewind::Failed { .. }));
     assert!(matches!(a.directory().await.unwrap(), Directory::Foreign { .. }));
     let error = a.start(&Role::Primary).await.unwrap_err().to_string();
     assert!(error.contains("has to be cloned"), "{error}");

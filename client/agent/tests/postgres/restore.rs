@@ -69,7 +69,7 @@ impl Site {
             .prepare_replacement(plan, Revision(1), &self.group, &CancellationToken::new())
             .await
             .unwrap();
-        let database = self.server.install_replacement(plan, Revision(1)).await.unwrap();
+        let database = self.server.install_replacement(plan, Revision(1), &self.group).await.unwrap();
         self.group.system_id = Some(database.system_id);
         self.group.timeline = self.group.timeline.max(database.timeline) + 1;
         self.server.close_archive().await.unwrap();
@@ -154,6 +154,68 @@ async fn a_target_is_reached_or_named_as_missed() {
     assert_eq!(site.unexpected(&discarded).await, [Difference::MissedTarget]);
     // The latest timeline does not continue this backup.
     assert_eq!(site.unexpected(&restore_of(&later, Some(&after_later))).await, []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_target_is_missed_in_all_that_a_restore_has_discarded() {
+    for has_target in [false, true] {
+        let mut site = Site::new().await;
+        let kept = site.now().await;
+        archived(&site.server, 1).await;
+        sql(&site.server, "insert into t values (2)").await;
+        let before_recovery = site.now().await;
+        let first = site.unpack("first", has_target.then_some(kept.as_str()));
+        assert_eq!(site.unexpected(&first).await, []);
+        sql(&site.server, "insert into t values (3)").await;
+        let before_installation = site.now().await;
+        site.install(&first).await;
+        let afterwards = site.now().await;
+        archived(&site.server, 4).await;
+        for (name, time, is_missed) in [
+            ("kept", kept, false),
+            ("before-recovery", before_recovery, true),
+            ("before-installation", before_installation, true),
+            ("afterwards", afterwards, false),
+        ] {
+            let expected = Vec::from_iter(is_missed.then_some(Difference::MissedTarget));
+            assert_eq!(
+                site.unexpected(&site.unpack(name, Some(&time))).await,
+                expected,
+                "{name} {has_target}"
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_rewound_to_a_restore_that_the_agent_has_not_heard_of() {
+    for is_snapshot in [false, true] {
+        let mut site = Site::new().await;
+        let target = site.now().await;
+        archived(&site.server, 1).await;
+        let absent = Server::new(site.bench.settings("b")).unwrap();
+        absent.clone_from(&at(&site.server), &mut |_| ()).await.unwrap();
+        start_copy(&absent, &site.server).await;
+        shows_rows(&absent, 1).await;
+        absent.stop(Mode::Fast, PATIENCE).await.unwrap();
+        let plan = site.unpack("restored", (!is_snapshot).then_some(target.as_str()));
+        if is_snapshot {
+            fs::remove_file(site.bench.path("restored/backup_label")).unwrap();
+        }
+        site.compare(&plan, 1).await.unwrap();
+        site.install(&plan).await;
+
+        let primary = at(&site.server);
+        let lost = site.bench.path("lost");
+        for error in [
+            absent.keep_lost_wal(&primary, &lost, 1, Some(1)).await.unwrap_err(),
+            absent.rewind_from(&primary, Some(1)).await.unwrap_err(),
+        ] {
+            assert!(error.to_string().contains("restored from a backup"), "{error}");
+        }
+        assert!(!lost.exists() && !absent.half_rewound());
+        absent.keep_lost_wal(&primary, &lost, 1, Some(site.group.timeline)).await.unwrap();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

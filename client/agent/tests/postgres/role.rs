@@ -22,7 +22,7 @@ async fn instances_need_no_rights_of_public() {
     let lacks = async || b.replication_role().await.unwrap().unwrap().lacks;
     assert_eq!(lacks().await, Vec::<String>::new());
     b.checkpoint().await.unwrap();
-    assert!(matches!(a.rewind_from(&at(&b)).await.unwrap(), Rewind::Rewound { .. }));
+    assert!(matches!(a.rewind_from(&at(&b), None).await.unwrap(), Rewind::Rewound { .. }));
     start_standby(&a, &b).await;
 
     assert!(heard(&b, &a, "a").await.unwrap() > Lsn(0));

@@ -328,6 +328,6 @@ async fn a_copy_and_a_rewind_of_a_server_without_its_configuration_keep_the_defa
     sql(&b, "insert into t values (1)").await;
     b.stop(Mode::Fast, PATIENCE).await.unwrap();
     let before = fs::read_to_string(main(&b)).unwrap();
-    assert!(matches!(b.rewind_from(&at(&a)).await.unwrap(), Rewind::Rewound { .. }));
+    assert!(matches!(b.rewind_from(&at(&a), None).await.unwrap(), Rewind::Rewound { .. }));
     assert_eq!(fs::read_to_string(main(&b)).unwrap(), before);
 }

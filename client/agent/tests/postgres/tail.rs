@@ -20,13 +20,13 @@ async fn what_only_the_old_primary_had_is_kept_and_can_be_read() {
     let (bench, a, b) = diverged().await;
     let lost = bench.path("lost");
     make_ready(&a);
-    let kept = a.keep_lost_wal(&at(&b), &lost, 2).await.unwrap().expect("a row that b never got");
+    let kept = a.keep_lost_wal(&at(&b), &lost, 2, None).await.unwrap().expect("a row that b never got");
     assert_eq!((kept.timeline, kept.commits), (1, 1));
     assert!(kept.from < kept.to && kept.path.starts_with(&lost), "{kept:?}");
-    assert_eq!(a.keep_lost_wal(&at(&b), &lost, 2).await.unwrap().as_ref(), Some(&kept));
+    assert_eq!(a.keep_lost_wal(&at(&b), &lost, 2, None).await.unwrap().as_ref(), Some(&kept));
 
     b.checkpoint().await.unwrap();
-    match a.rewind_from(&at(&b)).await.unwrap() {
+    match a.rewind_from(&at(&b), None).await.unwrap() {
         Rewind::Rewound { diverged_at, .. } => assert_eq!(diverged_at, kept.from),
         other => panic!("expected to be rewound, got {other:?}"),
     }
@@ -34,7 +34,7 @@ async fn what_only_the_old_primary_had_is_kept_and_can_be_read() {
     assert_eq!(commits_listed(&kept), 1);
     // The server now has no WAL of its own.
     a.stop(Mode::Fast, PATIENCE).await.unwrap();
-    assert_eq!(a.keep_lost_wal(&at(&b), &lost, 3).await.unwrap(), None);
+    assert_eq!(a.keep_lost_wal(&at(&b), &lost, 3, None).await.unwrap(), None);
 }
 
 /// Makes segments of zeros, as PostgreSQL does ahead of its WAL.
@@ -53,7 +53,7 @@ async fn a_twin_of_the_upstreams_timeline_is_kept_whole() {
     sql(&b, "insert into t values (1)").await;
     sql(&b, "insert into t values (2)").await;
     b.stop(Mode::Immediate, PATIENCE).await.unwrap();
-    let kept = b.keep_lost_wal(&at(&c), &bench.path("lost"), 3).await.unwrap().expect("two rows");
+    let kept = b.keep_lost_wal(&at(&c), &bench.path("lost"), 3, None).await.unwrap().expect("two rows");
     assert_eq!((kept.timeline, kept.commits), (2, 2));
     assert_eq!(commits_listed(&kept), 2);
 }
@@ -79,15 +79,16 @@ async fn wal_in_a_partial_segment_is_counted_and_unreadable_wal_is_kept() {
     assert!(partial.exists());
 
     let mut preview = LostWal::default();
-    b.find_lost_wal(&at(&c), &mut preview).await.unwrap();
+    b.find_lost_wal(&at(&c), None, &mut preview).await.unwrap();
     assert_eq!((preview.found.commits, preview.uncertainty), (3, None));
     b.stop(Mode::Immediate, PATIENCE).await.unwrap();
-    let kept = b.keep_lost_wal(&at(&c), &bench.path("lost"), 9).await.unwrap().expect("three rows");
+    let kept = b.keep_lost_wal(&at(&c), &bench.path("lost"), 9, None).await.unwrap().expect("three rows");
     assert_eq!((kept.commits, commits_listed(&kept)), (3, 2), "two are on the first timeline");
 
     for (epoch, missing) in [(10, partial), (11, bench.path("b/pg_wal").join(first))] {
         std::fs::rename(&missing, bench.path("aside")).unwrap();
-        let kept = b.keep_lost_wal(&at(&c), &bench.path("lost"), epoch).await.unwrap().expect("the rest");
+        let kept =
+            b.keep_lost_wal(&at(&c), &bench.path("lost"), epoch, None).await.unwrap().expect("the rest");
         assert!(kept.path.to_string_lossy().ends_with("-uncounted"), "{kept:?}");
         assert_eq!(commits_listed(&kept), 1);
         std::fs::rename(bench.path("aside"), missing).unwrap();

@@ -50,7 +50,7 @@ async fn all_follow_over_leaps() {
     sql(&b, "insert into t values (1)").await;
     c.follow(&at(&b)).await.unwrap();
     is_on(&c, &b, 5).await;
-    a.rewind_from(&at(&b)).await.unwrap();
+    a.rewind_from(&at(&b), None).await.unwrap();
     a.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
     is_on(&a, &b, 5).await;
 
@@ -75,7 +75,7 @@ async fn all_follow_over_leaps() {
     }
     d.start(&Role::Standby { upstream: Some(at(&c)) }).await.unwrap();
     is_on(&d, &c, 9).await;
-    b.rewind_from(&at(&c)).await.unwrap();
+    b.rewind_from(&at(&c), None).await.unwrap();
     b.start(&Role::Standby { upstream: Some(at(&c)) }).await.unwrap();
     is_on(&b, &c, 9).await;
 

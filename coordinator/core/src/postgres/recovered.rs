@@ -43,8 +43,28 @@ pub struct TimeTarget {
     /// The backup began no later than this.
     pub backup: i64,
     pub last_commit: Option<i64>,
-    /// For each earlier restore on the way: the timeline that it has left, and the first commit that it has discarded.
-    pub branches: Vec<(u32, i64)>,
+    /// The earlier restores that the recovery has passed.
+    pub branches: Vec<Branch>,
+}
+
+/// The span of time that a restore has discarded.
+#[derive(Clone, Copy, Debug)]
+pub struct Branch {
+    /// The timeline that it has left.
+    pub timeline: u32,
+    /// Known only if it had a target time.
+    pub first_commit: Option<i64>,
+    /// When the old database took no more writes. Release 1.0.0 has not recorded that.
+    pub until: Option<i64>,
+}
+
+impl Branch {
+    fn covers(&self, target: i64, reached: i64) -> bool {
+        match self.until {
+            Some(until) => self.first_commit.is_none_or(|first| first <= target) && target < until,
+            None => self.first_commit.is_some_and(|first| reached < first && first <= target),
+        }
+    }
 }
 
 impl Wal {
@@ -116,7 +136,7 @@ impl TimeTarget {
             "the target time is before the backup, which may have later changes. Use an older backup"
                 .to_owned()
         } else {
-            let (timeline, _) = self.branches.iter().find(|(_, at)| reached < *at && *at <= self.target)?;
+            let timeline = self.branches.iter().find(|branch| branch.covers(self.target, reached))?.timeline;
             format!(
                 "the target time lies in what an earlier restore has discarded. Unpack the backup again, with \
                  recovery_target_timeline = {timeline}"

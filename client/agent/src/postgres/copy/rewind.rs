@@ -15,6 +15,14 @@ use super::{Cluster, Mode, Role, Server, conninfo, files, hostaddr, lockfile, ta
 /// Time limit for the first checkpoint of a new primary, and for a killed standby to become consistent.
 const PATIENCE: Duration = Duration::from_secs(120);
 
+/// The files that `pg_rewind` would look at, with the rights that it needs itself.
+const FILE_SIZES: &str =
+    "with recursive files (path, size, isdir) as (select '.'::text, 0::bigint, true union all
+  select path || '/' || name, stat.size, stat.isdir
+  from files, pg_ls_dir(path, true, false) name, pg_stat_file(path || '/' || name, true) stat
+  where files.isdir and name !~ '^(pgsql_tmp|pg_replslot)')
+select size, path from files where not isdir and size > 0";
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rewind {
     /// The directory was rewound. Start it as a standby.
@@ -72,8 +80,13 @@ fn save_files(settings: &Settings) -> Result<(OwnFiles, ExtraFiles), PostgresErr
 }
 
 impl Server {
-    /// Rewinds the stopped server to where it can follow the upstream, which has to be a primary.
-    pub async fn rewind_from(&self, upstream: &Upstream) -> Result<Rewind, PostgresError> {
+    /// Rewinds the stopped server to where it can follow the upstream, which has to be a primary. It must not
+    /// come from a restore after `logged`, the newest timeline that the agent knows from the log.
+    pub async fn rewind_from(
+        &self,
+        upstream: &Upstream,
+        logged: Option<u32>,
+    ) -> Result<Rewind, PostgresError> {
         let cluster = self.expect_cluster().await?;
         self.expect_permission()?;
         lockfile::refuse_running(self.data_dir())?;
@@ -90,15 +103,18 @@ impl Server {
                 reason: "pg_rewind needs data checksums or wal_log_hints, and both were off".into(),
             });
         }
+        Box::pin(self.expect_no_unheard_restore(upstream, (cluster.timeline, facts.timeline), logged))
+            .await?;
         let (here, there) = self.lineages(upstream, &cluster, &facts).await?;
         // Each question costs a login across regions, and commits may wait for this instance.
-        let (twins, missing, readable) = tokio::join!(
+        let (twins, missing, readable, fits) = tokio::join!(
             Box::pin(self.twins(upstream, &cluster, &facts, (&here, &there))),
             Box::pin(async {
                 let Some(position) = continues_at(&cluster, fork(&here, &there)) else { return Ok(None) };
                 self.unobtainable(upstream, position).await
             }),
             Box::pin(self.expect_readable(upstream)),
+            Box::pin(self.expect_room_for_rewind(upstream)),
         );
         if let Some(reason) = twins? {
             return Ok(Rewind::Failed { reason });
@@ -116,6 +132,9 @@ impl Server {
         let common = here[..shared(&here, &there)].last().map(|(timeline, _)| *timeline);
         let parted = common.zip(fork(&here, &there));
         readable?;
+        if parted.is_some() {
+            fits?;
+        }
         self.checkpointed(upstream).await?;
         if cluster.was_standby() && !cluster.is_clean() {
             self.shut_down_cleanly().await?;
@@ -125,6 +144,23 @@ impl Server {
             self.expect_first_wal(upstream).await?;
         }
         Ok(rewind)
+    }
+
+    /// `pg_rewind` copies before it removes anything, and stopping it halfway would ruin the directory.
+    async fn expect_room_for_rewind(&self, upstream: &Upstream) -> Result<(), PostgresError> {
+        let listing = self.query_upstream(upstream, FILE_SIZES).await.unwrap_or_else(|error| {
+            tracing::warn!("it is not known how much room the rewind needs: {}", crate::with_causes(&error));
+            String::new()
+        });
+        let data_dir = self.data_dir().to_owned();
+        files::off_thread(move || {
+            let sizes = listing.lines().filter_map(|line| {
+                let (size, path) = line.split_once('|')?;
+                Some((data_dir.join(path), size.parse().ok()?))
+            });
+            super::room::expect_growth(&data_dir, sizes)
+        })
+        .await
     }
 
     /// Makes a directory that was shut down as a primary start as a standby.

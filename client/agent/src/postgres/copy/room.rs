@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -44,6 +44,30 @@ pub(crate) fn expect(dirs: &[PathBuf], needed: u64) -> Result<(), PostgresError>
     Ok(())
 }
 
+/// Fails unless these files of a data directory can grow to these sizes.
+pub(crate) fn expect_growth(
+    data_dir: &Path,
+    sizes: impl Iterator<Item = (PathBuf, u64)>,
+) -> Result<(), PostgresError> {
+    let places: Vec<(u64, PathBuf)> =
+        places(data_dir).into_iter().filter_map(|dir| Some((dir.metadata().ok()?.dev(), dir))).collect();
+    let mut growth: BTreeMap<u64, u64> = BTreeMap::new();
+    for (file, size) in sizes {
+        if let Some((device, _)) = places.iter().rfind(|(_, dir)| file.starts_with(dir)) {
+            *growth.entry(*device).or_default() +=
+                size.saturating_sub(file.metadata().map_or(0, |own| own.len()));
+        }
+    }
+    places.into_iter().try_for_each(|(device, dir)| {
+        let needed = if may_compress(&dir) { 0 } else { growth.get(&device).copied().unwrap_or(0) };
+        expect(&[dir], needed)
+    })
+}
+
+fn may_compress(dir: &Path) -> bool {
+    statfs(dir).is_ok_and(|found| COMPRESSING.contains(&found.filesystem_type()))
+}
+
 /// Runs `work` as long as [`expect`] passes. `needed` is for work that learns its size only after its start.
 pub(crate) async fn guard<T>(
     dirs: impl Fn() -> Vec<PathBuf> + Clone + Send + 'static,
@@ -69,16 +93,13 @@ pub(crate) async fn guard<T>(
 async fn look(dirs: impl Fn() -> Vec<PathBuf> + Send + 'static, needed: u64) -> Result<(), PostgresError> {
     let looked = tokio::task::spawn_blocking(move || {
         let dirs = dirs();
-        let may_compress = dirs
-            .iter()
-            .any(|dir| statfs(dir).is_ok_and(|found| COMPRESSING.contains(&found.filesystem_type())));
-        expect(&dirs, if may_compress { 0 } else { needed })
+        expect(&dirs, if dirs.iter().any(|dir| may_compress(dir)) { 0 } else { needed })
     });
     looked.await.unwrap_or(Ok(()))
 }
 
 /// The directories that a server or a copy writes to.
-pub(crate) fn places(data_dir: &std::path::Path) -> Vec<PathBuf> {
+pub(crate) fn places(data_dir: &Path) -> Vec<PathBuf> {
     let own = [data_dir.to_owned(), data_dir.join("pg_wal")];
     own.into_iter().chain(super::files::entries(data_dir.join("pg_tblspc"))).collect()
 }

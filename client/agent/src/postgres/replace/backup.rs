@@ -155,7 +155,7 @@ impl Server {
         })
     }
 
-    async fn open_backup<'a>(&self, dir: &'a Path) -> Result<Backup<'a>, PostgresError> {
+    pub(super) async fn open_backup<'a>(&self, dir: &'a Path) -> Result<Backup<'a>, PostgresError> {
         let server = Box::new(self.with_version(version_of(dir)?).await?);
         let cluster = inspect(&server, dir).await?;
         let control = server.tool("pg_controldata").env("TZ", "UTC").arg("-D").arg(dir).run().await?.stdout;

@@ -4,11 +4,12 @@ use std::time::UNIX_EPOCH;
 
 use regent_core::ids::Lsn;
 use regent_core::log::review::Difference;
-use regent_core::postgres::recovered::{ArchiveEnd, TimeTarget, Wal};
+use regent_core::postgres::recovered::{ArchiveEnd, Branch, TimeTarget, Wal};
 
 use super::archive::{begin_of, history_in};
 use super::backup::Backup;
 use super::journal::{self, Goal, Journal};
+use super::trace::Trace;
 use super::unfit;
 use crate::postgres::error::PostgresError;
 use crate::postgres::lsn::timeline_of_segment;
@@ -83,9 +84,10 @@ impl Backup<'_> {
         checkpoint: &str,
     ) -> Result<TimeTarget, PostgresError> {
         let history = history_in(self.dir, self.cluster.checkpoint_timeline);
-        // The last line is that of this recovery.
-        let earlier = history.lines().filter(|line| !line.is_empty()).rev().skip(1);
-        let (timelines, times): (Vec<u32>, Vec<&str>) = earlier.filter_map(branch).unzip();
+        let mut earlier: Vec<&str> = history.lines().filter(|line| !line.is_empty()).collect();
+        // The last entry is that of this recovery.
+        earlier.truncate(earlier.iter().rposition(|line| !line.starts_with('#')).unwrap_or(0));
+        let times: Vec<&str> = earlier.iter().filter_map(|line| Some(branch(line)?.1)).collect();
         let texts = [&[target, checkpoint, journal.last_commit.as_deref().unwrap_or(checkpoint)][..], &times]
             .concat();
         let micros = self.unix_micros(&texts).await?;
@@ -98,7 +100,7 @@ impl Backup<'_> {
             target: micros[0],
             backup: label.filter(|label| second.contains(label)).unwrap_or(second.end),
             last_commit: journal.last_commit.as_ref().map(|_| micros[2]),
-            branches: timelines.into_iter().zip(micros[3..].iter().copied()).collect(),
+            branches: branches(&earlier, &micros[3..], self.followed().end),
         })
     }
 
@@ -120,6 +122,30 @@ impl Backup<'_> {
             self.dir.display()
         ))
     }
+}
+
+/// The restores in a history that a recovery up to `end` has passed. `times` has one for each line that names a time.
+fn branches(history: &[&str], times: &[i64], end: Lsn) -> Vec<Branch> {
+    let mut times = times.iter().copied();
+    let mut found = Vec::new();
+    let mut untraced: Option<Branch> = None;
+    for line in history {
+        if let Some(Trace { timeline, fork, until }) = Trace::parse(line) {
+            let first_commit = untraced.take().and_then(|same| same.first_commit);
+            if fork < end {
+                found.push(Branch { timeline, first_commit, until: Some(until) });
+            }
+        } else {
+            found.extend(untraced);
+            untraced = branch(line).map(|(timeline, _)| Branch {
+                timeline,
+                first_commit: times.next(),
+                until: None,
+            });
+        }
+    }
+    found.extend(untraced);
+    found
 }
 
 /// Reads a line of a history such as `1 0/3000148 before 2026-11-23 14:00:01+00`.

@@ -1,6 +1,7 @@
 //! What the group has now, for the comparison with a backup.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures::future::join_all;
 use regent_core::ids::Lsn;
@@ -30,6 +31,8 @@ pub struct LiveGroup {
     pub former_systems: Vec<u64>,
     /// No promotion has made a higher one.
     pub timeline: u32,
+    /// The longest that its primary may hold.
+    pub lease: Duration,
     /// With the names of their instances.
     pub primary: Option<(String, Upstream)>,
     pub standbys: Vec<(String, Upstream)>,

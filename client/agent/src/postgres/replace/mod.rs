@@ -7,6 +7,7 @@ mod dropped;
 mod evidence;
 mod journal;
 mod live;
+mod trace;
 mod upgrade;
 pub(super) mod versions;
 
@@ -102,6 +103,7 @@ impl Server {
         &self,
         plan: &Plan,
         ticket: Revision,
+        group: &LiveGroup,
     ) -> Result<Database, PostgresError> {
         let _alone = self.changing.lock().await;
         let data_dir = self.data_dir().to_owned();
@@ -113,6 +115,9 @@ impl Server {
             lockfile::refuse_running(&dir)?;
             self.stop(Mode::Fast, STOP_PATIENCE).await?;
             self.ensure_unused().await?;
+            if let Plan::Restore { .. } = plan {
+                Box::pin(self.trace_restore(&dir, group.lease)).await?;
+            }
             let place = data_dir.clone();
             if let Some(aside) = off_thread(move || place::put_in_place(&dir, &place)).await? {
                 tracing::warn!(

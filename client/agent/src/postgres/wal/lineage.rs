@@ -62,10 +62,18 @@ impl Server {
         upstream: &Upstream,
         timeline: u32,
     ) -> Result<Lineage, PostgresError> {
+        Ok(parse(timeline, &self.history_at(upstream, timeline).await?))
+    }
+
+    pub(crate) async fn history_at(
+        &self,
+        upstream: &Upstream,
+        timeline: u32,
+    ) -> Result<String, PostgresError> {
         let name = history_name(timeline);
         let question =
             format!("select convert_from(pg_read_binary_file('pg_wal/{name}', 0, 1000000, true), 'UTF8')");
-        Ok(parse(timeline, &self.query_upstream(upstream, &question).await?))
+        self.query_upstream(upstream, &question).await
     }
 
     /// Compares the beginning of a timeline here and on the upstream. `None` if either side no longer has it.
@@ -128,7 +136,7 @@ impl Server {
         Ok(timeline == 1 || self.marks_same(upstream, timeline, begin).await? == Some(true))
     }
 
-    pub(super) async fn local_history(&self, timeline: u32) -> Result<String, PostgresError> {
+    pub(crate) async fn local_history(&self, timeline: u32) -> Result<String, PostgresError> {
         let path = self.pg_wal().join(history_name(timeline));
         files::off_thread(move || match std::fs::read_to_string(&path) {
             Ok(text) => Ok(text),

@@ -94,16 +94,17 @@ impl Server {
     /// WAL.
     ///
     /// If there is no room, or the upstream does not answer, it fails and keeps nothing. WAL that cannot be read is
-    /// kept all the same, and counts as at least one commit.
+    /// kept all the same, and counts as at least one commit. `logged` is as for [`Server::rewind_from`].
     pub async fn keep_lost_wal(
         &self,
         upstream: &Upstream,
         lost: &Path,
         epoch: u64,
+        logged: Option<u32>,
     ) -> Result<Option<KeptTail>, PostgresError> {
         lockfile::refuse_running(self.data_dir())?;
         let mut wal = LostWal::default();
-        Box::pin(self.find_lost_wal(upstream, &mut wal)).await?;
+        Box::pin(self.find_lost_wal(upstream, logged, &mut wal)).await?;
         if let Some(why) = &wal.uncertainty {
             tracing::warn!("not all lost commits can be counted: {why}");
         }
@@ -124,7 +125,12 @@ impl Server {
 
     /// Compares this server, which may be running, with a primary. If the future is dropped, `wal` has what was found
     /// until then.
-    pub async fn find_lost_wal(&self, upstream: &Upstream, wal: &mut LostWal) -> Result<(), PostgresError> {
+    pub async fn find_lost_wal(
+        &self,
+        upstream: &Upstream,
+        logged: Option<u32>,
+        wal: &mut LostWal,
+    ) -> Result<(), PostgresError> {
         let cluster = self.expect_cluster().await?;
         let facts = self.ask_primary(upstream).await?;
         // The rewind will refuse that, so no WAL gets lost.
@@ -132,6 +138,8 @@ impl Server {
             wal.uncertainty = Some("the primary has another database".to_owned());
             return Ok(());
         }
+        Box::pin(self.expect_no_unheard_restore(upstream, (cluster.timeline, facts.timeline), logged))
+            .await?;
         let (here, mut there) = self.lineages(upstream, &cluster, &facts).await?;
         let common = shared(&here, &there);
         if let Some((timeline, begin)) = here[..common].last().copied().filter(|(timeline, _)| *timeline > 1)
