@@ -5,7 +5,7 @@ use super::explain::OTHERS;
 use super::print::{Format, Outcome, Session};
 use futures::future::join_all;
 use regent_client::{Client, Error, ProblemKind};
-use regent_core::ids::{GENERATION, GroupName};
+use regent_core::ids::{GENERATION, GroupName, RegionName};
 use regent_proto::api::Overview;
 use regent_status::view::StatusView;
 use regent_status::words::{clean, span, time};
@@ -33,13 +33,44 @@ impl Nodes<'_> {
             problems::all(&first.status).iter().map(|problem| problem.kind).collect();
         let may_be_overruled =
             kinds.contains(&ProblemKind::ManualFailover) && kinds.contains(&ProblemKind::NodeUnreachable);
-        if (Gaps::of(&first) == Gaps::default() && !may_be_overruled) || self.each.len() == 1 {
+        let presumes_outage = problems::all(&first.status)
+            .iter()
+            .any(|problem| first.status.nodes.iter().any(|node| problem.presumes_down(&node.region)));
+        if (Gaps::of(&first) == Gaps::default() && !may_be_overruled && !presumes_outage)
+            || self.each.len() == 1
+        {
             return Ok(first);
         }
         let answers = join_all(self.each.iter().map(|node| timeout(OTHERS, node.overview(groups)))).await;
-        Ok(answers.into_iter().flatten().flatten().fold(first, |best, other| {
+        let answers: Vec<Overview> = answers.into_iter().flatten().flatten().collect();
+        let running: Vec<RegionName> = answers.iter().chain([&first]).filter_map(own_region).collect();
+        let mut best = answers.into_iter().fold(first, |best, other| {
             std::cmp::min_by_key(best, other, |one| (Reverse(one.status.term / GENERATION), Gaps::of(one)))
-        }))
+        });
+        for region in &running {
+            withdraw_failover(&mut best, region);
+        }
+        Ok(best)
+    }
+}
+
+fn own_region(Overview { status, .. }: &Overview) -> Option<RegionName> {
+    status.nodes.iter().find(|node| node.id == status.node).map(|node| node.region.clone())
+}
+
+/// `regent failover` refuses to give up a region that it reaches.
+fn withdraw_failover(Overview { status, .. }: &mut Overview, running: &RegionName) {
+    let of_groups = status.groups.iter_mut().flat_map(|group| &mut group.problems);
+    for problem in status.problems.iter_mut().chain(of_groups) {
+        if problem.presumes_down(running)
+            && let Some(advice) = problem.advice.clone()
+        {
+            *problem = problem.without_advice();
+            problem.text += &format!(
+                ". Region {running} is only cut off: repair the link, or stop its nodes before `{}`",
+                advice.line()
+            );
+        }
     }
 }
 

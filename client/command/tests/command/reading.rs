@@ -143,6 +143,25 @@ async fn one_cause_is_one_problem_with_the_next_command_first() {
 }
 
 #[tokio::test]
+async fn no_failover_is_advised_without_a_region_that_answers() {
+    let waiting = v1::Problem {
+        command: ["regent", "failover", "orders", "--lost-region", "us-west"].map(String::from).into(),
+        command_if: Some("us-west is down and not just cut off".into()),
+        ..caused("commits_wait", "orders", "unreachable")
+    };
+    let mut status = healthy();
+    status.problems = Some(v1::Problems::default());
+    status.groups[0].problems = Some(v1::Problems { problems: vec![waiting] });
+    let east = node_with(status).await;
+    let west = node_with(cut_off()).await;
+    assert_eq!(regent(&east, &["status", "-o", "json"]).await.json()["next_command"][1], "failover");
+    let both = [east.endpoint(), west.endpoint()].join(",");
+    let ran = regent_at(&both, &["status", "-o", "json"], PLAIN, "").await;
+    assert!(ran.out.contains("us-west is only cut off: repair the link"), "{}", ran.out);
+    assert!(ran.json()["next_command"].is_null());
+}
+
+#[tokio::test]
 async fn a_node_that_cannot_know_is_not_believed_over_one_that_does() {
     let problems = Some(v1::Problems { problems: vec![caused("node_without_data", "", "data")] });
     let informed = node_with(healthy()).await;

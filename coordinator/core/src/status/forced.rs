@@ -16,6 +16,8 @@ pub const FENCED: &str = "this node is fenced, because a failover was forced wit
 /// Forcing both sides would stop both when they meet.
 pub(super) const NOT_FORCED: &str = "nobody has forced a failover there";
 
+const DOWN: &str = "down and not just cut off";
+
 pub const UNFINISHED: &str = "a forced failover is unfinished";
 
 /// What a node knows of lost regions beyond the log.
@@ -59,8 +61,8 @@ fn giving_up(
     let names = regions.iter().map(|region| region.as_str()).collect::<Vec<_>>().join(" and ");
     let condition = match regions.len() {
         _ if !contact.pledged.is_empty() => format!("no client writes in {names} any more"),
-        1 => format!("{names} is down and not just cut off"),
-        _ => format!("{names} are down and not just cut off"),
+        1 => format!("{names} is {DOWN}"),
+        _ => format!("{names} are {DOWN}"),
     };
     Some(Advice::run(&command_without(group, &regions)).only_if(condition))
 }
@@ -129,6 +131,19 @@ pub fn unconfirmed_restart(sight: Sight<'_>, group: &GroupName) -> Problem {
         giving_up(sight.state, group, sight.contact, sight.reached).map(|advice| advice.only_if(NOT_FORCED));
     let problem = Problem::new(ProblemKind::RestartUnconfirmed, text).advising(advice);
     problem.about_node(sight.me).in_group(group).caused_by(UNREACHABLE)
+}
+
+impl Problem {
+    /// Whether its command is refused while a node of this region answers.
+    pub fn presumes_down(&self, region: &RegionName) -> bool {
+        self.advice.as_ref().is_some_and(|advice| {
+            advice.condition.as_ref().is_some_and(|condition| condition.contains(DOWN))
+                && advice
+                    .command
+                    .windows(2)
+                    .any(|pair| pair[0] == "--lost-region" && pair[1] == region.as_str())
+        })
+    }
 }
 
 impl State {

@@ -3,6 +3,7 @@
 use super::group::Look;
 use super::{Advice, Problem, ProblemKind, pause};
 use crate::log::repair::{Plan, Replacement, Stage};
+use crate::log::tags::never_promoted;
 
 impl Look<'_> {
     fn is_upgrading(&self) -> bool {
@@ -40,9 +41,10 @@ impl Look<'_> {
         let cancel = Advice::new(active.cancel_command(&group.name), None);
         let silent = active.awaited.iter().chain([&active.source]).find(|name| self.is_silent(name));
         let (text, advice) = match silent {
-            Some(name) if active.stage == Stage::Installing => {
-                (format!("{active}. Start the agent of {name}: {}", group.way_out_of_seal()), None)
-            }
+            Some(name) if active.stage == Stage::Installing => (
+                format!("{active}. Start the agent of {name}: {}", group.way_out_of_seal()),
+                self.restoring_again(),
+            ),
             Some(name) => (
                 format!("{active}. That goes on when the agent of {name} is back"),
                 self.with_leader(cancel.only_if(format!("you cannot start {name}"))),
@@ -57,14 +59,25 @@ impl Look<'_> {
         Some(Problem::new(ProblemKind::Replacing, text).advising(advice))
     }
 
-    /// For a restore that was given up after it had stopped the writes. It may have moved the backup by then.
+    /// For a restore that has stopped the writes, and was given up or has lost its source. It may have moved the backup.
     fn restoring_again(&self) -> Option<Advice> {
         let last = self.group.repairs.replacement.as_ref()?;
         let Plan::Restore { directory, .. } = &last.plan else { return None };
-        self.view.fresh(self.group, &last.source, self.sight.now)?;
-        let condition =
-            format!("{directory} on {} still has the backup, or you have unpacked it again", last.source);
-        self.with_leader(Advice::new(last.command(&self.group.name), Some(condition)))
+        let source = [&last.source].into_iter().chain(self.group.instances.keys()).find(|name| {
+            self.view.fresh(self.group, name, self.sight.now).is_some()
+                && !never_promoted(self.group, name)
+                && (**name == last.source || !self.group.lets_go_of(name))
+        })?;
+        let condition = if *source == last.source {
+            format!("{directory} on {source} still has the backup, or you have unpacked it again")
+        } else {
+            format!(
+                "{} stays lost, and you have unpacked the backup into {directory} on {source}",
+                last.source
+            )
+        };
+        let again = Replacement { source: source.clone(), ..Replacement::clone(last) };
+        self.with_leader(Advice::new(again.command(&self.group.name), Some(condition)))
     }
 
     pub fn paused(&self) -> Option<Problem> {

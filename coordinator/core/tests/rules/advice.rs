@@ -132,6 +132,7 @@ fn commits_that_wait_without_a_leader_get_a_way_out() {
         }
         assert!(!scene.says("would stop writes") && !scene.says("instance remove"));
         assert_eq!(scene.commands(), ["regent failover g --lost-region r2"]);
+        assert!(scene.problems().iter().any(|problem| problem.presumes_down(&region("r2"))));
         scene.give_up("r2");
         scene.group().succession.clear();
         assert_eq!(scene.commands(), ["regent group set g --policy degrade"]);
@@ -210,9 +211,13 @@ fn only_a_restore_ends_the_seal_of_a_restore() {
     assert!(
         scene.says("Start the agent of b") && !scene.says("regent failover") && scene.commands().is_empty()
     );
+    scene.reports.push(report_of("c"));
+    assert_eq!(scene.commands(), ["regent restore g c --from /backup"]);
     scene.group().instances.get_mut(&instance("b")).expect("the source").region = region("r5");
     scene.give_up("r5");
     scene.state.lineage.lost.clear();
+    assert!(scene.says("If b stays lost"));
+    assert_eq!(scene.commands(), ["regent restore g c --from /backup"]);
     scene.reports.push(report_of("b"));
     assert_eq!(scene.commands(), ["regent restore g b --from /backup"]);
 }
