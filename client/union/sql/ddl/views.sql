@@ -7,7 +7,7 @@ declare
     name text := regent.full_name((statement ->> 'view')::oid);
 begin
     if not (regent.has_format(3) and regent.acts_as_home()) then return false; end if;
-    perform regent.lock_schema();
+    perform regent.lock('regent.shared');
     if not regent.acts_as_home() then return false; end if;
     perform regent.send_change(regent.new_change('REFRESH MATERIALIZED VIEW ' || name) || jsonb_build_object(
         'function', 'fill_view', 'argument', jsonb_build_object('settings', statement -> 'settings', 'session',
