@@ -289,10 +289,11 @@ wrap_call(FmgrHookEventType event, FmgrInfo *function, Datum *argument)
 {
 	PGFunction	wrapper;
 
-	if (prev_hook)
-		prev_hook(event, function, argument);
+	/* First, so that the wrappers of other hooks go around it. */
 	if (event == FHET_START && is_untrusted(function->fn_oid))
 		function->fn_addr = call_untrusted;
+	if (prev_hook)
+		prev_hook(event, function, argument);
 	if (event != FHET_START || (plpgsql_handler && function->fn_addr != plpgsql_handler))
 		return;
 	wrapper = wrapper_of(function->fn_oid);

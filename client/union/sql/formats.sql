@@ -12,7 +12,7 @@ create or replace function regent.all_read(wanted int) returns boolean language 
     from regent.membership as m
 $$;
 
-create or replace function regent.enter_format_3() returns void language plpgsql as $$
+create or replace function regent.enter_third_format() returns void language plpgsql as $$
 begin
     update regent.membership set format = 3, readable_format = 3;
     perform regent.separate_numbers();
@@ -30,6 +30,6 @@ begin
     update regent.membership set readable_format = greatest(readable, format) where readable_format <> greatest(readable, format);
     -- A region that acknowledges batches has heard from all that they are ready, and sends nothing else any more.
     if regent.all_read(2) or exists (select from regent.neighbor) then perform regent.switch_to_batches(); end if;
-    if former < 3 and regent.all_read(3) then perform regent.enter_format_3(); end if;
+    if former < 3 and regent.all_read(3) then perform regent.enter_third_format(); end if;
     return regent.has_format(former + 1);
 end $$;
