@@ -52,7 +52,6 @@ fn a_lost_region_is_replaced_by_command_and_comes_back() {
 }
 
 #[test]
-#[ignore = "takes half a minute"]
 fn a_region_that_kept_running_is_fenced_on_contact() {
     replace_a_running_region(Nodes::TwoInEast);
 }

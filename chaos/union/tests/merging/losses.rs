@@ -15,6 +15,11 @@ async fn a_written_value_stays_or_is_overwritten_by_a_client_that_saw_it_or_is_r
     account_for_values(Kind::Recommended).await;
 }
 
+#[tokio::test]
+async fn the_same_holds_for_a_plain_table() {
+    account_for_values(Kind::Plain).await;
+}
+
 /// Only single states can overtake each other.
 #[tokio::test]
 async fn the_same_holds_in_format_1() {
