@@ -59,7 +59,8 @@ begin
     shadow.vector := shadow.vector || jsonb_build_object(writer, event);
     shadow.events[1] := shadow.events[1] + added;
     shadow.records[1] := regent.write_counter(shadow.records[1], shadow.events[1] - regent.total(shadow.records[1]), writer, event);
-    perform regent.send_{{n}}(regent.store_{{n}}(texts, shadow), writer);
+    -- `d` marks a delete, for its record if the table is gone when it arrives.
+    perform regent.send_{{n}}(regent.store_{{n}}(texts, shadow) || case when added < 0 then jsonb '{"d": true}' else '{}' end, writer);
 end {{quote}};
 
 create or replace function regent.handle_{{n}}(operation text, old {{table}}, new {{table}}, written_by xid, place tid) returns void language plpgsql {{as_owner}}

@@ -64,6 +64,8 @@ begin
             when atthasmissing and typdelim = ',' and not exists (select from pg_index where indrelid = attrelid and attnum = any (indkey))
                 then jsonb_build_object('missing', attmissingval::text)
             when expression !~ '^NULL::' then jsonb_build_object('expression', expression, 'is_repeatable', false)
+            -- A domain may forbid the null in a late row.
+            when typtype = 'd' then '{"labels": {}}'
             else '{}' end
         from pg_attribute join pg_type t on t.oid = atttypid left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum),
             coalesce(pg_get_expr(adbin, adrelid), pg_get_expr(typdefaultbin, 0),

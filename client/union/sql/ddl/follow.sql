@@ -31,7 +31,7 @@ declare
 begin
     for number, ending in select key, value from jsonb_each(change -> 'ended') loop
         perform regent.lock_table(ending ->> 'name');
-        if ending ->> 'fate' <> 'local' then perform regent.note_unseen(number, change -> 'seen'); end if;
+        perform regent.note_unseen(number, change -> 'seen');
         insert into regent.table_version values (number, (change -> 'version')::int, null, ending);
         delete from regent.waiting where table_number = number;
         perform regent.unshare(number);

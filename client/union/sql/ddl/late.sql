@@ -79,10 +79,8 @@ returns void language sql as $$
 $$;
 
 -- Without a key, other copies of a deleted row may be left.
-create or replace function regent.is_late_delete(late regent.late_write, key_columns text[]) returns boolean
-language sql immutable as $$
-    select late.state -> 'x' = late.state -> 'v'
-        or (late.state -> 'row') - key_columns = '{}' and (late.state -> 'r' -> 0 -> late.writer -> 1 < '0') is true
+create or replace function regent.is_delete(state jsonb) returns boolean language sql immutable as $$
+    select state -> 'x' = state -> 'v' or state ? 'd'
 $$;
 
 -- A deleted row is still there if its partition has become a table of its own.
@@ -105,7 +103,7 @@ declare
     changes jsonb[] := regent.changes_since(late.table_number, late.state);
     ending jsonb := changes[cardinality(changes)];
     successor regclass := case when ending ->> 'fate' = 'replaced' then to_regclass(ending ->> 'name') end;
-    is_delete boolean := regent.is_late_delete(late, regent.texts_in(ending -> 'key'));
+    is_delete boolean := regent.is_delete(late.state);
     written jsonb := late.state -> 'row';
 begin
     -- The rows of a local table stay in their region, which records them if the table is shared again.
@@ -140,7 +138,7 @@ begin
         format('column %s was dropped meanwhile', array_to_string(names, ', ')))
     from regent.dropped_writes(late, translated.lost) as names where names is not null;
     perform regent.restamp(shared, key, translated.computed);
-    if regent.is_late_delete(late, shared.key_columns) then perform regent.answer_detached(late); end if;
+    if regent.is_delete(late.state) then perform regent.answer_detached(late); end if;
     return true;
 end $$;
 
@@ -170,7 +168,7 @@ begin
             when others then
                 -- This must not stop the applier.
                 perform regent.record_late(late, name, key_columns, late.state -> 'row',
-                    case when regent.is_late_delete(late, key_columns) then 'delete' else 'update' end, null, 'it cannot be translated: ' || sqlerrm)
+                    case when regent.is_delete(late.state) then 'delete' else 'update' end, null, 'it cannot be translated: ' || sqlerrm)
                 from regent.shared where number = late.table_number;
                 delete from regent.late_write where id = late.id;
         end;

@@ -16,6 +16,7 @@ begin
     where k.oid = saved.oid and saved.contype = 'c' and anything.contypid = 'regent.anything'::regtype;
     update pg_attribute set attnotnull = are_on from unnest(constraints)
     where contype = 'n' and (attrelid, attnum) = (conrelid, conkey[1]);
+    update pg_type t set typnotnull = are_on from unnest(constraints) where contype = 'n' and t.oid = contypid;
     -- A session reads a table's checks again after a change of any column, and a domain's when it plans again.
     update pg_attribute set attnum = attnum from unnest(constraints)
     where contype = 'c' and (attrelid, attname) = (conrelid, 'ctid');
@@ -31,6 +32,17 @@ begin
     perform regent.switch_constraints(constraints, true);
 end $$;
 
+-- By the names that errors give them. NOT NULL has the empty name, and before PostgreSQL 17 no row of its own.
+create or replace function regent.domain_constraints(names name[]) returns pg_constraint[] language plpgsql stable as $$
+begin
+    if names = '{}' then return '{}'; end if;
+    return array(
+        select k from pg_constraint k where conname = any (names) and contypid <> 0
+        union all
+        select jsonb_populate_record(null::pg_constraint, jsonb_build_object('contype', 'n', 'contypid', oid))
+        from pg_type where typnotnull and '' = any (names));
+end $$;
+
 -- Runs a query that reads stored values from their texts. Their domains have checked them when they were written, and
 -- merging makes no new ones. The query must catch the errors of whatever it wants to have checked.
 create or replace function regent.with_stored_values(query text) returns text language plpgsql as $$
@@ -41,9 +53,8 @@ declare
 begin
     loop
         begin
-            return regent.run_without(array(select k from pg_constraint k where conname = any (names) and contypid <> 0),
-                query, null);
-        exception when check_violation then
+            return regent.run_without(regent.domain_constraints(names), query, null);
+        exception when check_violation or not_null_violation then
             get stacked diagnostics violated = constraint_name, domain_name = pg_datatype_name;
             if domain_name = '' or violated = any (names) then raise; end if;
             names := names || violated;
