@@ -2,16 +2,18 @@
 
 create or replace function regent.run_statement(change jsonb) returns void language plpgsql as $$
 begin
-    -- Home lists every word that is the name of a role, so the statement may not need them.
-    if regent.missing_roles(change -> 'roles') <> '{}' then
-        begin
-            perform regent.run_in_session(change);
-            return;
-        exception when undefined_object then
-            perform regent.create_missing_roles(change -> 'roles');
-        end;
+    if regent.missing_roles(change -> 'roles') = '{}'
+        and not exists (select from regent.missing_memberships(change -> 'roles'))
+    then
+        perform regent.run_in_session(change);
+        return;
     end if;
-    perform regent.run_in_session(change);
+    -- Home lists every word that is the name of a role, so the statement may not need them.
+    begin
+        perform regent.run_in_session(change);
+    exception when undefined_object or undefined_table or invalid_schema_name or insufficient_privilege then
+        perform regent.run_with_roles(change);
+    end;
 end $$;
 
 -- Takes a row out of its table. It comes back as a misfit, if it fits or when home has answered.

@@ -34,20 +34,37 @@ create or replace function regent.missing_roles(roles jsonb) returns text[] lang
     select array(select name from jsonb_object_keys(roles) as name where to_regrole(quote_ident(name)) is null)
 $$;
 
--- Without LOGIN: a grant by any role must not open this server to another one.
-create or replace function regent.create_missing_roles(roles jsonb) returns void language plpgsql as $$
+create or replace function regent.missing_memberships(roles jsonb) returns table (member text, parent text, options jsonb)
+language sql stable as $$
+    select name, parent, options
+    from jsonb_each(roles) as role (name, facts), jsonb_each(facts -> 'member_of') as membership (parent, options)
+    where to_regrole(quote_ident(parent)) is not null and not exists (
+        select from pg_auth_members m
+        where (m.member, roleid) = (to_regrole(quote_ident(name)), to_regrole(quote_ident(parent))))
+$$;
+
+-- Runs a statement with home's roles. A grant by any role must not open this server to another one. So new roles cannot log
+-- in, and existing ones keep their new memberships only for the statement.
+create or replace function regent.run_with_roles(change jsonb) returns void language plpgsql as $$
 declare
+    roles jsonb := change -> 'roles';
     missing text[] := regent.missing_roles(roles);
+    lent jsonb;
 begin
     perform regent.run_locally(format('create role %I nologin %s', name, roles -> name ->> 'attributes'))
     from unnest(missing) as name;
+    select jsonb_agg(m) into lent from regent.missing_memberships(roles) m where member <> all (missing);
     perform regent.run_locally(format('grant %I to %I %s', parent, member, case
         when options ? 'set_option' and current_setting('server_version_num')::int >= 160000 then format(
             'with admin %s, inherit %s, set %s', options -> 'admin_option', options -> 'inherit_option', options -> 'set_option')
         when options -> 'admin_option' = 'true' then 'with admin option' end))
-    from jsonb_each(roles) as role (member, facts), jsonb_each(facts -> 'member_of') as membership (parent, options)
-    where array[member, parent] && missing and to_regrole(quote_ident(parent)) is not null;
-    raise log 'created the roles % without LOGIN, because a schema change of the union needs them', missing;
+    from regent.missing_memberships(roles);
+    perform regent.run_in_session(change);
+    perform regent.run_locally(format('revoke %I from %I', parent, member))
+    from jsonb_to_recordset(lent) as membership (member text, parent text)
+    where to_regrole(quote_ident(member)) is not null and to_regrole(quote_ident(parent)) is not null;
+    raise log 'a schema change needed roles of home. Created without LOGIN: %. Memberships lent: %',
+        missing, coalesce(lent, '[]');
 end $$;
 
 -- `place` is {"role": a name or null for all, "is_in_database"}.

@@ -55,7 +55,10 @@ begin
     if statement ->> 'tag' = 'CREATE MATERIALIZED VIEW' then
         perform regent.require_upgraded_union('a materialized view that reads another one')
         from pg_class where oid = any (read) and relkind = 'm' and oid <> (statement ->> 'created')::oid;
-    elsif statement -> 'tables' <> '[]' then
+    elsif statement -> 'tables' <> '[]' or exists (
+        select from regent.shared
+        where regent.columns_using(to_regclass(name), regent.texts_in(statement -> 'types')::oid[]) <> '{}')
+    then
         -- PostgreSQL reads the other table of a foreign key to validate it.
         perform regent.refuse_statement(format('a change of a shared table whose functions read the local rows of %s', relation),
             'Each region has other rows there. Add a column, and fill it with UPDATE.')
@@ -110,11 +113,25 @@ begin
     if statement -> 'defined_function' <> '0' then
         return (select jsonb_build_object('function', oid::regprocedure, 'entries', proconfig)
             from pg_proc where oid = (statement ->> 'defined_function')::oid);
+    elsif name in ('role', 'session_authorization') and not statement ? 'stored_for' then
+        perform regent.refuse_statement('a default role for all users',
+            'The sessions that replicate would take it too. Use ALTER ROLE ... SET role for each user.')
+        from regent.defaults_at(place), pg_options_to_table(setconfig) where option_name = name;
     end if;
     return (
         select place || jsonb_build_object('name', name, 'kept', jsonb_agg(option_name),
             'value', min(option_value) filter (where lower(option_name) = name))
         from regent.defaults_at(place), pg_options_to_table(setconfig));
+end $$;
+
+-- Whether a word such as 'today' has become a time in the statement's objects. In a string, it is still there.
+create or replace function regent.has_frozen_time(statement jsonb) returns boolean language plpgsql as $$
+begin
+    return statement -> 'computes_bound' = 'true' or (
+        select bool_or(facts::text ~ '\d{4}-\d\d-\d\d|\d\d:\d\d')
+            and not bool_or(facts::text ~* '''[^''"]*\m(now|today|tomorrow|yesterday)\M')
+        from jsonb_to_recordset(statement -> 'objects') as object (catalog oid, id oid),
+            regent.object_facts(catalog, id) as facts);
 end $$;
 
 -- The field `session` of a change. Only a region in format 3 would heed it.
@@ -127,7 +144,7 @@ declare
 begin
     perform regent.require_upgraded_union(format('a statement that reads the setting %s', name))
     from jsonb_object_keys(statement -> 'read_settings') as name;
-    if freezes_clock and statement ->> 'tag' !~ 'FUNCTION|PROCEDURE' then
+    if freezes_clock and not regent.has_format(3) and regent.has_frozen_time(statement) then
         perform regent.require_upgraded_union('a computed partition bound, or a time such as ''now''');
     end if;
     return case when regent.has_format(3) then jsonb_build_object(

@@ -16,7 +16,8 @@ begin
     return true;
 end $$;
 
--- This view and those that it reads, as far as they are not populated, the innermost first.
+-- This view and those that it reads, as far as they are not populated, the innermost first. Another owner's code
+-- must not run with the settings of this one.
 create or replace function regent.views_to_fill(wanted regclass) returns setof regclass language sql stable as $$
     with recursive sources (relation, depth) as (
         select wanted::oid, 0
@@ -26,7 +27,7 @@ create or replace function regent.views_to_fill(wanted regclass) returns setof r
         -- Views can form a cycle.
         where refobjid <> relation and depth < 100
     )
-    select relation from sources join pg_class on oid = relation where not relispopulated
+    select relation from sources join pg_class on oid = relation where not relispopulated and relowner = regent.owner_of(wanted)
     group by relation order by max(depth) desc
 $$;
 
