@@ -306,8 +306,12 @@ ddl_ProcessUtility(PlannedStmt *pstmt, const char *source, bool readOnlyTree, Pr
 void
 seal_schema_changes(void)
 {
-	if (has_changed_schema() && is_tracked())
-		call_as_replica("select regent.seal()", "", "");
+	if (!has_changed_schema() || !is_tracked())
+		return;
+	/* Revision 5 lacks the check. */
+	if (OidIsValid(get_relname_relid("former_rights", get_namespace_oid("regent", true))))
+		call_as_replica("select regent.check_rights()", "", "");
+	call_as_replica("select regent.seal()", "", "");
 }
 
 void

@@ -33,6 +33,9 @@ extern int	use_safe_path(void);
 extern bool is_union_schema(Oid schema);
 extern Oid	relation_owner(Oid relation);
 
+/* Unlike pg_class_aclcheck(), it leaves out what the predefined roles imply. */
+extern bool is_granted(Oid relation, Oid role, AclMode privileges);
+
 /* InvalidOid for any other relation. */
 extern Oid	table_of_shadow(Oid relation);
 

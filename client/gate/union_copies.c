@@ -28,17 +28,20 @@
 
 static ExecutorCheckPerms_hook_type prev_check = NULL;
 
-/* Unlike pg_class_aclcheck(), it leaves out what the predefined roles imply. */
-static bool
+bool
 is_granted(Oid relation, Oid role, AclMode privileges)
 {
 	HeapTuple	tuple = SearchSysCache1(RELOID, ObjectIdGetDatum(relation));
-	Oid			owner = ((Form_pg_class) GETSTRUCT(tuple))->relowner;
 	bool		is_null;
-	Datum		list = SysCacheGetAttr(RELOID, tuple, Anum_pg_class_relacl, &is_null);
-	Acl		   *acl = is_null ? acldefault(OBJECT_TABLE, owner) : DatumGetAclP(list);
-	AclMode		granted = aclmask(acl, role, owner, privileges, ACLMASK_ALL);
+	Oid			owner;
+	Datum		list;
+	AclMode		granted;
 
+	if (!HeapTupleIsValid(tuple))
+		return false;
+	owner = ((Form_pg_class) GETSTRUCT(tuple))->relowner;
+	list = SysCacheGetAttr(RELOID, tuple, Anum_pg_class_relacl, &is_null);
+	granted = aclmask(is_null ? acldefault(OBJECT_TABLE, owner) : DatumGetAclP(list), role, owner, privileges, ACLMASK_ALL);
 	ReleaseSysCache(tuple);
 	return granted == privileges;
 }

@@ -10,11 +10,13 @@
  */
 #include "postgres.h"
 
+#include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "catalog/objectaccess.h"
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
+#include "catalog/pg_type.h"
 #include "commands/copy.h"
 #include "executor/functions.h"
 #include "miscadmin.h"
@@ -163,6 +165,22 @@ only_computes(Oid function)
 		(func_volatile(function) == PROVOLATILE_STABLE && func_parallel(function) == PROPARALLEL_SAFE);
 }
 
+/* Whether an ordinary role can have written a check.  Each table has a type too. */
+static bool
+has_untrusted_type(void)
+{
+	Relation	catalog = table_open(TypeRelationId, AccessShareLock);
+	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	bool		is_found = false;
+	HeapTuple	tuple;
+
+	while (!is_found && (tuple = systable_getnext(scan)))
+		is_found = !superuser_arg(((Form_pg_type) GETSTRUCT(tuple))->typowner);
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	return is_found;
+}
+
 /* The check of a domain can also call a built-in function, which has no ordinary owner to run as. */
 static void
 guard_object_access(ObjectAccessType access, Oid catalog, Oid object, int part, void *argument)
@@ -171,7 +189,7 @@ guard_object_access(ObjectAccessType access, Oid catalog, Oid object, int part, 
 		prev_object_access(access, catalog, object, part, argument);
 	if (access != OAT_FUNCTION_EXECUTE || scope.guard != GUARD_DEFINITION || !is_guarded())
 		return;
-	if (!is_untrusted(object) && !only_computes(object))
+	if (!is_untrusted(object) && !only_computes(object) && has_untrusted_type())
 		ereport(ERROR,
 				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 				 errmsg("copying the schema would call function %s as a superuser", format_procedure(object)),

@@ -106,7 +106,7 @@ prepared_owner(const char *clause)
 	Oid			owner = relation_owner(DatumGetObjectId(DirectFunctionCall1(regclassin, CStringGetDatum(table))));
 	Oid			shadow = get_relname_relid(psprintf("shadow_%ld", number), get_namespace_oid("regent", false));
 
-	if (number != 0 && pg_class_aclcheck(shadow, owner, ACL_UPDATE) != ACLCHECK_OK)
+	if (OidIsValid(shadow) && !superuser_arg(owner) && !is_granted(shadow, owner, ACL_UPDATE))
 	{
 		SPI_connect();
 		SPI_execute(psprintf("select regent.grant_rights(%ld)", number), false, 0);

@@ -34,8 +34,10 @@ begin
         union all
         select regent.home_hazards(relation, checked) where checked <> '{}'
         union all
+        -- A dump names a table's owner long before it grants the types and functions.
         select hazard from regent.missing_rights(array[relation]) as missing (_, hazard)
-        where relation = any (checked) or regent.applies_as_owner(relation) or regent.has_format(3) and not regent.is_shared(relation)
+        where (is_basic or not regent.tracks_schema())
+            and (relation = any (checked) or regent.applies_as_owner(relation) or regent.has_format(3) and not regent.is_shared(relation))
         union all
         select format('sequence %s of column %I gives the same numbers in all regions: use bigint with INCREMENT BY 1', serials.name, column_name)
         from regent.shared, regent.serials(relation) where shared.name = (select regent.full_name(relation)) and not sequences ? serials.name

@@ -55,7 +55,7 @@ begin
             select coalesce(jsonb_object_agg(indexrelid, relname), '{}') from pg_index join pg_class on oid = indexrelid
             where indisunique and (indexrelid = any (targets) or indrelid = any (targets))),
         'sequences', case when tag in ('ALTER SEQUENCE', 'ALTER TABLE') then regent.alterable_sequences(targets) end,
-        'invalid_indexes', regent.invalid_indexes(),
+        'invalid_indexes', regent.invalid_indexes(), 'missing_rights', regent.rights_before(tag),
         'local_partitions', array(select unnest(regent.relations(to_regclass(name)))::oid from regent.membership, unnest(local_tables) as name));
     if regent.is_home() then perform regent.hold_targets(statement); end if;
     -- The functions would prevent a drop, and the triggers an attachment. A role without the right fails before it locks anything.
@@ -83,9 +83,8 @@ declare
 begin
     return array(
         select number from regent.shared s where case
-            when number = any ((select regent.tables_with_changed_rights(tag))::int[]) then true
             when statement -> 'retexted' @> to_jsonb(number) then true
-            when tag in ('GRANT', 'REVOKE') then false
+            when tag in ('GRANT', 'REVOKE') then tag = 'GRANT' and hazards <> '{}'
             when tag in ('ALTER SCHEMA', 'ALTER EXTENSION', 'ALTER COLLATION', 'REASSIGN OWNED', 'DROP OWNED', 'DROP SCHEMA') then true
             when tag in ('ALTER TYPE', 'ALTER DOMAIN') then regent.table_change(s, statement) is not null
             else number = any (named) or to_regclass(name) is null end);
@@ -217,6 +216,7 @@ begin
     if statement -> 'is_concurrent' = 'true' and (statement -> 'targets' = '[]' or statement ->> 'tag' = 'CREATE INDEX' and statement -> 'created' = '0') then return; end if;
     if regent.is_home() then perform regent.lock('regent.shared'); end if;
     perform regent.require_home();
+    if statement -> 'missing_rights' <> 'null' then insert into regent.former_rights (missing) values (statement -> 'missing_rights'); end if;
     update regent.membership set local_tables = names where local_tables <> names;
     change := regent.new_change(btrim(statement ->> 'text', e' \t\r\n')) || regent.replay_of(statement)
         || jsonb_strip_nulls(jsonb_build_object('role', statement -> 'role', 'roles', statement -> 'roles'));

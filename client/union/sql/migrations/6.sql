@@ -92,3 +92,6 @@ alter table regent.pending_index add completed_at timestamptz, add is_postponed 
 alter table regent.schema_state add extra_settings jsonb not null default '{}';
 
 drop function if exists regent.usage_warnings;
+
+-- What regent.count_missing_rights gave before a transaction took its first privilege away. No row is ever committed.
+create table regent.former_rights (transaction xid8 primary key default pg_current_xact_id(), missing jsonb not null);

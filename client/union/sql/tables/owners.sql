@@ -1,7 +1,9 @@
 -- What an owner needs in order to apply rows, and how a table that a superuser applies passes to its owner.
 
 -- The privileges without which arriving rows of these tables would be stuck. What a function's body uses is not known.
-create or replace function regent.missing_rights(relations regclass[]) returns table (relation regclass, hazard text)
+-- `is_basic` marks those on the table and its schema, which even a schema change needs.
+create or replace function regent.missing_rights(relations regclass[])
+returns table (relation regclass, hazard text, is_basic boolean)
 language plpgsql stable set plan_cache_mode = force_generic_plan set enable_seqscan = off set jit = off as $$
 begin
     return query
@@ -30,30 +32,50 @@ begin
         ), schemas (id, owner, schema) as (
             table owned
             union all select id, owner, (select typnamespace from pg_type where oid = type) from types where is_named
-        ), missing (id, owner, what) as (
-            select id, owner, format('lacks the privilege %s: grant that, or give the table another owner', privilege)
+        ), missing (id, owner, what, is_on_table) as (
+            select id, owner, format('lacks the privilege %s: grant that, or give the table another owner', privilege), true
             from owned, unnest('{SELECT, INSERT, UPDATE, DELETE}'::text[]) as privilege
             where not has_table_privilege(owner, id, privilege)
             union
-            select id, owner, format('may not use schema %s: grant USAGE', schema::regnamespace)
+            select id, owner, format('may not use schema %s: grant USAGE', schema::regnamespace),
+                (id, owner, schema) in (table owned)
             from schemas where not has_schema_privilege(owner, schema, 'usage')
             union
-            select id, owner, format('may not call function %s: grant EXECUTE', refobjid::regprocedure)
+            select id, owner, format('may not call function %s: grant EXECUTE', refobjid::regprocedure), false
             from expressions, lateral (
                 select refobjid from pg_depend
                 where (classid, objid, refclassid) = (catalog, object, 'pg_proc'::regclass) offset 0
             ) as called where not has_function_privilege(owner, refobjid, 'execute')
         )
-        select id::regclass, format('its owner %s applies the rows of other regions, and %s', owner::regrole, what) from missing;
+        select id::regclass, format('its owner %s applies the rows of other regions, and %s', owner::regrole, what),
+            is_on_table from missing;
 end $$;
 
--- The shared tables whose hazards a statement may have changed by giving or taking a privilege.
-create or replace function regent.tables_with_changed_rights(tag text) returns int[] language plpgsql stable as $$
+-- {oid of a table: how many privileges its owner lacks}
+create or replace function regent.count_missing_rights() returns jsonb language plpgsql stable as $$
 begin
-    if tag !~ '^(GRANT|REVOKE|ALTER (ROLE|DATABASE|FUNCTION|ROUTINE|TYPE|DOMAIN)|DROP ROLE)' then return '{}'; end if;
-    return array(
-        select number from regent.shared where hazards <> '{}'
-            or tag <> 'GRANT' and to_regclass(name) in (select relation from regent.missing_rights(regent.checked_tables())));
+    return (
+        select coalesce(jsonb_object_agg(relation::oid, count), '{}')
+        from (select relation, count(*) from regent.missing_rights(regent.checked_tables()) group by relation) as counted);
+end $$;
+
+-- That count before a transaction's first statement that can take a privilege away. The gate of 1.0.0 would not check it.
+create or replace function regent.rights_before(tag text) returns jsonb language plpgsql stable as $$
+begin
+    if tag !~ '^(REVOKE|(GRANT|ALTER|DROP) ROLE|ALTER DATABASE|DROP OWNED)' then return null; end if;
+    if current_setting('regent.union_format', true) is null or exists (select from regent.former_rights) then return null; end if;
+    return regent.count_missing_rights();
+end $$;
+
+-- The gate calls it at the commit, because pg_dump and many migrations revoke all privileges and then grant some again.
+create or replace function regent.check_rights() returns void language plpgsql as $$
+declare
+    former jsonb;
+begin
+    delete from regent.former_rights returning missing into former;
+    if not found then return; end if;
+    perform regent.refuse_table(relation, array_agg(hazard order by hazard)) from regent.missing_rights(regent.checked_tables())
+    group by relation having count(*) > regent.number_in(former, relation::oid::text);
 end $$;
 
 -- Runs in every region. Where the owner lacks a privilege, the table stays as it is, and so does the note in the status.
