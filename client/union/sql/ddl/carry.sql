@@ -46,16 +46,15 @@ declare
     state jsonb := regent.carried_state(shared, texts, carrier);
     copies numeric := regent.total(coalesce(state -> 'r' -> 0, '{}'));
 begin
-    if added < 0 and copies <= 0 then return state is not null; end if;
-    if state is null or copies <= 0 and (state -> 'g')::int < regent.first_generation(shared.number) then
+    if added < 0 and state is null then return false; end if;
+    if state is null or added > 0 and copies <= 0 and (state -> 'g')::int < regent.first_generation(shared.number) then
         state := regent.empty_state(shared, texts, 1);
         copies := 0;
     end if;
     state := regent.with_event(state, carrier);
     perform regent.send_carried(shared, late, state || jsonb_build_object(
-        'x', case when added < 0 and copies = 1 then state -> 'v' end,
-        'r', array[regent.write_counter(state -> 'r' -> 0,
-            added - least(copies, 0), carrier, (state -> 'v' -> carrier)::bigint)]));
+        'x', case when copies + added <= 0 then state -> 'v' end,
+        'r', array[regent.write_counter(state -> 'r' -> 0, added, carrier, (state -> 'v' -> carrier)::bigint)]));
     return true;
 end $$;
 
@@ -172,7 +171,15 @@ begin
         update regent.former_row set generation = written
         where (table_number, hash) = (former.number, (step ->> 'hash')::bytea) and step ? 'after' and generation <> written;
     end if;
-    if not is_carried then perform regent.answer_ended(late); end if;
+    if is_carried then return; end if;
+    if step ->> 'kind' = 'unknown' then
+        perform regent.answer_ended(late);
+    else
+        late.state := late.state || jsonb_build_object('copy', step -> 'copy');
+        perform regent.record_late(late, shared.name, shared.key_columns, coalesce(step -> 'after', step -> 'before') -> 'row',
+            case when not step ? 'before' then 'insert' when step ? 'after' then 'write' else 'delete' end, null,
+            'the table has got a new key meanwhile, under which home has another row');
+    end if;
 end $$;
 
 -- Updates come first, then deletes, then inserts. A delete and an insert of the same present key make one step.

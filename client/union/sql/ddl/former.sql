@@ -237,7 +237,8 @@ begin
         select jsonb_build_object('kind', 'delete', 'before', known, 'seen', case when is_same_row then arrived else known end)
         from generate_series(1, deletes - staying)
         union all
-        select jsonb_build_object('kind', 'insert', 'after', joined) from generate_series(1, inserts - staying);
+        select jsonb_build_object('kind', 'insert', 'after', joined, 'copy', copy)
+        from generate_series(1, inserts - staying) as copy;
 end $$;
 
 -- Joins a late state into its former row, and returns the steps, each with the "hash" and "generation" of that row.
@@ -268,6 +269,13 @@ begin
     end if;
     if arrived -> 'x' = 'null' and (arrived -> 'g' < joined -> 'g' or regent.former_copies(former, shared, joined) = 0) then
         losses := array[jsonb_build_object('kind', 'row_deleted', 'lost', arrived -> 'row')];
+    end if;
+    -- Without a key, another region's update has made a new row of the deleted one. The new key says that it is the same.
+    if former.is_keyless and not shared.is_keyless and known is not null
+        and regent.total(joined -> 'r' -> 0) < least(regent.total(known -> 'r' -> 0), 0)
+        and regent.row_state(shared.number, arrived -> 'row') -> 'x' = 'null'
+    then
+        return next jsonb '{"kind": "unknown"}';
     end if;
     perform regent.note_losses(shared.number, arrived -> 'row', losses);
     insert into regent.former_row values (former.number, wanted, joined, cardinality(changes))

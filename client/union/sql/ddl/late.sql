@@ -112,7 +112,9 @@ begin
     perform regent.record_late(late, ending ->> 'name', coalesce(regent.key_columns(successor), regent.texts_in(ending -> 'key')), written,
         case when is_delete then 'delete' else 'write' end, null,
         case ending ->> 'fate' when 'dropped' then 'the table was dropped meanwhile' when 'local' then 'the table became local meanwhile'
-            else 'the key or the rules of the table were changed meanwhile' end);
+            else 'the key or the rules of the table were changed meanwhile' end
+        || case when ending ? 'successor' and late.table_number not in (select number from regent.former_table)
+            then '. Compare it with the table: an earlier primary of home may have applied it' else '' end);
 end $$;
 
 -- Returns false while a state of the row waits, which may bring values that this region has computed.
@@ -159,7 +161,7 @@ declare
     deadline timestamptz := clock_timestamp() + interval '200 ms';
 begin
     perform regent.carry_late_writes();
-    for late in select * from regent.late_write order by batch loop
+    for late in select * from regent.late_write where table_number not in (select number from regent.former_table) order by batch loop
         continue when not regent.lock('regent.applied', 'try share', late.table_number);
         begin
             if regent.answer_late_write(late) then delete from regent.late_write where id = late.id; end if;

@@ -32,7 +32,8 @@ begin
             -- From PostgreSQL 18 on, NOT NULL can be NOT VALID.
             and not exists (
                 select from pg_constraint
-                where conrelid = relation and contype = 'n' and not convalidated and regent.column_name(relation, conkey[1]) = any (names))
+                where conrelid = relation and contype = 'n' and not convalidated and regent.column_name(relation, conkey[1]) = any (names)
+                    and names is distinct from preferred)
         order by names = preferred desc, indisprimary desc, indnkeyatts, names collate "C" limit 1);
 end $$;
 

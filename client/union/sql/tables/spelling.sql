@@ -100,7 +100,7 @@ create or replace function regent.spelling_traits(shared regent.shared) returns 
 begin
     if regent.has_old_texts(shared) then return next 'old texts'; end if;
     return query
-        select case typtype when 'c' then regent.row_type_trait(oid) else 'names' end from pg_type
+        select case typtype when 'c' then regent.row_type_trait(oid) else 'names ' || typname end from pg_type
         where oid = any (array(select type from regent.column_types(shared.name::regclass)))
             and (typtype = 'c' or typnamespace = 'pg_catalog'::regnamespace and typname ~ '^(reg|aclitem)');
 end $$;
@@ -128,8 +128,17 @@ begin
             shared.number, regent.row_hash(shared)));
 end $$;
 
--- Adds what a statement has done to the texts of tables that it does not name: the changed row types to "types", those
--- tables to "retexted", and the ones that need a new number to "respelled".
+-- Whether a statement may have changed what a type like regclass prints.
+create or replace function regent.may_rename(statement jsonb, type text) returns boolean language sql immutable as $$
+    select (statement ->> 'tag' ~ '^DROP' or statement ->> 'tag' ~ '^ALTER' and statement ->> 'text' ~* '\m(rename|schema)\M')
+        and statement ->> 'tag' ~ case
+            when type in ('regconfig', 'regdictionary') then 'TEXT SEARCH|SCHEMA|EXTENSION|OWNED'
+            when type in ('regrole', 'aclitem') then 'ROLE'
+            else '' end
+$$;
+
+-- Adds what a statement has done to the texts of tables that it does not name: the types whose late values may no longer
+-- be readable to "types", their tables to "retexted", and the tables that need a new number to "respelled".
 create or replace function regent.with_spellings(statement jsonb) returns jsonb language plpgsql as $$
 declare
     types oid[];
@@ -137,21 +146,22 @@ declare
     recast int[];
     respelled int[];
 begin
-    select array_agg(type), array_agg(table_number) into types, tables
-    from regent.table_trait, cast(substring(trait from '^row type (\d+)') as oid) as type
-    where type is not null and trait <> regent.row_type_trait(type);
-    if statement ->> 'tag' = 'CREATE CAST' then
-        recast := array(select number from regent.shared where exists (select from regent.odd_spellings(name::regclass)));
-    end if;
-    if statement ->> 'tag' ~ '^DROP|CAST'
-        or statement ->> 'tag' ~ '^ALTER' and statement ->> 'text' ~* '\m(rename|schema|drop)\M'
-    then
+    select array_agg(coalesce(row_type, to_regtype(named)::oid)), array_agg(table_number) into types, tables
+    from regent.table_trait, cast(substring(trait from '^row type (\d+)') as oid) as row_type,
+        substring(trait from '^names (.*)') as named
+    where case
+        when row_type is not null then trait <> regent.row_type_trait(row_type)
+        -- A table without a key would be sent again, so a large one is read first.
+        when named is not null and regent.may_rename(statement, named) then (
+            select not is_keyless or pg_relation_size('regent.shadow_' || number) < 1000000 or regent.has_respelled_rows(s)
+            from regent.shared s where number = table_number) end;
+    if statement ->> 'tag' ~ 'CAST|^DROP (FUNCTION|ROUTINE)' then
+        recast := array(select table_number from regent.table_trait where trait = 'old texts') || array(
+            select number from regent.shared
+            where statement ->> 'tag' = 'CREATE CAST' and exists (select from regent.odd_spellings(name::regclass)));
         respelled := array(
-            select number from regent.shared s where case
-                when number = any (recast
-                    || array(select table_number from regent.table_trait where trait in ('names', 'old texts')))
-                then regent.has_respelled_rows(s) end);
+            select number from regent.shared s where case when number = any (recast) then regent.has_respelled_rows(s) end);
     end if;
     return statement || jsonb_build_object('types', regent.texts_in(statement -> 'types')::oid[] || types,
-        'retexted', tables || recast || respelled, 'respelled', respelled);
+        'retexted', tables || recast, 'respelled', respelled);
 end $$;
