@@ -79,10 +79,8 @@ returns void language sql as $$
 $$;
 
 -- Without a key, other copies of a deleted row may be left.
-create or replace function regent.is_late_delete(late regent.late_write, key_columns text[]) returns boolean
-language sql immutable as $$
-    select late.state -> 'x' = late.state -> 'v'
-        or (late.state -> 'row') - key_columns = '{}' and (late.state -> 'r' -> 0 -> late.writer -> 1 < '0') is true
+create or replace function regent.is_delete(state jsonb) returns boolean language sql immutable as $$
+    select state -> 'x' = state -> 'v' or state ? 'd'
 $$;
 
 -- A deleted row is still there if its partition has become a table of its own.
@@ -105,7 +103,7 @@ declare
     changes jsonb[] := regent.changes_since(late.table_number, late.state);
     ending jsonb := changes[cardinality(changes)];
     successor regclass := case when ending ->> 'fate' = 'replaced' then to_regclass(ending ->> 'name') end;
-    is_delete boolean := regent.is_late_delete(late, regent.texts_in(ending -> 'key'));
+    is_delete boolean := regent.is_delete(late.state);
     written jsonb := late.state -> 'row';
 begin
     -- The rows of a local table stay in their region, which records them if the table is shared again.
@@ -114,7 +112,9 @@ begin
     perform regent.record_late(late, ending ->> 'name', coalesce(regent.key_columns(successor), regent.texts_in(ending -> 'key')), written,
         case when is_delete then 'delete' else 'write' end, null,
         case ending ->> 'fate' when 'dropped' then 'the table was dropped meanwhile' when 'local' then 'the table became local meanwhile'
-            else 'the key or the rules of the table were changed meanwhile' end);
+            else 'the key or the rules of the table were changed meanwhile' end
+        || case when ending ? 'successor' and late.table_number not in (select number from regent.former_table)
+            then '. Compare it with the table: an earlier primary of home may have applied it' else '' end);
 end $$;
 
 -- Returns false while a state of the row waits, which may bring values that this region has computed.
@@ -140,7 +140,7 @@ begin
         format('column %s was dropped meanwhile', array_to_string(names, ', ')))
     from regent.dropped_writes(late, translated.lost) as names where names is not null;
     perform regent.restamp(shared, key, translated.computed);
-    if regent.is_late_delete(late, shared.key_columns) then perform regent.answer_detached(late); end if;
+    if regent.is_delete(late.state) then perform regent.answer_detached(late); end if;
     return true;
 end $$;
 
@@ -161,7 +161,7 @@ declare
     deadline timestamptz := clock_timestamp() + interval '200 ms';
 begin
     perform regent.carry_late_writes();
-    for late in select * from regent.late_write order by batch loop
+    for late in select * from regent.late_write where table_number not in (select number from regent.former_table) order by batch loop
         continue when not regent.lock('regent.applied', 'try share', late.table_number);
         begin
             if regent.answer_late_write(late) then delete from regent.late_write where id = late.id; end if;
@@ -170,7 +170,7 @@ begin
             when others then
                 -- This must not stop the applier.
                 perform regent.record_late(late, name, key_columns, late.state -> 'row',
-                    case when regent.is_late_delete(late, key_columns) then 'delete' else 'update' end, null, 'it cannot be translated: ' || sqlerrm)
+                    case when regent.is_delete(late.state) then 'delete' else 'update' end, null, 'it cannot be translated: ' || sqlerrm)
                 from regent.shared where number = late.table_number;
                 delete from regent.late_write where id = late.id;
         end;
