@@ -3,9 +3,10 @@
 use super::support::{Agent, Cluster, eventually, expect, led, patient};
 use nix::sys::signal::Signal;
 use regent_core::message::{Refusal, ToAgent};
+use regent_proto::v1::recovery_client::RecoveryClient;
 use regent_proto::v1::{
-    GetHistoryRequest, GroupStatus, RestartHow, RestartRequest, SetElectorateRequest, SwitchoverRequest,
-    TransferLeaderRequest,
+    FailoverRequest, GetHistoryRequest, GroupStatus, RestartHow, RestartRequest, SetElectorateRequest,
+    SwitchoverRequest, TransferLeaderRequest,
 };
 use std::time::Duration;
 
@@ -279,4 +280,24 @@ async fn a_node_explains_a_failover_alone_and_after_its_restart() {
     cluster.node(id).start();
     let after = eventually("the same explanation", || explained(&cluster, id)).await;
     assert_eq!((after.epoch, after.writable_us), (before.epoch, before.writable_us));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forced_failover_without_a_candidate_is_unfinished_and_no_internal_error() {
+    let mut cluster = Cluster::start().await;
+    cluster.create_group(QUICK).await;
+    let _agent = Agent::faithful(&cluster, "a");
+    cluster.until_everywhere("a lease", |group| group.leased).await;
+    cluster.node(1).kill();
+    cluster.node(2).kill();
+    let survivor = RecoveryClient::new(cluster.node(3).channel());
+    let request =
+        FailoverRequest { group: "g".into(), to: None, lost_regions: vec!["r1".into(), "r2".into()] };
+    survivor.clone().abandon_regions(patient(request.clone())).await.unwrap();
+    let status = eventually("a Raft leader", || async {
+        let status = survivor.clone().failover(patient(request.clone())).await.unwrap_err();
+        (status.code() != tonic::Code::Unavailable).then_some(status)
+    })
+    .await;
+    expect(&status, tonic::Code::Aborted, "no writes until a failover completes");
 }

@@ -76,7 +76,8 @@ impl Server {
         if logged.is_none_or(|logged| there <= logged) {
             return Ok(());
         }
-        let own = self.local_history(here).await?;
+        // Timeline 1 has no history, except for a trace that a standby may have fetched from this upstream.
+        let own = if here == 1 { String::new() } else { self.local_history(here).await? };
         let theirs = self.history_at(upstream, there).await?;
         if theirs.lines().any(|line| line.starts_with(PREFIX) && !own.contains(line)) {
             let what = "it was restored from a backup, so this instance keeps its data until the nodes order a copy. If \
