@@ -26,8 +26,10 @@
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
+#include "optimizer/optimizer.h"
 #include "optimizer/planner.h"
 #include "parser/parse_coerce.h"
+#include "parser/parse_type.h"
 #include "rewrite/rewriteHandler.h"
 #include "tcop/utility.h"
 #include "utils/acl.h"
@@ -259,6 +261,27 @@ needs_replacement(Node *node)
 	return false;
 }
 
+/* The call with the default arguments that the planner would add later, or the node itself. */
+static Node *
+with_defaults(Node *node)
+{
+	FuncExpr   *call = (FuncExpr *) node;
+	HeapTuple	tuple;
+	Form_pg_proc function;
+
+	if (!IsA(node, FuncExpr) || call->funcid < FirstNormalObjectId ||
+		!HeapTupleIsValid(tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(call->funcid))))
+		return node;
+	function = (Form_pg_proc) GETSTRUCT(tuple);
+	if (list_length(call->args) < function->pronargs)
+	{
+		call = copyObject(call);
+		call->args = expand_function_arguments(call->args, false, call->funcresulttype, tuple);
+	}
+	ReleaseSysCache(tuple);
+	return (Node *) call;
+}
+
 static bool
 has_call_to_replace(Node *node, void *context)
 {
@@ -266,7 +289,7 @@ has_call_to_replace(Node *node, void *context)
 		return false;
 	if (IsA(node, Query))
 		return query_tree_walker((Query *) node, has_call_to_replace, context, 0);
-	return needs_replacement(node) || expression_tree_walker(node, has_call_to_replace, context);
+	return needs_replacement(node) || expression_tree_walker(with_defaults(node), has_call_to_replace, context);
 }
 
 static Node *
@@ -288,7 +311,7 @@ replace_calls(Node *node, void *context)
 		return NULL;
 	if (IsA(node, Query))
 		return (Node *) query_tree_mutator((Query *) node, replace_calls, context, 0);
-	node = expression_tree_mutator(node, replace_calls, context);
+	node = expression_tree_mutator(with_defaults(node), replace_calls, context);
 	if (!needs_replacement(node))
 		return node;
 	if (IsA(node, NextValueExpr))
@@ -353,9 +376,12 @@ refuse_if_striped(Oid sequence)
 static bool
 check_default(Node *node, void *context)
 {
-	if (node && is_nextval(node))
-		refuse_if_striped(sequence_of(node));
-	return expression_tree_walker(node, check_default, context);
+	if (node == NULL)
+		return false;
+	/* Old dumps name the sequence as a text. */
+	if (is_nextval(node))
+		refuse_if_striped(sequence_of(estimate_expression_value(&(PlannerInfo) {.glob = makeNode(PlannerGlobal)}, node)));
+	return expression_tree_walker(with_defaults(node), check_default, context);
 }
 
 static void
@@ -395,6 +421,15 @@ check_raw_value(Node *node, void *context)
 	return raw_expression_tree_walker(node, check_raw_value, context);
 }
 
+static void
+check_type_default(TypeName *name)
+{
+	Oid			type = LookupTypeNameOid(NULL, name, true);
+
+	if (OidIsValid(type))
+		check_default(get_typdefault(type), NULL);
+}
+
 /* The default of a new column, and USING. */
 static void
 check_new_values(AlterTableStmt *alter)
@@ -408,6 +443,8 @@ check_new_values(AlterTableStmt *alter)
 
 		if (column == NULL || !IsA(column, ColumnDef))
 			continue;
+		if (lfirst_node(AlterTableCmd, command)->subtype == AT_AddColumn)
+			check_type_default(column->typeName);
 		check_raw_value(column->raw_default, NULL);
 		foreach(constraint, column->constraints)
 			check_raw_value(lfirst_node(Constraint, constraint)->raw_expr, NULL);

@@ -72,9 +72,9 @@ $$;
 
 create or replace function regent.pass_floors() returns void language plpgsql as $$
 begin
-    perform regent.skip_lost_numbers();
+    perform regent.skip_lost_numbers(), regent.pass_pending_numbers();
     -- Neither a trigger nor the gate of 1.0 notices when a client sets one of these.
-    if exists (select from regent.free_sequence) then perform regent.move_keys_on(); end if;
+    if not regent.has_format(3) and exists (select from regent.free_sequence) then perform regent.move_keys_on(); end if;
     perform count(regent.interleave(name, floor)) from (
         select name, max((view -> 'floors' ->> (table_number || ' ' || column_name))::bigint) as floor
         from regent.sequence_floor, regent.heard group by name
@@ -99,7 +99,8 @@ create or replace function regent.free_sequences() returns table (name text, mos
 begin
     return query select regent.full_name(seqrelid), last, seqincrement, case seqincrement
         when {{key_step}} then true
-        when 1 then last - {{key_room}}::numeric * {{key_step}} >= regent.highest_number(null, regent.full_name(seqrelid), null, false)
+        when 1 then last >= {{key_room}} * {{key_step}}
+            and last - {{key_room}}::numeric * {{key_step}} >= regent.highest_number(null, regent.full_name(seqrelid), null, false)
         else abs(seqincrement::numeric) <= regent.largest_increment()
             and last - {{key_room}}::numeric * {{key_step}} >= greatest(seqstart * sign(seqincrement::numeric), 0) end
     from regent.user_relations('{S}') as sequence join pg_sequence on seqrelid = sequence, regent.last_number(seqincrement, seqmin, seqmax) as last

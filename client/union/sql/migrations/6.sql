@@ -95,3 +95,7 @@ drop function if exists regent.usage_warnings;
 
 -- What regent.count_missing_rights gave before a transaction took its first privilege away. No row is ever committed.
 create table regent.former_rights (transaction xid8 primary key default pg_current_xact_id(), missing jsonb not null);
+
+-- Numbers that another region has announced, and that a locked sequence has yet to pass.
+create table regent.pending_number (sequence regclass not null, used numeric not null);
+alter table regent.pending_number replica identity full;

@@ -18,10 +18,14 @@ $$;
 
 create or replace function regent.number_problems() returns setof text language plpgsql as $$
 begin
-    -- Usually every sequence is interleaved, and this is all.
+    -- Usually every sequence is divided, and this is all.
     if not regent.shares_all() or not exists (
         select from pg_sequence as s inner join pg_class as c on s.seqrelid = c.oid
-        where s.seqincrement <> {{key_step}} and c.relnamespace <> 'regent'::regnamespace)
+        where s.seqincrement <> {{key_step}} and c.relnamespace <> 'regent'::regnamespace and c.relpersistence = 'p'
+            and not exists (select from pg_depend where (classid, objid) = (c.tableoid, c.oid) and deptype in ('a', 'i', 'e'))
+            and c.oid <> all (array(
+                select to_regclass(f.name) from regent.free_sequence as f
+                where regent.has_format(3) and to_regclass(f.name) is not null)))
     then
         return;
     end if;
@@ -81,11 +85,6 @@ begin
                 {{key_room}} * {{key_step}}, regent.largest_increment()))
         from regent.colliding_sequences() as c where c.name::regclass = made.seqrelid;
         if regent.is_striped(made.seqincrement) then perform regent.require_upgraded_union_for(made.seqrelid); end if;
-        -- pg_dump empties the path, and a dump of a union has this increment for every interleaved sequence.
-        if made.seqincrement = {{key_step}} and statement -> 'settings' ->> 'search_path' <> '' then
-            raise warning 'other regions give out the numbers between those of sequence %', made.seqrelid::regclass
-                using hint = 'If the application takes blocks of numbers, choose another increment than {{key_step}}.';
-        end if;
     end loop;
 end $$;
 
@@ -122,6 +121,13 @@ end $$;
 -- its future numbers.
 create or replace function regent.number_effects(statement jsonb) returns jsonb language plpgsql as $$
 begin
+    -- pg_dump empties the path, and a dump of a union has this increment for every interleaved sequence.
+    if statement ->> 'tag' ~ 'SEQUENCE|TABLE|SCHEMA' and statement ->> 'text' ~* '\mincrement\s+(by\s+)?{{key_step}}\M'
+        and statement -> 'settings' ->> 'search_path' <> ''
+    then
+        raise exception 'the increment {{key_step}} is reserved in a union, where other regions give out the numbers between'
+            using errcode = 'feature_not_supported', hint = 'Use 1 for single numbers, or another size for blocks.';
+    end if;
     if statement ->> 'tag' in ('CREATE SEQUENCE', 'CREATE SCHEMA') then perform regent.check_new_sequences(statement); end if;
     return (
         select jsonb_strip_nulls(jsonb_build_object('numbers', jsonb_object_agg(regent.full_name(sequence),

@@ -162,11 +162,24 @@ exception when sqlstate 'RG000' then
     null;
 end $$;
 
+-- The relations for which this session would have to wait, as behind an open migration.
+create or replace function regent.locked_relations() returns oid[] language sql as $$
+    select array(
+        select l.relation from pg_locks as l inner join pg_database as d on l.database = d.oid
+        where l.locktype = 'relation' and d.datname = current_database() group by l.relation
+        having bool_or(l.mode in ('ShareRowExclusiveLock', 'AccessExclusiveLock'))
+            and bool_and(l.pid is distinct from pg_backend_pid()))
+$$;
+
 -- Also corrects the sequences of a copy, and those that a client has set on a server with the gate of 1.0.
 create or replace function regent.move_keys_on() returns void language plpgsql as $$
+declare
+    locked oid[] := regent.locked_relations();
 begin
     perform regent.skip_lost_numbers();
-    perform regent.advance_sequence(s.sequence) from regent.shared_sequences() as s, regent.position_of(s.sequence) as p
+    perform regent.advance_sequence(s.sequence)
+    from (select * from regent.shared_sequences() where sequence <> all (locked) offset 0) as s,
+        regent.position_of(s.sequence) as p
     where p.latest <> regent.own_number(p.latest, p.increment) and not (p.latest = p.most and p.is_called);
 end $$;
 
@@ -177,9 +190,19 @@ create or replace function regent.announce_number(sequence regclass, used numeri
     where regent.has_format(3)
 $$;
 
+-- One that is locked waits for the agent's next beat, so that it holds no batch up.
+create or replace function regent.pass_pending_numbers() returns void language sql as $$
+    with taken as (
+        delete from regent.pending_number where sequence <> all ((select regent.locked_relations())::oid[]) returning *
+    )
+    select count(regent.advance_sequence(t.sequence, t.used))
+    from taken as t inner join pg_sequence as s on t.sequence = s.seqrelid
+$$;
+
 -- A region that has not switched to format 3 yet does not list its striped sequences.
 create or replace function regent.pass_announced(entries jsonb) returns void language sql as $$
-    select count(regent.advance_sequence(s.seqrelid, (entry -> 'used')::numeric))
+    insert into regent.pending_number select s.seqrelid, (entry -> 'used')::numeric
     from jsonb_array_elements(entries) as entry inner join pg_sequence as s on s.seqrelid = to_regclass(entry ->> 'sequence')
-    where regent.is_shared_sequence(s.seqrelid) or regent.is_striped(s.seqincrement) and not regent.has_format(3)
+    where regent.is_shared_sequence(s.seqrelid) or regent.is_striped(s.seqincrement) and not regent.has_format(3);
+    select regent.pass_pending_numbers();
 $$;
