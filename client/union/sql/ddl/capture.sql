@@ -221,6 +221,11 @@ begin
     change := regent.new_change(btrim(statement ->> 'text', e' \t\r\n')) || regent.replay_of(statement)
         || jsonb_strip_nulls(jsonb_build_object('role', statement -> 'role', 'roles', statement -> 'roles'));
     change := change || regent.reserved_names(statement) || regent.results_of(statement);
+    if statement ->> 'tag' = 'ALTER TABLE' and statement ->> 'text' ~* 'able\s+trigger\s+user\M'
+        and statement ->> 'text' !~* 'able\s+trigger\s+all\M' and regent.has_format(3)
+    then
+        change := change || '{"restores_triggers": true}';
+    end if;
     perform regent.follow_differences(change);
     perform regent.make_change(change || regent.number_effects(statement) || regent.effects(regent.with_spellings(statement)));
     perform regent.write_rows(number, attached, 'insert') from unnest(regent.tables_of(array[attached])) as number;

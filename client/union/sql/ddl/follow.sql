@@ -100,6 +100,14 @@ begin
     perform regent.follow_columns(shared, change), regent.translate_stored(shared, change);
 end $$;
 
+-- DISABLE TRIGGER USER and ENABLE TRIGGER USER mean the application's triggers, but PostgreSQL counts those of Regent too.
+create or replace function regent.restore_triggers(relation regclass) returns void language sql as $$
+    select count(regent.run_locally(format('alter table only %s enable %s trigger %I',
+        tgrelid::regclass, case tgname when 'regent_foreign_keys' then 'replica' end, tgname)))
+    from pg_trigger join pg_proc p on p.oid = tgfoid
+    where tgrelid = any (regent.relations(relation)) and pronamespace = 'regent'::regnamespace
+$$;
+
 create or replace function regent.follow_change(change jsonb) returns void language plpgsql as $$
 declare
     changed jsonb := change -> 'changed';
@@ -107,6 +115,9 @@ begin
     update regent.membership set local_tables = names from regent.texts_in(change -> 'local_tables') as names where local_tables <> names;
     perform regent.follow_names(s) from regent.shared s where changed ? number::text;
     perform regent.follow_numbers(change);
+    if change ? 'restores_triggers' then
+        perform regent.restore_triggers(name::regclass) from regent.shared where changed ? number::text;
+    end if;
     perform regent.begin_version(s, changed -> number::text, (change -> 'version')::int, change -> 'seen') from regent.shared s where changed -> number::text <> 'null';
     update regent.shared set rules = regent.remaining_rules(coalesce(change -> 'rules', rules), name::regclass, change -> 'renamed_indexes'),
         policy = coalesce(change -> 'policy', policy)
