@@ -204,6 +204,16 @@ begin
     end if;
 end $$;
 
+-- A foreign or unlogged table is not shared itself, so no other check sees it become the child of a shared one.
+create or replace function regent.check_parents(children oid[]) returns void language plpgsql as $$
+begin
+    perform regent.refuse_table(regent.root(inhparent), array[case when relispartition
+        then format('its partition %s is a foreign table: make it an ordinary one, or keep the whole table local', c.oid::regclass)
+        else regent.kind_refusal('{"kind": "inherited"}', true) end])
+    from pg_inherits join pg_class c on c.oid = inhrelid
+    where inhrelid = any (children) and case when relkind = 'f' or not relispartition then regent.is_shared(inhparent) end;
+end $$;
+
 create or replace function regent.after_statement(statement jsonb) returns void language plpgsql
 set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set lc_monetary = 'C' set array_nulls = on set xmloption = content
 set plan_cache_mode = force_generic_plan as $$
@@ -217,6 +227,8 @@ begin
     if regent.is_home() then perform regent.lock('regent.shared'); end if;
     perform regent.require_home();
     if statement -> 'missing_rights' <> 'null' then insert into regent.former_rights (missing) values (statement -> 'missing_rights'); end if;
+    perform regent.check_parents(regent.texts_in((statement -> 'targets') || (statement -> 'created'))::oid[]
+        || regent.relations((statement -> 'attached' ->> 0)::oid)::oid[]);
     update regent.membership set local_tables = names where local_tables <> names;
     change := regent.new_change(btrim(statement ->> 'text', e' \t\r\n')) || regent.replay_of(statement)
         || jsonb_strip_nulls(jsonb_build_object('role', statement -> 'role', 'roles', statement -> 'roles'));

@@ -4,12 +4,13 @@ use crate::server::Server;
 use regent_test_support::server::run;
 use std::collections::{BTreeMap, BTreeSet};
 
-const WITHOUT_LOCAL_OBJECTS: [&str; 5] = [
+const WITHOUT_LOCAL_OBJECTS: [&str; 6] = [
     "--exclude-schema=regent",
     "--no-publications",
     "--no-subscriptions",
     "--no-unlogged-table-data",
     "--no-blobs",
+    "--no-tablespaces",
 ];
 /// Parts of the headings of local entries for which pg_dump has no option.
 const LOCAL_ENTRIES: [&str; 3] = ["EVENT TRIGGER", "Type: SEQUENCE SET;", "Type: MATERIALIZED VIEW DATA;"];
@@ -30,7 +31,11 @@ impl Dump {
                 heading = line;
             } else if is_in_copy || !is_ignored(line) {
                 entries.entry(heading.to_owned()).or_default().push(line.to_owned());
-                is_in_copy = heading.starts_with("-- Data") && line != "\\.";
+                is_in_copy = if is_in_copy {
+                    line != "\\."
+                } else {
+                    heading.starts_with("-- Data") && line.starts_with("COPY ")
+                };
             }
         }
         entries.retain(|heading, _| !LOCAL_ENTRIES.iter().any(|local| heading.contains(local)));

@@ -26,7 +26,7 @@ const MOST_ROUNDS: usize = 6;
 
 /// Null if the region has nothing left to do.
 const UNFINISHED: &str = "select coalesce(
-    (select 'stalled: ' || (failure - 'since' - 'retry_at')::text from regent.schema_state),
+    (select 'stalled: ' || (failure ->> 'error') || concat(': ', failure ->> 'statement') from regent.schema_state),
     (select min(concat('a row waits: ', reason, ': ', error)) from regent.waiting),
     (select min(concat('an index waits: ', name, ': ', error)) from regent.pending_index),
     (select min('a batch waits') from regent.heads(regent.progress())),
@@ -80,10 +80,8 @@ fn begins_with(statement: &str, verbs: &[&str]) -> bool {
     verbs.iter().any(|verb| first.eq_ignore_ascii_case(verb))
 }
 
-/// An administrator makes tablespaces in each region.
-fn manages_tablespace(statement: &str) -> bool {
-    let statement = statement.to_lowercase();
-    statement.split_whitespace().nth(1) == Some("tablespace") || statement.contains(" on tablespace ")
+fn headline(error: &str) -> &str {
+    error.lines().next().unwrap()
 }
 
 impl Oracle<'_> {
@@ -109,21 +107,23 @@ impl Oracle<'_> {
         self.outcome.statements += 1;
         match home.run() {
             Err(error) if self.is_permitted(&error) => {
-                println!("refused: {}", error.lines().next().unwrap());
+                println!("refused: {}", headline(&error));
                 self.outcome.refusals += 1;
                 plain.skip();
             }
             Err(error) => match plain.run() {
                 Ok(()) => self.fault(format!("only home refuses {statement}\n{error}")),
+                Err(usual) if error.contains(" regent.") && headline(&error) != headline(&usual) => {
+                    self.fault(format!(
+                        "an error of Regent hides that of PostgreSQL\n{}\n{error}",
+                        headline(&usual)
+                    ));
+                }
                 Err(_) => self.outcome.errors += 1,
             },
             Ok(()) => {
                 if let Err(error) = plain.run() {
                     self.fault(format!("only home accepts {statement}\n{error}"));
-                }
-                if manages_tablespace(&statement) {
-                    self.regions.sql(OTHER, "set allow_in_place_tablespaces = on").await;
-                    assert_eq!(self.regions.sql(OTHER, &statement).await, "");
                 }
                 self.uncompared.push(statement);
             }
@@ -140,13 +140,11 @@ impl Oracle<'_> {
     }
 
     fn is_permitted(&self, error: &str) -> bool {
-        let message = error.lines().next().unwrap();
-        self.permitted.iter().any(|part| message.contains(part))
+        self.permitted.iter().any(|part| headline(error).contains(part))
     }
 
     fn is_comparison_due(&self, next: &str) -> bool {
         self.uncompared.len() >= MOST_UNCOMPARED
-            || manages_tablespace(next)
             || begins_with(next, &["drop"])
                 && self.uncompared.iter().any(|done| !begins_with(done, &["drop", "select", "set", "reset"]))
     }
