@@ -4,6 +4,8 @@ begin
     return query select 'union_schema_stuck', regent.holder_problems();
     return query select 'union_schema_stuck', regent.index_problems();
     return query select 'union_schema_differs', regent.difference_problems();
+    return query select 'union_schema_differs', regent.leftover_problems();
+    return query select 'union_hazard', regent.idle_migrations();
     return query select 'union_numbers_collide', regent.number_problems();
     return query select 'union_hazard', regent.tables_applied_as_superuser();
     return query select 'union_schema_differs',

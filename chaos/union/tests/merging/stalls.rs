@@ -66,7 +66,7 @@ async fn an_old_snapshot_holds_no_index_build_up_and_keeps_its_rows() {
 
 #[tokio::test]
 async fn only_the_sessions_whose_temporary_objects_prevent_a_replay_are_ended() {
-    const LATER: &str = "update regent.schema_state set failure = jsonb_set(failure - 'retry_at', '{since}', to_jsonb(now() - interval '1 min'))";
+    const LATER: &str = "update regent.schema_state set failure = jsonb_set(failure - 'retry_at', '{temporary_since}', to_jsonb(now() - interval '1 min'))";
     let Some(server) = Server::start().await else { return };
     let mut regions = with_items(&server, Kind::Recommended, 1, None).await;
     assert_eq!(regions.sql(2, "create temp view harmless as select id from item").await, "");

@@ -55,6 +55,8 @@ begin
             select coalesce(jsonb_object_agg(indexrelid, relname), '{}') from pg_index join pg_class on oid = indexrelid
             where indisunique and (indexrelid = any (targets) or indrelid = any (targets))),
         'sequences', case when tag in ('ALTER SEQUENCE', 'ALTER TABLE') then regent.alterable_sequences(targets) end,
+        'build', case when tag = 'CREATE INDEX' and statement -> 'is_concurrent' = 'true' and regent.is_home() then regent.begin_build(targets[1]) end,
+        'unfinished_indexes', array(select index::oid from regent.unfinished_indexes()),
         'invalid_indexes', regent.invalid_indexes(), 'missing_rights', regent.rights_before(tag),
         'local_partitions', array(select unnest(regent.relations(to_regclass(name)))::oid from regent.membership, unnest(local_tables) as name));
     if regent.is_home() then perform regent.hold_targets(statement); end if;
@@ -239,6 +241,7 @@ begin
         change := change || '{"restores_triggers": true}';
     end if;
     perform regent.follow_differences(change);
+    delete from regent.unfinished_build where transaction = (statement ->> 'build')::xid8;
     perform regent.make_change(change || regent.number_effects(statement) || regent.effects(regent.with_spellings(statement)));
     perform regent.write_rows(number, attached, 'insert') from unnest(regent.tables_of(array[attached])) as number;
 end $$;

@@ -16,7 +16,12 @@ end $$;
 -- Before a statement locks its tables, so that no states pile up behind it. Only an owner gets that far.
 create or replace function regent.hold_targets(statement jsonb) returns void language plpgsql as $$
 begin
-    if statement ->> 'tag' not in ('GRANT', 'REVOKE') and statement -> 'is_concurrent' = 'false' and (
+    if exists (
+        select from pg_index join pg_class on oid = indexrelid
+        where indrelid = (statement -> 'targets' ->> 0)::oid and relname = statement ->> 'unless_exists')
+    then
+        return;
+    elsif statement ->> 'tag' not in ('GRANT', 'REVOKE') and statement -> 'is_concurrent' = 'false' and (
         select bool_and(pg_has_role(statement ->> 'role', relowner, 'usage'))
         from pg_class where oid = any (regent.texts_in(statement -> 'targets')::oid[]))
     then
@@ -64,4 +69,17 @@ begin
             'Let it finish, or end it with `SELECT pg_terminate_backend(%1$s)`', pid, usename, min(deed))
         from holders join pg_stat_activity using (pid)
         where datname = current_database() group by pid, usename;
+end $$;
+
+-- Replication continues beside such a session, but no other schema change does.
+create or replace function regent.idle_migrations() returns setof text language plpgsql as $$
+begin
+    return query
+        select format('process %1$s of user %2$s is idle in an open schema change, and other ones wait for that. '
+            'End it with `SELECT pg_terminate_backend(%1$s)`', pid, usename)
+        from pg_stat_activity a where case
+            when datname = current_database() and state = 'idle in transaction' and state_change < now() - interval '1 min'
+            then exists (
+                select from pg_locks l
+                where (l.pid, classid, objsubid, mode) = (a.pid, 'regent.shared'::regclass, 3, 'ExclusiveLock')) end;
 end $$;

@@ -76,8 +76,7 @@ end $$;
 -- Outside home, a parent can go although it has children, and a new foreign key is not validated.
 create or replace function regent.take_over() returns void language plpgsql as $$
 begin
-    perform regent.finish_indexes(null);
-    if exists (select from regent.pending_index) then return; end if;
+    if not regent.has_required_indexes() then return; end if;
     while (select may_have_orphans from regent.schema_state) loop
         exit when (
             select bool_or(regent.lift_if_orphan(number, key)) from (

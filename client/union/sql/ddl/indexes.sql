@@ -112,11 +112,14 @@ $$;
 create or replace function regent.finish_indexes(next_change jsonb) returns void language plpgsql as $$
 declare
     pending regent.pending_index;
+    -- Such a change does not say how the statement of an index reads after it.
+    must_wait boolean := next_change ->> 'statement' ~* '\malter\M.*\m(rename|set\s+schema)\M'
+        and (not next_change ? 'results' or next_change ->> 'statement' ~* '\m(alter|set)\s+schema\M');
 begin
     if not exists (select from regent.pending_index) then return; end if;
     perform regent.lock('regent.pending_index'), regent.forget_built_indexes();
     for pending in
-        select * from regent.pending_index where not is_postponed or regent.drops_index(next_change, name)
+        select * from regent.pending_index where not is_postponed or must_wait or regent.drops_index(next_change, name)
             or exists (
                 select from regent.results_in(change) as own, regent.results_in(next_change) as other
                 where own.address = other.address)
@@ -128,15 +131,38 @@ begin
             delete from regent.pending_index where name = pending.name;
         exception
             when lock_not_available or deadlock_detected then raise;
-            when others then update regent.pending_index set is_postponed = true, error = sqlerrm where name = pending.name;
+            when others then
+                if must_wait then
+                    raise 'index % has to be built first: %', pending.name, sqlerrm using errcode = 'RG002';
+                end if;
+                update regent.pending_index set is_postponed = true, error = sqlerrm where name = pending.name;
         end;
     end loop;
+    update regent.pending_index set change = change || jsonb_build_object('statement', result -> 'statement')
+    from jsonb_array_elements(next_change -> 'results') as result
+    where result -> 'address' = regent.index_address(name) and result ? 'statement';
+end $$;
+
+-- Whether home has to enforce it on shared rows.
+create or replace function regent.is_required_index(pending regent.pending_index) returns boolean language sql immutable as $$
+    select pending.change ->> 'statement' ^@ 'CREATE UNIQUE' and pending.change -> 'changed' <> '{}'
+$$;
+
+-- For a new home. It gives up the other indexes that fail, and the status then reports them as missing.
+create or replace function regent.has_required_indexes() returns boolean language plpgsql as $$
+begin
+    perform regent.finish_indexes(null);
+    perform regent.drop_invalid_index(name) from regent.pending_index p where not regent.is_required_index(p);
+    delete from regent.pending_index p where not regent.is_required_index(p);
+    return not exists (select from regent.pending_index);
 end $$;
 
 create or replace function regent.index_problems() returns setof text language plpgsql stable as $$
 begin
     return query
-        select format('the build of index %s fails here: %s. It is tried again. Remove the cause at home, or use '
-            '`regent union resume %s GROUP` with --run, --set or --skip', name, left(error, 300), union_name)
+        select format('the build of index %s fails here: %s. It is tried again. %s '
+            '`regent union resume %s GROUP` with --run, --set or --skip', name, left(error, 300),
+            case when regent.is_home() then 'This region cannot act as home until then. Use'
+                else 'Remove the cause at home, or use' end, union_name)
         from regent.pending_index, regent.membership where error is not null order by name limit 5;
 end $$;

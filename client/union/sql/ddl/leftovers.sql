@@ -1,12 +1,34 @@
 -- A failed CREATE INDEX CONCURRENTLY leaves an invalid index that only home has. PostgreSQL avoids its name when it chooses
 -- one, so a replay has to avoid it too.
 
+-- REINDEX TABLE and TRUNCATE make such an index valid, but its dependencies still show which transaction has made it.
+create or replace function regent.unfinished_indexes() returns table (began xid8, index regclass, is_valid boolean)
+language plpgsql stable as $$
+begin
+    return query select distinct transaction, indexrelid::regclass, indisvalid
+        from regent.unfinished_build join pg_index on indrelid = relation
+        join pg_depend d on (classid, objid) = ('pg_class'::regclass, indexrelid) and d.xmin = transaction::xid;
+end $$;
+
+-- The row commits together with the invalid index, and regent.after_statement deletes it.
+create or replace function regent.begin_build(target oid) returns xid8 language sql strict as $$
+    delete from regent.unfinished_build where transaction not in (select began from regent.unfinished_indexes());
+    insert into regent.unfinished_build values (pg_current_xact_id(), target) returning transaction;
+$$;
+
+create or replace function regent.leftover_problems() returns setof text language sql stable as $$
+    select format('index %1$s exists only here: its concurrent build has failed, and it was rebuilt since. '
+        'Run `DROP INDEX %1$s`, and create it again', regent.full_name(index))
+    from regent.unfinished_indexes() where is_valid
+$$;
+
 create or replace function regent.invalid_indexes() returns text[] language plpgsql stable as $$
 begin
     return array(
         select regent.full_name(indexrelid) from pg_index
         where not indisvalid and (select relkind = 'i' and relpersistence <> 't' and relnamespace <> 'pg_toast'::regnamespace
-            from pg_class where oid = indexrelid));
+            from pg_class where oid = indexrelid)
+        union select regent.full_name(index) from regent.unfinished_indexes());
 end $$;
 
 -- Returns {"reserved": names} for a change that needs it. Refuses what the other regions cannot do without such an index.
@@ -18,9 +40,12 @@ declare
 begin
     if former = '{}' or statement -> 'is_concurrent' = 'true' or statement ->> 'tag' ~ '^DROP' then return '{}'; end if;
     objects := regent.texts_in((statement -> 'targets') || jsonb_path_query_array(statement, '$.objects[*].id'));
+    former := former || array(select regent.full_name(jsonb_array_elements_text(statement -> 'unfinished_indexes')::oid));
     select name into culprit from unnest(former || regent.invalid_indexes()) as name
     join pg_index leftover on indexrelid = to_regclass(name)
     where indexrelid = any (objects) and (indisvalid or statement ->> 'tag' = 'COMMENT' or indexrelid = objects[1])
+        or exists (select from pg_inherits h where inhrelid = leftover.indexrelid and regent.is_own(h.xmin))
+        or exists (select from pg_constraint k where conindid = leftover.indexrelid and regent.is_own(k.xmin))
         -- A region of 1.0.0 reserves no names.
         or not regent.has_format(3) and exists (
             select from pg_index i join pg_class c on c.oid = i.indexrelid

@@ -167,7 +167,7 @@ exception when others then
     raise sqlstate 'RG001' using message = concat_ws(': ', sqlerrm, case when sqlstate in ('2BP01', '0A000') then nullif(detail, '') end),
         detail = jsonb_build_object('version', change ->> 'version', 'statement', regent.shown_statement(change),
             'role', change -> 'role', 'settings', change -> 'settings', 'obstacle', regent.skip_obstacle(change),
-            'temporary_schemas', regent.schemas_in_the_way(change, sqlstate, detail));
+            'awaits_index', sqlstate = 'RG002', 'temporary_schemas', regent.schemas_in_the_way(change, sqlstate, detail));
 end $$;
 
 create or replace function regent.changes_schema(origin text, batch_number bigint) returns boolean language plpgsql stable as $$
@@ -197,6 +197,7 @@ exception when others then
     -- Release 1.0.0 has let any statement be skipped.
     update regent.schema_state set skipped = array_remove(skipped, (failed ->> 'version')::int) where failed ->> 'obstacle' is not null;
     update regent.schema_state set failure = failed || jsonb_build_object('error', sqlerrm,
+        'temporary_since', case when failure -> 'temporary_schemas' <> '[]' then failure -> 'temporary_since' else to_jsonb(now()) end,
         'since', coalesce(failure -> 'since', to_jsonb(now())), 'retry_at', clock_timestamp() + least(2 * (clock_timestamp() - now()) + interval '0.2 s', '1 min'));
     perform regent.clear_the_way(failure) from regent.schema_state;
 end $$;

@@ -6,6 +6,7 @@ create or replace function regent.major_version() returns int language sql stabl
 $$;
 
 -- {"results": [{"address", "hashes"}], "major"} for a change. The gate of 1.0.0 lists no objects.
+-- An index that an ALTER has affected also has its new "statement", for a region that has not built it yet.
 create or replace function regent.results_of(statement jsonb) returns jsonb language plpgsql as $$
 begin
     if not statement ? 'objects' then return '{}'; end if;
@@ -13,12 +14,18 @@ begin
         with listed (catalog, id, dropped) as (
             select * from jsonb_to_recordset(statement -> 'objects') as object (catalog oid, id oid, dropped jsonb)
             union select 'pg_class'::regclass::oid, jsonb_array_elements_text(statement -> 'targets')::oid, null
+        ), renamed_indexes as (
+            select classid, objid, null::jsonb from listed join pg_depend on (refclassid, refobjid) = (catalog, id)
+            where statement ->> 'text' ~* '\mrename\M' and classid = 'pg_class'::regclass
+                and exists (select from pg_index where indexrelid = objid)
         ), touched as materialized (
             select coalesce(dropped, regent.address_of(catalog, id)) as address, bool_or(dropped is not null) as is_dropped
-            from listed group by 1
+            from (table listed union table renamed_indexes) as objects group by 1
         )
         select jsonb_build_object('major', regent.major_version(),
-            'results', coalesce(jsonb_agg(jsonb_build_object('address', address, 'hashes', hashes)), '[]'))
+            'results', coalesce(jsonb_agg(jsonb_strip_nulls(jsonb_build_object('address', address, 'hashes', hashes,
+                'statement', case when address ->> 0 = 'index' and statement ->> 'tag' ^@ 'ALTER' then pg_get_indexdef(id) end))),
+                '[]'))
         from touched, regent.hash_object(address)
         where address #>> '{1,0}' !~ '^(pg_temp|pg_toast|pg_catalog|information_schema|regent)(_temp)?(_\d+)?($|\.)'
             and (hashes <> '[]' or hashes = '[]' and is_dropped));

@@ -53,7 +53,7 @@ end $$;
 
 create or replace function regent.skip_index(pending regent.pending_index) returns void language plpgsql as $$
 begin
-    if pending.change ->> 'statement' ^@ 'CREATE UNIQUE' and pending.change -> 'changed' <> '{}' then
+    if regent.is_required_index(pending) then
         perform regent.refuse_skip('index ' || pending.name, 'it is unique, and any region may have to enforce that as home');
     end if;
     perform pg_cancel_backend(regent.builder());
@@ -72,27 +72,30 @@ create or replace function regent.table_marks() returns jsonb language sql as $$
     from regent.shared
 $$;
 
-create or replace function regent.tables_with_other_columns() returns text[] language sql as $$
+-- The shared tables that have other columns than recorded, or lack a recorded key or value of an enum.
+create or replace function regent.damaged_tables() returns text[] language sql as $$
     select array(
-        select name from regent.shared s
-        where regent.definition(to_regclass(name)) -> 'columns' <> regent.recorded_definition(s) -> 'columns')
+        select name from regent.shared s, to_regclass(name) as relation
+        where regent.definition(relation) -> 'columns' <> regent.recorded_definition(s) -> 'columns'
+            or not regent.shape(relation, false) @> (outline - '{columns, checks}'::text[])
+            or not regent.labels(relation) @> labels)
 $$;
 
 -- Runs SQL in this region alone, with the role and the settings of a change. An administrator of Regent is no superuser.
 create or replace function regent.run_repair(change jsonb, repair text) returns void language plpgsql set track_counts = on as $$
 declare
     marks jsonb := regent.table_marks();
-    altered text[] := regent.tables_with_other_columns();
+    altered text[] := regent.damaged_tables();
     damaged text;
 begin
-    if not exists (select from pg_roles where rolname = change ->> 'role') then
-        raise exception '--run needs the role that ran the statement at home, and this region has no such role'
+    if not exists (select from pg_roles where rolname = change ->> 'role' and not rolsuper) then
+        raise exception '--run uses the role that ran the statement at home, which is a superuser or does not exist here'
             using hint = 'Run the SQL here as a superuser, after SET session_replication_role = replica.';
     end if;
     perform regent.run_statement(jsonb_build_object('statement', repair, 'role', change -> 'role',
         'settings', '{"search_path": "public"}' || (change -> 'settings')));
     select key into damaged from jsonb_each(regent.table_marks()) where value <> marks -> key
-    union all (select unnest(regent.tables_with_other_columns()) except select unnest(altered));
+    union all (select unnest(regent.damaged_tables()) except select unnest(altered));
     if found then
         raise exception '--run would change the shared table % in this region alone', damaged
             using errcode = 'feature_not_supported', hint = 'Write rows in an ordinary session, and change the table at home.';
@@ -130,6 +133,7 @@ declare
     lines text[] := '{}';
 begin
     perform regent.lock_schema(), regent.recheck_differences();
+    update regent.schema_state set failure = null where failure -> 'awaits_index' = 'true';
     select failure into failed from regent.schema_state;
     select * into pending from regent.pending_index where error is not null order by name;
     subject := coalesce(failed, pending.change, (

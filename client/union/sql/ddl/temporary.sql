@@ -29,7 +29,7 @@ declare
     sessions jsonb := current_setting('regent.temporary_schemas', true);
     schema_id text;
 begin
-    if sessions is null or (failure ->> 'since')::timestamptz > now() - interval '30 s' then return; end if;
+    if sessions is null or (failure ->> 'temporary_since')::timestamptz > now() - interval '30 s' then return; end if;
     foreach schema_id in array regent.texts_in(failure -> 'temporary_schemas') loop
         if sessions ? schema_id then
             raise log 'regent: ending process %, whose temporary objects prevent a schema change', sessions -> schema_id;

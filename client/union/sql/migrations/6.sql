@@ -85,6 +85,9 @@ create table regent.schema_difference (
 create unique index on regent.schema_difference (jsonb_hash_extended(address, 0));
 alter table regent.schema_difference replica identity full;
 
+-- The first transactions of the concurrent index builds that have begun at home and not succeeded.
+create table regent.unfinished_build (transaction xid8 primary key, relation oid not null);
+
 -- Since when the build only waits for old snapshots, and whether later changes have gone ahead of it.
 alter table regent.pending_index add completed_at timestamptz, add is_postponed boolean not null default false;
 
