@@ -21,12 +21,27 @@ begin
     return (select case when relkind = 'p' then '' else 'only ' end || regent.full_name(relation) from pg_class where oid = relation);
 end $$;
 
--- The condition that one row refers to another one.
+-- Null unless the two columns have different collations. The parent's decides what is equal, but deterministic ones agree
+-- on that, and an index of the children needs theirs.
+create or replace function regent.reference_collation(reference pg_constraint, child int, parent int, finds_parent boolean)
+returns text language plpgsql stable as $$
+begin
+    return (
+        select format(' collate %s.%I', collnamespace::regnamespace, collname)
+        from pg_attribute c, pg_attribute p, pg_collation chosen
+        where (c.attrelid, c.attnum, p.attrelid, p.attnum) = (reference.conrelid, child, reference.confrelid, parent)
+            and c.attcollation not in (0, p.attcollation) and chosen.oid = case when finds_parent
+                or exists (select from pg_collation where oid in (c.attcollation, p.attcollation) and not collisdeterministic)
+                then p.attcollation else c.attcollation end);
+end $$;
+
+-- The condition that one row refers to another one. A query that looks for the parent calls it `p`.
 create or replace function regent.refers(reference pg_constraint, child text, parent text) returns text language plpgsql stable as $$
 begin
     return (
-        select string_agg(format('%s.%I %s %s.%I', parent, regent.column_name(reference.confrelid, parent_column), regent.operator(equals),
-            child, regent.column_name(reference.conrelid, child_column)), ' and ')
+        select string_agg(format('%s.%I %s %s.%I%s', parent, regent.column_name(reference.confrelid, parent_column), regent.operator(equals),
+            child, regent.column_name(reference.conrelid, child_column),
+            regent.reference_collation(reference, child_column, parent_column, parent = 'p')), ' and ')
         from unnest(reference.conkey, reference.confkey, reference.conpfeqop) as part (child_column, parent_column, equals));
 end $$;
 
@@ -50,8 +65,8 @@ end $$;
 create or replace function regent.refers_to_given(reference pg_constraint) returns text language plpgsql stable as $$
 begin
     return (
-        select string_agg(format('%s %s c.%I', regent.given_column(0, reference.confrelid, parent), regent.operator(equals),
-            regent.column_name(reference.conrelid, child)), ' and ')
+        select string_agg(format('%s %s c.%I%s', regent.given_column(0, reference.confrelid, parent), regent.operator(equals),
+            regent.column_name(reference.conrelid, child), regent.reference_collation(reference, child, parent, false)), ' and ')
         from unnest(reference.conkey, reference.confkey, reference.conpfeqop) as part (child, parent, equals));
 end $$;
 
