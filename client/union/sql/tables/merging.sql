@@ -132,7 +132,11 @@ create or replace function regent.parent_statements(shared regent.shared, fields
             string_agg(comparison || regent.list(array[f], 'merged.@column'), ' and ') as is_parent,
             string_agg(comparison || regent.list(array[f], '(i.texts ->> @name)::@type'), ' and ') as is_parent_of_state
         from jsonb_array_elements(reference -> 'parts') as part join unnest(fields) as f on f.name = part ->> 'column',
-            format('t.%s %s ', regent.quoted(part ->> 'parent_column'), part ->> 'equals') as comparison
+            format('t.%s%s %s ', regent.quoted(part ->> 'parent_column'), (
+                select ' collate ' || p.attcollation::regcollation from pg_attribute c, pg_attribute p
+                where (c.attrelid, c.attname) = (shared.name::regclass, f.name::name) and p.attcollation not in (0, c.attcollation)
+                    and (p.attrelid, p.attname) = (to_regclass(parent.name), (part ->> 'parent_column')::name)
+            ), part ->> 'equals') as comparison
     ) as parts, format('has_table_privilege(to_regclass(''regent.shadow_%s''), ''update'')', parent.number) as may_read
     where cardinality(referring) = jsonb_array_length(reference -> 'parts')
 $$;
