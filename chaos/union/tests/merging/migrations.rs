@@ -17,6 +17,11 @@ use tokio_postgres::Client;
 /// What each does wrong, and the case that has to notice it.
 const MUTANTS: &[(&str, Mutant, &str)] = &[
     (
+        "misfits wait for the end of a migration",
+        ["apply_part", "regent.settle_batch(part.writer, part.number)", "null"],
+        "oracle: a statement finds the rows that home wrote before it",
+    ),
+    (
         "a replay reads its own clock",
         ["run_in_session", "session -> 'clock'", "null"],
         "session: settings and the clock travel",

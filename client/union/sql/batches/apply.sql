@@ -55,6 +55,9 @@ begin
         when 'state' then
             perform regent.apply_states(part, regent.translate_states(part, content -> 'entries'));
         when 'schema' then
+            -- A child may have arrived before its parent. The statement must find both, as at home.
+            perform regent.settle_batch(part.writer, part.number)
+            where exists (select from regent.waiting where (reason, writer, batch) = ('misfit', part.writer, part.number));
             perform regent.replay(content -> 'entries' -> 0, part.writer);
         when 'keys' then
             insert into regent.highest_keys values (part.table_number, content -> 'entries' -> 0) on conflict do nothing;
