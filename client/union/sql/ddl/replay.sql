@@ -116,7 +116,20 @@ begin
         from pg_class, jsonb_each_text(missing) where oid = any (regent.relations(relation)) and relkind = 'r' and value is not null);
 end $$;
 
+-- {id: partition} of the waiting states that home had applied to a table which now loses a partition.
+create or replace function regent.waiting_partitions(change jsonb) returns jsonb language sql as $$
+    select jsonb_object_agg(w.id, relid::oid)
+    from regent.waiting w join regent.shared s on s.number = w.table_number, pg_partition_tree(s.name::regclass)
+    where case when isleaf and change -> 'changed' -> s.number::text -> 'has_lost_partition' = 'true'
+            and w.batch <= regent.number_in(change -> 'seen', w.writer)
+        then (select regent.as_owner(s.name::regclass, format('select to_jsonb(%s) from regent.to_row_%s($1)',
+            coalesce(pg_get_partition_constraintdef(relid), 'true'), s.number), w.state -> 'row')) = 'true' end
+$$;
+
 create or replace function regent.replay_statement(change jsonb) returns void language plpgsql as $$
+declare
+    partitions jsonb := case when change @? '$.changed.*.has_lost_partition ? (@ == true)'
+        then regent.with_stored_values(format('select regent.waiting_partitions(%L)', change)) end;
 begin
     perform regent.end_tables(change);
     change := regent.with_own_numbers(change);
@@ -137,6 +150,9 @@ begin
     then
         raise exception 'the table has other columns here than at home: correct it with session_replication_role = replica';
     end if;
+    -- At home, their rows have gone with the partition.
+    delete from regent.waiting using jsonb_each_text(partitions)
+    where id = key::bigint and value::oid <> all (regent.relations(regent.relation_of(table_number))::oid[]);
     perform regent.follow_change(change);
 end $$;
 
