@@ -14,6 +14,7 @@
 #include "catalog/pg_authid.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_type.h"
+#include "commands/defrem.h"
 #include "commands/event_trigger.h"
 #include "commands/extension.h"
 #include "commands/trigger.h"
@@ -264,6 +265,20 @@ protect_event_triggers(DropStmt *drop)
 							 "In a copy of the database, run DROP SCHEMA regent CASCADE first.")));
 }
 
+/* It would make the index of a failed build valid here alone.  With CONCURRENTLY, it skips that one. */
+static void
+check_reindex(ReindexStmt *reindex)
+{
+	ListCell   *cell;
+
+	if (reindex->relation == NULL || !OidIsValid(get_relname_relid("unfinished_build", get_namespace_oid("regent", true))))
+		return;
+	foreach(cell, reindex->params)
+		if (strcmp(lfirst_node(DefElem, cell)->defname, "concurrently") == 0 && defGetBoolean(lfirst(cell)))
+			return;
+	call_as_replica("select regent.check_reindex($1::oid)", psprintf("%u", RangeVarGetRelid(reindex->relation, NoLock, true)), "");
+}
+
 static void
 ddl_ProcessUtility(PlannedStmt *pstmt, const char *source, bool readOnlyTree, ProcessUtilityContext context,
 				   ParamListInfo params, QueryEnvironment *queryEnv, DestReceiver *dest, QueryCompletion *qc)
@@ -293,6 +308,8 @@ ddl_ProcessUtility(PlannedStmt *pstmt, const char *source, bool readOnlyTree, Pr
 			run = capture;
 		else if (OidIsValid(first_refreshed_view(stmt)))
 			run = capture_refresh;
+		else if (IsA(stmt, ReindexStmt))
+			check_reindex((ReindexStmt *) stmt);
 	}
 	if (IsA(stmt, TruncateStmt) && SessionReplicationRole != SESSION_REPLICATION_ROLE_REPLICA && is_tracked())
 		run = run_truncate;

@@ -1,7 +1,7 @@
 -- A failed CREATE INDEX CONCURRENTLY leaves an invalid index that only home has. PostgreSQL avoids its name when it chooses
 -- one, so a replay has to avoid it too.
 
--- REINDEX TABLE and TRUNCATE make such an index valid, but its dependencies still show which transaction has made it.
+-- REINDEX DATABASE and TRUNCATE make such an index valid, but its dependencies still show which transaction has made it.
 create or replace function regent.unfinished_indexes() returns table (began xid8, index regclass, is_valid boolean)
 language plpgsql stable as $$
 begin
@@ -15,6 +15,13 @@ create or replace function regent.begin_build(target oid) returns xid8 language 
     delete from regent.unfinished_build where transaction not in (select began from regent.unfinished_indexes());
     insert into regent.unfinished_build values (pg_current_xact_id(), target) returning transaction;
 $$;
+
+create or replace function regent.check_reindex(target oid) returns void language plpgsql as $$
+begin
+    perform regent.refuse_statement('REINDEX of an invalid index', format('Drop the index %s, and create it again.', index))
+    from regent.unfinished_indexes() join pg_index on indexrelid = index
+    where not is_valid and indrelid = any (regent.relations(target));
+end $$;
 
 create or replace function regent.leftover_problems() returns setof text language sql stable as $$
     select format('index %1$s exists only here: its concurrent build has failed, and it was rebuilt since. '
