@@ -65,6 +65,8 @@ begin
         from (
             select regent.root(id) from unnest(read) as id where not regent.is_shared(id)
             intersect select regent.user_relations('{r, p, m}')
+            -- A detached partition is about to be shared again.
+            except select regent.shareable_tables()
             except select regent.root(id) from unnest(regent.texts_in(statement -> 'targets')::oid[]) as id
             except select regent.related_tables(regent.root((statement -> 'targets' ->> 0)::oid))
         ) as local_tables (relation);
