@@ -95,9 +95,11 @@ async fn mixed_versions(stage: &mut Stage) -> anyhow::Result<()> {
     })
     .await?;
     Fault::Failover.replace_primary(stage).await?;
+    migrate(stage, &mut load, "an old agent has the new schema", &MIGRATIONS[5..6]).await?;
+    restart_agent(stage, standby).await?;
+    migrate(stage, &mut load, "a new agent has the old gate", &MIGRATIONS[6..7]).await?;
     let gate = stage.as_superuser(0, "select current_setting('regent.union_format', true)").await?;
     ensure!(gate.is_empty(), "the new primary has the gate of format {gate}");
-    migrate(stage, &mut load, "an old gate migrates", &MIGRATIONS[5..7]).await?;
     let status = stage.regent("union status").await?.text;
     println!("{status}");
     ensure!(status.contains("format 3 wait for this group"), "the status does not name the old gate");
@@ -150,20 +152,22 @@ async fn overflow_counter(stage: &Stage) -> anyhow::Result<()> {
     .await
 }
 
-/// The PostgreSQL of the machine `spared` is not restarted, so it keeps its gate.
+/// The machine `spared` keeps its agent and its gate.
 async fn upgrade(stage: &mut Stage, region: usize, spared: Option<usize>) -> anyhow::Result<()> {
     stage.cluster.run_dir().install(region, &Programs::find()?)?;
     stage.cluster.terminate_process(region, Process::Node)?;
     stage.cluster.start_process(region, Process::Node)?;
     for machine in (0..stage.machines.len()).rev() {
-        if stage.machines[machine].region == region {
-            stage.until_calm().await?;
-            stage.cluster.kill_service(stage.machines[machine].agent);
-            stage.start_machine(machine)?;
-            if spared != Some(machine) {
-                restart(stage, machine).await?;
-            }
+        if stage.machines[machine].region == region && spared != Some(machine) {
+            restart_agent(stage, machine).await?;
+            restart(stage, machine).await?;
         }
     }
     Ok(())
+}
+
+async fn restart_agent(stage: &mut Stage, machine: usize) -> anyhow::Result<()> {
+    stage.until_calm().await?;
+    stage.cluster.kill_service(stage.machines[machine].agent);
+    stage.start_machine(machine)
 }

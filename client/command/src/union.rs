@@ -92,7 +92,7 @@ pub enum UnionCommand {
         #[arg(long, conflicts_with = "case")]
         all: bool,
     },
-    /// Correct a table or sequence that an earlier release has shared, if the status names it.
+    /// Correct a table that an earlier release has shared, if the status names it.
     Convert(cures::Convert),
     /// Cure a schema change that keeps failing in one region.
     Resume(cures::Resume),

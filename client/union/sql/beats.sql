@@ -120,7 +120,7 @@ begin
     end loop;
     insert into regent.outgoing (sender, kind, writer, content)
     values (regent.region(), 'beat', own.writer, jsonb_build_object('number', own.number, 'writer', own.writer, 'written_at', own.written_at,
-        'reads', (select readable_format from regent.membership), 'regions', regions, 'joined', regent.joined(), 'closed', regent.closed_regions(),
+        'reads', regent.announced_format(), 'regions', regions, 'joined', regent.joined(), 'closed', regent.closed_regions(),
         'floors', regent.floors(), 'is_busy', regent.is_busy(), 'audit', (select outgoing from regent.audit)));
     update regent.audit set outgoing = null where outgoing is not null;
     return is_delayed;

@@ -6,6 +6,11 @@ create or replace function regent.has_format(wanted int) returns boolean languag
     select format >= wanted from regent.membership
 $$;
 
+-- An agent of 1.0.0 that comes back would never take the announcement of its successor back.
+create or replace function regent.announced_format() returns int language sql stable as $$
+    select least(readable_format, greatest(format, 2, current_setting('regent_union.agent_format', true)::int)) from regent.membership
+$$;
+
 create or replace function regent.all_read(wanted int) returns boolean language sql stable as $$
     select m.readable_format >= wanted and not exists (
         select from regent.sent left join regent.heard as h using (region) where ((h.view -> 'reads')::int >= wanted) is not true)

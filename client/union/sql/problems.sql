@@ -13,4 +13,7 @@ begin
             regent.full_name(relation), left(error, 500))
         from regent.unfilled_view join pg_class on oid = relation where not relispopulated;
     return query select 'union_table_outdated', problem from regent.outdated_tables();
+-- The rest of the report must not depend on these.
+exception when others then
+    return query select 'union_task_failed', 'the schema cannot be checked for problems: ' || sqlerrm;
 end $$;

@@ -3,7 +3,7 @@
 use crate::Error;
 use regent_core::union::orders::Membership;
 use regent_core::union::report::Report;
-use regent_core::union::{RegionNumber, TableNumber, Union};
+use regent_core::union::{FORMAT, RegionNumber, TableNumber, Union};
 use serde::de::DeserializeOwned;
 use std::time::{Duration, Instant};
 use tokio_postgres::types::ToSql;
@@ -30,7 +30,7 @@ pub struct Database {
 
 impl Database {
     pub async fn new(client: Client) -> Result<Database, Error> {
-        client.batch_execute(SESSION).await?;
+        client.batch_execute(&format!("{SESSION}; set regent_union.agent_format = {FORMAT}")).await?;
         Ok(Database { client })
     }
 

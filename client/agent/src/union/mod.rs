@@ -54,21 +54,24 @@ pub(crate) fn start(
         Box::pin(Keeper::new(server.clone(), configs.clone()).run(orders, monitor.primary(), reporter)),
     );
     task::auxiliary("union messages", async move {
-        let (mut nodes, questions) = (BTreeMap::<_, (_, bool)>::new(), Arc::new(Semaphore::new(QUESTIONS)));
+        let (mut nodes, questions) =
+            (BTreeMap::<_, (_, Arc<Orders>)>::new(), Arc::new(Semaphore::new(QUESTIONS)));
         loop {
             tokio::select! {
                 Some(message) = reports.recv() => {
-                    for (node, takes_gate_format) in nodes.values() {
-                        if *takes_gate_format || !matches!(message, FromUnionAgent::GateFormat(_)) {
+                    for (node, orders) in nodes.values() {
+                        if orders.takes_gate_format || !matches!(message, FromUnionAgent::GateFormat(_)) {
                             send(node, message.clone());
                         }
                     }
                 }
                 Some(FromNode { node, message, back }) = messages.recv() => match message {
                     ToUnionAgent::Orders(orders) => {
-                        nodes.insert(node, (back, orders.takes_gate_format));
-                        if newest.borrow().as_ref().is_none_or(|last| orders.is_after(last)) {
-                            newest.send_replace(Some(Arc::new(orders)));
+                        nodes.insert(node, (back, Arc::new(orders)));
+                        // The readable format falls again when the nodes that have told it take it back.
+                        let best = nodes.values().map(|(_, orders)| orders).reduce(|best, next| if next.is_after(best) { next } else { best });
+                        if let Some(best) = best && newest.borrow().as_ref().is_none_or(|last| replaces(best, last)) {
+                            newest.send_replace(Some(best.clone()));
                         }
                     }
                     ToUnionAgent::Question(number, question) => {
@@ -88,6 +91,12 @@ pub(crate) fn start(
         }
     });
     inbox
+}
+
+/// Whether the orders are later, or differ only in the readable format.
+fn replaces(orders: &Orders, last: &Orders) -> bool {
+    let relabeled = Orders { readable_format: orders.readable_format, ..last.clone() };
+    orders.is_after(last) || (orders.readable_format != last.readable_format && !relabeled.is_after(orders))
 }
 
 /// An error of the database has the server's message in its own text already.

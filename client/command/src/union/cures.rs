@@ -15,7 +15,7 @@ use tokio::time::Instant;
 pub struct Convert {
     /// The union.
     union: UnionName,
-    /// The table or sequence, as `regent union status` names it.
+    /// The table, as `regent union status` names it.
     table: String,
     #[command(flatten)]
     wait: Wait,
