@@ -4,6 +4,8 @@ begin
     return query select 'union_schema_stuck', regent.holder_problems();
     return query select 'union_schema_stuck', regent.index_problems();
     return query select 'union_schema_differs', regent.difference_problems();
+    return query select 'union_schema_differs', regent.leftover_problems();
+    return query select 'union_hazard', regent.idle_migrations();
     return query select 'union_numbers_collide', regent.number_problems();
     return query select 'union_hazard', regent.tables_applied_as_superuser();
     return query select 'union_schema_differs',
@@ -11,4 +13,7 @@ begin
             regent.full_name(relation), left(error, 500))
         from regent.unfilled_view join pg_class on oid = relation where not relispopulated;
     return query select 'union_table_outdated', problem from regent.outdated_tables();
+-- The rest of the report must not depend on these.
+exception when others then
+    return query select 'union_task_failed', 'the schema cannot be checked for problems: ' || sqlerrm;
 end $$;

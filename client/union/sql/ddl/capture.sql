@@ -55,6 +55,8 @@ begin
             select coalesce(jsonb_object_agg(indexrelid, relname), '{}') from pg_index join pg_class on oid = indexrelid
             where indisunique and (indexrelid = any (targets) or indrelid = any (targets))),
         'sequences', case when tag in ('ALTER SEQUENCE', 'ALTER TABLE') then regent.alterable_sequences(targets) end,
+        'build', case when tag = 'CREATE INDEX' and statement -> 'is_concurrent' = 'true' and regent.is_home() then regent.begin_build(targets[1]) end,
+        'unfinished_indexes', array(select index::oid from regent.unfinished_indexes()),
         'invalid_indexes', regent.invalid_indexes(), 'missing_rights', regent.rights_before(tag),
         'local_partitions', array(select unnest(regent.relations(to_regclass(name)))::oid from regent.membership, unnest(local_tables) as name));
     if regent.is_home() then perform regent.hold_targets(statement); end if;
@@ -204,6 +206,16 @@ begin
     end if;
 end $$;
 
+-- A foreign or unlogged table is not shared itself, so no other check sees it become the child of a shared one.
+create or replace function regent.check_parents(children oid[]) returns void language plpgsql as $$
+begin
+    perform regent.refuse_table(regent.root(inhparent), array[case when relispartition
+        then format('its partition %s is a foreign table: make it an ordinary one, or keep the whole table local', c.oid::regclass)
+        else regent.kind_refusal('{"kind": "inherited"}', true) end])
+    from pg_inherits join pg_class c on c.oid = inhrelid
+    where inhrelid = any (children) and case when relkind = 'f' or not relispartition then regent.is_shared(inhparent) end;
+end $$;
+
 create or replace function regent.after_statement(statement jsonb) returns void language plpgsql
 set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set lc_monetary = 'C' set array_nulls = on set xmloption = content
 set plan_cache_mode = force_generic_plan as $$
@@ -217,11 +229,19 @@ begin
     if regent.is_home() then perform regent.lock('regent.shared'); end if;
     perform regent.require_home();
     if statement -> 'missing_rights' <> 'null' then insert into regent.former_rights (missing) values (statement -> 'missing_rights'); end if;
+    perform regent.check_parents(regent.texts_in((statement -> 'targets') || (statement -> 'created'))::oid[]
+        || regent.relations((statement -> 'attached' ->> 0)::oid)::oid[]);
     update regent.membership set local_tables = names where local_tables <> names;
     change := regent.new_change(btrim(statement ->> 'text', e' \t\r\n')) || regent.replay_of(statement)
         || jsonb_strip_nulls(jsonb_build_object('role', statement -> 'role', 'roles', statement -> 'roles'));
     change := change || regent.reserved_names(statement) || regent.results_of(statement);
+    if statement ->> 'tag' = 'ALTER TABLE' and statement ->> 'text' ~* 'able\s+trigger\s+user\M'
+        and statement ->> 'text' !~* 'able\s+trigger\s+all\M' and regent.has_format(3)
+    then
+        change := change || '{"restores_triggers": true}';
+    end if;
     perform regent.follow_differences(change);
+    delete from regent.unfinished_build where transaction = (statement ->> 'build')::xid8;
     perform regent.make_change(change || regent.number_effects(statement) || regent.effects(regent.with_spellings(statement)));
     perform regent.write_rows(number, attached, 'insert') from unnest(regent.tables_of(array[attached])) as number;
 end $$;

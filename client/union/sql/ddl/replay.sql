@@ -116,7 +116,20 @@ begin
         from pg_class, jsonb_each_text(missing) where oid = any (regent.relations(relation)) and relkind = 'r' and value is not null);
 end $$;
 
+-- {id: partition} of the waiting states that home had applied to a table which now loses a partition.
+create or replace function regent.waiting_partitions(change jsonb) returns jsonb language sql as $$
+    select jsonb_object_agg(w.id, relid::oid)
+    from regent.waiting w join regent.shared s on s.number = w.table_number, pg_partition_tree(s.name::regclass)
+    where case when isleaf and change -> 'changed' -> s.number::text -> 'has_lost_partition' = 'true'
+            and w.batch <= regent.number_in(change -> 'seen', w.writer)
+        then (select regent.as_owner(s.name::regclass, format('select to_jsonb(%s) from regent.to_row_%s($1)',
+            coalesce(pg_get_partition_constraintdef(relid), 'true'), s.number), w.state -> 'row')) = 'true' end
+$$;
+
 create or replace function regent.replay_statement(change jsonb) returns void language plpgsql as $$
+declare
+    partitions jsonb := case when change @? '$.changed.*.has_lost_partition ? (@ == true)'
+        then regent.with_stored_values(format('select regent.waiting_partitions(%L)', change)) end;
 begin
     perform regent.end_tables(change);
     change := regent.with_own_numbers(change);
@@ -137,6 +150,9 @@ begin
     then
         raise exception 'the table has other columns here than at home: correct it with session_replication_role = replica';
     end if;
+    -- At home, their rows have gone with the partition.
+    delete from regent.waiting using jsonb_each_text(partitions)
+    where id = key::bigint and value::oid <> all (regent.relations(regent.relation_of(table_number))::oid[]);
     perform regent.follow_change(change);
 end $$;
 
@@ -167,7 +183,7 @@ exception when others then
     raise sqlstate 'RG001' using message = concat_ws(': ', sqlerrm, case when sqlstate in ('2BP01', '0A000') then nullif(detail, '') end),
         detail = jsonb_build_object('version', change ->> 'version', 'statement', regent.shown_statement(change),
             'role', change -> 'role', 'settings', change -> 'settings', 'obstacle', regent.skip_obstacle(change),
-            'temporary_schemas', regent.schemas_in_the_way(change, sqlstate, detail));
+            'awaits_index', sqlstate = 'RG002', 'temporary_schemas', regent.schemas_in_the_way(change, sqlstate, detail));
 end $$;
 
 create or replace function regent.changes_schema(origin text, batch_number bigint) returns boolean language plpgsql stable as $$
@@ -197,6 +213,7 @@ exception when others then
     -- Release 1.0.0 has let any statement be skipped.
     update regent.schema_state set skipped = array_remove(skipped, (failed ->> 'version')::int) where failed ->> 'obstacle' is not null;
     update regent.schema_state set failure = failed || jsonb_build_object('error', sqlerrm,
+        'temporary_since', case when failure -> 'temporary_schemas' <> '[]' then failure -> 'temporary_since' else to_jsonb(now()) end,
         'since', coalesce(failure -> 'since', to_jsonb(now())), 'retry_at', clock_timestamp() + least(2 * (clock_timestamp() - now()) + interval '0.2 s', '1 min'));
     perform regent.clear_the_way(failure) from regent.schema_state;
 end $$;

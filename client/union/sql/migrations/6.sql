@@ -85,6 +85,9 @@ create table regent.schema_difference (
 create unique index on regent.schema_difference (jsonb_hash_extended(address, 0));
 alter table regent.schema_difference replica identity full;
 
+-- The first transactions of the concurrent index builds that have begun at home and not succeeded.
+create table regent.unfinished_build (transaction xid8 primary key, relation oid not null);
+
 -- Since when the build only waits for old snapshots, and whether later changes have gone ahead of it.
 alter table regent.pending_index add completed_at timestamptz, add is_postponed boolean not null default false;
 
@@ -95,3 +98,7 @@ drop function if exists regent.usage_warnings;
 
 -- What regent.count_missing_rights gave before a transaction took its first privilege away. No row is ever committed.
 create table regent.former_rights (transaction xid8 primary key default pg_current_xact_id(), missing jsonb not null);
+
+-- Numbers that another region has announced, and that a locked sequence has yet to pass.
+create table regent.pending_number (sequence regclass not null, used numeric not null);
+alter table regent.pending_number replica identity full;
