@@ -117,7 +117,14 @@ impl PlannedChange<'_, '_> {
     pub async fn reinit(mut self, args: ReinitArgs) -> Outcome {
         let ReinitArgs { group, instance, force, control } = args;
         if control.cancel {
+            let before = self.client.repairs(&group).await?.repairs.changed;
             let group = self.client.repair(&group, Request::CancelReinit(instance.clone())).await?;
+            if group.repairs.changed == before {
+                return self.print_repair(
+                    group,
+                    &format!("nothing to cancel: {instance} is not being reinitialized"),
+                );
+            }
             return self.print_repair(group, &format!("{instance} ends its copy, unless that is complete"));
         }
         let status = self.repair_status(&group).await?;
@@ -264,6 +271,7 @@ impl PlannedChange<'_, '_> {
     }
 
     async fn cancel_replacement(&mut self, name: &GroupName, is_upgrade: bool) -> Outcome {
+        let before = self.client.repairs(name).await?.repairs.changed;
         let group = match self.client.repair(name, Request::Cancel { is_upgrade }).await {
             Err(error) if is_from_old_release(&error) => {
                 let repairs = self.client.repairs(name).await?.repairs;
@@ -277,9 +285,9 @@ impl PlannedChange<'_, '_> {
             answer => answer?,
         };
         let text = match &group.repairs.replacement {
-            Some(last) if last.stage == Stage::Failed => words::clean(&last.to_string()).to_string(),
-            Some(last) => format!("nothing to cancel: {last}"),
-            None => "nothing to cancel".to_owned(),
+            Some(last) if last.stage != Stage::Failed => format!("nothing to cancel: {last}"),
+            Some(last) if group.repairs.changed != before => words::clean(&last.to_string()).to_string(),
+            _ => "nothing to cancel".to_owned(),
         };
         self.print_repair(group, &text)
     }

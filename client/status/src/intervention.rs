@@ -60,7 +60,8 @@ pub(crate) fn loss_of_replacement(intervention: Option<&Intervention>) -> Vec<St
         Some(Intervention::Restore { reached, .. }) => {
             let rest = "The restore discarded all changes after the point that it reached. Each host keeps its old data \
                         directory beside data_dir.";
-            reached.iter().flat_map(|text| text.lines()).chain([rest]).map(String::from).collect()
+            let kept = reached.as_ref().map(|point| format!("Kept: everything up to {point}."));
+            kept.iter().flat_map(|text| text.lines()).chain([rest]).map(String::from).collect()
         }
         _ => vec![
             "If this was a restore, it discarded all changes after the point that it reached.".to_owned(),

@@ -80,7 +80,7 @@ async fn history_and_explain_cover_what_operators_have_ordered() {
             Some(Restore(restore)),
             "restore",
             Some("restore"),
-            ["in /backup", "0/3000148", "discarded all changes"],
+            ["in /backup", "Kept: everything up to 0/3000148", "discarded all changes"],
         ),
         (
             Some(Upgrade(v1::UpgradedChange { major: 18, dropped: vec!["slot feed".into()] })),

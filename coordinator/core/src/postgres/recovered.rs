@@ -50,7 +50,7 @@ pub struct TimeTarget {
 /// The span of time that a restore has discarded.
 #[derive(Clone, Copy, Debug)]
 pub struct Branch {
-    /// The timeline that it has left.
+    /// The timeline whose history has that span.
     pub timeline: u32,
     /// Known only if it had a target time.
     pub first_commit: Option<i64>,
@@ -59,6 +59,11 @@ pub struct Branch {
 }
 
 impl Branch {
+    /// The timeline to record for a restore whose recovery has `left` one. The group may have been on another branch.
+    pub fn discarded_timeline(left: u32, live: Option<&Live>) -> u32 {
+        live.map_or(left, |live| live.wal.timeline().max(left))
+    }
+
     fn covers(&self, target: i64, reached: i64) -> bool {
         match self.until {
             Some(until) => self.first_commit.is_none_or(|first| first <= target) && target < until,
@@ -138,8 +143,10 @@ impl TimeTarget {
         } else {
             let timeline = self.branches.iter().find(|branch| branch.covers(self.target, reached))?.timeline;
             format!(
-                "the target time lies in what an earlier restore has discarded. Unpack the backup again, with \
-                 recovery_target_timeline = {timeline}"
+                "the target time lies in a span that an earlier restore has discarded. For its commits, if any, unpack \
+                 the backup again, with recovery_target_timeline = {timeline}. If that recovery ends before its target, \
+                 note its last commit. If it is the one shown here, the archive has no more: use `--allow missed-target` \
+                 without that setting. If it is later, keep the setting and give no target time"
             )
         };
         Some((Difference::MissedTarget, why))
@@ -182,4 +189,21 @@ pub fn review(reached: &Wal, last_commit: Option<&str>, origin: &Origin) -> Revi
         review.unexpected.insert(Difference::OtherDatabase, why);
     }
     review
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_discarded_target_leads_to_the_timeline_that_the_group_was_on() {
+        let wal = Wal { timelines: vec![(1, Lsn(0)), (3, Lsn(50))], end: Lsn(90) };
+        let live = Live { instance: "a".to_owned(), is_primary: true, wal, archived: Lsn(0) };
+        assert_eq!(Branch::discarded_timeline(1, None), 1);
+        let timeline = Branch::discarded_timeline(1, Some(&live));
+        let branches = vec![Branch { timeline, first_commit: None, until: Some(30) }];
+        let target = TimeTarget { target: 20, backup: 0, last_commit: Some(10), branches };
+        let (_, why) = target.shortfall().expect("a refusal");
+        assert!(why.contains("timeline = 3.") && why.contains("--allow missed-target"), "{why}");
+    }
 }

@@ -33,9 +33,7 @@ fn recent_losses(group: &Group, now_unix_ms: u64) -> impl Iterator<Item = Loss<'
         for tail in
             change.tails.iter().filter(|tail| tail.commits > 0 && is_recent(tail.found_unix_ms, now_unix_ms))
         {
-            let begun_in = Epoch(tail.timeline.saturating_sub(group.timeline_base).into());
-            let failover =
-                group.history.iter().find(|later| later.since.ordinal() > begun_in.0).unwrap_or(change);
+            let failover = failover_of(group, tail, change).unwrap_or(change);
             let loss = Loss { tail, failover, recorded_in: change.epoch };
             // A standby that was ahead of the new primary has a part of the same commits.
             match losses
@@ -49,6 +47,25 @@ fn recent_losses(group: &Group, now_unix_ms: u64) -> impl Iterator<Item = Loss<'
         }
     }
     losses.into_iter()
+}
+
+fn failover_of<'a>(group: &'a Group, tail: &Tail, recorded: &Change) -> Option<&'a Change> {
+    let begun_in = u64::from(tail.timeline.saturating_sub(group.timeline_base));
+    let is_replaced =
+        group.history.iter().any(|later| later.epoch > recorded.epoch && later.reason == Reason::First);
+    if !is_replaced || group.timeline_base == 0 {
+        return group.history.iter().find(|later| later.since.ordinal() > begun_in);
+    }
+    // A restore may have raised the base since, so `begun_in` is only a lower bound.
+    let mut failovers = group.history.windows(2).filter(|pair| {
+        let change = &pair[1];
+        change.since == change.epoch
+            && change.since.ordinal() > begun_in
+            && change.epoch <= recorded.epoch
+            && change.reason != Reason::Switchover
+    });
+    let deposed = failovers.clone().rfind(|pair| pair[0].primary == tail.instance);
+    deposed.or_else(|| failovers.next_back()).map(|pair| &pair[1])
 }
 
 fn is_recent(then_unix_ms: u64, now_unix_ms: u64) -> bool {

@@ -240,6 +240,17 @@ fn a_failover_that_loses_commits_is_a_note_and_is_counted_for_a_day() {
 }
 
 #[test]
+fn a_restore_does_not_move_a_loss_to_another_change() {
+    let mut state = after_failover(Mode::Sync { count: 1 }, Reason::Silent, &[("a", 29)]);
+    let orders = state.groups.get_mut(&group()).expect("the group");
+    let restore = Change { epoch: Epoch(3), since: Epoch(3), ..orders.history[0].clone() };
+    orders.history.push(restore);
+    orders.timeline_base = 1;
+    // Only the failover was synchronous: with any other change, the commits would count.
+    assert_eq!(lost_commits(orders, 0).count(), 0);
+}
+
+#[test]
 fn a_query_that_delays_the_replay_is_a_problem_only_when_that_lasts() {
     for (seconds, expected) in [(3, Degree::Note), (59, Degree::Note), (60, Degree::Problem)] {
         let replay = Replay::HeldUp { by: None, lasts: Duration::from_secs(seconds) };

@@ -25,14 +25,10 @@ pub(crate) fn expect(dirs: &[PathBuf], needed: u64) -> Result<(), PostgresError>
     let mut usable = 0;
     let mut is_known = !by_device.is_empty();
     for dir in by_device.into_values() {
-        // A file system without a limit reports a size of zero.
-        let Some(disk) = statvfs(dir).ok().filter(|disk| disk.blocks() > 0) else {
+        let Some((free, reserve)) = free_and_reserve(dir) else {
             is_known = false;
             continue;
         };
-        let size = disk.blocks().saturating_mul(disk.fragment_size());
-        let free = disk.blocks_available().saturating_mul(disk.fragment_size());
-        let reserve = reserve(size).min(size / 4);
         if free < reserve {
             return Err(PostgresError::AtReserve { path: dir.clone(), reserve });
         }
@@ -42,6 +38,18 @@ pub(crate) fn expect(dirs: &[PathBuf], needed: u64) -> Result<(), PostgresError>
         return Err(PostgresError::CopyTooLarge { path: dirs[0].clone(), usable, needed });
     }
     Ok(())
+}
+
+fn free_and_reserve(dir: &Path) -> Option<(u64, u64)> {
+    // A file system without a limit reports a size of zero.
+    let disk = statvfs(dir).ok().filter(|disk| disk.blocks() > 0)?;
+    let size = disk.blocks().saturating_mul(disk.fragment_size());
+    Some((disk.blocks_available().saturating_mul(disk.fragment_size()), reserve(size).min(size / 4)))
+}
+
+/// A rewind may use a part of the reserve: it is often what frees the disk.
+fn usable_for_rewind((free, reserve): (u64, u64)) -> u64 {
+    free - reserve.min(free / 2)
 }
 
 /// Fails unless these files of a data directory can grow to these sizes.
@@ -60,7 +68,10 @@ pub(crate) fn expect_growth(
     }
     places.into_iter().try_for_each(|(device, dir)| {
         let needed = if may_compress(&dir) { 0 } else { growth.get(&device).copied().unwrap_or(0) };
-        expect(&[dir], needed)
+        match free_and_reserve(&dir).map(usable_for_rewind) {
+            Some(usable) if usable < needed => Err(PostgresError::CopyTooLarge { path: dir, usable, needed }),
+            _ => Ok(()),
+        }
     })
 }
 
@@ -102,4 +113,14 @@ async fn look(dirs: impl Fn() -> Vec<PathBuf> + Send + 'static, needed: u64) -> 
 pub(crate) fn places(data_dir: &Path) -> Vec<PathBuf> {
     let own = [data_dir.to_owned(), data_dir.join("pg_wal")];
     own.into_iter().chain(super::files::entries(data_dir.join("pg_tblspc"))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rewind_gets_half_of_what_is_free_below_the_reserve() {
+        assert_eq!([(0, 128), (100, 128), (1000, 128)].map(usable_for_rewind), [0, 50, 872]);
+    }
 }

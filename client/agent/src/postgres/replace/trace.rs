@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use regent_core::ids::Lsn;
+use regent_core::postgres::recovered::Branch;
 
 use super::archive::history_in;
 use super::backup::Backup;
@@ -18,7 +19,7 @@ const PREFIX: &str = "# Restore by regent-agent:";
 const NO_TARGET: &str = "no recovery target specified";
 
 pub(super) struct Trace {
-    /// The timeline that the restore has left, and where.
+    /// The timeline that the restore has discarded, and where its own WAL begins.
     pub timeline: u32,
     pub fork: Lsn,
     /// When the old database took no more writes, in microseconds since 1970.
@@ -43,13 +44,14 @@ impl Backup<'_> {
         let history = history_in(self.dir, wal.timeline());
         let mut lines: Vec<&str> = history.lines().collect();
         lines.pop_if(|last| last.starts_with(PREFIX)); // of an interrupted attempt
-        let is_recovered =
-            Journal::read(self.dir)?.is_some() || lines.last().is_some_and(|last| !last.ends_with(NO_TARGET));
-        let (timeline, fork) = match wal.timelines[..] {
+        let journal = Journal::read(self.dir)?;
+        let is_recovered = journal.is_some() || lines.last().is_some_and(|last| !last.ends_with(NO_TARGET));
+        let (left, fork) = match wal.timelines[..] {
             [.., (left, _), (_, begin)] if is_recovered => (left, begin),
             // A snapshot has gone its own way somewhere in its last file.
             _ => (wal.timeline(), Lsn(wal.end.0 / self.segment * self.segment)),
         };
+        let timeline = Branch::discarded_timeline(left, journal.as_ref().and_then(|one| one.live.as_ref()));
         let until = (SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() + lease).as_micros();
         let trace = format!("{PREFIX} {timeline} {fork} {until}\n");
         lines.push(&trace);

@@ -152,16 +152,17 @@ pub(crate) fn shared(here: &Lineage, there: &Lineage) -> usize {
     here.iter().zip(there).take_while(|(a, b)| a == b).count()
 }
 
-/// Where the two part. `None` if both end on the same timeline.
+/// Where the two part. `None` if both end on the same timeline. After a restore, a timeline may begin before
+/// its ancestors.
 pub(crate) fn fork(here: &Lineage, there: &Lineage) -> Option<Lsn> {
     let common = shared(here, there);
-    [here.get(common), there.get(common)].into_iter().flatten().map(|(_, begin)| *begin).min()
+    here[common..].iter().chain(&there[common..]).map(|(_, begin)| *begin).min()
 }
 
 /// Whether a server with this history had the position `at` on `timeline`.
 pub(crate) fn contains(lineage: &Lineage, timeline: u32, at: Lsn) -> bool {
     let place = lineage.iter().position(|(number, _)| *number == timeline);
-    place.is_some_and(|place| lineage.get(place + 1).is_none_or(|(_, end)| at <= *end))
+    place.is_some_and(|place| lineage[place + 1..].iter().all(|(_, end)| at <= *end))
 }
 
 /// Whether PostgreSQL can have segments of this size.
@@ -215,6 +216,8 @@ mod tests {
         ] {
             assert_eq!(contains(&lineage, timeline, Lsn(at)), expected, "{at} on {timeline}");
         }
+        let restored = vec![(1, Lsn(0)), (3, Lsn(100)), (7, Lsn(50))];
+        assert!(!contains(&restored, 1, Lsn(51)));
     }
 
     #[test]

@@ -240,7 +240,7 @@ fn beyond(here: &Lineage, there: &Lineage) -> Vec<Part> {
 
 /// The parts of a history from this position on, oldest first.
 pub(super) fn parts_since(here: &Lineage, start: Lsn) -> Vec<Part> {
-    let next = here.iter().skip(1).map(|(_, begin)| Some(*begin)).chain([None]);
+    let next = (1..=here.len()).map(|later| here[later..].iter().map(|(_, begin)| *begin).min());
     let parts = here.iter().zip(next).map(|((timeline, begin), until)| Part {
         timeline: *timeline,
         from: start.max(*begin),
@@ -390,7 +390,10 @@ mod tests {
     fn a_history_is_left_where_another_branches_off() {
         let lineage = |list: &[(u32, u64)]| list.iter().map(|(id, at)| (*id, Lsn(*at))).collect::<Lineage>();
         type Ends = &'static [(u32, u64)];
-        let table: [(Ends, Ends, Vec<Part>); 5] = [
+        let table: [(Ends, Ends, Vec<Part>); 7] = [
+            // A restore to before a failover: there, and here.
+            (&[(1, 0)], &[(1, 0), (2, 90), (3, 60)], vec![part(1, 60, None)]),
+            (&[(1, 0), (2, 90), (3, 60)], &[(1, 0)], vec![part(3, 60, None)]),
             // The same timeline, and an old one that the other side has left.
             (&[(1, 0)], &[(1, 0)], vec![]),
             (&[(1, 0)], &[(1, 0), (2, 80)], vec![part(1, 80, None)]),
