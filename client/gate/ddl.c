@@ -213,6 +213,13 @@ capture_refresh(PlannedStmt *pstmt, const char *source, bool readOnlyTree, Proce
 		changed_in = GetTopFullTransactionId();
 }
 
+/* Revision 5 does not. */
+static bool
+records_builds(void)
+{
+	return OidIsValid(get_relname_relid("unfinished_build", get_namespace_oid("regent", true)));
+}
+
 static void
 run_truncate(PlannedStmt *pstmt, const char *source, bool readOnlyTree, ProcessUtilityContext context,
 			 ParamListInfo params, QueryEnvironment *queryEnv, DestReceiver *dest, QueryCompletion *qc)
@@ -230,6 +237,8 @@ run_truncate(PlannedStmt *pstmt, const char *source, bool readOnlyTree, ProcessU
 		truncation = outer;
 	}
 	PG_END_TRY();
+	if (records_builds())
+		call_as_replica("select regent.keep_indexes_invalid()", "", "");
 }
 
 static bool
@@ -269,14 +278,20 @@ protect_event_triggers(DropStmt *drop)
 static void
 check_reindex(ReindexStmt *reindex)
 {
+	const char *query = "select regent.check_reindex($1, $2::oid)";
 	ListCell   *cell;
 
-	if (reindex->relation == NULL || !OidIsValid(get_relname_relid("unfinished_build", get_namespace_oid("regent", true))))
+	if (!records_builds())
 		return;
 	foreach(cell, reindex->params)
 		if (strcmp(lfirst_node(DefElem, cell)->defname, "concurrently") == 0 && defGetBoolean(lfirst(cell)))
 			return;
-	call_as_replica("select regent.check_reindex($1::oid)", psprintf("%u", RangeVarGetRelid(reindex->relation, NoLock, true)), "");
+	if (reindex->kind == REINDEX_OBJECT_DATABASE)
+		call_as_replica(query, "database", "0");
+	else if (reindex->kind == REINDEX_OBJECT_SCHEMA)
+		call_as_replica(query, "schema", psprintf("%u", get_namespace_oid(reindex->name, true)));
+	else if (reindex->kind == REINDEX_OBJECT_TABLE)
+		call_as_replica(query, "table", psprintf("%u", RangeVarGetRelid(reindex->relation, NoLock, true)));
 }
 
 static void

@@ -50,6 +50,7 @@ extern void add_oids(StringInfo json, const char *key, List *oids);
 
 extern bool run_replay_command(Node *stmt);
 extern PlannedStmt *adapt_for_replay(PlannedStmt *pstmt, const char *source);
+extern bool is_replaying(void);
 extern bool is_restoring_region(void);
 extern bool is_script_of_superuser(Node *stmt);
 extern List **function_options(Node *stmt);
@@ -92,6 +93,7 @@ typedef struct Truncation
 extern Truncation *truncation;
 
 extern void write_hooks(void);
+extern void note_function_start(Oid function);
 extern void note_truncation(Oid relation);
 
 /* ---------- ddl_objects.c ---------- */

@@ -6,10 +6,12 @@
 #include "postgres.h"
 
 #include "catalog/dependency.h"
+#include "catalog/namespace.h"
 #include "catalog/objectaddress.h"
 #include "catalog/pg_attrdef.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_constraint.h"
+#include "catalog/pg_default_acl.h"
 #include "catalog/pg_extension.h"
 #include "catalog/pg_index.h"
 #include "catalog/pg_inherits.h"
@@ -19,6 +21,7 @@
 #include "catalog/pg_trigger.h"
 #include "catalog/pg_type.h"
 #include "commands/extension.h"
+#include "nodes/makefuncs.h"
 #include "utils/json.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
@@ -62,6 +65,7 @@ can_name(Oid catalog, Oid object)
 		case TriggerRelationId:
 		case PolicyRelationId:
 		case NamespaceRelationId:
+		case DefaultAclRelationId:
 		case ExtensionRelationId:
 			return true;
 		case TypeRelationId:
@@ -126,6 +130,18 @@ add_named(StringInfo objects, ObjectType type, Node *name)
 	add_object(objects, address.classId, address.objectId);
 }
 
+/* Relations are among the targets of the statement. */
+static void
+add_granted(StringInfo objects, GrantStmt *grant, Node *name)
+{
+	if (grant->targtype == ACL_TARGET_ALL_IN_SCHEMA)
+		appendStringInfo(objects, ",{\"all_in\":%u}", get_namespace_oid(strVal(name), true));
+	else if (grant->objtype == OBJECT_TYPE || grant->objtype == OBJECT_DOMAIN)
+		add_named(objects, grant->objtype, (Node *) makeTypeNameFromNameList((List *) name));
+	else if (grant->objtype == OBJECT_SCHEMA || IsA(name, ObjectWithArgs))
+		add_named(objects, grant->objtype, name);
+}
+
 /* A JSON array, after the statement.  COMMENT and GRANT call no hook. */
 char *
 describe_objects(StringInfo objects, Node *stmt)
@@ -135,10 +151,8 @@ describe_objects(StringInfo objects, Node *stmt)
 
 	if (IsA(stmt, CommentStmt))
 		add_named(objects, ((CommentStmt *) stmt)->objtype, ((CommentStmt *) stmt)->object);
-	if (grant && grant->targtype == ACL_TARGET_OBJECT)
-		foreach(cell, grant->objects)
-			if (grant->objtype == OBJECT_SCHEMA || IsA(lfirst(cell), ObjectWithArgs))
-				add_named(objects, grant->objtype, lfirst(cell));
+	foreach(cell, grant ? grant->objects : NIL)
+		add_granted(objects, grant, lfirst(cell));
 	return psprintf("[%s]", objects->len > 0 ? objects->data + 1 : "");
 }
 

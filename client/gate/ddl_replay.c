@@ -166,6 +166,12 @@ set_missing_value(VariableSetStmt *command)
 	return_to(caller);
 }
 
+bool
+is_replaying(void)
+{
+	return replayed != NULL;
+}
+
 /* Returns whether the statement was one of the two commands. */
 bool
 run_replay_command(Node *stmt)

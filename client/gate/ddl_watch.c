@@ -213,6 +213,8 @@ note_call(Oid function)
 static void
 watch_object_access(ObjectAccessType access, Oid catalog, Oid object, int part, void *arg)
 {
+	if (access == OAT_FUNCTION_EXECUTE)
+		note_function_start(object);
 	if (access == OAT_TRUNCATE)
 		note_truncation(object);
 	else if (watch && (access == OAT_POST_CREATE || access == OAT_POST_ALTER))

@@ -3,13 +3,15 @@
  *
  * Nothing captures the writes of a replay, or of an event trigger in a replica's
  * session.  And TRUNCATE removes without a record what a trigger writes after the
- * deletes were captured.
+ * deletes were captured.  What the checks and other expressions of a table write
+ * was captured where the row was written, and must not be repeated where it arrives.
  */
 #include "postgres.h"
 
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/partition.h"
+#include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "commands/event_trigger.h"
 #include "commands/trigger.h"
@@ -21,6 +23,7 @@
 #include "utils/resowner.h"
 
 #include "ddl.h"
+#include "union.h"
 
 #if PG_VERSION_NUM >= 140000
 
@@ -41,6 +44,13 @@ static List *emptied = NIL;
 /* From wrap_trigger() until the wrapper begins. */
 static PGFunction wrapped = NULL;
 
+/* The function that an expression is about to look up in order to call it. */
+static Oid	starting = InvalidOid;
+
+/* Whether call_repeated() is running, and whether its function has written a shared table. */
+static bool is_repeating = false;
+static bool has_written = false;
+
 static bool
 is_shared(Oid relation)
 {
@@ -50,6 +60,8 @@ is_shared(Oid relation)
 static void
 check_write(Oid relation)
 {
+	if (is_repeating && is_shared(relation))
+		has_written = true;
 	if (forbids_writes && is_shared(relation))
 		ereport(ERROR,
 				(errcode(ERRCODE_FORBIDDEN_WRITE),
@@ -72,7 +84,7 @@ check_permissions(List *range_table,
 {
 	ListCell   *cell;
 
-	foreach(cell, forbids_writes || emptied != NIL || is_watching() ? range_table : NIL)
+	foreach(cell, forbids_writes || is_repeating || emptied != NIL || is_watching() ? range_table : NIL)
 	{
 		RangeTblEntry *entry = lfirst(cell);
 
@@ -195,6 +207,70 @@ call_event_trigger(PG_FUNCTION_ARGS)
 	return (Datum) 0;
 }
 
+/* Only a volatile function can write, though any other one can call it. */
+static bool
+may_repeat_writes(Oid function)
+{
+	return SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA && is_called_by_union() && !is_replaying() &&
+		func_volatile(function) == PROVOLATILE_VOLATILE && get_func_namespace(function) != get_namespace_oid("regent", true) &&
+		OidIsValid(interpreted_language(function));
+}
+
+/* Keeps the result of a function, but rolls it back if it writes a shared table. */
+static Datum
+call_repeated(PG_FUNCTION_ARGS)
+{
+	MemoryContext memory = CurrentMemoryContext;
+	ResourceOwner owner = CurrentResourceOwner;
+	/* A function that returns a set may keep its query open between calls. */
+	bool		can_undo = !fcinfo->flinfo->fn_retset;
+	volatile bool should_commit = false;
+	volatile Datum result = 0;
+	ErrorData  *volatile error = NULL;
+
+	fcinfo->flinfo->fn_addr = wrapped;
+	if (is_repeating || forbids_writes || IsInParallelMode() || CALLED_AS_TRIGGER(fcinfo))
+		return FunctionCallInvoke(fcinfo);
+	if (can_undo)
+		BeginInternalSubTransaction(NULL);
+	MemoryContextSwitchTo(memory);
+	is_repeating = true;
+	has_written = false;
+	PG_TRY();
+	{
+		result = FunctionCallInvoke(fcinfo);
+		should_commit = !has_written;
+		if (has_written && !can_undo)
+			ereport(ERROR,
+					(errcode(ERRCODE_FORBIDDEN_WRITE),
+					 errmsg("function %s would write a shared table in this region alone", get_func_name(fcinfo->flinfo->fn_oid)),
+					 errhint("Move that write into a trigger.")));
+	}
+	PG_CATCH();
+	{
+		MemoryContextSwitchTo(memory);
+		error = CopyErrorData();
+		FlushErrorState();
+	}
+	PG_END_TRY();
+	is_repeating = false;
+	if (can_undo && should_commit)
+		ReleaseCurrentSubTransaction();
+	else if (can_undo)
+		RollbackAndReleaseCurrentSubTransaction();
+	MemoryContextSwitchTo(memory);
+	CurrentResourceOwner = owner;
+	if (error)
+		ReThrowError(error);
+	return result;
+}
+
+void
+note_function_start(Oid function)
+{
+	starting = function;
+}
+
 /* What to call in place of a function, or NULL.  union_rights.c wraps the union's own row triggers. */
 static PGFunction
 wrapper_of(Oid function)
@@ -204,13 +280,19 @@ wrapper_of(Oid function)
 		return call_event_trigger;
 	if (truncation && get_func_rettype(function) == TRIGGEROID && get_func_namespace(function) != get_namespace_oid("regent", true))
 		return call_trigger;
-	return NULL;
+	return may_repeat_writes(function) ? call_repeated : NULL;
 }
 
 static bool
 needs_hook(Oid function)
 {
-	return (prev_needs_hook && prev_needs_hook(function)) || wrapper_of(function) != NULL;
+	PGFunction	wrapper = wrapper_of(function);
+
+	/* The planner asks too, and may go on inlining: such a function has no statement that writes. */
+	if (wrapper == call_repeated && function != starting)
+		wrapper = NULL;
+	starting = InvalidOid;
+	return (prev_needs_hook && prev_needs_hook(function)) || wrapper != NULL;
 }
 
 static void

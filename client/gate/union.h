@@ -57,6 +57,12 @@ extern Datum call_with_guard(Guard guard, PGFunction function, FunctionCallInfo 
 extern bool has_guard_scope(void);
 extern bool is_guarded(void);
 
+/* Whether the union's own work has led to the running code, under whatever role. */
+extern bool is_called_by_union(void);
+
+/* InvalidOid for a function in C, which only a superuser can have written. */
+extern Oid	interpreted_language(Oid function);
+
 /* Whether call_untrusted has to stand in for a function now. */
 extern bool is_untrusted(Oid function);
 extern bool guard_needs_hook(Oid function);

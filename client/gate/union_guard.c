@@ -59,6 +59,12 @@ has_guard_scope(void)
 	return scope.role == GetUserId() && scope.is_restricted == InSecurityRestrictedOperation();
 }
 
+bool
+is_called_by_union(void)
+{
+	return OidIsValid(scope.role);
+}
+
 /* It ignores the role, which a function's SET clause may have changed. */
 bool
 is_guarded(void)
@@ -90,8 +96,7 @@ function_owner(Oid function)
 	return GetSysCacheOid1(PROCOID, Anum_pg_proc_proowner, ObjectIdGetDatum(function));
 }
 
-/* InvalidOid for a function in C, which only a superuser can have written. */
-static Oid
+Oid
 interpreted_language(Oid function)
 {
 	Oid			language = GetSysCacheOid1(PROCOID, Anum_pg_proc_prolang, ObjectIdGetDatum(function));

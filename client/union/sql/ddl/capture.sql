@@ -242,6 +242,7 @@ begin
     end if;
     perform regent.follow_differences(change);
     delete from regent.unfinished_build where transaction = (statement ->> 'build')::xid8;
+    if statement -> 'unfinished_indexes' <> '[]' then perform regent.keep_indexes_invalid(); end if;
     perform regent.make_change(change || regent.number_effects(statement) || regent.effects(regent.with_spellings(statement)));
     perform regent.write_rows(number, attached, 'insert') from unnest(regent.tables_of(array[attached])) as number;
 end $$;

@@ -5,12 +5,21 @@
 -- object that is not compared.
 
 -- A region that was copied has parsed each expression a second time, which moves parentheses and casts, and adds aliases.
+-- So only the other words count, in their order. In a query or a row, `*` has become the columns in this region's order. There
+-- the words are a set, in which each operator has its two neighbors.
 create or replace function regent.words_of(expression text) returns text[] language plpgsql immutable strict as $$
+declare
+    words text[] := array(
+        select case word[1] when 'TRUE' then 'true' else word[1] end
+        from regexp_matches(expression collate "C",
+            '''[^'']*''|::(?:"[^"]*"|[\w.]| [a-z]|\([^()]*\))+|(?:AS )?(?:"[^"]*"|[^][\s(),.:;''"]+)', 'g') as word
+        where not starts_with(word[1], '::') and not starts_with(word[1], 'AS '));
 begin
+    if not words && '{SELECT, VALUES, RETURNING, ROW}' then return words; end if;
     return array(
-        select distinct case word[1] when 'TRUE' then 'true' else word[1] end collate "C"
-        from regexp_matches(expression collate "C", '''[^'']*''|(?:::|AS )?(?:"[^"]*"|[^][\s(),.:;''"]+)', 'g') as word
-        where not starts_with(word[1], '::') and not starts_with(word[1], 'AS ') order by 1);
+        select distinct case when word ~ '^[-+*/<>=~!@#%^&|`?]+$' then to_json(words[place - 1:place + 1])::text
+            else word end collate "C"
+        from unnest(words) with ordinality as listed (word, place) order by 1);
 end $$;
 
 -- Servers may have different names for their superusers, and only later versions know MAINTAIN.
@@ -121,6 +130,8 @@ begin
             select jsonb_build_array(regent.access_facts(nspowner, nspacl), null) from pg_namespace where oid = id);
         when 'pg_extension' then return (
             select jsonb_build_array(extnamespace::regnamespace, extversion) from pg_extension where oid = id);
+        when 'pg_default_acl' then return (
+            select jsonb_build_array(regent.access_facts(0, defaclacl), null) from pg_default_acl where oid = id);
         else return '["exists", null]';
     end case;
 end $$;
@@ -134,13 +145,28 @@ begin
         return regent.address_of('pg_class', (select ev_class from pg_rewrite where oid = id));
     elsif catalog <> all ('{pg_class, pg_type, pg_constraint, pg_proc, pg_trigger, pg_policy, pg_rewrite, pg_namespace,
         pg_extension, pg_collation, pg_operator, pg_opclass, pg_cast, pg_statistic_ext, pg_ts_config, pg_ts_dict,
-        pg_foreign_server, pg_foreign_data_wrapper}'::regclass[])
+        pg_foreign_server, pg_foreign_data_wrapper, pg_default_acl}'::regclass[])
     then
         return null;
     end if;
     return (
         select jsonb_build_array(type, object_names, object_args) from pg_identify_object_as_address(catalog, id, 0)
         where object_names is not null);
+end $$;
+
+-- The comments on an object and its columns have an address of their own, so that only COMMENT compares them.
+create or replace function regent.comment_address(address jsonb) returns jsonb language sql stable as $$
+    select jsonb_set(address, '{0}', to_jsonb('comment on ' || (address ->> 0)))
+$$;
+
+create or replace function regent.comment_facts(catalog regclass, id oid) returns jsonb language plpgsql stable as $$
+declare
+    relation oid := case catalog::text
+        when 'pg_class' then id when 'pg_type' then (select typrelid from pg_type where oid = id) end;
+begin
+    return jsonb_build_array(jsonb_build_array(obj_description(id, catalog::name), (
+        select jsonb_strip_nulls(jsonb_object_agg(attname, col_description(relation, attnum)))
+        from pg_attribute where attrelid = relation and attnum > 0)), null);
 end $$;
 
 create or replace function regent.short_hash(facts jsonb) returns text language sql stable as $$
@@ -155,9 +181,10 @@ set extra_float_digits = 3 set bytea_output = hex set lc_monetary = 'C' as $$
 declare
     facts jsonb;
 begin
-    select classid, objid into catalog, id from pg_get_object_address(address ->> 0,
+    select classid, objid into catalog, id from pg_get_object_address(replace(address ->> 0, 'comment on ', ''),
         array(select jsonb_array_elements_text(address -> 1)), array(select jsonb_array_elements_text(address -> 2)));
-    facts := regent.object_facts(catalog, id);
+    facts := case when address ->> 0 ^@ 'comment on ' then regent.comment_facts(catalog, id)
+        else regent.object_facts(catalog, id) end;
     hashes := case when facts is null then '[]'
         else jsonb_build_array(regent.short_hash(facts -> 0), regent.short_hash(facts -> 1)) end;
 exception

@@ -1,7 +1,7 @@
 -- A failed CREATE INDEX CONCURRENTLY leaves an invalid index that only home has. PostgreSQL avoids its name when it chooses
 -- one, so a replay has to avoid it too.
 
--- REINDEX DATABASE and TRUNCATE make such an index valid, but its dependencies still show which transaction has made it.
+-- Rewriting its table can make such an index valid, but its dependencies still show which transaction has made it.
 create or replace function regent.unfinished_indexes() returns table (began xid8, index regclass, is_valid boolean)
 language plpgsql stable as $$
 begin
@@ -16,11 +16,23 @@ create or replace function regent.begin_build(target oid) returns xid8 language 
     insert into regent.unfinished_build values (pg_current_xact_id(), target) returning transaction;
 $$;
 
-create or replace function regent.check_reindex(target oid) returns void language plpgsql as $$
+create or replace function regent.check_reindex(kind text, target oid) returns void language plpgsql as $$
 begin
-    perform regent.refuse_statement('REINDEX of an invalid index', format('Drop the index %s, and create it again.', index))
-    from regent.unfinished_indexes() join pg_index on indexrelid = index
-    where not is_valid and indrelid = any (regent.relations(target));
+    perform regent.refuse_statement('REINDEX of an invalid index',
+        format('Drop the index %s, and create it again. If it is still being built, wait for that.', index))
+    from regent.unfinished_indexes() join pg_index on indexrelid = index join pg_class c on c.oid = index
+    where not is_valid and case kind
+        when 'database' then true when 'schema' then relnamespace = target else indrelid = any (regent.relations(target)) end;
+end $$;
+
+-- After TRUNCATE or ALTER TABLE. If that has rebuilt such an index, its lock still keeps other sessions from using it.
+create or replace function regent.keep_indexes_invalid() returns void language plpgsql as $$
+declare
+    rebuilt oid;
+begin
+    for rebuilt in select index from regent.unfinished_indexes() where is_valid loop
+        update pg_index set indisvalid = false, indisready = false where indexrelid = rebuilt and regent.is_own(xmin);
+    end loop;
 end $$;
 
 create or replace function regent.leftover_problems() returns setof text language sql stable as $$

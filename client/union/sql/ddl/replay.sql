@@ -5,12 +5,12 @@ begin
     if regent.missing_roles(change -> 'roles') = '{}'
         and not exists (select from regent.missing_memberships(change -> 'roles'))
     then
-        perform regent.run_in_session(change);
+        perform regent.run_with_attributes(change);
         return;
     end if;
     -- Home lists every word that is the name of a role, so the statement may not need them.
     begin
-        perform regent.run_in_session(change);
+        perform regent.run_with_attributes(change);
     exception when undefined_object or undefined_table or invalid_schema_name or insufficient_privilege then
         perform regent.run_with_roles(change);
     end;

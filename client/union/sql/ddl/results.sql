@@ -5,6 +5,21 @@ create or replace function regent.major_version() returns int language sql stabl
     select current_setting('server_version_num')::int / 10000
 $$;
 
+-- What GRANT or REVOKE ... ON ALL has changed in these schemas. Each hash takes time and a lock, hence the limit. A copy of a
+-- region makes the parts of extensions and of range types anew, possibly with other owners and privileges.
+create or replace function regent.granted_in(schemas oid[]) returns table (catalog oid, id oid) language plpgsql as $$
+begin
+    if schemas = '{}' then return; end if;
+    return query
+        select class, object from (
+            select tableoid, oid, xmin from pg_class where relnamespace = any (schemas) and relacl is not null
+            union all select tableoid, oid, xmin from pg_proc where pronamespace = any (schemas) and proacl is not null offset 0
+        ) as granted (class, object, written_by)
+        where regent.is_own(written_by) and not exists (
+            select from pg_depend where (classid, objid, objsubid) = (class, object, 0) and deptype in ('e', 'i'))
+        order by object desc limit 200;
+end $$;
+
 -- {"results": [{"address", "hashes"}], "major"} for a change. The gate of 1.0.0 lists no objects.
 -- An index that an ALTER has affected also has its new "statement", for a region that has not built it yet.
 create or replace function regent.results_of(statement jsonb) returns jsonb language plpgsql as $$
@@ -13,6 +28,9 @@ begin
     return (
         with listed (catalog, id, dropped) as (
             select * from jsonb_to_recordset(statement -> 'objects') as object (catalog oid, id oid, dropped jsonb)
+            where id is not null or dropped is not null
+            union select *, null
+            from regent.granted_in(regent.texts_in(jsonb_path_query_array(statement, '$.objects[*].all_in'))::oid[])
             union select 'pg_class'::regclass::oid, jsonb_array_elements_text(statement -> 'targets')::oid, null
         ), renamed_indexes as (
             select classid, objid, null::jsonb from listed join pg_depend on (refclassid, refobjid) = (catalog, id)
@@ -21,6 +39,8 @@ begin
         ), touched as materialized (
             select coalesce(dropped, regent.address_of(catalog, id)) as address, bool_or(dropped is not null) as is_dropped
             from (table listed union table renamed_indexes) as objects group by 1
+            union all select regent.comment_address(regent.address_of(catalog, id)), false
+            from listed where statement ->> 'tag' = 'COMMENT'
         )
         select jsonb_build_object('major', regent.major_version(),
             'results', coalesce(jsonb_agg(jsonb_strip_nulls(jsonb_build_object('address', address, 'hashes', hashes,
@@ -61,9 +81,13 @@ begin
         returning *
     )
     insert into regent.schema_difference (address, expected, major, version, catalog, id, confirmed_at)
-    select present, expected, major, version, catalog, id, confirmed_at from moved, regent.address_of(catalog, id) as present
+    select case when address ->> 0 ^@ 'comment on ' then regent.comment_address(present) else present end,
+        expected, major, version, catalog, id, confirmed_at
+    from moved, regent.address_of(catalog, id) as present
     where present is not null on conflict do nothing;
-    delete from regent.schema_difference where address in (select address from regent.results_in(change));
+    delete from regent.schema_difference where address in (
+        select address from regent.results_in(change)
+        union all select regent.comment_address(address) from regent.results_in(change) where expected = '[]');
 end $$;
 
 create or replace function regent.compare_results(change jsonb) returns void language plpgsql as $$

@@ -43,6 +43,38 @@ language sql stable as $$
         where (m.member, roleid) = (to_regrole(quote_ident(name)), to_regrole(quote_ident(parent))))
 $$;
 
+-- Those that the author of a change has only at home.
+create or replace function regent.missing_attributes(change jsonb) returns text[] language plpgsql stable as $$
+declare
+    at_home text[] := string_to_array(change -> 'roles' -> (change ->> 'role') ->> 'attributes', ' ');
+begin
+    return array(
+        select name from pg_authid, lateral (values ('superuser', rolsuper), ('inherit', rolinherit), ('createdb', rolcreatedb),
+            ('createrole', rolcreaterole), ('replication', rolreplication), ('bypassrls', rolbypassrls)) as own (name, is_set)
+        where rolname = (change ->> 'role')::name and not rolsuper and not is_set
+            and case name when 'inherit' then 'noinherit' <> all (at_home) else name = any (at_home) end);
+end $$;
+
+-- No other session sees these attributes, because they are taken back before the commit.
+create or replace function regent.run_with_attributes(change jsonb) returns void language plpgsql as $$
+declare
+    lent text[] := regent.missing_attributes(change);
+    author regrole := to_regrole(quote_ident(change ->> 'role'));
+begin
+    perform regent.run_locally(format('alter role %s %s', author, name)) from unnest(lent) as name;
+    perform regent.run_in_session(change);
+    perform regent.run_locally(format('alter role %s no%s', author, name)) from unnest(lent) as name;
+    if lent <> '{}' then raise log 'a schema change ran with attributes that role % has only at home: %', author, lent; end if;
+end $$;
+
+create or replace function regent.end_membership(member text, parent text) returns void language plpgsql as $$
+begin
+    perform regent.run_locally(format('revoke %I from %I', parent, member));
+exception when dependent_objects_still_exist then
+    -- From PostgreSQL 16 on, a grant needs its grantor's membership. That role could have granted itself the same from home.
+    raise log 'role % stays a member of %, because it has granted that role to another', member, parent;
+end $$;
+
 -- Runs a statement with home's roles. A grant by any role must not open this server to another one. So new roles cannot log
 -- in, and existing ones keep their new memberships only for the statement.
 create or replace function regent.run_with_roles(change jsonb) returns void language plpgsql as $$
@@ -59,8 +91,8 @@ begin
             'with admin %s, inherit %s, set %s', options -> 'admin_option', options -> 'inherit_option', options -> 'set_option')
         when options -> 'admin_option' = 'true' then 'with admin option' end))
     from regent.missing_memberships(roles);
-    perform regent.run_in_session(change);
-    perform regent.run_locally(format('revoke %I from %I', parent, member))
+    perform regent.run_with_attributes(change);
+    perform regent.end_membership(member, parent)
     from jsonb_to_recordset(lent) as membership (member text, parent text)
     where to_regrole(quote_ident(member)) is not null and to_regrole(quote_ident(parent)) is not null;
     raise log 'a schema change needed roles of home. Created without LOGIN: %. Memberships lent: %',
