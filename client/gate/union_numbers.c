@@ -176,7 +176,38 @@ is_permitted(Oid sequence, AclMode privileges)
 	return pg_class_aclcheck(sequence, GetUserId(), privileges) == ACLCHECK_OK;
 }
 
-/* PostgreSQL's own functions raise the errors. */
+/* pg_write_all_data does not cover the union's own sequences. */
+static bool
+is_forbidden(Oid sequence)
+{
+	return !superuser() && is_union_schema(get_rel_namespace(sequence)) && is_permitted(sequence, ACL_UPDATE) &&
+		!is_granted(sequence, GetUserId(), ACL_UPDATE) && !is_granted(sequence, GetUserId(), ACL_USAGE);
+}
+
+static void
+refuse_if_forbidden(Oid sequence)
+{
+	if (is_forbidden(sequence))
+		aclcheck_error(ACLCHECK_NO_PRIV, OBJECT_SEQUENCE, get_rel_name(sequence));
+}
+
+static bool
+is_call_of(Node *node, Oid function)
+{
+	return IsA(node, FuncExpr) && ((FuncExpr *) node)->funcid == function;
+}
+
+/* Whether only operators and casts lead from nextval(sequence) or currval(sequence) to this value. */
+static bool
+counts_from(Node *value, void *sequence)
+{
+	if (is_call_of(value, F_NEXTVAL) || is_call_of(value, F_CURRVAL) || is_call_of(value, replacement("nextval", 1)))
+		return equal(linitial(((FuncExpr *) value)->args), sequence);
+	return (IsA(value, OpExpr) || (IsA(value, FuncExpr) && ((FuncExpr *) value)->funcformat != COERCE_EXPLICIT_CALL)) &&
+		expression_tree_walker(value, counts_from, sequence);
+}
+
+/* PostgreSQL's own functions raise the other errors. */
 static Datum
 next_number(PG_FUNCTION_ARGS)
 {
@@ -185,6 +216,7 @@ next_number(PG_FUNCTION_ARGS)
 	bool		is_identity = call && IsA(call, FuncExpr) && ((FuncExpr *) call)->location == IDENTITY_LOCATION;
 
 	InvokeFunctionExecuteHook(F_NEXTVAL);
+	refuse_if_forbidden(sequence);
 	if (XactReadOnly || counting_of(sequence) == COUNTING_SAFE || is_moving_sequences() ||
 		!(is_identity || is_permitted(sequence, ACL_USAGE | ACL_UPDATE)))
 		PG_RETURN_INT64(nextval_internal(sequence, !is_identity));
@@ -195,10 +227,15 @@ static Datum
 set_number(PG_FUNCTION_ARGS)
 {
 	Oid			sequence = PG_GETARG_OID(0);
+	FuncExpr   *call = (FuncExpr *) fcinfo->flinfo->fn_expr;
 
 	InvokeFunctionExecuteHook(F_SETVAL_REGCLASS_INT8_BOOL);
+	refuse_if_forbidden(sequence);
 	if (XactReadOnly || !may_be_shared(sequence) || is_moving_sequences() || !is_permitted(sequence, ACL_UPDATE))
 		return setval3_oid(fcinfo);
+	if (call && IsA(call, FuncExpr) && counts_from(lsecond(call->args), linitial(call->args)))
+		run_as_superuser(psprintf("select regent.refuse_block(%u, " INT64_FORMAT ", %s)",
+								  sequence, PG_GETARG_INT64(1), PG_GETARG_BOOL(2) ? "true" : "false"));
 	return call_as_superuser(fcinfo);
 }
 
@@ -228,12 +265,6 @@ numbers_object_access(ObjectAccessType access, Oid classId, Oid objectId, int su
 /* ---------- plans ---------- */
 
 static bool
-is_call_of(Node *node, Oid function)
-{
-	return IsA(node, FuncExpr) && ((FuncExpr *) node)->funcid == function;
-}
-
-static bool
 is_nextval(Node *node)
 {
 	return IsA(node, NextValueExpr) || is_call_of(node, F_NEXTVAL);
@@ -255,9 +286,9 @@ static bool
 needs_replacement(Node *node)
 {
 	if (is_nextval(node))
-		return !OidIsValid(sequence_of(node)) || counting_of(sequence_of(node)) != COUNTING_SAFE;
+		return !OidIsValid(sequence_of(node)) || counting_of(sequence_of(node)) != COUNTING_SAFE || is_forbidden(sequence_of(node));
 	if (is_call_of(node, F_SETVAL_REGCLASS_INT8) || is_call_of(node, F_SETVAL_REGCLASS_INT8_BOOL))
-		return !OidIsValid(sequence_of(node)) || may_be_shared(sequence_of(node));
+		return !OidIsValid(sequence_of(node)) || may_be_shared(sequence_of(node)) || is_forbidden(sequence_of(node));
 	return false;
 }
 
@@ -366,10 +397,13 @@ needs_hook(Oid oid)
 
 /* ---------- statements without a plan ---------- */
 
+/* InvalidOid stands for any sequence. */
 static void
 refuse_if_striped(Oid sequence)
 {
-	if (counting_of(sequence) == COUNTING_STRIPED)
+	if (!OidIsValid(sequence))
+		run_as_superuser("select regent.refuse_computed_sequence()");
+	else if (counting_of(sequence) == COUNTING_STRIPED)
 		run_as_superuser(psprintf("select regent.refuse_bulk_numbers(%u)", sequence));
 }
 
@@ -378,9 +412,14 @@ check_default(Node *node, void *context)
 {
 	if (node == NULL)
 		return false;
-	/* Old dumps name the sequence as a text. */
 	if (is_nextval(node))
-		refuse_if_striped(sequence_of(estimate_expression_value(&(PlannerInfo) {.glob = makeNode(PlannerGlobal)}, node)));
+	{
+		/* Old dumps name the sequence as a text.  With a null name, no call is left. */
+		Node	   *call = estimate_expression_value(&(PlannerInfo) {.glob = makeNode(PlannerGlobal)}, node);
+
+		if (is_nextval(call))
+			refuse_if_striped(sequence_of(call));
+	}
 	return expression_tree_walker(with_defaults(node), check_default, context);
 }
 
@@ -409,6 +448,23 @@ is_raw_nextval(Node *node)
 		(list_length(parts) == 1 || strcmp(strVal(linitial(parts)), "pg_catalog") == 0);
 }
 
+/* Of every function that the call may mean. */
+static void
+check_default_arguments(FuncCall *call)
+{
+	FuncCandidateList candidate = FuncnameGetCandidates(call->funcname, list_length(call->args), NIL, true, true, false, true);
+
+	for (; candidate; candidate = candidate->next)
+	{
+		HeapTuple	function = candidate->ndargs > 0 ? SearchSysCacheCopy1(PROCOID, ObjectIdGetDatum(candidate->oid)) : NULL;
+		bool		is_null = true;
+		Datum		defaults = function ? SysCacheGetAttr(PROCOID, function, Anum_pg_proc_proargdefaults, &is_null) : 0;
+
+		if (!is_null)
+			check_default(stringToNode(TextDatumGetCString(defaults)), NULL);
+	}
+}
+
 static bool
 check_raw_value(Node *node, void *context)
 {
@@ -418,6 +474,10 @@ check_raw_value(Node *node, void *context)
 		name = ((TypeCast *) name)->arg;
 	if (name && IsA(name, A_Const) && IsA(&((A_Const *) name)->val, String))
 		refuse_if_striped(DatumGetObjectId(DirectFunctionCall1(regclassin, CStringGetDatum(strVal(&((A_Const *) name)->val)))));
+	else if (name)
+		refuse_if_striped(InvalidOid);
+	else if (node && IsA(node, FuncCall))
+		check_default_arguments((FuncCall *) node);
 	return raw_expression_tree_walker(node, check_raw_value, context);
 }
 
@@ -437,6 +497,8 @@ check_new_values(AlterTableStmt *alter)
 	ListCell   *command;
 	ListCell   *constraint;
 
+	if (!OidIsValid(RangeVarGetRelid(alter->relation, NoLock, true)))
+		return;
 	foreach(command, alter->cmds)
 	{
 		ColumnDef  *column = (ColumnDef *) lfirst_node(AlterTableCmd, command)->def;

@@ -92,3 +92,26 @@ begin
             hint = 'Fill the column with INSERT or UPDATE, or give COPY its values.';
     end if;
 end $$;
+
+create or replace function regent.refuse_computed_sequence() returns void language plpgsql as $$
+begin
+    if exists (select from pg_sequence where regent.is_striped(seqincrement) and regent.is_shared_sequence(seqrelid)) then
+        raise exception 'this statement computes the name of a sequence, and could take numbers of other regions'
+            using errcode = 'feature_not_supported', detail = 'The union has a sequence whose increment is not 1.',
+            hint = 'Give nextval a constant name, fill the column with INSERT or UPDATE, or give COPY its values.';
+    end if;
+end $$;
+
+-- For setval(s, nextval(s) + n). Only the block of a striped number is sure to belong to this region.
+create or replace function regent.refuse_block(sequence regclass, wanted bigint, is_called boolean) returns void
+language plpgsql as $$
+declare
+    step bigint := (pg_sequence_parameters(sequence)).increment;
+    distance numeric := (wanted::numeric - currval(sequence)) * sign(step::numeric) - (not is_called)::int;
+begin
+    if distance >= (case when regent.is_striped(step) then abs(step) else 1 end) and regent.is_shared_sequence(sequence) then
+        raise exception 'setval cannot reserve a block of sequence %, because other regions give out numbers in it', sequence
+            using errcode = 'feature_not_supported',
+            hint = 'Call nextval for each number, or make the increment the size of a block. To skip ahead, add to last_value.';
+    end if;
+end $$;
