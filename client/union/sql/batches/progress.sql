@@ -115,10 +115,14 @@ begin
     return true;
 end $$;
 
--- The states of a table that may not be applied everywhere yet.
+-- The states of a table that may not be applied everywhere yet. The caller casts them, which fails for a former name.
 create or replace function regent.recent_states(wanted int, span interval) returns setof jsonb language sql stable as $$
-    select content from regent.outbox where table_number = wanted and kind = 'state'
-    union all
-    select jsonb_array_elements(content -> 'entries') from regent.batch left join regent.applied using (writer, number)
-    where table_number = wanted and case when coalesce(applied_at, now()) >= now() - span then content ->> 'kind' = 'state' end
+    select state from (
+        select content from regent.outbox where table_number = wanted and kind = 'state'
+        union all
+        select jsonb_array_elements(content -> 'entries') from regent.batch left join regent.applied using (writer, number)
+        where table_number = wanted
+            and case when coalesce(applied_at, now()) >= now() - span then content ->> 'kind' = 'state' end
+    ) as recent (state) left join regent.keyless_tables_with_names() as s on s.number = wanted
+    where case when s.number is null then true else not regent.names_missing_object(s, state -> 'row') end
 $$;

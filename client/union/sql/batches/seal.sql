@@ -32,17 +32,25 @@ begin
             (select coalesce(jsonb_object_agg(key, value), '{}') from jsonb_each(progress - own) where value is distinct from former_progress -> key) as seen
         from regent.progress() as progress
     ), checked as materialized (
-        select number, version, merged_columns from regent.shared where policy is not null
+        select number, version, merged_columns, is_keyless from regent.shared where policy is not null
     ), segmented as (
         -- Each schema change begins a segment. The key of a state is known only in the present version of its table.
-        select taken.*, merged_columns, width_bucket(place, array(select place from taken where kind = 'schema' order by place)) as segment
+        select taken.*, merged_columns, is_keyless, width_bucket(place, array(select place from taken where kind = 'schema' order by place)) as segment
         from taken left join checked on number = table_number and kind = 'state' and not is_copy and version = coalesce((content -> 's')::int, 0)
     ), final as (
         -- Home must not accept a row as it was in the middle of a transaction.
-        (select distinct on (segment, table_number, ((content -> 'row') - merged_columns)::text collate "C", (content -> 'g')::int) * from segmented where merged_columns is not null
+        (select distinct on (segment, table_number, ((content -> 'row') - merged_columns)::text collate "C", (content -> 'g')::int) *, null::bigint as added
+        from segmented where not is_keyless
         order by segment, table_number, ((content -> 'row') - merged_columns)::text collate "C", (content -> 'g')::int, place desc)
         union all
-        select * from segmented where merged_columns is null
+        -- Without a key, the last state tells how many copies these writes have added, for regent.single_writes.
+        (select distinct on (segment, table_number, (content ->> 'row') collate "C", (content -> 'g')::int) *,
+            case when count(*) over same_row > 1 then sum(case when content ? 'd' then -1 else 1 end) over same_row end
+        from segmented where is_keyless
+        window same_row as (partition by segment, table_number, (content ->> 'row') collate "C", (content -> 'g')::int)
+        order by segment, table_number, (content ->> 'row') collate "C", (content -> 'g')::int, place desc)
+        union all
+        select *, null from segmented where is_keyless is null
     ), sized as (
         -- The concatenation decompresses.
         select *, sum(pg_column_size(content || '{}')) over (partition by table_number, kind, is_copy order by place rows unbounded preceding) >> 20 as chunk
@@ -50,7 +58,8 @@ begin
     ), parts as (
         -- Beats have no table, so they come last.
         select row_number() over (order by segment, kind <> 'schema', table_number, kind, is_copy, chunk rows unbounded preceding) as part, table_number, kind, is_copy,
-            jsonb_agg(content order by place) as entries
+            jsonb_agg(case when added is null then content else content || jsonb_build_object('added', added) end
+                order by place) as entries
         from sized group by segment, table_number, kind, is_copy, chunk
     ), stored as (
         insert into regent.batch (writer, number, via, part, format, seen, table_number, is_copy, content)

@@ -83,6 +83,19 @@ create or replace function regent.is_delete(state jsonb) returns boolean languag
     select state -> 'x' = state -> 'v' or state ? 'd'
 $$;
 
+-- Without a key, a state may add or remove several copies of its row. Each gets a record of its own.
+create or replace function regent.single_writes(late regent.late_write) returns setof regent.late_write language plpgsql as $$
+declare
+    added int := late.state -> 'added';
+begin
+    if added is null then return next late; end if;
+    for copy in 1 .. coalesce(abs(added), 0) loop
+        late.state := late.state - '{added, d}'::text[]
+            || jsonb_strip_nulls(jsonb_build_object('copy', nullif(copy, 1), 'd', nullif(added < 0, false)));
+        return next late;
+    end loop;
+end $$;
+
 -- A deleted row is still there if its partition has become a table of its own.
 create or replace function regent.answer_detached(late regent.late_write) returns void language plpgsql as $$
 begin
@@ -106,6 +119,10 @@ declare
     is_delete boolean := regent.is_delete(late.state);
     written jsonb := late.state -> 'row';
 begin
+    if late.state ? 'added' then
+        perform regent.answer_ended(single) from regent.single_writes(late) as single;
+        return;
+    end if;
     -- The rows of a local table stay in their region, which records them if the table is shared again.
     if ending ->> 'fate' = 'local' and not is_delete then return; end if;
     if successor is not null then select texts || lost into written from regent.translate_row(successor, written, trim_array(changes, 1)); end if;
@@ -140,7 +157,7 @@ begin
         format('column %s was dropped meanwhile', array_to_string(names, ', ')))
     from regent.dropped_writes(late, translated.lost) as names where names is not null;
     perform regent.restamp(shared, key, translated.computed);
-    if regent.is_delete(late.state) then perform regent.answer_detached(late); end if;
+    perform regent.answer_detached(single) from regent.single_writes(late) as single where regent.is_delete(single.state);
     return true;
 end $$;
 
@@ -155,12 +172,44 @@ begin
         late, to_jsonb(regent.translate_state(late.table_number, late.state))));
 end $$;
 
+-- Takes back the copies that a waiting state adds of a row with a former name in it. The table has no key.
+create or replace function regent.reject_former_name(stuck regent.waiting, shared regent.shared) returns void
+language plpgsql as $$
+declare
+    texts jsonb := stuck.state -> 'row';
+    copies numeric := regent.total(coalesce(regent.row_state(shared.number, texts) -> 'r' -> 0, '{}'));
+begin
+    if copies > 0 or not regent.names_missing_object(shared, texts) then return; end if;
+    execute format('select regent.join_%s($1, is_lifted => true)', shared.number) using stuck.state;
+    copies := regent.total(regent.row_state(shared.number, texts) -> 'r' -> 0);
+    perform regent.record_late(row(null, shared.number, stuck.writer, 0, false, jsonb_build_array(stuck.state, copy), null),
+        shared.name, shared.key_columns, texts, 'insert', null, 'it names an object that was renamed or dropped meanwhile')
+    from generate_series(1, copies) as copy;
+    execute format('select regent.write_%s($1, 0)', shared.number) using texts;
+    delete from regent.waiting where id = stuck.id;
+end $$;
+
+create or replace function regent.reject_former_names() returns void language plpgsql as $$
+declare
+    shared regent.shared;
+begin
+    for shared in select * from regent.keyless_tables_with_names() where regent.has_format(3) loop
+        continue when not regent.lock('regent.applied', 'try share', shared.number) or not regent.lock('regent.waiting', 'try');
+        perform regent.reject_former_name(w, shared) from regent.waiting as w where id = any (array(
+            select id from regent.waiting where table_number = shared.number and reason = 'error' order by tried_at limit 200));
+    end loop;
+exception when others then
+    -- This must not stop the applier. The states keep waiting, and the status shows them.
+    null;
+end $$;
+
 create or replace function regent.answer_late_writes() returns void language plpgsql set lock_timeout = '5ms' as $$
 declare
     late regent.late_write;
     deadline timestamptz := clock_timestamp() + interval '200 ms';
 begin
     perform regent.carry_late_writes();
+    if exists (select from regent.waiting where reason = 'error') then perform regent.reject_former_names(); end if;
     for late in select * from regent.late_write where table_number not in (select number from regent.former_table) order by batch loop
         continue when not regent.lock('regent.applied', 'try share', late.table_number);
         begin

@@ -154,6 +154,9 @@ begin
     delete from regent.waiting using jsonb_each_text(partitions)
     where id = key::bigint and value::oid <> all (regent.relations(regent.relation_of(table_number))::oid[]);
     perform regent.follow_change(change);
+    if change ->> 'statement' ~* '\m(rename|schema|drop)\M' then
+        perform regent.lift_former_names(s, change -> 'seen') from regent.keyless_tables_with_names() as s;
+    end if;
 end $$;
 
 -- The detail of an error has the fields for regent.schema_state.failure.

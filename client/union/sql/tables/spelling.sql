@@ -128,9 +128,57 @@ begin
             shared.number, regent.row_hash(shared)));
 end $$;
 
+create or replace function regent.keyless_tables_with_names() returns setof regent.shared language sql stable as $$
+    select * from regent.shared
+    where is_keyless and number in (select table_number from regent.table_trait where trait like 'names %')
+$$;
+
+create or replace function regent.names_missing_object(shared regent.shared, texts jsonb) returns boolean language plpgsql as $$
+begin
+    perform regent.respelled(shared, texts);
+    return false;
+exception
+    when undefined_table or undefined_object or undefined_function or invalid_schema_name then return true;
+    when data_exception or integrity_constraint_violation then return false;
+end $$;
+
+-- After a replay that has left a table without a key its number, because no row at home names the object. Late rows that
+-- do name it no longer match their shadows. They leave the table, and wait for regent.reject_former_names.
+create or replace function regent.lift_former_names(shared regent.shared, seen jsonb) returns void language plpgsql
+set timezone = 'UTC' set bytea_output = hex set quote_all_identifiers = off as $$
+declare
+    late_rows jsonb[];
+    counted bigint;
+    removed bigint;
+begin
+    perform regent.lock_table(shared.name);
+    late_rows := array(
+        select texts from (select distinct state -> 'row' from regent.unseen_states(shared.number, seen)) as unseen (texts)
+        where regent.names_missing_object(shared, texts));
+    if late_rows = '{}' then return; end if;
+    execute format($sql$
+        with emptied as (
+            update regent.shadow_%1$s s set events = '{0}' from unnest($1) as texts, regent.shadow_%1$s former
+            where s.k1 = regent.hash_%1$s(texts) and former.k1 = s.k1 and s.events[1] > 0 returning texts, former.events[1]
+        ) select array_agg(texts), sum(events) from emptied$sql$, shared.number) into late_rows, counted using late_rows;
+    if counted is null then return; end if;
+    removed := regent.as_owner(shared.name::regclass, format($sql$
+        with gone as (
+            delete from %s t where not exists (select from regent.shadow_%s s where s.k1 = %s and s.events[1] > 0) returning 1
+        ) select to_jsonb(count(*)) from gone$sql$, shared.name, shared.number, regent.row_hash(shared)));
+    -- Rows that were written without capture have no shadow either, and no state could bring them back.
+    if removed <> counted then raise sqlstate 'RG000'; end if;
+    insert into regent.waiting (table_number, format, state, reason, error, writer)
+    select shared.number, 1, regent.row_state(shared.number, texts), 'error', 'it names a missing object', regent.writer()
+    from unnest(late_rows) as texts on conflict do nothing;
+exception when sqlstate 'RG000' then
+    null;
+end $$;
+
 -- Whether a statement may have changed what a type like regclass prints.
 create or replace function regent.may_rename(statement jsonb, type text) returns boolean language sql immutable as $$
-    select (statement ->> 'tag' ~ '^DROP' or statement ->> 'tag' ~ '^ALTER' and statement ->> 'text' ~* '\m(rename|schema)\M')
+    select (statement ->> 'tag' ~ '^DROP'
+            or statement ->> 'tag' ~ '^ALTER' and statement ->> 'text' ~* '\m(rename|schema|drop(?!\s+(default|not)\M))\M')
         and statement ->> 'tag' ~ case
             when type in ('regconfig', 'regdictionary') then 'TEXT SEARCH|SCHEMA|EXTENSION|OWNED'
             when type in ('regrole', 'aclitem') then 'ROLE'
