@@ -5,6 +5,13 @@ create or replace function regent.mentions(code text, name text) returns boolean
         then code ~* ('(?<!\w)' || regexp_replace(replace(name, '"', '""'), '[!-/:-@[-^{-~]', '\\\&', 'g') || '(?!\w)') end
 $$;
 
+-- From PostgreSQL 16 on, each grantor has its own row, and their options add up.
+create or replace function regent.membership_options(child oid, parent oid) returns jsonb language sql stable as $$
+    select jsonb_object_agg(key, value order by value)
+    from pg_auth_members m, jsonb_each(to_jsonb(m) - '{oid, roleid, member, grantor}'::text[])
+    where (member, roleid) = (child, parent)
+$$;
+
 -- Before a statement: its author, the roles that it may name, and those whose rights they have.
 create or replace function regent.roles_of(statement jsonb) returns jsonb language plpgsql stable as $$
 declare
@@ -25,8 +32,8 @@ begin
                 case when rolcreaterole then 'createrole' end, case when rolcreatedb then 'createdb' end,
                 case when rolreplication then 'replication' end, case when rolbypassrls then 'bypassrls' end),
             'member_of', (
-                select jsonb_object_agg(pg_get_userbyid(roleid), to_jsonb(m) - '{oid, roleid, member, grantor}'::text[])
-                from pg_auth_members m where member = id and roleid in (table needed))))
+                select jsonb_object_agg(pg_get_userbyid(roleid), regent.membership_options(id, roleid))
+                from pg_auth_members where member = id and roleid in (table needed))))
         from needed join pg_authid on oid = id where rolname !~ '^pg_');
 end $$;
 
