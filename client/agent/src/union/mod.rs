@@ -55,7 +55,7 @@ pub(crate) fn start(
     );
     task::auxiliary("union messages", async move {
         let (mut nodes, questions) =
-            (BTreeMap::<_, (_, Arc<Orders>)>::new(), Arc::new(Semaphore::new(QUESTIONS)));
+            (BTreeMap::<_, (mpsc::WeakSender<_>, Arc<Orders>)>::new(), Arc::new(Semaphore::new(QUESTIONS)));
         loop {
             tokio::select! {
                 Some(message) = reports.recv() => {
@@ -67,6 +67,7 @@ pub(crate) fn start(
                 }
                 Some(FromNode { node, message, back }) = messages.recv() => match message {
                     ToUnionAgent::Orders(orders) => {
+                        nodes.retain(|_, (back, _)| back.strong_count() > 0);
                         nodes.insert(node, (back, Arc::new(orders)));
                         // The readable format falls again when the nodes that have told it take it back.
                         let best = nodes.values().map(|(_, orders)| orders).reduce(|best, next| if next.is_after(best) { next } else { best });
