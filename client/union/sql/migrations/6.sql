@@ -102,3 +102,4 @@ create table regent.former_rights (transaction xid8 primary key default pg_curre
 -- Numbers that another region has announced, and that a locked sequence has yet to pass.
 create table regent.pending_number (sequence regclass not null, used numeric not null);
 alter table regent.pending_number replica identity full;
+drop function if exists regent.finish_index();
