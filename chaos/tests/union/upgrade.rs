@@ -23,7 +23,8 @@ async fn a_released_union_is_upgraded_under_load() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the programs of 1.0.0, which `deploy/test upgrade` builds"]
 async fn a_union_of_format_2_migrates_and_fails_over_while_it_is_upgraded() {
-    Stage::run(released_layout(), mixed_versions).await.unwrap();
+    // The lease must outlast the restart of an agent, or a further failover would replace the old gate.
+    Stage::run(Layout { ttl_ms: 4000, ..released_layout() }, mixed_versions).await.unwrap();
 }
 
 fn released_layout() -> Layout {
