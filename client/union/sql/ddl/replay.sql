@@ -5,12 +5,12 @@ begin
     if regent.missing_roles(change -> 'roles') = '{}'
         and not exists (select from regent.missing_memberships(change -> 'roles'))
     then
-        perform regent.run_in_session(change);
+        perform regent.run_with_attributes(change);
         return;
     end if;
     -- Home lists every word that is the name of a role, so the statement may not need them.
     begin
-        perform regent.run_in_session(change);
+        perform regent.run_with_attributes(change);
     exception when undefined_object or undefined_table or invalid_schema_name or insufficient_privilege then
         perform regent.run_with_roles(change);
     end;
@@ -154,6 +154,9 @@ begin
     delete from regent.waiting using jsonb_each_text(partitions)
     where id = key::bigint and value::oid <> all (regent.relations(regent.relation_of(table_number))::oid[]);
     perform regent.follow_change(change);
+    if change ->> 'statement' ~* '\m(rename|schema|drop)\M' then
+        perform regent.lift_former_names(s, change -> 'seen') from regent.keyless_tables_with_names() as s;
+    end if;
 end $$;
 
 -- The detail of an error has the fields for regent.schema_state.failure.

@@ -5,6 +5,13 @@ create or replace function regent.mentions(code text, name text) returns boolean
         then code ~* ('(?<!\w)' || regexp_replace(replace(name, '"', '""'), '[!-/:-@[-^{-~]', '\\\&', 'g') || '(?!\w)') end
 $$;
 
+-- From PostgreSQL 16 on, each grantor has its own row, and their options add up.
+create or replace function regent.membership_options(child oid, parent oid) returns jsonb language sql stable as $$
+    select jsonb_object_agg(key, value order by value)
+    from pg_auth_members m, jsonb_each(to_jsonb(m) - '{oid, roleid, member, grantor}'::text[])
+    where (member, roleid) = (child, parent)
+$$;
+
 -- Before a statement: its author, the roles that it may name, and those whose rights they have.
 create or replace function regent.roles_of(statement jsonb) returns jsonb language plpgsql stable as $$
 declare
@@ -25,8 +32,8 @@ begin
                 case when rolcreaterole then 'createrole' end, case when rolcreatedb then 'createdb' end,
                 case when rolreplication then 'replication' end, case when rolbypassrls then 'bypassrls' end),
             'member_of', (
-                select jsonb_object_agg(pg_get_userbyid(roleid), to_jsonb(m) - '{oid, roleid, member, grantor}'::text[])
-                from pg_auth_members m where member = id and roleid in (table needed))))
+                select jsonb_object_agg(pg_get_userbyid(roleid), regent.membership_options(id, roleid))
+                from pg_auth_members where member = id and roleid in (table needed))))
         from needed join pg_authid on oid = id where rolname !~ '^pg_');
 end $$;
 
@@ -42,6 +49,38 @@ language sql stable as $$
         select from pg_auth_members m
         where (m.member, roleid) = (to_regrole(quote_ident(name)), to_regrole(quote_ident(parent))))
 $$;
+
+-- Those that the author of a change has only at home.
+create or replace function regent.missing_attributes(change jsonb) returns text[] language plpgsql stable as $$
+declare
+    at_home text[] := string_to_array(change -> 'roles' -> (change ->> 'role') ->> 'attributes', ' ');
+begin
+    return array(
+        select name from pg_authid, lateral (values ('superuser', rolsuper), ('inherit', rolinherit), ('createdb', rolcreatedb),
+            ('createrole', rolcreaterole), ('replication', rolreplication), ('bypassrls', rolbypassrls)) as own (name, is_set)
+        where rolname = (change ->> 'role')::name and not rolsuper and not is_set
+            and case name when 'inherit' then 'noinherit' <> all (at_home) else name = any (at_home) end);
+end $$;
+
+-- No other session sees these attributes, because they are taken back before the commit.
+create or replace function regent.run_with_attributes(change jsonb) returns void language plpgsql as $$
+declare
+    lent text[] := regent.missing_attributes(change);
+    author regrole := to_regrole(quote_ident(change ->> 'role'));
+begin
+    perform regent.run_locally(format('alter role %s %s', author, name)) from unnest(lent) as name;
+    perform regent.run_in_session(change);
+    perform regent.run_locally(format('alter role %s no%s', author, name)) from unnest(lent) as name;
+    if lent <> '{}' then raise log 'a schema change ran with attributes that role % has only at home: %', author, lent; end if;
+end $$;
+
+create or replace function regent.end_membership(member text, parent text) returns void language plpgsql as $$
+begin
+    perform regent.run_locally(format('revoke %I from %I', parent, member));
+exception when dependent_objects_still_exist then
+    -- From PostgreSQL 16 on, a grant needs its grantor's membership. That role could have granted itself the same from home.
+    raise log 'role % stays a member of %, because it has granted that role to another', member, parent;
+end $$;
 
 -- Runs a statement with home's roles. A grant by any role must not open this server to another one. So new roles cannot log
 -- in, and existing ones keep their new memberships only for the statement.
@@ -59,8 +98,8 @@ begin
             'with admin %s, inherit %s, set %s', options -> 'admin_option', options -> 'inherit_option', options -> 'set_option')
         when options -> 'admin_option' = 'true' then 'with admin option' end))
     from regent.missing_memberships(roles);
-    perform regent.run_in_session(change);
-    perform regent.run_locally(format('revoke %I from %I', parent, member))
+    perform regent.run_with_attributes(change);
+    perform regent.end_membership(member, parent)
     from jsonb_to_recordset(lent) as membership (member text, parent text)
     where to_regrole(quote_ident(member)) is not null and to_regrole(quote_ident(parent)) is not null;
     raise log 'a schema change needed roles of home. Created without LOGIN: %. Memberships lent: %',
