@@ -61,6 +61,11 @@ async fn pg_restore_fills_all_regions_and_sets_them_back() {
     run(server.program("pg_dump").args(["-Fc", &source, "-f"]).arg(&dump));
     play(&mut regions, "share all").await;
     run(&mut recipe(&server, "pg_restore", &home, dir.path()));
+    // The dump has a row of region 3, but not that region's position of the sequence.
+    let later_number = "heal
+        3: update users set email = (select max(nextval('pooled')) from generate_series(1, 2)) where id = 2
+        heal";
+    play(&mut regions, later_number).await;
     run(&mut recipe(&server, "pg_dump", &home, dir.path()));
     play(&mut regions, CHECKS).await;
 
@@ -69,7 +74,14 @@ async fn pg_restore_fills_all_regions_and_sets_them_back() {
     assert!(errors.contains("docs/union-tools.md"), "{errors}");
     assert_eq!(regions.sql(1, "select count(*), regent.tracks_schema() from users").await, "73|t");
 
+    for region in 1..=3 {
+        run(&mut recipe(&server, "--output shop.positions", &regions.region(region).name, dir.path()));
+    }
     run(&mut recipe(&server, "--clean", &home, dir.path()));
+    play(&mut regions, "heal").await;
+    for region in 1..=3 {
+        run(&mut recipe(&server, "--file shop.positions", &regions.region(region).name, dir.path()));
+    }
     play(&mut regions, CHECKS).await;
 }
 

@@ -31,7 +31,7 @@ begin
     end if;
     return query select regent.collision_advice(c.name, c.cure) from regent.colliding_sequences() as c;
     if regent.has_format(3) then return; end if;
-    return query select format('%s sequences, such as %s, do not count by 1 and give the same numbers in all regions: '
+    return query select format('sequences that do not count by 1 give the same numbers in all regions (%s, such as %s): '
             'upgrade and restart every instance of the union, which corrects them', count(*), min(f.name))
         from regent.free_sequences() as f where f.can_interleave and regent.is_striped(f.increment) having count(*) > 0;
 end $$;
