@@ -62,6 +62,9 @@ create or replace function regent.report() returns jsonb language sql as $$
         union all select table_number, kind, count(*) from regent.conflict where not is_counted group by 1, 2
     ), waiting as (
         select table_number, reason, count(*), min(id) as oldest from regent.waiting group by 1, 2
+    ), busy as materialized (
+        -- An open migration that drops or replaces a table has locked its counters.
+        select regent.locked_relations() as locked
     )
     select jsonb_build_object(
         'database', regent.database_report(),
@@ -90,8 +93,10 @@ create or replace function regent.report() returns jsonb language sql as $$
                 'rules', coalesce(case when is_unlisted then rules end, '{}'),
                 'policy', policy,
                 'merges', coalesce(nullif(rules -> 'merges', 'null'), '[]'),
-                'joined', coalesce(pg_sequence_last_value(format('regent.joined_%s', number)::regclass), 0),
-                'conflicts', coalesce(pg_sequence_last_value(format('regent.conflicts_%s', number)::regclass), 0),
+                'joined', coalesce((select pg_sequence_last_value(counter)
+                    from busy, to_regclass('regent.joined_' || number) as counter where counter <> all (locked)), 0),
+                'conflicts', coalesce((select pg_sequence_last_value(counter)
+                    from busy, to_regclass('regent.conflicts_' || number) as counter where counter <> all (locked)), 0),
                 'lost_values', (select coalesce(sum(count), 0) from conflicts where table_number = number and kind <> 'row_returned'),
                 'returned_rows', (select coalesce(sum(count), 0) from conflicts where table_number = number and kind = 'row_returned'),
                 -- At least 1 until all regions have the last of them.
