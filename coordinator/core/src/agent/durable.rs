@@ -38,6 +38,9 @@ pub struct Durable {
     /// Lost WAL that it kept before a rewind, and that the history does not record yet.
     #[serde(default)]
     pub tails: Vec<Tail>,
+    /// The last lost WAL that the history has recorded. A forced failover can discard that record.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recorded_tails: Vec<Tail>,
     /// The standbys that commits of the present epoch wait for; none in `async`.
     #[serde(default)]
     pub confirmers: Option<Confirmers>,

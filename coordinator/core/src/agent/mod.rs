@@ -500,9 +500,10 @@ impl Agent {
         if let Some(release) = self.decisions.release() {
             self.links.send_all(&ToWitness::Release(release), out);
         }
-        for tail in self.lost_wal.to_tell(seq.number) {
+        let generation = self.decisions.group().map_or(0, |group| group.revision.generation());
+        for tail in self.lost_wal.next_to_tell(seq.number, generation) {
             let group = self.decisions.identity().group.clone();
-            self.links.send_all(&ToWitness::Tail { group, tail: tail.clone() }, out);
+            self.links.send_all(&ToWitness::Tail { group, tail }, out);
         }
     }
 }

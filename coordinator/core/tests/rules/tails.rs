@@ -6,7 +6,7 @@ use regent_core::agent::{
     Agent, Effect, Event, Identity, Observation, OnRewindFailure, REPORT_INTERVAL, Task,
 };
 use regent_core::fitness::in_words;
-use regent_core::ids::{Epoch, Lsn, NodeId};
+use regent_core::ids::{Epoch, GENERATION, Lsn, NodeId, Revision};
 use regent_core::log::command::{Command, Node, Terms};
 use regent_core::log::state::{Applied, Rejected, State};
 use regent_core::log::tail::{TAILS_KEPT, Tail};
@@ -122,9 +122,18 @@ fn the_nodes_are_told_until_the_log_has_it() {
     };
     assert_eq!(told(&mut agent), 3);
     let recorded = ToAgent::TailRecorded { group: group(), timeline: 1, from: Lsn(500) };
-    agent.step(Event::Heard(NodeId(1), recorded), Time::ZERO);
+    agent.step(Event::Heard(NodeId(1), recorded.clone()), Time::ZERO);
     assert_eq!(told(&mut agent), 0);
     assert!(agent.durable().tails.is_empty());
+    assert_eq!(agent.durable().recorded_tails, [tail("a", 1, 500)]);
+    // A forced failover may have discarded the record, and a node of the old log may still confirm it.
+    let mut forced = begun().groups[&group()].clone();
+    forced.revision = Revision(GENERATION + forced.revision.0);
+    agent.step(knows(&forced), Time::ZERO);
+    assert!(told(&mut agent) > 0);
+    agent.step(Event::Heard(NodeId(1), recorded), Time::ZERO);
+    assert!(told(&mut agent) > 0);
+    assert!((0..30).any(|_| told(&mut agent) == 0), "it never stops");
 }
 
 /// An operator may want to look first.
