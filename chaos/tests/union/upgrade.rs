@@ -85,6 +85,14 @@ async fn mixed_versions(stage: &mut Stage) -> anyhow::Result<()> {
     migrate(stage, &mut load, "an old home migrates", &MIGRATIONS[..2]).await?;
     let standby = 1 - stage.primary(0).await?;
     upgrade(stage, 0, Some(standby)).await?;
+    if stage.primary(0).await? == standby {
+        // The restart was a switchover. The way back restarts the old instance, which must find its own gate.
+        stage.until_calm().await?;
+        stage.cluster.run_dir().install(0, &released_layout().older.unwrap())?;
+        stage.insist("switchover shop-us-east --yes").await?;
+        stage.until_calm().await?;
+        stage.cluster.run_dir().install(0, &Programs::find()?)?;
+    }
     migrate(stage, &mut load, "a new home migrates an old region", &MIGRATIONS[2..5]).await?;
     upgrade(stage, 1, None).await?;
     until("only the standby holds format 3 back", async || {
