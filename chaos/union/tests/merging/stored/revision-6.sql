@@ -1,4 +1,4 @@
--- The common functions: 18b10c2a50aa9cbc8b2f674f7a442e01
+-- The common functions: 01c166f1782465961aeedff0af607d30
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
@@ -221,11 +221,20 @@ begin
         claimed := merged;
         has_yielded := false;
         
-        if is_alive and is_changed then
+        if is_alive and is_changed and not is_lifted then
             select t.* into rival from public.item t where t."name" operator(pg_catalog.=) merged."name" and not (t."id" operator(pg_catalog.=) incoming."id") for no key update;
             if found then
                 claim := greatest(shadow.stamps[2]);
                 rival_claim := coalesce((select greatest(s.stamps[2]) from regent.shadow_1 s where s.k1 operator(pg_catalog.=) rival."id"), 1);
+                if current_setting('regent_union.wins_claims', true) = 'on' then claim := 0; rival_claim := 1; end if;
+                -- With a policy, a batch has only the last state of each row, so the rival may be about to free the value.
+                -- Misfits are written together. That also comes first for the writes of an earlier primary of this region.
+                if false and (regent.region_of_stamp(greatest(claim, rival_claim)) not in (0, regent.region())
+                    or claim > rival_claim and current_setting('regent_union.is_retry', true) is distinct from 'on')
+                then
+                    raise sqlstate '23R01' using detail = regent.to_texts_1(rival),
+                        message = format('the later of two rows has to give up its unique value in column %s', 'name');
+                end if;
                 -- Only the region of the later claim knows all that the claim rests on.
                 if regent.region_of_stamp(greatest(claim, rival_claim)) not in (0, regent.region()) then return 'claim'; end if;
                 if claim > rival_claim or claim = rival_claim and row(merged."id")::text collate "C" > row(rival."id")::text then
@@ -255,8 +264,8 @@ begin
         if not is_alive then
             if has_row then delete from public.item t where t."id" operator(pg_catalog.=) incoming."id"; end if;
             if not false then
-                perform regent.note_missing_parent(1, regent.key_of(1, state -> 'row'),
-                    jsonb_build_object('g', shadow.generation, 'x', shadow.deleted, 'to', state -> 'to'));
+                perform regent.note_1('missing', null, jsonb_build_array(jsonb_build_object('key', state -> 'row',
+                    'deletion', jsonb_build_object('g', shadow.generation, 'x', shadow.deleted, 'to', state -> 'to'))));
             elsif not was_alive and shadow.last <> earlier.last then
                 perform regent.note_1('late write', shadow.last, state);
             end if;
@@ -266,8 +275,13 @@ begin
             update public.item t set "a" = merged."a", "b" = merged."b", "high" = merged."high", "is_open" = merged."is_open", "low" = merged."low", "name" = merged."name", "options" = merged."options", "parent" = merged."parent", "stock" = merged."stock", "tags" = merged."tags" where t."id" operator(pg_catalog.=) incoming."id";
         end if;
         
-        if is_alive and (not has_row or merged."parent" is distinct from present."parent") and num_nulls(merged."parent") = 0 and not exists (select from public.item t where t."id" operator(pg_catalog.=) merged."parent") then
-            perform regent.note_missing_parent(1, jsonb_object(array['id'], array[merged."parent"::text collate "default"]));
+        if is_alive and (not has_row or merged."parent" is distinct from present."parent") and num_nulls(merged."parent") = 0 then
+            found := false;
+            if has_table_privilege(to_regclass('regent.shadow_1'), 'update') then perform from public.item t where t."id" operator(pg_catalog.=) merged."parent"; end if;
+            if not found then
+                perform regent.note_1('missing', null,
+                    jsonb_build_array(jsonb_build_object('number', 1, 'key', jsonb_object(array['id'], array[merged."parent"::text collate "default"]))));
+            end if;
         end if;
         if has_yielded then perform regent.write_1(merged, claimed, 'repair'); end if;
         if losses is not null then perform regent.note_1('losses', state -> 'row', to_jsonb(losses)); end if;
@@ -311,7 +325,7 @@ CREATE OR REPLACE FUNCTION regent.lock_row_1(key jsonb)
 AS $function$
 #variable_conflict use_variable
 begin
-    return (select (t.*)::text from public.item t where t."id" operator(pg_catalog.=) (key ->> 'id')::integer for no key update);
+    return (select concat(t.*) from public.item t where t."id" operator(pg_catalog.=) (key ->> 'id')::integer for no key update);
 end $function$
 
 CREATE OR REPLACE FUNCTION regent.locker_1(key jsonb)
@@ -403,6 +417,7 @@ declare
 begin
     -- Who keeps a unique value depends on the order of the states.
     if true then return states; end if;
+    if not (has_table_privilege(to_regclass('regent.shadow_1'), 'update')) then return states; end if;
     
     with grouped as (
         -- A write covers the earlier ones of its region to the same generation of the row.
@@ -414,7 +429,8 @@ begin
             array[coalesce(state -> 't' -> 0, '1') ->> 0, coalesce(state -> 't' -> 1, '1') ->> 0, coalesce(state -> 't' -> 2, '1') ->> 0]::bigint[] as stamps, array[state -> 'r' -> 0, state -> 'r' -> 1, state -> 'r' -> 2, state -> 'r' -> 3]::jsonb[] as records, state -> 'o' as overwrites, state -> 'to' as successor
         from (select places, states -> last_place as state from grouped offset 0) as newest offset 0
     ), judged as materialized (
-        select i.*, s.xmin as shadow_version, s.ctid as shadow_place, s.ctid is not null or i.vector ? '0.0' and exists (select from public.item t where t."id" operator(pg_catalog.=) i.k1) as has_row,
+        select i.*, s.xmin as shadow_version, s.ctid as shadow_place,
+            s.ctid is not null or i.vector ? '0.0' and exists (select from public.item t where t."id" operator(pg_catalog.=) i.k1 offset 0) as has_row,
             (i.overwrites is not null and coalesce(i.deleted = i.vector, true) and case
                 when s.ctid is null then (i.deleted is null or i.vector ? '0.0')
                     and array_position(i.stamps, null) is null  and jsonb_array_length(jsonb_path_query_array(i.records[2], '$.*.*')) = jsonb_array_length(jsonb_path_query_array(i.records[2], '$.*'))
@@ -424,13 +440,15 @@ begin
                     and (i.stamps[2] = coalesce(s.stamps[2], 1) or i.stamps[2] > coalesce(s.stamps[2], 1) and not regent.is_lost(2, coalesce(s.stamps[2], 1), i.stamps[2], i.overwrites, s.counted))
                     and (i.stamps[3] = coalesce(s.stamps[3], 1) or i.stamps[3] > coalesce(s.stamps[3], 1) and not regent.is_lost(3, coalesce(s.stamps[3], 1), i.stamps[3], i.overwrites, s.counted)) and jsonb_array_length(jsonb_path_query_array(i.records[2], '$.*.*')) = jsonb_array_length(jsonb_path_query_array(i.records[2], '$.*'))
             end) is true as is_covering
-        from (select *, (texts ->> 'id')::integer as k1 from unpacked offset 0) as i left join regent.shadow_1 s on s.k1 operator(pg_catalog.=) i.k1
+        from (select *, (texts ->> 'id')::integer as k1 from unpacked offset 0) as i
+        -- `offset 0` forces a lookup by key. If ANALYZE has found a table empty, a join would read all of it for each state.
+        left join lateral (select s.*, s.xmin, s.ctid from regent.shadow_1 s where s.k1 operator(pg_catalog.=) i.k1 offset 0) as s on true
     ), covering as not materialized (
         select * from judged where is_covering
     ), updated_rows as (
-        update public.item t set "a" = (i.texts ->> 'a')::integer, "b" = (i.texts ->> 'b')::integer, "high" = (i.texts ->> 'high')::date, "is_open" = (i.texts ->> 'is_open')::boolean, "low" = (i.texts ->> 'low')::double precision, "name" = (i.texts ->> 'name')::text, "options" = (i.texts ->> 'options')::jsonb, "parent" = (i.texts ->> 'parent')::integer, "stock" = (i.texts ->> 'stock')::numeric, "tags" = (i.texts ->> 'tags')::text[] from covering i where i.has_row and i.deleted is null and t."id" operator(pg_catalog.=) i.k1 returning 1
+        update public.item t set "a" = (i.texts ->> 'a')::integer, "b" = (i.texts ->> 'b')::integer, "high" = (i.texts ->> 'high')::date, "is_open" = (i.texts ->> 'is_open')::boolean, "low" = (i.texts ->> 'low')::double precision, "name" = (i.texts ->> 'name')::text, "options" = (i.texts ->> 'options')::jsonb, "parent" = (i.texts ->> 'parent')::integer, "stock" = (i.texts ->> 'stock')::numeric, "tags" = (i.texts ->> 'tags')::text[] from covering i where i.has_row and i.deleted is null and t."id" operator(pg_catalog.=) any (array[i.k1]) returning 1
     ), deleted_rows as (
-        delete from public.item t using covering i where i.has_row and i.deleted is not null and t."id" operator(pg_catalog.=) i.k1 returning 1
+        delete from public.item t using covering i where i.has_row and i.deleted is not null and t."id" operator(pg_catalog.=) any (array[i.k1]) returning 1
     ), inserted_rows as (
         insert into public.item ("id", "a", "b", "high", "is_open", "low", "name", "options", "parent", "stock", "tags") overriding system value select i.k1, (i.texts ->> 'a')::integer, (i.texts ->> 'b')::integer, (i.texts ->> 'high')::date, (i.texts ->> 'is_open')::boolean, (i.texts ->> 'low')::double precision, (i.texts ->> 'name')::text, (i.texts ->> 'options')::jsonb, (i.texts ->> 'parent')::integer, (i.texts ->> 'stock')::numeric, (i.texts ->> 'tags')::text[] from covering i where not i.has_row and i.deleted is null
     ), updated_shadows as (
@@ -442,21 +460,19 @@ begin
         insert into regent.shadow_1
         select i.k1, i.generation, i.vector, i.deleted, case when i.deleted is not null then i.texts end, i.stamps, '{0,0,0}', i.records, i.overwrites
         from covering i where i.shadow_place is null
-    ), missing_parents as (
-        insert into regent.missing_parent (table_number, key, deletion, beat)
-        select *, coalesce((select max(id) from regent.beat), 0) from (
+    )
+    select count(*) filter (where has_row) = (select count(*) from updated_rows) + (select count(*) from deleted_rows)
+            and count(shadow_place) = (select count(*) from updated_shadows) as is_complete,
+        sum(cardinality(places)) as joined, (select jsonb_agg(missing) from (
             select 1, jsonb_build_object('id', i.texts -> 'id'), jsonb_build_object('g', i.generation, 'x', i.deleted, 'to', i.successor) from covering i where i.deleted is not null
             
             union all select 1, jsonb_object(array['id'], array[i.texts ->> 'parent']), null from covering i
             where i.deleted is null and num_nulls(i.texts ->> 'parent') = 0 and not exists (select from public.item t where t."id" operator(pg_catalog.=) (i.texts ->> 'parent')::integer)
-        ) as missing
-    )
-    select count(*) filter (where has_row) = (select count(*) from updated_rows) + (select count(*) from deleted_rows)
-            and count(shadow_place) = (select count(*) from updated_shadows) as is_complete,
-        sum(cardinality(places)) as joined,
+        ) as missing (number, key, deletion))::jsonb as missing,
         (select coalesce(jsonb_agg(states -> place order by place), '[]') from judged, unnest(places) as place where not is_covering) as rest
     into counts from covering;
     if not counts.is_complete then raise serialization_failure; end if;
+    if counts.missing is not null then perform regent.note_1('missing', null, counts.missing); end if;
     if counts.joined > 0 then perform setval('regent.joined_1', nextval('regent.joined_1') + counts.joined - 1); end if;
     return counts.rest;
 end $function$
