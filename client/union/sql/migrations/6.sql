@@ -37,7 +37,7 @@ create domain regent.anything as boolean check (true);
 -- The tables without a policy whose rows are applied as their owner. Those from before format 3 need regent.convert.
 create table regent.owner_applied (number int primary key);
 drop function if exists regent.child_query(regclass), regent.run_actions(regclass, regclass, text, text, boolean),
-    regent.release_children(int, regclass, jsonb, jsonb);
+regent.release_children(int, regclass, jsonb, jsonb);
 
 -- A change of a schema makes every session plan its statements again, so that the gate can replace nextval and setval.
 grant usage on schema regent to current_user;
@@ -60,7 +60,8 @@ create unlogged table regent.census (
     last_hash bytea not null
 );
 create unlogged table regent.tally (
-    table_number int, hash bytea, copies bigint not null, had_shadow boolean not null, primary key (table_number, hash));
+    table_number int, hash bytea, copies bigint not null, had_shadow boolean not null, primary key (table_number, hash)
+);
 -- `written_by` is the xmin of the shadow.
 create table regent.surplus (table_number int, hash bytea, copies bigint not null, written_by xid, primary key (table_number, hash));
 alter table regent.tally alter hash set statistics 0;
