@@ -294,6 +294,43 @@ check_reindex(ReindexStmt *reindex)
 		call_as_replica(query, "table", psprintf("%u", RangeVarGetRelid(reindex->relation, NoLock, true)));
 }
 
+static bool
+is_vacuum_full(Node *stmt)
+{
+	bool		is_full = false;
+	ListCell   *cell;
+
+	foreach(cell, IsA(stmt, VacuumStmt) ? ((VacuumStmt *) stmt)->options : NIL)
+		if (strcmp(lfirst_node(DefElem, cell)->defname, "full") == 0)
+			is_full = defGetBoolean(lfirst(cell));
+	return is_full;
+}
+
+/* NULL stands for a command that names no table. */
+static void
+check_rewrite_of(const char *command, RangeVar *table)
+{
+	call_as_replica("select regent.check_rewrite($1, nullif($2, '')::oid)", command,
+					table ? psprintf("%u", RangeVarGetRelid(table, NoLock, true)) : "");
+}
+
+/* CLUSTER and VACUUM FULL rebuild the index of a failed build too, and may commit before they return. */
+static void
+check_rewrite(Node *stmt)
+{
+	ListCell   *cell;
+
+	if (SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA || !is_tracked() || !records_builds())
+		return;
+	if (IsA(stmt, ClusterStmt))
+		check_rewrite_of("CLUSTER", ((ClusterStmt *) stmt)->relation);
+	else if (((VacuumStmt *) stmt)->rels == NIL)
+		check_rewrite_of("VACUUM FULL", NULL);
+	else
+		foreach(cell, ((VacuumStmt *) stmt)->rels)
+			check_rewrite_of("VACUUM FULL", lfirst_node(VacuumRelation, cell)->relation);
+}
+
 static void
 ddl_ProcessUtility(PlannedStmt *pstmt, const char *source, bool readOnlyTree, ProcessUtilityContext context,
 				   ParamListInfo params, QueryEnvironment *queryEnv, DestReceiver *dest, QueryCompletion *qc)
@@ -326,6 +363,8 @@ ddl_ProcessUtility(PlannedStmt *pstmt, const char *source, bool readOnlyTree, Pr
 		else if (IsA(stmt, ReindexStmt))
 			check_reindex((ReindexStmt *) stmt);
 	}
+	if (IsA(stmt, ClusterStmt) || is_vacuum_full(stmt))
+		check_rewrite(stmt);
 	if (IsA(stmt, TruncateStmt) && SessionReplicationRole != SESSION_REPLICATION_ROLE_REPLICA && is_tracked())
 		run = run_truncate;
 	run(pstmt, source, readOnlyTree, context, params, queryEnv, dest, qc);

@@ -25,6 +25,17 @@ begin
         when 'database' then true when 'schema' then relnamespace = target else indrelid = any (regent.relations(target)) end;
 end $$;
 
+-- Before VACUUM FULL or CLUSTER. They do not check uniqueness, so they leave a unique index invalid.
+create or replace function regent.check_rewrite(command text, target oid) returns void language plpgsql as $$
+begin
+    perform regent.refuse_statement(command || ' of a table with an invalid index',
+        format('Drop the index %s first. If it is still being built, wait for that.', index))
+    from regent.unfinished_indexes() join pg_index i on indexrelid = index
+    where not is_valid and not indisunique and case
+        when target is not null then indrelid = any (regent.relations(target))
+        else command <> 'CLUSTER' or exists (select from pg_index where indrelid = i.indrelid and indisclustered) end;
+end $$;
+
 -- After TRUNCATE or ALTER TABLE. If that has rebuilt such an index, its lock still keeps other sessions from using it.
 create or replace function regent.keep_indexes_invalid() returns void language plpgsql as $$
 declare

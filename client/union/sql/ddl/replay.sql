@@ -4,6 +4,7 @@ create or replace function regent.run_statement(change jsonb) returns void langu
 begin
     if regent.missing_roles(change -> 'roles') = '{}'
         and not exists (select from regent.missing_memberships(change -> 'roles'))
+        and not exists (select from regent.missing_admin_options(change -> 'roles'))
     then
         perform regent.run_with_attributes(change);
         return;

@@ -50,6 +50,25 @@ language sql stable as $$
         where (m.member, roleid) = (to_regrole(quote_ident(name)), to_regrole(quote_ident(parent))))
 $$;
 
+-- One grant for each membership that has its ADMIN OPTION only at home.
+create or replace function regent.missing_admin_options(roles jsonb) returns table (member oid, roleid oid, grantor oid)
+language plpgsql stable as $$
+begin
+    return query select m.member, m.roleid, min(m.grantor)
+        from jsonb_each(roles) as role (name, facts), jsonb_each(facts -> 'member_of') as home (parent, options),
+            pg_auth_members m
+        where options -> 'admin_option' = 'true'
+            and (m.member, m.roleid) = (to_regrole(quote_ident(name)), to_regrole(quote_ident(parent)))
+        group by 1, 2 having not bool_or(m.admin_option);
+end $$;
+
+-- GRANT would change the grantor, or add a second grant. From PostgreSQL 16 on, a role's own grants need its option to stay.
+create or replace function regent.set_admin_options(grants jsonb, is_set boolean) returns void language sql strict as $$
+    update pg_auth_members m set admin_option = is_set or current_setting('server_version_num')::int >= 160000
+        and exists (select from pg_auth_members own where (own.roleid, own.grantor) = (m.roleid, m.member))
+    where (member, roleid, grantor) in (select * from jsonb_to_recordset(grants) as lent (member oid, roleid oid, grantor oid))
+$$;
+
 -- Those that the author of a change has only at home.
 create or replace function regent.missing_attributes(change jsonb) returns text[] language plpgsql stable as $$
 declare
@@ -89,6 +108,7 @@ declare
     roles jsonb := change -> 'roles';
     missing text[] := regent.missing_roles(roles);
     lent jsonb;
+    admin_options jsonb := (select jsonb_agg(m) from regent.missing_admin_options(roles) m);
 begin
     perform regent.run_locally(format('create role %I nologin %s', name, roles -> name ->> 'attributes'))
     from unnest(missing) as name;
@@ -98,12 +118,14 @@ begin
             'with admin %s, inherit %s, set %s', options -> 'admin_option', options -> 'inherit_option', options -> 'set_option')
         when options -> 'admin_option' = 'true' then 'with admin option' end))
     from regent.missing_memberships(roles);
+    perform regent.set_admin_options(admin_options, true);
     perform regent.run_with_attributes(change);
+    perform regent.set_admin_options(admin_options, false);
     perform regent.end_membership(member, parent)
     from jsonb_to_recordset(lent) as membership (member text, parent text)
     where to_regrole(quote_ident(member)) is not null and to_regrole(quote_ident(parent)) is not null;
-    raise log 'a schema change needed roles of home. Created without LOGIN: %. Memberships lent: %',
-        missing, coalesce(lent, '[]');
+    raise log 'a schema change needed roles of home. Created without LOGIN: %. Memberships lent: %. Admin options lent: %',
+        missing, coalesce(lent, '[]'), coalesce(admin_options, '[]');
 end $$;
 
 -- `place` is {"role": a name or null for all, "is_in_database"}.

@@ -203,7 +203,7 @@ begin
         when named is not null and regent.may_rename(statement, named) then (
             select not is_keyless or pg_relation_size('regent.shadow_' || number) < 1000000 or regent.has_respelled_rows(s)
             from regent.shared s where number = table_number) end;
-    if statement ->> 'tag' ~ 'CAST|^DROP (FUNCTION|ROUTINE)' then
+    if statement ->> 'tag' ~ 'CAST|^DROP (FUNCTION|ROUTINE|SCHEMA|OWNED)' then
         recast := array(select table_number from regent.table_trait where trait = 'old texts') || array(
             select number from regent.shared
             where statement ->> 'tag' = 'CREATE CAST' and exists (select from regent.odd_spellings(name::regclass)));

@@ -1,4 +1,4 @@
--- The common functions: 01c166f1782465961aeedff0af607d30
+-- The common functions: d0e07919caf4f76df66e38db7215042f
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
