@@ -193,7 +193,10 @@ impl<'a> Regions<'a> {
         let Some([function, right, wrong]) = self.mutant else { return };
         for region in self.regions.values() {
             // The gate's capture would bypass a wrong rule in SQL.
-            region.application.batch_execute("set regent.fast_capture = off").await.unwrap();
+            // A case may have taken a role since that cannot set it again.
+            if answer(&region.application, "show regent.fast_capture").await != "off" {
+                region.application.batch_execute("set regent.fast_capture = off").await.unwrap();
+            }
             let query = "select pg_get_functiondef(oid) from pg_proc where pronamespace = 'regent'::regnamespace and proname = $1::text";
             let Some(row) = region.worker.query_opt(query, &[&function]).await.unwrap() else { continue };
             let text: &str = row.get(0);
