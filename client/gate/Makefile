@@ -4,12 +4,11 @@ MODULE_big = regent_gate
 OBJS = regent_gate.o lease.o callers.o confirm.o bound.o origin.o restored.o start.o commits.o agent_wal.o subscription.o link.o wait.o hooks.o read_only.o
 OBJS += position.o reports.o tiers.o pins.o settings.o sessions.o outcomes.o wal_scan.o
 OBJS += refusals.o descriptions.o defaults.o leftovers.o
-OBJS += ddl.o ddl_describe.o ddl_replay.o ddl_watch.o ddl_settings.o ddl_writes.o
-OBJS += ddl_objects.o union_locks.o
+sources := $(dir $(firstword $(MAKEFILE_LIST)))
+UNION_OBJS := $(patsubst $(sources)%.c,%.o,$(sort $(wildcard $(sources)union/*.c)))
+OBJS += $(UNION_OBJS)
 EXTENSION = regent
 DATA = regent--1.0.sql
-OBJS += union_rights.o union_guard.o union_copies.o union_capture.o
-OBJS += union_numbers.o
 PGFILEDESC = "regent_gate - no commit is acknowledged without a lease"
 PG_CFLAGS = -Wall -Wextra -Wno-unused-parameter -Wno-sign-compare $(GATE_CFLAGS)
 
@@ -19,6 +18,10 @@ override with_llvm = no
 PG_CONFIG ?= pg_config
 PGXS := $(shell $(PG_CONFIG) --pgxs)
 include $(PGXS)
+
+$(UNION_OBJS): | $(CURDIR)/union
+$(CURDIR)/union:
+	mkdir -p $@
 
 # PGXS hands on what the server was compiled with, which may have been by a newer compiler than is here: warnings that this
 # one refuses to hear of are left out. They are of no matter to what is built.

@@ -17,7 +17,7 @@
  *	read_only.c		tells clients that this server takes no writes
  *	regent_gate.c	the settings, the shared memory, regent_gate(), the start
  *
- * proxy.h lists the files that serve regent-proxy, and ddl.h those for schema changes.
+ * proxy.h lists the files that serve regent-proxy, and union/ has those for unions.
  *
  * Include postgres.h first, as everywhere in PostgreSQL.
  */

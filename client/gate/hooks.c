@@ -17,7 +17,7 @@
 #include "storage/ipc.h"
 #include "tcop/utility.h"
 
-#include "ddl.h"
+#include "union/ddl.h"
 #include "gate.h"
 #include "proxy.h"
 

@@ -38,10 +38,10 @@
 #include "storage/shmem.h"
 #include "utils/guc.h"
 
-#include "ddl.h"
+#include "union/ddl.h"
 #include "gate.h"
 #include "proxy.h"
-#include "union.h"
+#include "union/union.h"
 
 #if PG_VERSION_NUM < 130000
 #error "regent_gate needs PostgreSQL 13 or later"

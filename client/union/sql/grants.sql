@@ -1,4 +1,4 @@
--- What ordinary roles get of the schema. It runs after all functions are made. client/gate/union_copies.c guards the tables.
+-- What ordinary roles get of the schema. It runs after all functions are made. client/gate/union/copies.c guards the tables.
 
 -- The common functions that every role may call. Those of one table, NAME_N, are left to regent.grant_rights.
 create or replace function regent.open_functions() returns name[] language sql immutable as $$

@@ -16,7 +16,7 @@ begin
 end $$;
 
 -- An advisory lock that is named after a table of this schema. It lasts for the transaction, or with 'keep' until 'release'.
--- Returns false if a 'try' fails. The gate replaces this body, whose keys any role could take: see union_locks.c. It sees only
+-- Returns false if a 'try' fails. The gate replaces this body, whose keys any role could take: see locks.c. It sees only
 -- the calls of functions with a SET clause.
 create or replace function regent.lock(subject regclass, action text default 'wait', part int default 0) returns boolean
 language sql strict set jit = off as $$

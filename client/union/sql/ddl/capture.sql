@@ -1,4 +1,4 @@
--- What the gate calls around a DDL statement. client/gate/ddl_describe.c makes `statement`.
+-- What the gate calls around a DDL statement. client/gate/union/ddl_describe.c makes `statement`.
 
 create or replace function regent.refuse_statement(what text, advice text) returns void language plpgsql as $$
 begin

@@ -1,4 +1,4 @@
--- How the other regions apply a schema change. client/gate/ddl_replay.c has the two SET commands.
+-- How the other regions apply a schema change. client/gate/union/ddl_replay.c has the two SET commands.
 
 create or replace function regent.run_statement(change jsonb) returns void language plpgsql as $$
 begin

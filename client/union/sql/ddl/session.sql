@@ -1,5 +1,5 @@
 -- What a statement has taken from its session travels with it, or home refuses the statement before its commit.
--- client/gate/ddl_watch.c notes what it has used. `code` is its text without strings, and null for a function.
+-- client/gate/union/ddl_watch.c notes what it has used. `code` is its text without strings, and null for a function.
 
 create or replace function regent.require_upgraded_union(what text) returns void language plpgsql as $$
 begin
@@ -164,7 +164,7 @@ create or replace function regent.settings_of(change jsonb) returns jsonb langua
     where key like '%.%' or current_setting(key, true) is not null
 $$;
 
--- client/gate/ddl_replay.c has the command, and explains the options.
+-- client/gate/union/ddl_replay.c has the command, and explains the options.
 create or replace function regent.run_as(role text, statement text, options jsonb) returns void language plpgsql
 set check_function_bodies = off as $$
 begin

@@ -1,4 +1,4 @@
--- What clients do to sequences without a schema change. client/gate/union_numbers.c leads their calls here.
+-- What clients do to sequences without a schema change. client/gate/union/numbers.c leads their calls here.
 
 create or replace function regent.next_number(sequence regclass, out number bigint) language plpgsql
 set "regent_union.moves_sequences" = 'on' as $$

@@ -1,4 +1,4 @@
--- Code of a table's owner never runs with the rights of the agent. client/gate/union_rights.c changes the role.
+-- Code of a table's owner never runs with the rights of the agent. client/gate/union/rights.c changes the role.
 
 -- A promoted standby may not have been restarted since an upgrade. Its gate would leave owners' code to the superuser.
 create or replace function regent.lacks_gate() returns boolean language plpgsql stable as $$

@@ -1,11 +1,11 @@
 /*
  * union.h - the files of the gate that serve the shared tables of a union.
  *
- *	union_rights.c	runs the functions of a table as its owner
- *	union_guard.c	keeps the code of ordinary roles from running as a superuser
- *	union_copies.c	hides the copies of rows in the schema "regent"
- *	union_capture.c	records the usual inserts and updates without PL/pgSQL
- *	union_numbers.c	keeps sequences on the numbers of this region
+ *	rights.c	runs the functions of a table as its owner
+ *	guard.c	keeps the code of ordinary roles from running as a superuser
+ *	copies.c	hides the copies of rows in the schema "regent"
+ *	capture.c	records the usual inserts and updates without PL/pgSQL
+ *	numbers.c	keeps sequences on the numbers of this region
  *
  * The schema "regent" has no function in C.  The gate steps in when one of its
  * PL/pgSQL functions is called, so a dump can be restored without the gate.

@@ -101,7 +101,7 @@ extern void note_truncation(Oid relation);
 extern void list_object(StringInfo objects, ObjectAccessType access, Oid catalog, Oid object, int column, void *detail);
 extern char *describe_objects(StringInfo objects, Node *stmt);
 
-/* ---------- union_locks.c ---------- */
+/* ---------- locks.c ---------- */
 
 extern void union_lock_hooks(void);
 extern bool holds_schema_lock(void);

@@ -271,7 +271,7 @@ note_function_start(Oid function)
 	starting = function;
 }
 
-/* What to call in place of a function, or NULL.  union_rights.c wraps the union's own row triggers. */
+/* What to call in place of a function, or NULL.  rights.c wraps the union's own row triggers. */
 static PGFunction
 wrapper_of(Oid function)
 {

@@ -1,5 +1,5 @@
 /*
- * union_numbers.c - keeps the sequences of a union on the numbers of this region.
+ * numbers.c - keeps the sequences of a union on the numbers of this region.
  *
  * PostgreSQL has no hook in nextval() or setval(), so the planner replaces their
  * calls by regent.nextval() and regent.setval().  The usual sequence needs no

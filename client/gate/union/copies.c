@@ -1,5 +1,5 @@
 /*
- * union_copies.c - hides the copies of rows in the schema "regent".
+ * copies.c - hides the copies of rows in the schema "regent".
  *
  * Shadows, batches, conflicts and most other tables there hold rows as text, to
  * which no policy applies.  Two kinds of roles reach them without a grant of an

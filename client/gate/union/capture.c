@@ -1,5 +1,5 @@
 /*
- * union_capture.c - records the usual inserts and updates without PL/pgSQL.
+ * capture.c - records the usual inserts and updates without PL/pgSQL.
  *
  * regent.record_N and regent.write_N in client/union/sql/table.sql define what a
  * write records.  This has the same result for a new key, and for an update that

@@ -1,5 +1,5 @@
 /*
- * union_locks.c - gives regent.lock() keys that no client can take.
+ * locks.c - gives regent.lock() keys that no client can take.
  *
  * Any role may take any advisory lock, and would stop a union with one of its
  * keys.  PostgreSQL's functions put 1 or 2 into the last field of the lock tag,

@@ -1,5 +1,5 @@
 /*
- * union_rights.c - runs the functions of a shared table as its owner.
+ * rights.c - runs the functions of a shared table as its owner.
  *
  * Writing a row runs the owner's checks, domains, casts and index expressions.
  * A function with the clause SET regent_union.owner_of = 'NUMBER TABLE' therefore

@@ -10,7 +10,7 @@
 #include "utils/guc_tables.h"
 
 #include "ddl.h"
-#include "gate.h"
+#include "../gate.h"
 
 #if PG_VERSION_NUM >= 140000
 

@@ -1,5 +1,5 @@
 /*
- * union_guard.c - keeps the code of ordinary roles from running as a superuser.
+ * guard.c - keeps the code of ordinary roles from running as a superuser.
  *
  * The union's SQL reads and writes rows as their table's owner.  But PostgreSQL
  * also calls functions where no statement names them: opening a partitioned table
