@@ -39,6 +39,7 @@
 #include "utils/guc.h"
 
 #include "union/ddl.h"
+#include "union/fallbacks.h"
 #include "gate.h"
 #include "proxy.h"
 #include "union/union.h"
@@ -99,6 +100,7 @@ request_shmem(void)
 	RequestAddinShmemSpace(add_size(MAXALIGN(sizeof(Counters)), MAXALIGN(bound_size())));
 	RequestAddinShmemSpace(callers_size());
 	RequestAddinShmemSpace(sessions_size());
+	RequestAddinShmemSpace(fallbacks_size());
 	RequestNamedLWLockTranche("regent_gate", 1);
 }
 
@@ -120,6 +122,7 @@ startup_shmem(void)
 	}
 	callers_startup();
 	sessions_startup();
+	fallbacks_startup();
 	bound_startup();
 	LWLockRelease(AddinShmemInitLock);
 	if (!found)
@@ -174,6 +177,7 @@ _PG_init(void)
 	define_defaults();
 	define_sessions();
 	define_outcomes();
+	define_fallbacks();
 	union_hooks();
 	numbers_hooks();
 #if PG_VERSION_NUM >= 150000

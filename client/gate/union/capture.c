@@ -32,6 +32,7 @@
 #include "utils/timestamp.h"
 #include "utils/xid8.h"
 
+#include "fallbacks.h"
 #include "union.h"
 
 #if PG_VERSION_NUM >= 150000
@@ -95,7 +96,6 @@ typedef struct Write
 	bool	   *nulls;
 } Write;
 
-static bool fast_capture = true;
 static HTAB *layouts = NULL;
 
 /* ---------- layouts ---------- */
@@ -475,7 +475,7 @@ differs(TupleTableSlot *row, TupleTableSlot *former, Column *column)
 bool
 needs_no_adjustment(TriggerData *event)
 {
-	Layout	   *layout = layouts && fast_capture ? hash_search(layouts, &event->tg_relation->rd_id, HASH_FIND, NULL) : NULL;
+	Layout	   *layout = layouts && fast_paths ? hash_search(layouts, &event->tg_relation->rd_id, HASH_FIND, NULL) : NULL;
 
 	if (!layout || !layout->is_current || layout->column_count == 0 ||
 		!TRIGGER_FIRED_FOR_ROW(event->tg_event) || !TRIGGER_FIRED_BY_UPDATE(event->tg_event))
@@ -679,7 +679,7 @@ capture_event(TriggerData *event)
 	bool		is_recorded;
 
 	/* At a higher isolation level, a shadow that has changed since the snapshot must raise an error. */
-	if (!fast_capture || IsolationUsesXactSnapshot() || !TRIGGER_FIRED_AFTER(event->tg_event) ||
+	if (!fast_paths || IsolationUsesXactSnapshot() || !TRIGGER_FIRED_AFTER(event->tg_event) ||
 		!TRIGGER_FIRED_FOR_ROW(event->tg_event) || TRIGGER_FIRED_BY_DELETE(event->tg_event))
 		return false;
 	layout = layout_of(event->tg_relation);
@@ -700,13 +700,6 @@ capture_event(TriggerData *event)
 	return is_recorded;
 }
 
-void
-define_capture(void)
-{
-	DefineCustomBoolVariable("regent.fast_capture", "Records the usual writes to shared tables without PL/pgSQL.",
-							 NULL, &fast_capture, true, PGC_SUSET, GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
-}
-
 #else							/* a union needs PostgreSQL 15 */
 
 bool
@@ -719,11 +712,6 @@ bool
 needs_no_adjustment(TriggerData *event)
 {
 	return false;
-}
-
-void
-define_capture(void)
-{
 }
 
 #endif

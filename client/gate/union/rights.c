@@ -307,7 +307,6 @@ wrap_call(FmgrHookEventType event, FmgrInfo *function, Datum *argument)
 void
 union_hooks(void)
 {
-	define_capture();
 	guard_hooks();
 	copies_hook();
 	CacheRegisterSyscacheCallback(PROCOID, forget_wrappers, 0);

@@ -5,6 +5,7 @@
  *	guard.c	keeps the code of ordinary roles from running as a superuser
  *	copies.c	hides the copies of rows in the schema "regent"
  *	capture.c	records the usual inserts and updates without PL/pgSQL
+ *	fallbacks.c	counts what C handles, and what it leaves to SQL
  *	numbers.c	keeps sequences on the numbers of this region
  *
  * The schema "regent" has no function in C.  The gate steps in when one of its
@@ -19,7 +20,6 @@
 
 extern void union_hooks(void);
 extern void numbers_hooks(void);
-extern void define_capture(void);
 
 /* Returns false, without any change, for an event that the trigger's own function has to record. */
 extern bool capture_event(TriggerData *event);
