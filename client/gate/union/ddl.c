@@ -10,6 +10,7 @@
 
 #include "access/htup_details.h"
 #include "access/xact.h"
+#include "access/xlog.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_class.h"
@@ -351,7 +352,8 @@ ddl_ProcessUtility(PlannedStmt *pstmt, const char *source, bool readOnlyTree, Pr
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("cannot prepare a transaction that has changed the schema of a union"),
 				 errhint("Commit schema changes directly.")));
-	if (is_whole && !XactReadOnly && (IsA(stmt, ReindexStmt) || GetCommandLogLevel(stmt) == LOGSTMT_DDL) &&
+	/* PostgreSQL allows REINDEX in a read-only transaction. */
+	if (is_whole && (IsA(stmt, ReindexStmt) ? !RecoveryInProgress() : !XactReadOnly && GetCommandLogLevel(stmt) == LOGSTMT_DDL) &&
 		(is_tracked() || (IsA(stmt, AlterTableStmt) && is_restoring_region())))
 	{
 		if (SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA)
@@ -379,9 +381,9 @@ seal_schema_changes(void)
 {
 	if (!has_changed_schema() || !is_tracked())
 		return;
-	/* Revision 5 lacks the check. */
+	/* Revision 5 lacks the checks. */
 	if (OidIsValid(get_relname_relid("former_rights", get_namespace_oid("regent", true))))
-		call_as_replica("select regent.check_rights()", "", "");
+		call_as_replica("select regent.check_rights(), regent.check_names()", "", "");
 	call_as_replica("select regent.seal()", "", "");
 }
 

@@ -412,11 +412,13 @@ check_default(Node *node, void *context)
 {
 	if (node == NULL)
 		return false;
-	if (is_nextval(node))
+	if (is_nextval(node) || is_call_of(node, F_SETVAL_REGCLASS_INT8) || is_call_of(node, F_SETVAL_REGCLASS_INT8_BOOL))
 	{
 		/* Old dumps name the sequence as a text.  With a null name, no call is left. */
 		Node	   *call = estimate_expression_value(&(PlannerInfo) {.glob = makeNode(PlannerGlobal)}, node);
 
+		if (!IsA(call, Const))
+			refuse_if_forbidden(sequence_of(call));
 		if (is_nextval(call))
 			refuse_if_striped(sequence_of(call));
 	}
@@ -440,11 +442,11 @@ check_copy(CopyStmt *copy)
 }
 
 static bool
-is_raw_nextval(Node *node)
+is_raw_call(Node *node, const char *name, int arguments)
 {
 	List	   *parts = node && IsA(node, FuncCall) ? ((FuncCall *) node)->funcname : NIL;
 
-	return parts != NIL && strcmp(strVal(llast(parts)), "nextval") == 0 && list_length(((FuncCall *) node)->args) == 1 &&
+	return parts != NIL && strcmp(strVal(llast(parts)), name) == 0 && list_length(((FuncCall *) node)->args) == arguments &&
 		(list_length(parts) == 1 || strcmp(strVal(linitial(parts)), "pg_catalog") == 0);
 }
 
@@ -468,7 +470,7 @@ check_default_arguments(FuncCall *call)
 static bool
 check_raw_value(Node *node, void *context)
 {
-	Node	   *name = is_raw_nextval(node) ? linitial(((FuncCall *) node)->args) : NULL;
+	Node	   *name = is_raw_call(node, "nextval", 1) ? linitial(((FuncCall *) node)->args) : NULL;
 
 	while (name && IsA(name, TypeCast))
 		name = ((TypeCast *) name)->arg;
@@ -513,12 +515,28 @@ check_new_values(AlterTableStmt *alter)
 	}
 }
 
+/* Before a union sends batches, ordinary roles cannot name its functions. */
+static bool
+may_use_schema(void)
+{
+	return DatumGetBool(DirectFunctionCall2(has_schema_privilege_name, CStringGetTextDatum("regent"), CStringGetTextDatum("usage")));
+}
+
 /* In place, for the arguments of EXECUTE. */
 static bool
 replace_raw_calls(Node *node, void *context)
 {
-	if (is_raw_nextval(node))
-		((FuncCall *) node)->funcname = list_make2(makeString("regent"), makeString("nextval"));
+	FuncCall   *call = (FuncCall *) node;
+
+	if (is_raw_call(node, "setval", 2))
+	{
+		A_Const    *is_called = makeNode(A_Const);
+
+		is_called->val.boolval = *makeBoolean(true);
+		call->args = lappend(call->args, is_called);
+	}
+	if (is_raw_call(node, "nextval", 1) || is_raw_call(node, "setval", 3))
+		call->funcname = list_make2(makeString("regent"), llast(call->funcname));
 	return raw_expression_tree_walker(node, replace_raw_calls, context);
 }
 
@@ -540,7 +558,7 @@ numbers_ProcessUtility(PlannedStmt *pstmt, const char *source, bool readOnlyTree
 		pstmt = copyObject(pstmt);
 		((CallStmt *) pstmt->utilityStmt)->funcexpr = (FuncExpr *) replace_calls((Node *) ((CallStmt *) stmt)->funcexpr, NULL);
 	}
-	else if (IsA(stmt, ExecuteStmt) && has_replacements() && OidIsValid(get_event_trigger_oid("regent_schema", true)))
+	else if (IsA(stmt, ExecuteStmt) && has_replacements() && may_use_schema())
 	{
 		pstmt = copyObject(pstmt);
 		replace_raw_calls((Node *) ((ExecuteStmt *) pstmt->utilityStmt)->params, NULL);

@@ -104,3 +104,6 @@ create table regent.former_rights (transaction xid8 primary key default pg_curre
 create table regent.pending_number (sequence regclass not null, used numeric not null);
 alter table regent.pending_number replica identity full;
 drop function if exists regent.finish_index();
+
+-- The tables whose rows may name an object that this transaction has dropped. It is empty after each commit.
+create table regent.unchecked_names (relation oid not null);

@@ -35,6 +35,10 @@ create or replace function regent.option_refusals(options jsonb, chosen regclass
     union all
     select regent.increment_differences(options -> 'others')
     union all
+    select format('sequence %s counts by {{key_step}}, and other regions would give out the numbers between: let it count by 1, '
+        'or by another size if the application takes blocks of numbers', name)
+    from regent.free_sequences() where increment = {{key_step}} and not options ? 'tables' and not regent.is_shared_sequence(name::regclass)
+    union all
     select format('table %s cannot be both owned and local', relation)
     from unnest(regent.named_relations(options -> 'owned')) as relation where relation = any (regent.named_relations(options -> 'local'))
     union all

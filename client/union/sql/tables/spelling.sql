@@ -203,7 +203,11 @@ begin
         when named is not null and regent.may_rename(statement, named) then (
             select not is_keyless or pg_relation_size('regent.shadow_' || number) < 1000000 or regent.has_respelled_rows(s)
             from regent.shared s where number = table_number) end;
-    if statement ->> 'tag' ~ 'CAST|^DROP (FUNCTION|ROUTINE|SCHEMA|OWNED)' then
+    insert into regent.unchecked_names
+    select relation from regent.table_trait, regent.relation_of(table_number) as relation
+    where table_number = any (tables) and trait like 'names %' and relation is not null and statement ->> 'text' ~* '\mdrop\M';
+    -- A cascade can reach the function of a cast from any object.
+    if statement ->> 'tag' ~ 'CAST' or statement ->> 'text' ~* '\mdrop\M' and statement ->> 'text' ~* '\m(cascade|owned)\M' then
         recast := array(select table_number from regent.table_trait where trait = 'old texts') || array(
             select number from regent.shared
             where statement ->> 'tag' = 'CREATE CAST' and exists (select from regent.odd_spellings(name::regclass)));
@@ -212,4 +216,20 @@ begin
     end if;
     return statement || jsonb_build_object('types', regent.texts_in(statement -> 'types')::oid[] || types,
         'retexted', tables || recast, 'respelled', respelled);
+end $$;
+
+-- At the commit of a schema change. A dropped object is printed as its number, which means something else in each region.
+create or replace function regent.check_names() returns void language plpgsql as $$
+declare
+    named record;
+begin
+    for named in
+        with taken as (delete from regent.unchecked_names returning relation)
+        select relation::regclass, name from taken, regent.column_types(relation) join pg_type on oid = type
+        group by 1, 2 having bool_or(typnamespace = 'pg_catalog'::regnamespace and typname ~ '^reg') and bool_and(typtype <> 'c')
+    loop
+        continue when not regent.has_rows(named.relation, format('concat(t.%I) ~ %L', named.name, '(^|[{,])[0-9]+($|[},])'));
+        perform regent.refuse_statement(format('the drop of an object that column %I of %s names', named.name, named.relation),
+            'Delete those rows before the commit, or make the column text.');
+    end loop;
 end $$;
