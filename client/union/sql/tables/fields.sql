@@ -13,7 +13,7 @@ begin
             case when key_place is not null then 'key' else regent.rule_of(shared.rules, attname) end,
             coalesce(key_place, array_position(shared.recorded_columns, attname::text),
                 (select place from jsonb_array_elements(shared.stamped_columns) with ordinality as stamp (names, place) where names ? attname)),
-            regent.index_operator(key_index, key_place, 3), attidentity = 'a', needs_output, nullif(read_as, 'text'))::regent.field
+            regent.index_operator(key_index, key_place, 3), attidentity = 'a', needs_output, regent.read_through(atttypid, read_as))::regent.field
         from pg_attribute join pg_type t on t.oid = atttypid
             left join regent.odd_spellings(relation) as odd on is_exact and odd.name = attname,
             array_position(shared.key_columns, attname::text) as key_place

@@ -63,9 +63,15 @@ create or replace function regent.printed(value text, type text) returns text la
     select regent.as_text(value, needs_output) from regent.spelling(to_regtype(type), -1)
 $$;
 
+-- Null for a plain cast. That from text to regclass reads neither `-` nor a number, which its output can be.
+create or replace function regent.read_through(type oid, read_as text) returns text language plpgsql stable as $$
+begin
+    return coalesce(nullif(read_as, 'text'), (select 'bpchar' from pg_type where oid = type and typoutput = 'regclassout'::regproc));
+end $$;
+
 -- What follows `::` to read a text as this type.
 create or replace function regent.reading(type text) returns text language sql stable as $$
-    select concat(nullif(read_as, 'text') || '::', type) from regent.spelling(to_regtype(type), -1)
+    select concat(regent.read_through(to_regtype(type), read_as) || '::', type) from regent.spelling(to_regtype(type), -1)
 $$;
 
 -- Whether the present schema change was made in format 3. Unlike regent.has_format, all regions agree on it.
