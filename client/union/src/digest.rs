@@ -64,7 +64,9 @@ impl Database {
             list(&key, |column| format!("texts ->> {}", literal(&column.name)))
         );
         let busy = part(&list(&key, |column| {
-            format!("(texts ->> {})::{}", literal(&column.name), column.full_type)
+            // The cast from text reads only names, and the input function all that was printed.
+            let through = if column.base_type == "regclass" { "::bpchar" } else { "" };
+            format!("(texts ->> {}){through}::{}", literal(&column.name), column.full_type)
         }));
         let query = |keys: &str| {
             format!("select distinct to_jsonb({busy}) from jsonb_array_elements({keys}) as texts")
