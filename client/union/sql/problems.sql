@@ -8,6 +8,7 @@ begin
     return query select 'union_hazard', regent.idle_migrations();
     return query select 'union_numbers_collide', regent.number_problems();
     return query select 'union_hazard', regent.tables_applied_as_superuser();
+    return query select 'union_hazard', regent.fallback_problems();
     return query select 'union_schema_differs',
         format('materialized view %s could not be filled here: %s. Remove the cause, and run REFRESH MATERIALIZED VIEW %1$s',
             regent.full_name(relation), left(error, 500))

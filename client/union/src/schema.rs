@@ -113,6 +113,7 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/members/salvage.sql"),
     include_str!("../sql/check/inspect.sql"),
     include_str!("../sql/check/compare.sql"),
+    include_str!("../sql/fallbacks.sql"),
     include_str!("../sql/problems.sql"),
     include_str!("../sql/report.sql"),
     include_str!("../sql/guard.sql"),

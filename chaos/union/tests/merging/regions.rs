@@ -192,10 +192,12 @@ impl<'a> Regions<'a> {
     async fn mutate(&self) {
         let Some([function, right, wrong]) = self.mutant else { return };
         for region in self.regions.values() {
-            // The gate's capture would bypass a wrong rule in SQL.
+            // The gate's C would bypass a wrong rule in SQL.
             // A case may have taken a role since that cannot set it again.
-            if answer(&region.application, "show regent.fast_capture").await != "off" {
-                region.application.batch_execute("set regent.fast_capture = off").await.unwrap();
+            for client in [&region.application, &region.worker, region.agent.client()] {
+                if answer(client, "show regent.fast_capture").await != "off" {
+                    client.batch_execute("set regent.fast_capture = off").await.unwrap();
+                }
             }
             let query = "select pg_get_functiondef(oid) from pg_proc where pronamespace = 'regent'::regnamespace and proname = $1::text";
             let Some(row) = region.worker.query_opt(query, &[&function]).await.unwrap() else { continue };
