@@ -1,6 +1,6 @@
 -- The audit compares the rows of all regions in the background. Its messages travel in beats, and any of them may be lost.
 --
--- 1. Each beat has a *sample*: hashes of the next range of keys of one table, in 64 buckets.
+-- 1. A region sends a *sample*: hashes of a range of keys of one table, in 64 buckets. check/probes.sql says when.
 -- 2. A region whose own hashes differ makes *suspects* of its rows in those buckets. A row that it lacks is found by the
 --    other region. A sample is only a hint: writes may be on their way, and regions may sort keys differently.
 -- 3. It asks for the fingerprint of each suspect, and confirms a difference in two cases:
@@ -15,10 +15,11 @@ create or replace function regent.version(generation int, vector jsonb, deleted 
 $$;
 
 -- Whether this region may have to send or receive states that its beats do not cover: whole tables, or its own lost writes.
-create or replace function regent.is_busy() returns boolean language sql stable as $$
-    select exists (select from regent.shared where must_send or unsent_rows > 0) or exists (select from regent.owed_copy) or exists (
-        select from regent.sent left join regent.heard using (region) where gap_since is not null or accepted_by is distinct from regent.writer())
-$$;
+create or replace function regent.is_busy() returns boolean language plpgsql stable as $$
+begin
+    return exists (select from regent.shared where must_send or unsent_rows > 0) or exists (select from regent.owed_copy) or exists (
+        select from regent.sent left join regent.heard using (region) where gap_since is not null or accepted_by is distinct from regent.writer());
+end $$;
 
 -- Each other region has answered a beat of this round, and nothing before that answer is missing or waits.
 create or replace function regent.end_round() returns void language sql as $$
@@ -40,35 +41,15 @@ begin
     using nullif(sample -> 'after', 'null'), nullif(sample -> 'upto', 'null'), most, (sample ->> 'salt')::bigint;
 end $$;
 
--- Tables take turns. One that was read to its end rests for 10 s.
-create or replace function regent.next_sample() returns jsonb language plpgsql as $$
-declare
-    sample jsonb;
-    upto jsonb;
+create or replace function regent.sample_of(range jsonb) returns jsonb language plpgsql strict as $$
 begin
-    select jsonb_build_object('table', number, 'after', last_key, 'salt', (select coalesce(max(id), 0) from regent.beat)) into sample
-    from regent.shared left join regent.audit_progress on table_number = number
-    where revision > 1 and (due_at > now()) is not true order by due_at nulls first, number limit 1;
-    if not found then return null; end if;
-    if (select not regent.continue_census(s) from regent.shared s
-        where number = (sample ->> 'table')::int and is_keyless and sample -> 'after' = 'null' and regent.has_format(3))
-    then
-        insert into regent.audit_progress values ((sample ->> 'table')::int, null, now())
-        on conflict (table_number) do update set due_at = now();
-        return null;
-    end if;
-    select sample || jsonb_build_object('buckets', jsonb_object_agg(bucket, hashes)), (array_agg(last_key) filter (where last_key is not null))[1]
-    into sample, upto from regent.buckets(sample, 1000);
-    insert into regent.audit_progress
-    values ((sample ->> 'table')::int, upto, now() + case when upto is null then interval '10 s' else '0' end, case when upto is null then now() end)
-    on conflict (table_number) do update
-    set last_key = excluded.last_key, due_at = excluded.due_at, passed_at = coalesce(excluded.passed_at, audit_progress.passed_at);
-    return sample || jsonb_build_object('upto', upto);
+    return (select range - 'hash' || jsonb_build_object('buckets', jsonb_object_agg(bucket, hashes)) from regent.buckets(range, 2000));
 end $$;
 
-create or replace function regent.is_audited(table_number int) returns boolean language sql stable as $$
-    select exists (select from regent.shared where number = table_number and revision > 1)
-$$;
+create or replace function regent.is_audited(table_number int) returns boolean language plpgsql stable as $$
+begin
+    return exists (select from regent.shared where number = table_number and revision > 1);
+end $$;
 
 -- Under load, buckets with other versions are usual, so only one of them is followed up. The limits bound the work.
 create or replace function regent.compare_sample(peer smallint, sample jsonb) returns void language plpgsql as $$
@@ -135,19 +116,25 @@ declare
     deadline timestamptz;
     asks jsonb;
     answers jsonb := '[]';
+    samples jsonb[];
+    probes jsonb[];
+    sample jsonb;
 begin
     if regent.lacks_gate() then return; end if;
-    -- Before the inbox is read, which then has the beats that have ended the round.
-    perform regent.end_round();
+    -- Before the inbox is read, which then has the beats that have ended the round. Only suspects need rounds.
+    if exists (select from regent.suspect) or exists (select from regent.audit_inbox where message -> 'asks' <> '[]') then
+        perform regent.end_round();
+    end if;
     for inbox in
         with taken as (delete from regent.audit_inbox returning *)
-        select * from (select *, rank() over (partition by regent.region_of(writer) order by id desc) from taken) as ranked where rank <= 2 order by id
+        select *, (select number from regent.heard where heard.writer = ranked.writer) = (message -> 'beat')::bigint as is_in_last_beat
+        from (select *, rank() over (partition by regent.region_of(writer) order by id desc) from taken) as ranked where rank <= 2 order by id
     loop
         peer := regent.region_of(inbox.writer);
         perform regent.judge(s, inbox.writer, (inbox.message ->> 'round')::bigint, answer -> 3)
         from jsonb_array_elements(inbox.message -> 'answers') as answer
         join regent.suspect s on (table_number, key, region) = ((answer ->> 1)::int, answer -> 2, peer)
-        where inbox.rank = 1 and (answer ->> 0)::int = regent.region();
+        where inbox.is_in_last_beat and (answer ->> 0)::int = regent.region();
         -- Rows can be large, and the next beat waits. What is left out is asked again.
         deadline := clock_timestamp() + interval '100 ms';
         answers := answers || to_jsonb(array(
@@ -155,7 +142,9 @@ begin
             from jsonb_array_elements(inbox.message -> 'asks') as ask
             where inbox.rank = 1 and (ask ->> 0)::int = regent.region() and regent.is_audited((ask ->> 1)::int)
                 and clock_timestamp() < deadline));
-        perform regent.compare_sample(peer, inbox.message -> 'sample');
+        perform regent.compare_sample(peer, value)
+        from jsonb_array_elements(coalesce(inbox.message -> 'samples', jsonb_build_array(inbox.message -> 'sample')));
+        samples := samples || regent.answer_probes(inbox.message);
     end loop;
     with asked as (
         update regent.suspect set due_at = clock_timestamp() where ctid = any (array(
@@ -164,15 +153,27 @@ begin
         returning jsonb_build_array(region, table_number, key) as ask
     )
     select coalesce(jsonb_agg(ask order by random()), '[]') into asks from asked;
-    update regent.audit set outgoing = jsonb_build_object('round', round, 'asks', asks, 'answers', answers,
-        -- A region that cannot listen would miss its part of the pass.
-        'sample', case when (select count(*) filter (where view -> 'is_busy' = 'false' and arrived_at > now() - interval '10 s') = count(*)
-            from regent.sent left join regent.heard using (region)) then regent.next_sample() end);
+    -- A region that cannot listen would miss its part of the pass.
+    if regent.is_probe_due() and not exists (
+        select from regent.sent left join regent.heard using (region)
+        where (view -> 'is_busy' = 'false' and arrived_at > now() - interval '10 s') is not true)
+    then
+        if regent.has_format(3) then
+            probes := regent.next_probes();
+        else
+            sample := regent.sample_of(regent.next_probe(regent.next_audited(null)));
+        end if;
+    end if;
+    update regent.audit set outgoing = news || jsonb_build_object('round', round) from (
+        select jsonb_object_agg(key, value)
+        from jsonb_each(jsonb_build_object('asks', asks, 'answers', answers, 'sample', sample, 'samples', samples, 'probes', probes))
+        where value not in ('null', '[]')
+    ) as filled (news) where news is not null;
 exception when lock_not_available or deadlock_detected then
     null; -- VACUUM FULL or the like has a table
 end $$;
 
-create or replace function regent.run_audit() returns void language plpgsql as $$
+create or replace function regent.run_audit() returns void language plpgsql set plan_cache_mode = force_generic_plan as $$
 begin
     perform regent.with_stored_values('select regent.exchange_audit()');
 end $$;

@@ -1,15 +1,27 @@
 -- Each primary writes a beat every second. A region that has accepted a beat has every row of the sender's journal
 -- that the snapshot of that beat shows. docs/internals/protocol/union.md has the argument.
 
+-- From format 3 on, a beat leaves out the fields that have these values. A region whose last beat was accepted, and of which
+-- nothing else is to say, is listed in `accepts` with that beat, and not in `regions`.
+create or replace function regent.usual_beat() returns jsonb language sql immutable as $$
+    select jsonb '{"reads": 3, "regions": {}, "closed": [], "floors": null, "is_busy": false, "audit": null}'
+$$;
+
+create or replace function regent.usual_entry(accepted jsonb) returns jsonb language sql stable as $$
+    select jsonb_build_object('accepted', accepted, 'seen', accepted, 'is_whole', true, 'run', -1)
+$$;
+
 create or replace function regent.hear(sender text, written_at timestamptz, beat jsonb) returns void language plpgsql as $$
 declare
     peer regent.heard;
-    ours jsonb := coalesce(beat -> 'regions' -> regent.region()::text, '{}');
+    brief jsonb := beat -> 'accepts' -> regent.region()::text;
+    ours jsonb := case when brief is null then coalesce(beat -> 'regions' -> regent.region()::text, '{}') else regent.usual_entry(brief) end;
     again jsonb := ours -> 'again';
     run bigint := ours ->> 'run';
     is_next boolean;
     is_covered boolean;
 begin
+    if beat ? 'accepts' then beat := regent.usual_beat() || beat; end if;
     select * into peer from regent.heard where region = regent.region_of(sender);
     peer.region := regent.region_of(sender);
     peer.writer := sender;
@@ -33,7 +45,9 @@ begin
         peer.arrived_at, peer.lag, peer.view, peer.accepted, peer.accepted_run, peer.accepted_by, peer.gap_since)
     where region = peer.region;
     if not found then insert into regent.heard values (peer.*); end if;
-    if beat -> 'audit' <> 'null' then insert into regent.audit_inbox (writer, message) values (sender, beat -> 'audit'); end if;
+    if beat -> 'audit' <> 'null' then
+        insert into regent.audit_inbox (writer, message) values (sender, beat -> 'audit' || jsonb_build_object('beat', peer.number));
+    end if;
 end $$;
 
 -- The newest beat of this region that another one has accepted, as far as both know it.
@@ -85,6 +99,10 @@ declare
     question jsonb;
     entry jsonb;
     regions jsonb := '{}';
+    accepts jsonb := '{}';
+    beat jsonb;
+    is_brief boolean := regent.has_format(3);
+    has_batches boolean := is_brief or regent.has_batches();
     is_delayed boolean := false;
 begin
     insert into regent.beat (writer, number, snapshot)
@@ -92,7 +110,7 @@ begin
     returning * into own;
     for link in select * from regent.sent loop
         -- Batches are one run that never ends, and need no slot to be ready. Answers then have only what format 1 has left.
-        if regent.has_batches() then
+        if has_batches then
             link.run := -1;
             link.horizon := '0';
             linked := array[link.region];
@@ -116,18 +134,26 @@ begin
                 update regent.sent set answered = question, answer = own.number where region = link.region;
             end if;
         end if;
-        regions := regions || jsonb_build_object(link.region, entry);
+        if is_brief and entry = regent.usual_entry(peer.accepted) then
+            accepts := accepts || jsonb_build_object(link.region, peer.accepted);
+        else
+            regions := regions || jsonb_build_object(link.region, entry);
+        end if;
     end loop;
-    insert into regent.outgoing (sender, kind, writer, content)
-    values (regent.region(), 'beat', own.writer, jsonb_build_object('number', own.number, 'writer', own.writer, 'written_at', own.written_at,
+    beat := jsonb_build_object('number', own.number, 'writer', own.writer, 'written_at', own.written_at,
         'reads', regent.announced_format(), 'regions', regions, 'joined', regent.joined(), 'closed', regent.closed_regions(),
-        'floors', regent.floors(), 'is_busy', regent.is_busy(), 'audit', (select outgoing from regent.audit)));
+        'floors', regent.floors(), 'is_busy', regent.is_busy(), 'audit', (select outgoing from regent.audit));
+    if is_brief then
+        beat := beat - array(select key from jsonb_each(regent.usual_beat()) where value = beat -> key) || jsonb_build_object('accepts', accepts);
+    end if;
+    insert into regent.outgoing (sender, kind, writer, content) values (regent.region(), 'beat', own.writer, beat);
     update regent.audit set outgoing = null where outgoing is not null;
     return is_delayed;
 end $$;
 
 -- The newest beat that all other regions have accepted. Null while one has accepted none.
-create or replace function regent.settled_beat() returns bigint language sql stable as $$
-    select nullif(coalesce(min(coalesce((regent.common_beat(heard)).id, 0)), (select max(id) from regent.beat)), 0)
-    from regent.sent left join regent.heard using (region)
-$$;
+create or replace function regent.settled_beat() returns bigint language plpgsql stable as $$
+begin
+    return (select nullif(coalesce(min(coalesce((regent.common_beat(heard)).id, 0)), (select max(id) from regent.beat)), 0)
+        from regent.sent left join regent.heard using (region));
+end $$;

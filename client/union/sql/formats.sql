@@ -2,14 +2,16 @@
 
 -- Whether this region may send what only that format has. Regions learn it at different times, so a receiver goes by
 -- what a message carries.
-create or replace function regent.has_format(wanted int) returns boolean language sql stable as $$
-    select format >= wanted from regent.membership
-$$;
+create or replace function regent.has_format(wanted int) returns boolean language plpgsql stable as $$
+begin
+    return (select format >= wanted from regent.membership);
+end $$;
 
 -- An agent of 1.0.0 that comes back would never take the announcement of its successor back.
-create or replace function regent.announced_format() returns int language sql stable as $$
-    select least(readable_format, greatest(format, 2, current_setting('regent_union.agent_format', true)::int)) from regent.membership
-$$;
+create or replace function regent.announced_format() returns int language plpgsql stable as $$
+begin
+    return (select least(readable_format, greatest(format, 2, current_setting('regent_union.agent_format', true)::int)) from regent.membership);
+end $$;
 
 create or replace function regent.all_read(wanted int) returns boolean language sql stable as $$
     select m.readable_format >= wanted and not exists (

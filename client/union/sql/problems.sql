@@ -1,6 +1,7 @@
--- What only the database can tell is wrong, for the status. Each text says what to do. The agent asks every second.
+-- What only the database can tell is wrong, for the status. Each text says what to do. regent.report_changes says how often it runs.
 create or replace function regent.problems() returns table (kind text, text text) language plpgsql as $$
 begin
+    return query select 'union_link_behind', regent.overload_problems();
     return query select 'union_schema_stuck', regent.holder_problems();
     return query select 'union_schema_stuck', regent.index_problems();
     return query select 'union_schema_differs', regent.difference_problems();

@@ -27,7 +27,7 @@ exception when lock_not_available then
     return concat('key ', left(key::text, 80), ', whose table is locked');
 end $$;
 
-create or replace function regent.database_report() returns jsonb language plpgsql as $$
+create or replace function regent.database_report(seeks_problems boolean) returns jsonb language plpgsql as $$
 declare
     standing jsonb := regent.standing();
     changes jsonb := regent.schema_status();
@@ -39,7 +39,8 @@ begin
         'format', format,
         'readable_format', readable_format,
         -- A report has room for some only, so the kinds take turns.
-        'problems', array(select jsonb_build_array(kind, text) from regent.problems() order by row_number() over (partition by kind order by text), kind),
+        'problems', array(
+            select jsonb_build_array(kind, text) from regent.problems() where seeks_problems order by row_number() over (partition by kind order by text), kind),
         'home', home,
         'shares_all', default_policy is not null,
         'schema_version', changes -> 'version',
@@ -56,18 +57,62 @@ begin
     from regent.membership;
 end $$;
 
-create or replace function regent.report() returns jsonb language sql as $$
-    with conflicts as (
-        select table_number, kind, count from regent.conflict_count
-        union all select table_number, kind, count(*) from regent.conflict where not is_counted group by 1, 2
-    ), waiting as (
-        select table_number, reason, count(*), min(id) as oldest from regent.waiting group by 1, 2
-    ), busy as materialized (
-        -- An open migration that drops or replaces a table has locked its counters.
-        select regent.locked_relations() as locked
-    )
-    select jsonb_build_object(
-        'database', regent.database_report(),
+-- {table: [joined, conflicts]}, read anew for these tables or with null for all. An open migration that drops or replaces a table
+-- has locked its counters. They cannot move then, so the session's last values stand in.
+create or replace function regent.table_counters(wanted int[]) returns jsonb language plpgsql as $$
+declare
+    locked oid[] := regent.locked_relations();
+    counters jsonb := regent.recall('counters');
+begin
+    select case when wanted is null then '{}' else counters end || coalesce(jsonb_object_agg(number, case
+        when array[joined, conflicts]::oid[] && locked then coalesce(counters -> number::text, '[0, 0]')
+        else jsonb_build_array(coalesce(pg_sequence_last_value(joined), 0), coalesce(pg_sequence_last_value(conflicts), 0)) end), '{}')
+    into counters
+    from regent.shared, to_regclass('regent.joined_' || number) as joined, to_regclass('regent.conflicts_' || number) as conflicts
+    where wanted is null or number = any (wanted);
+    perform regent.remember('counters', counters);
+    return counters;
+end $$;
+
+create or replace function regent.table_reports(wanted int[]) returns jsonb language plpgsql as $$
+declare
+    counters jsonb := regent.table_counters(wanted);
+begin
+    return to_jsonb(array(
+        with conflicts as (
+            select table_number, kind, count from regent.conflict_count
+            union all select table_number, kind, count(*) from regent.conflict where not is_counted group by 1, 2
+        ), waiting as materialized (
+            select table_number, reason, count(*), min(id) as oldest from regent.waiting group by 1, 2
+        )
+        select jsonb_build_object(
+            'number', number,
+            'name', case when is_unlisted then name end,
+            'rules', coalesce(case when is_unlisted then rules end, '{}'),
+            'policy', policy,
+            'merges', coalesce(nullif(rules -> 'merges', 'null'), '[]'),
+            'joined', coalesce(counters -> number::text -> 0, '0'),
+            'conflicts', coalesce(counters -> number::text -> 1, '0'),
+            'lost_values', (select coalesce(sum(count), 0) from conflicts where table_number = number and kind <> 'row_returned'),
+            'returned_rows', (select coalesce(sum(count), 0) from conflicts where table_number = number and kind = 'row_returned'),
+            -- At least 1 until all regions have the last of them.
+            'unsent_rows', greatest(unsent_rows, must_send::int,
+                case when sent_after is not null then (sent_after >= (select coalesce(regent.settled_beat(), 0)))::int end),
+            'waiting', array(
+                -- An agent of 1.0.0 knows no misfit.
+                select jsonb_build_object('count', count,
+                    'reason', case when regent.has_format(3) then waiting.reason else replace(waiting.reason, 'misfit', 'claim') end,
+                    'oldest_ms', regent.millis(greatest(clock_timestamp(), since) - since), 'detail', regent.describe(first))
+                from waiting join regent.waiting first on id = oldest where waiting.table_number = number order by waiting.reason))
+        from regent.shared, lateral (select policy is not null or default_policy is not null from regent.membership) as log (is_unlisted)
+        where wanted is null or number = any (wanted) order by number));
+end $$;
+
+-- The report with these tables only, or with null the whole one.
+create or replace function regent.report_on(tables int[], seeks_problems boolean) returns jsonb language plpgsql as $$
+begin
+    return jsonb_build_object(
+        'database', regent.database_report(seeks_problems),
         'links', array(
             select jsonb_build_object(
                 'region', region,
@@ -77,7 +122,7 @@ create or replace function regent.report() returns jsonb language sql as $$
                 'kept_bytes', (greatest(pg_current_wal_lsn(), restart_lsn) - restart_lsn)::bigint,
                 'room_bytes', case when safe_wal_size < 0 then 0 else safe_wal_size end)
             from regent.sent left join regent.heard using (region) left join lateral (
-                select restart_lsn, safe_wal_size from pg_replication_slots where slot_name ~ ('^{{slot_prefix}}.*_to_' || region || '_') limit 1
+                select restart_lsn, safe_wal_size from pg_get_replication_slots() where slot_name ~ ('^{{slot_prefix}}.*_to_' || region || '_') limit 1
             ) as slot on true, lateral (
                 -- Beats may come through a third region, so only acknowledgements show that the link itself works.
                 select case when arrived_at is not null then least(arrived_at, (select n.arrived_at from regent.neighbor n where n.region = sent.region)) end
@@ -85,30 +130,12 @@ create or replace function regent.report() returns jsonb language sql as $$
         'differences', array(
             select jsonb_build_object('table', table_number, 'region', region, 'rows', count(*), 'key', left(min(key::text), 80))
             from regent.suspect where is_confirmed group by table_number, region order by table_number, region),
-        'hazards', array(select format('table %s: %s', name, unnest(hazards)) from regent.shared order by number),
-        'tables', array(
-            select jsonb_build_object(
-                'number', number,
-                'name', case when is_unlisted then name end,
-                'rules', coalesce(case when is_unlisted then rules end, '{}'),
-                'policy', policy,
-                'merges', coalesce(nullif(rules -> 'merges', 'null'), '[]'),
-                'joined', coalesce((select pg_sequence_last_value(counter)
-                    from busy, to_regclass('regent.joined_' || number) as counter where counter <> all (locked)), 0),
-                'conflicts', coalesce((select pg_sequence_last_value(counter)
-                    from busy, to_regclass('regent.conflicts_' || number) as counter where counter <> all (locked)), 0),
-                'lost_values', (select coalesce(sum(count), 0) from conflicts where table_number = number and kind <> 'row_returned'),
-                'returned_rows', (select coalesce(sum(count), 0) from conflicts where table_number = number and kind = 'row_returned'),
-                -- At least 1 until all regions have the last of them.
-                'unsent_rows', greatest(unsent_rows, must_send::int, (sent_after >= (select coalesce(regent.settled_beat(), 0)))::int),
-                'waiting', array(
-                    -- An agent of 1.0.0 knows no misfit.
-                    select jsonb_build_object('count', count,
-                        'reason', case when regent.has_format(3) then waiting.reason else replace(waiting.reason, 'misfit', 'claim') end,
-                        'oldest_ms', regent.millis(greatest(clock_timestamp(), since) - since), 'detail', regent.describe(first))
-                    from waiting join regent.waiting first on id = oldest where waiting.table_number = number order by waiting.reason))
-            from regent.shared, lateral (select policy is not null or default_policy is not null from regent.membership) as log (is_unlisted)
-            order by number))
+        'hazards', array(select format('table %s: %s', name, unnest(hazards)) from regent.shared where tables is null order by number),
+        'tables', case when tables = '{}' then '[]' else regent.table_reports(tables) end);
+end $$;
+
+create or replace function regent.report() returns jsonb language sql as $$
+    select regent.report_on(null, true)
 $$;
 
 -- The open case whose id begins like this.

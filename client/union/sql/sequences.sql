@@ -66,9 +66,10 @@ begin
 end $$;
 
 -- Regions adopt a sequence at different times, and count by 1 until then. Their beats tell how far each has come.
-create or replace function regent.floors() returns jsonb language sql stable as $$
-    select jsonb_object_agg(table_number || ' ' || column_name, highest order by highest) from regent.sequence_floor
-$$;
+create or replace function regent.floors() returns jsonb language plpgsql stable as $$
+begin
+    return (select jsonb_object_agg(table_number || ' ' || column_name, highest order by highest) from regent.sequence_floor);
+end $$;
 
 create or replace function regent.pass_floors() returns void language plpgsql as $$
 begin

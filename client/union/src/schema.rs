@@ -86,6 +86,7 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/receive.sql"),
     include_str!("../sql/upkeep.sql"),
     include_str!("../sql/check/census.sql"),
+    include_str!("../sql/check/probes.sql"),
     include_str!("../sql/audit.sql"),
     include_str!("../sql/ddl/history.sql"),
     include_str!("../sql/tables/convert.sql"),
@@ -114,8 +115,10 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/check/inspect.sql"),
     include_str!("../sql/check/compare.sql"),
     include_str!("../sql/fallbacks.sql"),
+    include_str!("../sql/overload.sql"),
     include_str!("../sql/problems.sql"),
     include_str!("../sql/report.sql"),
+    include_str!("../sql/routine.sql"),
     include_str!("../sql/guard.sql"),
     include_str!("../sql/grants.sql"),
 ];

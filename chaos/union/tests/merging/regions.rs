@@ -365,7 +365,7 @@ impl<'a> Regions<'a> {
     /// A region takes a step of its audit, without the pauses.
     pub async fn audit(&self, number: u8) {
         let agent = &self.region(number).agent;
-        let hurry = "update regent.audit_progress set due_at = due_at - interval '10 s';
+        let hurry = "update regent.audit_progress set due_at = due_at - interval '1 h'; update regent.audit set probed_at = null;
             update regent.suspect set due_at = due_at - interval '10 s'; update regent.heard set arrived_at = now()";
         agent.client().batch_execute(hurry).await.unwrap();
         agent.audit().await.unwrap();

@@ -1,8 +1,9 @@
 -- The foreign keys between the tables that home checks.
 
-create or replace function regent.is_home() returns boolean language sql stable as $$
-    select home = regent.region() from regent.membership
-$$;
+create or replace function regent.is_home() returns boolean language plpgsql stable as $$
+begin
+    return (select home = regent.region() from regent.membership);
+end $$;
 
 -- A new primary of home, or a new home, first passes the barrier in ddl/home.sql.
 create or replace function regent.acts_as_home() returns boolean language plpgsql stable as $$

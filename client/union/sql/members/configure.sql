@@ -67,19 +67,21 @@ create or replace function regent.has_left(other int) returns boolean language s
 $$;
 
 -- False while another member knows of a new one. Its copy may need what all known members have.
-create or replace function regent.knows_all_members() returns boolean language sql stable as $$
-    select not exists (
+create or replace function regent.knows_all_members() returns boolean language plpgsql stable as $$
+begin
+    return not exists (
         select unnest(regent.numbers(acknowledgement -> 'members')) from regent.acknowledgements
-        except select region from regent.sent except select region from regent.removed except select regent.region())
-$$;
+        except select region from regent.sent except select region from regent.removed except select regent.region());
+end $$;
 
 -- Whether this region lacks a batch that is pruned wherever it was applied, and that no copy of rows can replace.
-create or replace function regent.is_stranded() returns boolean language sql stable as $$
-    select exists (
+create or replace function regent.is_stranded() returns boolean language plpgsql stable as $$
+begin
+    return exists (
         select from regent.progress() as progress, regent.acknowledgements, jsonb_each(acknowledgement -> 'applied') as offer (origin, highest)
         where highest::bigint > regent.number_in(progress, origin)
-        group by origin having bool_and(regent.number_in(acknowledgement -> 'gone', origin) > regent.number_in(progress, origin)))
-$$;
+        group by origin having bool_and(regent.number_in(acknowledgement -> 'gone', origin) > regent.number_in(progress, origin)));
+end $$;
 
 -- Whether the writer of a batch that a copy awaits has been replaced, and no region has that batch.
 create or replace function regent.has_copy_failed(awaited jsonb) returns boolean language sql stable as $$

@@ -51,8 +51,8 @@ begin
             else (select min(regent.number_in(progress, origin)) from regent.common_progress having min(noted_at) <= now() - kept) end;
         -- Over the limit, the oldest tenth goes, whatever its age.
         perform regent.drop_batches(origin, max(number))
-        from (select *, min(number) over () as first from (select * from regent.applied where writer = origin order by number limit 5000) as oldest) as ranked
-        where number <= last and case when is_over then number <= first + (newest - first) / 10 + 1 else applied_at <= now() - kept end;
+        from (select *, min(number) over () as first from (select * from regent.applied where writer = origin and number <= last order by number limit 5000) as oldest) as ranked
+        where case when is_over then number <= first + (newest - first) / 10 + 1 else applied_at <= now() - kept end;
     end loop;
 end $$;
 
@@ -113,7 +113,13 @@ begin
         and not exists (select from regent.journal where transaction > '0' and format = 1);
 end $$;
 
--- The agent calls this after each beat.
+-- Beside a long transaction, each pruning passes all rows that it has deleted before. So it is rare unless little is kept.
+create or replace function regent.is_pruning_due(kept interval) returns boolean language plpgsql stable as $$
+begin
+    return (select least(kept, batches) < '20 s' or is_over_limit or (select max(id) % 10 = 0 from regent.beat) from regent.retention);
+end $$;
+
+-- The agent calls this at most once after each beat.
 create or replace function regent.prune(kept interval) returns void language plpgsql as $$
 declare
     retention regent.retention := (select r from regent.retention r);
@@ -123,8 +129,7 @@ begin
     if regent.has_batches() then
         perform regent.prune_tombstones(retention.tombstones);
         perform regent.reject_orphans(kept);
-        -- Beside a long transaction, each statement below passes all rows that it has deleted before.
-        if kept >= '1 min' and not retention.is_over_limit and (select max(id) % 10 <> 0 from regent.beat) then return; end if;
+        if not regent.is_pruning_due(kept) then return; end if;
         perform regent.record_replaced();
         perform regent.prune_batches(kept), regent.prune_late_writes(), regent.prune_former_rows();
         perform regent.prune_journal(), regent.prune_dumps();

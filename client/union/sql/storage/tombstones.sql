@@ -30,10 +30,11 @@ begin
 end $$;
 
 -- Whether all regions have joined these batches, and all that they had written until then has arrived here.
-create or replace function regent.is_stable(needed jsonb) returns boolean language sql stable as $$
-    select regent.knows_all_members() and not exists (select from regent.removed where not has_left) and not exists (
-        select from regent.sent left join regent.heard using (region) where regent.covers(nullif(view -> 'joined', 'null'), needed) is not true)
-$$;
+create or replace function regent.is_stable(needed jsonb) returns boolean language plpgsql stable as $$
+begin
+    return regent.knows_all_members() and not exists (select from regent.removed where not has_left) and not exists (
+        select from regent.sent left join regent.heard using (region) where regent.covers(nullif(view -> 'joined', 'null'), needed) is not true);
+end $$;
 
 -- Removes the tombstones of some pages that are unchanged since the sweep began, and notes the highest generation of all.
 create or replace function regent.sweep_pages(inout sweep regent.sweep) language plpgsql as $$
@@ -83,6 +84,13 @@ begin
         exit when clock_timestamp() > deadline;
     end loop;
     update regent.sweep as stored set (table_number, page, highest) = (sweep.table_number, sweep.page, sweep.highest);
+end $$;
+
+-- False while the sweep only waits: for the retention period, or for a silent region.
+create or replace function regent.is_sweep_due() returns boolean language plpgsql stable as $$
+begin
+    return not exists (select from regent.sweep, regent.retention where stable_at > now() - tombstones)
+        and not exists (select from regent.heard where arrived_at < now() - interval '10 s');
 end $$;
 
 -- Takes the next step of the sweep. It must be the first write of its transaction.
