@@ -145,8 +145,9 @@ async fn no_waiting_state_is_tried_beside_an_answer() {
 async fn the_report_does_not_wait_for_a_migration_that_drops_a_table() {
     let Some(server) = Server::start().await else { return };
     let regions = with_items(&server, Kind::Recommended, 1, None).await;
+    regions.sql(1, "select setval('regent.joined_1', 7); select regent.report()").await;
     let migration = server.connect(&regions.region(1).name).await;
     migration.batch_execute("begin; drop table item").await.unwrap();
-    let report = "set lock_timeout = 100; select jsonb_array_length(regent.report() -> 'tables')";
-    assert_eq!(regions.sql(1, report).await, "1");
+    let report = "set lock_timeout = 100; select jsonb_path_query(regent.report(), '$.tables.joined')";
+    assert_eq!(regions.sql(1, report).await, "7");
 }
