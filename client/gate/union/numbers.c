@@ -46,9 +46,6 @@
 
 #if PG_VERSION_NUM >= 150000
 
-/* KEY_STEP in coordinator/core/src/union. */
-#define KEY_STEP 64
-
 /* Marks the call for an identity column, which needs no privilege.  The parser gives no call this location. */
 #define IDENTITY_LOCATION (-2)
 
@@ -151,7 +148,8 @@ skip_lost_numbers(void)
 
 	if (has_skipped || XactReadOnly || IsInParallelMode() || !is_union() || is_moving_sequences())
 		return;
-	run_as_superuser("select regent.move_keys_on() where pg_sequence_last_value('regent.timeline_of_keys') < regent.timeline()");
+	if (!has_skipped_lost_numbers())
+		run_as_superuser("select regent.move_keys_on() where pg_sequence_last_value('regent.timeline_of_keys') < regent.timeline()");
 	has_skipped = true;
 }
 

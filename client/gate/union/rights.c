@@ -154,8 +154,16 @@ capture_as_owner(PG_FUNCTION_ARGS)
 static Datum
 adjust(PG_FUNCTION_ARGS)
 {
-	if (CALLED_AS_TRIGGER(fcinfo) && needs_no_adjustment((TriggerData *) fcinfo->context))
-		return PointerGetDatum(((TriggerData *) fcinfo->context)->tg_newtuple);
+	HeapTuple	row = CALLED_AS_TRIGGER(fcinfo) ? row_without_adjustment((TriggerData *) fcinfo->context) : NULL;
+
+	return row ? PointerGetDatum(row) : plpgsql_handler(fcinfo);
+}
+
+static Datum
+before_insert(PG_FUNCTION_ARGS)
+{
+	if (CALLED_AS_TRIGGER(fcinfo) && has_own_numbers((TriggerData *) fcinfo->context))
+		return PointerGetDatum(NULL);
 	return plpgsql_handler(fcinfo);
 }
 
@@ -249,6 +257,8 @@ choose_wrapper(Oid oid)
 			wrapper = has_owner_clause(tuple) ? capture_as_owner : capture;
 		else if (strncmp(NameStr(function->proname), "adjust_", strlen("adjust_")) == 0)
 			wrapper = adjust;
+		else if (strcmp(NameStr(function->proname), "before_insert") == 0)
+			wrapper = before_insert;
 	}
 	ReleaseSysCache(tuple);
 	return wrapper;

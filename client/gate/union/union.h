@@ -4,7 +4,13 @@
  *	rights.c	runs the functions of a table as its owner
  *	guard.c	keeps the code of ordinary roles from running as a superuser
  *	copies.c	hides the copies of rows in the schema "regent"
- *	capture.c	records the usual inserts and updates without PL/pgSQL
+ *	layout.c	reads and caches what the gate knows of each shared table
+ *	rows.c	finds and writes rows without a statement
+ *	json.c	builds and reads the JSON of shadows and states
+ *	capture.c	records the usual writes without PL/pgSQL
+ *	capture_keyless.c	does so for tables without a key
+ *	shadow.c	changes a shadow for them, and sends its state
+ *	positions.c	sees without SQL that no sequence has to move
  *	fallbacks.c	counts what C handles, and what it leaves to SQL
  *	numbers.c	keeps sequences on the numbers of this region
  *
@@ -24,8 +30,15 @@ extern void numbers_hooks(void);
 /* Returns false, without any change, for an event that the trigger's own function has to record. */
 extern bool capture_event(TriggerData *event);
 
-/* Whether an update changes no column that regent.adjust_N looks at.  False in doubt. */
-extern bool needs_no_adjustment(TriggerData *event);
+/* The new row, if regent.adjust_N would leave it as it is.  NULL in doubt. */
+extern HeapTuple row_without_adjustment(TriggerData *event);
+
+/* KEY_STEP in coordinator/core/src/union. */
+#define KEY_STEP 64
+
+/* Whether regent.move_keys_on has run since the last promotion, and whether regent.before_insert has nothing to do. */
+extern bool has_skipped_lost_numbers(void);
+extern bool has_own_numbers(TriggerData *event);
 
 /* Until AtEOXact_GUC() with the returned level. */
 extern int	use_safe_path(void);

@@ -14,6 +14,11 @@ begin
     return {{texts}};
 end {{quote}};
 
+-- client/gate/union/layout.c reads this body, from its first brace to its last.
+create or replace function regent.layout_{{n}}() returns jsonb language sql immutable as {{quote}}
+    select $layout${{layout}}$layout$::jsonb
+{{quote}};
+
 -- The gate records most writes in place of this body, and a search path would take a tenth of their time. So it names
 -- the schema of every type and operator.
 create or replace function regent.capture_{{n}}() returns trigger language plpgsql security definer {{partitions_as_owner}}{{settings}} as {{quote}}

@@ -86,7 +86,7 @@ begin
     return array_to_string(parts, '');
 end $$;
 
--- For client/gate/union/capture.c: one row for each stored column of a table or partition, the key first.
+-- For the gate of release 1.0.0: one row for each stored column of a table or partition, the key first.
 -- There is none if regent.capture_N has to record all its writes.
 -- During an upgrade it runs under an earlier trigger, which disables sequential scans but not JIT.
 create or replace function regent.capture_layout(relation oid) returns table (

@@ -144,6 +144,21 @@ create or replace function regent.keyless_values(fields regent.field[]) returns 
             '(incoming.@column is null or t.@column = incoming.@column) and ', ''))
 $$;
 
+-- All that the gate needs to know of a table. Its text has no dollar sign, and so cannot end a quote.
+create or replace function regent.stored_layout(shared regent.shared, fields regent.field[], fillings jsonb) returns jsonb
+language plpgsql stable as $$
+begin
+    return jsonb_build_object('layout', replace(jsonb_strip_nulls(jsonb_build_object(
+        'version', shared.version, 'is_keyless', shared.is_keyless,
+        'stamp_count', jsonb_array_length(shared.stamped_columns), 'record_count', cardinality(shared.recorded_columns),
+        'has_policy', fillings -> 'has_policy', 'deletes_win', fillings -> 'deletes_win', 'is_owned', fillings -> 'is_owned',
+        'applies_as_owner', fillings ->> 'as_owner' <> '', 'has_claims', fillings ->> 'claims' <> '',
+        'has_parents', fillings ->> 'parents' <> '',
+        'fields', array(
+            select jsonb_build_object('name', name, 'rule', rule, 'place', place, 'needs_output', needs_output, 'read_as', read_as)
+            from unnest(fields))))::text, '$', e'\\u0024'));
+end $$;
+
 create or replace function regent.template_values(shared regent.shared) returns jsonb language plpgsql stable as $$
 declare
     fields regent.field[] := regent.fields_of(shared);
@@ -165,9 +180,9 @@ begin
             {{missing_parents}}
         ) as missing (number, key, deletion))$sql$, fillings));
     elsif shared.is_keyless then
-        return fillings || regent.keyless_values(fields);
+        return fillings || regent.keyless_values(fields) || regent.stored_layout(shared, fields, fillings);
     end if;
-    return fillings || regent.update_values(merged, fillings) || jsonb_build_object(
+    return fillings || regent.stored_layout(shared, fields, fillings) || regent.update_values(merged, fillings) || jsonb_build_object(
         'has_claims', fillings ->> 'claims' is not null,
         'values_differ', regent.differ('merged', 'present', merged),
         'values', regent.list(key, 'i.k@place') || regent.list(merged, ', (i.texts ->> @name)::@type', ''),
