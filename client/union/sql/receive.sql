@@ -21,6 +21,7 @@ begin
     outcome := regent.join_state(table_number, state);
 exception
     when lock_not_available or deadlock_detected then outcome := 'lock';
+    when sqlstate 'RG003' then outcome := 'row';
     when integrity_constraint_violation then
         outcome := (select case when policy is null then 'error' else 'misfit' end from regent.shared where number = table_number);
         error := sqlerrm;
@@ -105,7 +106,7 @@ select regent.listen_to_links();
 -- Returns whether another call is useful: this one has joined states, and has reached one of its limits.
 create or replace function regent.retry() returns boolean language plpgsql as $$
 declare
-    attempt record;
+    attempt regent.waiting;
     outcome text;
     failure text;
     attempts_left int := 2000;
@@ -126,6 +127,7 @@ begin
         order by tried_at limit attempts_left
     loop
         select * into outcome, failure from regent.try_to_join(attempt.table_number, attempt.state, is_patient => false);
+        if outcome = 'row' and attempt.state ? 'u' and regent.seek_values(attempt) then outcome := 'known'; end if;
         if outcome in ('joined', 'known') then
             delete from regent.waiting where id = attempt.id;
             has_joined := true;

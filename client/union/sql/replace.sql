@@ -12,7 +12,7 @@ declare
 begin
     -- Who keeps a unique value depends on the order of the states.
     if {{has_claims}} then return states; end if;
-    if not ({{reads_parents}}) then return states; end if;
+    if not ({{reads_parents}}) or states @? '$[*].u' then return states; end if;
     {{immediate}}
     with grouped as (
         -- A write covers the earlier ones of its region to the same generation of the row.

@@ -5,6 +5,8 @@ create or replace function regent.to_row_{{n}}(texts jsonb) returns {{table}} la
 declare
     result {{table}};
 begin
+    -- No marker of a partial state is ever read as a value.
+    if texts @? '$.*.unchanged' then raise sqlstate 'RG003' using message = 'a large value of this row has not arrived'; end if;
     {{assignments}}
     return result;
 end {{quote}};
@@ -36,6 +38,7 @@ begin
     if jsonb_typeof(state -> 'row') is distinct from 'object' or (state -> 'g')::int is null or coalesce((state -> 's')::int, 0) <> {{version}} then
         raise invalid_parameter_value using message = 'this is no state of a row';
     end if;
+    if state ? 'u' then state := regent.with_markers(state); end if;
     insert into regent.outgoing (sender, kind, writer, table_number, content) values (regent.region(), 'state', writer, {{n}}, state);
 end {{quote}};
 

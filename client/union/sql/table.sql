@@ -34,6 +34,9 @@ declare
     has_shadow boolean;
     event bigint;
     stamps bigint[];
+    former_stamps bigint[];
+    texts jsonb;
+    markers jsonb := '{}';
 begin
     loop
         if may_have_shadow then select s.* into shadow from regent.shadow_{{n}} s where {{shadow_of_changed}} for update; end if;
@@ -60,6 +63,7 @@ begin
             shadow.overwrites := regent.unknown_overwrites(to_jsonb(shadow.stamps));
         end if;
         shadow.stamps := regent.padded(shadow.stamps, {{ones}});
+        former_stamps := shadow.stamps;
         if kind = 'remove' and {{has_policy}} then
             shadow.counted := coalesce(shadow.counted, '{}')
                 || jsonb_build_object('removed', regent.write_span(), 'deleted', shadow.deleted, 'place', pg_current_wal_insert_lsn() - '0/0');
@@ -82,9 +86,11 @@ begin
     end loop;
     stamps := shadow.stamps;
     {{omissions}}
+    texts := regent.to_texts_{{n}}(changed);{{markers}}
     perform regent.send_{{n}}(jsonb_build_object(
-        'row', regent.to_texts_{{n}}(changed), 'g', shadow.generation, 'v', shadow.vector, 'x', shadow.deleted, 't', stamps, 'r', shadow.records,
-        'o', shadow.overwrites{{version_field}}) || case when successor is null then '{}' else jsonb_build_object('to', successor) end, writer);
+        'row', texts, 'g', shadow.generation, 'v', shadow.vector, 'x', shadow.deleted, 't', stamps, 'r', shadow.records,
+        'o', shadow.overwrites{{version_field}}) || case when successor is null then '{}' else jsonb_build_object('to', successor) end
+        || case when markers = '{}' then '{}' else jsonb_build_object('u', markers) end, writer);
 end {{quote}};
 
 -- Handles one trigger event. `written` is its NEW for an insert, and otherwise its OLD, which `written_by` had written.
@@ -161,10 +167,11 @@ end {{quote}};
 create or replace function regent.join_{{n}}(state jsonb, is_lifted boolean default false) returns text language plpgsql {{as_owner}} as {{quote}}
 #variable_conflict use_variable
 declare
-    incoming {{table}} := regent.to_row_{{n}}(state -> 'row');
+    incoming {{table}};
+    known jsonb;
     generation int := state ->> 'g';
     vector jsonb := state -> 'v';
-    stamps bigint[] := array[{{stamps}}]::bigint[];
+    stamps bigint[];
     records jsonb[] := array[{{records}}]::jsonb[];
     overwrites jsonb := coalesce(state -> 'o', regent.unknown_overwrites(state -> 't'));
     present {{table}};
@@ -187,6 +194,13 @@ declare
     claim bigint;
     rival_claim bigint;
 begin
+    if state ? 'u' then
+        known := regent.state_{{n}}(state -> 'row');
+        if known -> 'g' > state -> 'g' then return 'known'; end if;
+        state := regent.filled(state, known);
+    end if;
+    incoming := regent.to_row_{{n}}(state -> 'row');
+    stamps := array[{{stamps}}]::bigint[];
     {{immediate}}
     for attempt in 1..3 loop
         -- First the row and then its shadow, as in local writes.

@@ -62,6 +62,8 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/replace.sql"),
     include_str!("../sql/home/table.sql"),
     include_str!("../sql/tables/refusals.sql"),
+    include_str!("../sql/partial/states.sql"),
+    include_str!("../sql/partial/waiting.sql"),
     include_str!("../sql/tables/merging.sql"),
     include_str!("../sql/tables/values.sql"),
     include_str!("../sql/batches/progress.sql"),

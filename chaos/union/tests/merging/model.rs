@@ -17,9 +17,14 @@ create function public.join_all(states text[]) returns setof text language plpgs
 declare
     state jsonb;
     joined jsonb;
+    has_value boolean;
 begin
     foreach state in array states loop
-        perform regent.join_1(state);
+        -- A partial state must do what the whole one does, or wait, exactly if its value has not arrived.
+        has_value := (joined -> 'g', joined -> 't' -> 0) >= (state -> 'g', state -> 't' -> 0) is true;
+        assert has_value = (outcome <> 'row') from regent.try_to_join(1,
+            jsonb_set(state, '{row,newest}', jsonb_build_object('unchanged', 0)) || jsonb_build_object('u', true), false);
+        if not has_value then perform regent.join_1(state); end if;
         joined := regent.state_1(state -> 'row') - 'o';
         return next jsonb_set(joined, '{row,c_map}', (joined -> 'row' ->> 'c_map')::jsonb)
             || jsonb_build_object('exists', exists (select from public.item where id = (state -> 'row' ->> 'id')::int));

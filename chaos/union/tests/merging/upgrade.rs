@@ -10,7 +10,7 @@ use regent_union::REVISION;
 
 /// All objects of the schema and its triggers, with the text of each function.
 pub const OBJECTS: &str = "select string_agg(line, e'\n' order by line) from (
-    select pg_get_functiondef(oid) from pg_proc where pronamespace = 'regent'::regnamespace and proname <> 'join_state'
+    select pg_get_functiondef(oid) from pg_proc where pronamespace = 'regent'::regnamespace and prokind <> 'a' and proname <> 'join_state'
     union all select concat_ws(' ', table_name, ordinal_position, column_name, udt_name, is_nullable, column_default)
         from information_schema.columns where table_schema = 'regent'
     union all select concat_ws(' ', relname, relkind, relreplident, pg_get_viewdef(oid)) from pg_class where relnamespace = 'regent'::regnamespace
@@ -103,7 +103,7 @@ async fn the_functions_change_only_with_the_revision() {
     const FUNCTIONS: &str = "select format(e'-- The common functions: %s\n\n%s',
             md5(string_agg(text, '' order by proname) filter (where proname !~ '_1$')),
             string_agg(text, e'\n' order by proname) filter (where proname ~ '_1$'))
-        from pg_proc, pg_get_functiondef(oid) as text where pronamespace = 'regent'::regnamespace";
+        from pg_proc, pg_get_functiondef(oid) as text where pronamespace = 'regent'::regnamespace and prokind <> 'a'";
     let Some(server) = Server::start().await else { return };
     let mut regions = Regions::of_kind(&server, Kind::Format1, None).await;
     for region in ALL {

@@ -41,7 +41,9 @@ end $$;
 
 create or replace function regent.put_aside(part regent.batch, state jsonb, reason text, error text) returns void language sql as $$
     insert into regent.waiting (table_number, format, state, reason, error, writer, batch)
-    values (part.table_number, 1, state, reason, error, part.writer, part.number) on conflict do nothing
+    select part.table_number, 1, state, reason, error, part.writer, part.number
+    where case when state ? 'u' then not regent.join_completed(part.table_number, state, part.writer, part.number) else true end
+    on conflict do nothing
 $$;
 
 create or replace function regent.apply_part(part regent.batch) returns void language plpgsql as $$
@@ -65,6 +67,9 @@ begin
             perform regent.pass_announced(content -> 'entries');
         when 'rejection' then
             perform regent.keep_rejection(entry) from jsonb_array_elements(content -> 'entries') as entry;
+        when 'wanted' then
+            perform regent.send_wanted_row(part.table_number, entry)
+            from (select distinct jsonb_array_elements(content -> 'entries')) as requests (entry);
         when 'generation' then
             perform regent.raise_generation(part.table_number, (content -> 'entries' -> -1 -> 'first')::int);
         when 'beat' then

@@ -183,9 +183,11 @@ declare
 begin
     for lost in
         with removed as (delete from regent.batch where writer = origin and number between first and last returning *, content ->> 'kind' as kind)
-        select distinct on (table_number, identity) table_number, kind, entry
+        select distinct on (table_number, identity) table_number, kind,
+            regent.last_state(entry) over (partition by table_number, identity order by number, part, ordinality) as entry
         from removed, jsonb_array_elements(content -> 'entries') with ordinality as listed (entry), regent.key_of(table_number, entry -> 'row') as key,
-            coalesce(case when key = jsonb_strip_nulls(key) and not entry -> 't' @> 'null' then key end, entry) as identity
+            coalesce(case when key = jsonb_strip_nulls(key) and not entry -> 't' @> 'null'
+                then jsonb_build_array(key, entry -> 's') end, entry) as identity
         where kind in ('state', 'rejection') and not is_copy order by table_number, identity, number desc, part desc, ordinality desc
     loop
         if lost.kind = 'rejection' then

@@ -39,26 +39,29 @@ begin
         from taken left join checked on number = table_number and kind = 'state' and not is_copy and version = coalesce((content -> 's')::int, 0)
     ), final as (
         -- Home must not accept a row as it was in the middle of a transaction.
-        (select distinct on (segment, table_number, ((content -> 'row') - merged_columns)::text collate "C", (content -> 'g')::int) *, null::bigint as added
+        (select distinct on (segment, table_number, ((content -> 'row') - merged_columns)::text collate "C", (content -> 'g')::int) *,
+            regent.last_state(content) over same_row as entry, null::bigint as added
         from segmented where not is_keyless
+        window same_row as (
+            partition by segment, table_number, ((content -> 'row') - merged_columns)::text collate "C", (content -> 'g')::int order by place)
         order by segment, table_number, ((content -> 'row') - merged_columns)::text collate "C", (content -> 'g')::int, place desc)
         union all
         -- Without a key, the last state tells how many copies these writes have added, for regent.single_writes.
-        (select distinct on (segment, table_number, (content ->> 'row') collate "C", (content -> 'g')::int) *,
+        (select distinct on (segment, table_number, (content ->> 'row') collate "C", (content -> 'g')::int) *, content,
             case when count(*) over same_row > 1 then sum(case when content ? 'd' then -1 else 1 end) over same_row end
         from segmented where is_keyless
         window same_row as (partition by segment, table_number, (content ->> 'row') collate "C", (content -> 'g')::int)
         order by segment, table_number, (content ->> 'row') collate "C", (content -> 'g')::int, place desc)
         union all
-        select *, null from segmented where is_keyless is null
+        select *, content, null from segmented where is_keyless is null
     ), sized as (
         -- The concatenation decompresses.
-        select *, sum(pg_column_size(content || '{}')) over (partition by table_number, kind, is_copy order by place rows unbounded preceding) >> 20 as chunk
+        select *, sum(pg_column_size(entry || '{}')) over (partition by table_number, kind, is_copy order by place rows unbounded preceding) >> 20 as chunk
         from final
     ), parts as (
         -- Beats have no table, so they come last.
         select row_number() over (order by segment, kind <> 'schema', table_number, kind, is_copy, chunk rows unbounded preceding) as part, table_number, kind, is_copy,
-            jsonb_agg(case when added is null then content else content || jsonb_build_object('added', added) end
+            jsonb_agg(case when added is null then entry else entry || jsonb_build_object('added', added) end
                 order by place) as entries
         from sized group by segment, table_number, kind, is_copy, chunk
     ), stored as (

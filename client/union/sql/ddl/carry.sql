@@ -223,7 +223,9 @@ begin
     end loop;
     -- The last state of each row and generation covers the others.
     for late in
-        select distinct on (hash, state -> 'g') id, writer, hash, state || jsonb_build_object('row', texts) as state
+        select distinct on (hash, state -> 'g') id, writer, hash,
+            regent.last_state(state - 's' || jsonb_build_object('row', texts)) over (partition by hash, state -> 'g'
+                order by regent.event_count(state), state -> 'x' = state -> 'v') as state
         from regent.late_write,
             regent.kept_values(shared, state -> 'row', trim_array(regent.changes_since(table_number, state), 1)) as texts,
             lateral (select case when texts is null then uuid_send(id) else regent.key_hash(former.key_columns, texts) end)

@@ -84,6 +84,10 @@ begin
         execute format('update regent.shadow_%s set last = (regent.translate_row($1, last, $2)).texts where last is not null', shared.number)
         using shared.name::regclass, array[change];
     end if;
+    -- A partial state may fail although home has converted its row, and then home sends no answer by itself.
+    perform regent.ask_for_row(shared.number, translated.state)
+    from regent.waiting w, regent.translate_state(shared.number, w.state) as translated
+    where table_number = shared.number and w.state ? 'u' and translated.failed <> '{}';
     with former as (delete from regent.waiting where table_number = shared.number returning *)
     insert into regent.waiting (id, table_number, format, state, reason, error, since, writer, batch)
     select id, table_number, format, translated.state, reason, error, since, writer, batch from former, regent.translate_state(shared.number, former.state) as translated

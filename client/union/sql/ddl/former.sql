@@ -122,8 +122,10 @@ create or replace function regent.with_present_columns(
 ) returns jsonb language plpgsql as $$
 declare
     texts jsonb := regent.kept_values(shared, nullif(state -> 'row', 'null'), changes);
+    markers jsonb := (select coalesce(jsonb_object_agg(name, texts -> name), '{}') from unnest(regent.omitted(texts)) as name);
 begin
     if texts is null or state -> 't' @> 'null' then return null; end if;
+    texts := texts - regent.omitted(texts);
     if former.has_old_texts and not state ? 'is_exact' and not regent.has_old_texts(shared) then
         -- Its region has meant these texts for the type's own cast.
         select texts || coalesce(jsonb_object_agg(name, exact), '{}') into texts
@@ -134,7 +136,8 @@ begin
     end if;
     return '{"o": {}}' || state || jsonb_build_object(
         'row', regent.with_stored_values(
-            format('select regent.respelled(s, %L) from regent.shared s where number = %s', texts, shared.number))::jsonb,
+            format('select regent.respelled(s, %L) from regent.shared s where number = %s', texts, shared.number))::jsonb
+            || markers,
         't', regent.padded(regent.texts_in(state -> 't')::bigint[], array_fill(1::bigint, array[former.stamp_count])));
 end $$;
 
@@ -260,8 +263,13 @@ begin
         return query select * from regent.late_steps(
             former, shared, changes, sha256(wanted || regent.key_hash(shared.key_columns, arrived -> 'row')), arrived, writer);
         return;
-    elsif arrived -> 'g' < known -> 'g' then
+    end if;
+    arrived := regent.filled(arrived, known);
+    if arrived -> 'g' < known -> 'g' then
         joined := known;
+    elsif arrived ? 'u' then
+        return next jsonb '{"kind": "unknown"}';
+        return;
     elsif arrived -> 'g' = known -> 'g' and former.is_keyless then
         joined := jsonb_set(arrived, '{r, 0}', (regent.join_counters(known -> 'r' -> 0, arrived -> 'r' -> 0)).joined);
     elsif arrived -> 'g' = known -> 'g' then

@@ -37,6 +37,7 @@ create or replace function regent.dropped_writes(late regent.late_write, lost js
         lateral (select (late.state -> 't' ->> value::int)::bigint) as written (stamp)
     where (lost -> (key || ' (dropped)') <> 'null' or value is not null and late.known_stamps is distinct from '[]'
             and late.state -> 'v' <> jsonb_build_object(late.writer, 1))
+        and jsonb_typeof(lost -> (key || ' (dropped)')) is distinct from 'object'
         and late.state -> 'x' <> late.state -> 'v' and (value is null
         or regent.region_of_stamp(stamp) = regent.region_of(late.writer) and stamp > coalesce((late.known_stamps ->> value::int)::bigint, 1))
 $$;
@@ -146,7 +147,12 @@ begin
     texts := (translated.state -> 'row') || translated.lost;
     key := regent.key_of(shared.number, translated.state -> 'row');
     perform regent.lock_row(shared.number, key);
-    if exists (select from regent.waiting where table_number = shared.number and state -> 'row' @> key) then return false; end if;
+    -- A partial state may itself wait for the answer to a value that does not convert.
+    if exists (select from regent.waiting where table_number = shared.number and state -> 'row' @> key
+        and not (state ? 'u' and reason = 'row' and translated.failed <> '{}'))
+    then
+        return false;
+    end if;
     if translated.failed <> '{}' then
         perform regent.record_late(late, shared.name, shared.key_columns, texts - array(select jsonb_object_keys(translated.lost - translated.failed)), operation,
             case operation when 'update' then translated.failed end, format('the value of column %s does not convert to its new type', array_to_string(translated.failed, ', ')))

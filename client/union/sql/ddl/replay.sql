@@ -122,7 +122,7 @@ create or replace function regent.waiting_partitions(change jsonb) returns jsonb
     select jsonb_object_agg(w.id, relid::oid)
     from regent.waiting w join regent.shared s on s.number = w.table_number, pg_partition_tree(s.name::regclass)
     where case when isleaf and change -> 'changed' -> s.number::text -> 'has_lost_partition' = 'true'
-            and w.batch <= regent.number_in(change -> 'seen', w.writer)
+            and not w.state ? 'u' and w.batch <= regent.number_in(change -> 'seen', w.writer)
         then (select regent.as_owner(s.name::regclass, format('select to_jsonb(%s) from regent.to_row_%s($1)',
             coalesce(pg_get_partition_constraintdef(relid), 'true'), s.number), w.state -> 'row')) = 'true' end
 $$;

@@ -68,13 +68,16 @@ begin
         end loop;
         texts := texts || (select coalesce(jsonb_object_agg(key, (value::text[])[1]), '{}') from jsonb_each_text(change -> 'missing'));
         for name in select key from jsonb_each(change -> 'computed') where key <> all (failed) loop
-            result := regent.evaluate(relation, regent.computation(change, name, failed), former, change ->> 'timezone');
+            -- An omitted value stays omitted, and an expression that reads one fails.
+            result := case when jsonb_typeof(texts -> name) = 'object' then texts -> name else regent.evaluate(relation,
+                regent.computation(change, name, failed || regent.omitted(former)), former, change ->> 'timezone') end;
             computed := array_remove(computed, name) || name;
             if result is null then failed := failed || name; end if;
             texts := texts || jsonb_build_object(name, coalesce(result, texts -> name));
         end loop;
     end loop;
     for name in select key from jsonb_each(texts) where key = any (computed) or not change -> 'definition' -> 'columns' ? key loop
+        continue when jsonb_typeof(texts -> name) = 'object' and change -> 'definition' -> 'columns' ? name;
         result := case when change -> 'definition' -> 'columns' ? name and name <> all (failed)
             then regent.evaluate(relation, regent.assignment(name, change -> 'definition' -> 'columns' -> name), texts, 'UTC') end;
         failed := array_remove(failed, name);

@@ -106,6 +106,7 @@ begin
     then
         raise exception 'only an insert without children can get another key' using hint = 'Copy the rows from regent.rejected_writes, and dismiss the case.';
     end if;
+    texts := texts - regent.omitted(texts);
     -- New values take the place of those whose columns were dropped.
     if changes <> '{}' then texts := texts - array(select name from jsonb_object_keys(texts) as name where name like '% (dropped)'); end if;
     select string_agg(name, ', ') into unknown from jsonb_object_keys(texts - shared.key_columns - shared.merged_columns) as name;
@@ -113,7 +114,9 @@ begin
         raise exception 'table % no longer has the column %', shared.name, unknown
             using hint = 'If its value has moved to another column, set that with --set. Or copy the row from regent.rejected_writes, and dismiss the case.';
     end if;
-    texts := texts || changes;
+    -- An object would be taken for the marker of an omitted value.
+    texts := texts || changes
+        || (select coalesce(jsonb_object_agg(name, changes ->> name), '{}') from unnest(regent.omitted(changes)) as name);
     -- Fails for a value that regent.to_row_N would cut.
     perform regent.as_owner(shared.name::regclass, regent.assignment(key, value), texts) from jsonb_each(regent.definition(shared.name::regclass) -> 'columns') where texts ? key;
     return texts;
@@ -160,7 +163,14 @@ declare
     is_insert boolean := rejection.operation = 'insert' or rejection.operation = 'write' and former is null;
     index_name text;
     detail text;
+    omitted text := (
+        select string_agg(name, ', ') from unnest(regent.omitted(rejection.rejected_row)) as name
+        where not changes ? name and name = any (shared.key_columns || shared.merged_columns));
 begin
+    if omitted is not null and (is_insert or shared.is_keyless) then
+        raise exception 'this update of % has left % unchanged, and its row is gone', shared.name, omitted
+            using hint = 'Give each of these values with --set, or dismiss the case.';
+    end if;
     execute format('select regent.rewrite_%s($1, $2)', shared.number)
     using case when is_insert or former is null or shared.is_keyless then texts || moved else regent.rebased(shared, texts || moved, rejection.kept_row, changes) end, is_insert;
     perform regent.resolve(rejection.id, 'restored', case when moved <> '{}' and rejection.operation = 'insert' then texts || moved end);

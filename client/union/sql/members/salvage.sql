@@ -92,9 +92,12 @@ create or replace function regent.effect_of(shared regent.shared, key jsonb, sta
 declare
     present jsonb := regent.present_state(shared.number, key);
     has_row boolean := present is not null and not regent.is_tombstone(present, shared.policy);
-    merged jsonb := state -> 'row';
+    merged jsonb;
     copies numeric;
 begin
+    state := regent.filled(state, present);
+    merged := state -> 'row';
+    if state ? 'u' then return jsonb_build_object('operation', 'write', 'rejected_row', merged); end if;
     if shared.is_keyless then
         copies := greatest(regent.total(regent.merged_state(shared.number, key, array[state]) -> 'r' -> 0), 0) - greatest(regent.total(coalesce(present -> 'r' -> 0, '{}')), 0);
         return case when copies <> 0 then

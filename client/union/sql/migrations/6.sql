@@ -97,6 +97,9 @@ alter table regent.schema_state add extra_settings jsonb not null default '{}';
 
 drop function if exists regent.usage_warnings;
 
+-- For a partial state: the writer that has asked for its whole row, and that writer's last beat before.
+alter table regent.waiting add asked_by text, add asked_after bigint;
+
 -- What regent.count_missing_rights gave before a transaction took its first privilege away. No row is ever committed.
 create table regent.former_rights (transaction xid8 primary key default pg_current_xact_id(), missing jsonb not null);
 

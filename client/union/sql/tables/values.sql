@@ -124,6 +124,7 @@ create or replace function regent.rule_values(shared regent.shared, fields regen
 begin
     return jsonb_build_object(
         'writes', regent.write_statements(fields),
+        'markers', regent.marker_statements(shared, fields),
         'joins', regent.join_statements(fields),
         'adjustments', regent.adjust_statements(shared.name, fields),
         -- A stamp that the state omits makes the condition null.
@@ -172,7 +173,7 @@ begin
     if shared.rules -> 'first_claims' <> '[]' then
         fillings := fillings || jsonb_build_object('claims', regent.claim_statements(shared, fields, fillings));
     end if;
-    -- With a policy, a batch has only the last state of each row, which must be complete.
+    -- With a policy, a batch has only the last state of each row, which must have all stamps.
     if shared.policy is null then
         fillings := fillings || regent.parent_statements(shared, fields) || jsonb_build_object('omissions', regent.omit_statements(fields));
         fillings := fillings || jsonb_build_object('missing_parents', regent.fill($sql$(select jsonb_agg(missing) from (
