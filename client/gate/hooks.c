@@ -20,6 +20,7 @@
 #include "union/ddl.h"
 #include "gate.h"
 #include "proxy.h"
+#include "union/union.h"
 
 bool		gate_reads = false;
 
@@ -265,6 +266,8 @@ gate_ProcessUtility(PlannedStmt *pstmt, const char *queryString,
 
 	if (is_tracked)
 		pins_after_utility(tag);
+	if (commit_prepared)
+		wake_sealer();
 	/* PostgreSQL answers the COMMIT of a failed transaction without an error. */
 	if (has_unsent_refusal() || (is_failed_commit && is_proxied()))
 		repeat_refusal();

@@ -101,6 +101,7 @@ request_shmem(void)
 	RequestAddinShmemSpace(callers_size());
 	RequestAddinShmemSpace(sessions_size());
 	RequestAddinShmemSpace(fallbacks_size());
+	RequestAddinShmemSpace(bells_size());
 	RequestNamedLWLockTranche("regent_gate", 1);
 }
 
@@ -124,6 +125,7 @@ startup_shmem(void)
 	sessions_startup();
 	fallbacks_startup();
 	bound_startup();
+	bells_startup();
 	LWLockRelease(AddinShmemInitLock);
 	if (!found)
 		commits_startup();

@@ -23,6 +23,7 @@
 #include "utils/lsyscache.h"
 
 #include "ddl.h"
+#include "union.h"
 
 #define KEY_SPACE 3
 
@@ -38,6 +39,22 @@ tag_of(Oid subject, int32 part)
 	return tag;
 }
 
+static bool
+acquire(LOCKTAG tag, LOCKMODE mode, bool is_kept, bool waits)
+{
+	if (LockAcquire(&tag, mode, is_kept, !waits) == LOCKACQUIRE_NOT_AVAIL)
+		return false;
+	/* The previous holder may have replaced the functions of a table. */
+	AcceptInvalidationMessages();
+	return true;
+}
+
+bool
+take_union_lock(Oid subject, int32 part, LOCKMODE mode, bool waits)
+{
+	return acquire(tag_of(subject, part), mode, false, waits);
+}
+
 /* client/union/sql/lock.sql explains the arguments. */
 static Datum
 take_lock(PG_FUNCTION_ARGS)
@@ -50,11 +67,7 @@ take_lock(PG_FUNCTION_ARGS)
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE), errmsg("permission denied for the locks of a union")));
 	if (strcmp(action, "release") == 0)
 		PG_RETURN_BOOL(LockRelease(&tag, mode, true));
-	if (LockAcquire(&tag, mode, strstr(action, "keep") != NULL, strstr(action, "try") != NULL) == LOCKACQUIRE_NOT_AVAIL)
-		PG_RETURN_BOOL(false);
-	/* The previous holder may have replaced the functions of a table. */
-	AcceptInvalidationMessages();
-	PG_RETURN_BOOL(true);
+	PG_RETURN_BOOL(acquire(tag, mode, strstr(action, "keep") != NULL, strstr(action, "try") == NULL));
 }
 
 static bool

@@ -55,6 +55,12 @@ use_safe_path(void)
 	return level;
 }
 
+Datum
+call_body(PG_FUNCTION_ARGS)
+{
+	return plpgsql_handler(fcinfo);
+}
+
 /* After an error, the end of the transaction or subtransaction restores role and settings. */
 static Datum
 call_with_safe_path(PG_FUNCTION_ARGS)
@@ -67,7 +73,7 @@ call_with_safe_path(PG_FUNCTION_ARGS)
 }
 
 /* A session resolves the types of a function's variables at the first call, also for later calls with more rights. */
-static Datum
+Datum
 call_as_caller(PG_FUNCTION_ARGS)
 {
 	if (superuser() && !has_guard_scope())
@@ -192,7 +198,7 @@ is_union_schema(Oid schema)
 static bool
 belongs_to_union(Form_pg_proc function)
 {
-	return function->prokind == PROKIND_FUNCTION && is_union_schema(function->pronamespace) &&
+	return is_union_schema(function->pronamespace) &&
 		function->prolang == get_language_oid("plpgsql", true) && superuser_arg(function->proowner);
 }
 
@@ -245,11 +251,15 @@ choose_wrapper(Oid oid)
 	HeapTuple	tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(oid));
 	Form_pg_proc function;
 	PGFunction	wrapper = NULL;
+	bool		is_ours;
 
 	if (!HeapTupleIsValid(tuple))
 		return NULL;
 	function = (Form_pg_proc) GETSTRUCT(tuple);
-	if (belongs_to_union(function))
+	is_ours = belongs_to_union(function);
+	if (is_ours)
+		wrapper = batch_function(NameStr(function->proname), function->pronargs, function->prorettype);
+	if (is_ours && !wrapper && function->prokind == PROKIND_FUNCTION)
 	{
 		if (function->prorettype != TRIGGEROID)
 			wrapper = has_owner_clause(tuple) ? call_as_owner : applies_as_superuser(function) ? call_unguarded : call_as_caller;
@@ -319,6 +329,7 @@ union_hooks(void)
 {
 	guard_hooks();
 	copies_hook();
+	bells_hook();
 	CacheRegisterSyscacheCallback(PROCOID, forget_wrappers, 0);
 	prev_needs_hook = needs_fmgr_hook;
 	needs_fmgr_hook = needs_hook;

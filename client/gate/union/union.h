@@ -12,6 +12,7 @@
  *	shadow.c	changes a shadow for them, and sends its state
  *	positions.c	sees without SQL that no sequence has to move
  *	fallbacks.c	counts what C handles, and what it leaves to SQL
+ *	batches.h	lists the files that seal, store and apply batches
  *	numbers.c	keeps sequences on the numbers of this region
  *
  * The schema "regent" has no function in C.  The gate steps in when one of its
@@ -39,6 +40,23 @@ extern HeapTuple row_without_adjustment(TriggerData *event);
 /* Whether regent.move_keys_on has run since the last promotion, and whether regent.before_insert has nothing to do. */
 extern bool has_skipped_lost_numbers(void);
 extern bool has_own_numbers(TriggerData *event);
+
+/* What replaces a function that moves batches, or NULL. */
+extern PGFunction batch_function(const char *name, int argument_count, Oid result_type);
+
+/* Both run the PL/pgSQL of a replaced function.  The second guards it like any other function of the schema. */
+extern Datum call_body(PG_FUNCTION_ARGS);
+extern Datum call_as_caller(PG_FUNCTION_ARGS);
+
+/* regent.lock, until the transaction ends. */
+extern bool take_union_lock(Oid subject, int32 part, LOCKMODE mode, bool waits);
+
+extern Size bells_size(void);
+extern void bells_startup(void);
+extern void bells_hook(void);
+
+/* For COMMIT PREPARED, which has no transaction event. */
+extern void wake_sealer(void);
 
 /* Until AtEOXact_GUC() with the returned level. */
 extern int	use_safe_path(void);

@@ -24,3 +24,4 @@ mod server;
 mod stalls;
 mod tools;
 mod upgrade;
+mod workers;

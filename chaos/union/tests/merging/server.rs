@@ -6,7 +6,8 @@ use std::process::Command;
 use tokio::sync::OnceCell;
 use tokio_postgres::{Client, NoTls};
 
-const SETTINGS: &str = "wal_level = logical\nshared_buffers = 32MB\nautovacuum = off\njit = off";
+const SETTINGS: &str =
+    "wal_level = logical\nshared_buffers = 32MB\nautovacuum = off\njit = off\nmax_prepared_transactions = 1";
 
 pub struct Server {
     postgres: server::Server,

@@ -95,12 +95,24 @@ begin
     perform regent.carry_late_writes();
     insert into regent.applied (writer, number) values (origin, batch_number);
     perform regent.forward(origin, batch_number);
+    perform regent.settle_after(origin, batch_number);
+end $$;
+
+create or replace function regent.settle_after(origin text, batch_number bigint) returns void language plpgsql as $$
+begin
     -- Older misfits mostly wait for home.
     if exists (select from regent.waiting where reason = 'misfit'
         and ((writer, batch) = (origin, batch_number) or regent.region_of(origin) = (select home from regent.membership)))
     then
         perform regent.settle_batch(origin, batch_number);
     end if;
+end $$;
+
+-- Returns whether it has skipped batches. The caller has the applier's lock.
+create or replace function regent.read_acknowledgements() returns boolean language plpgsql as $$
+begin
+    perform regent.end_snapshot_wait(), regent.follow_home();
+    return regent.skip_pruned(regent.progress());
 end $$;
 
 -- Applies batches for a moment, the oldest first. Returns whether more may be ready. Reading the acknowledgements costs as
@@ -117,11 +129,8 @@ begin
     end if;
     -- regent.lock_schema and the retry take this lock too.
     if not regent.lock('regent.applied', 'try') then return false; end if;
+    if reads_acknowledgements and regent.read_acknowledgements() then return true; end if;
     progress := regent.progress();
-    if reads_acknowledgements then
-        perform regent.end_snapshot_wait(), regent.follow_home();
-        if regent.skip_pruned(progress) then return true; end if;
-    end if;
     -- Finding the heads costs as much as a small batch, so a backlog shares one search.
     for head in
         select b.*, count(*) over () > 1 as has_others from regent.heads(progress) h, lateral (

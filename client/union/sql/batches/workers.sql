@@ -1,5 +1,6 @@
 -- The two loops of the agent. Polling inside the server costs no round trip, and no query until there may be work.
 -- Each returns after a second, so it never outlives its caller for long.
+-- The gate replaces both by loops that sleep until a commit wakes them: see client/gate/union/workers.c.
 
 -- Sleeps until a transaction has ended since that snapshot, and returns the new one.
 create or replace function regent.wait_for_commit(known text, deadline timestamptz) returns text language plpgsql as $$

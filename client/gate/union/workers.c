@@ -1,0 +1,376 @@
+/*
+ * workers.c - the two loops of the agent, and the list of replaced functions.
+ *
+ * Unlike the loops in workers.sql, these sleep until a commit rings their bell,
+ * and hold no snapshot meanwhile.  At each tick they check whether the SQL that
+ * follows the acknowledgements has any work.  If not, it runs once a second.
+ */
+#include "postgres.h"
+
+#include "access/xact.h"
+#include "catalog/pg_type.h"
+#include "common/hashfn.h"
+#include "executor/spi.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/guc.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+
+#include "batches.h"
+#include "union.h"
+
+#if PG_VERSION_NUM >= 150000
+
+/* A call returns after this time, so it never outlives its caller for long. */
+#define CALL_MS 1000
+#define TICK_MS 200
+#define FETCHING_TICK_MS 40
+
+/* From one commit with batches to the next.  Larger batches cost less for each row. */
+#define PACE_MS 20
+
+/* As in regent.is_recent and regent.exchange. */
+#define RECENT_MS 1500
+#define ACKNOWLEDGE_MS 900
+
+/* The times are those of monotonic_ms(). */
+typedef struct Loop
+{
+	bool		is_first_turn;
+	bool		is_tick;
+	bool		has_rung;
+	bool		has_more;		/* the next turn needs no ring */
+	int64		tick_at;
+	int64		pause_until;
+} Loop;
+
+/* ---------- whether the SQL has work ---------- */
+
+static bool
+is_within(Datum moment, int milliseconds)
+{
+	TimestampTz now = GetCurrentTimestamp();
+
+	return DatumGetTimestampTz(moment) <= now && DatumGetTimestampTz(moment) >= TimestampTzPlusMilliseconds(now, -milliseconds);
+}
+
+/* Whether a neighbor has fallen silent since the last call, or has told more than its progress. */
+static bool
+neighbors_have_news(void)
+{
+	static const char *const keys[] = {"writer", "request", "served", "pruned", "routes", "stalled", "home", "owed"};
+	static uint64 known_hash = 0;
+	uint64		former_hash = known_hash;
+	Reader		neighbors = begin_reading("neighbor", 0, NULL);
+
+	known_hash = 1;
+	while (read_next(&neighbors))
+	{
+		Jsonb	   *acknowledgement = DatumGetJsonbP(read_column(&neighbors, "acknowledgement"));
+
+		known_hash = hash_combine64(known_hash, is_within(read_column(&neighbors, "arrived_at"), RECENT_MS));
+		for (int place = 0; place < lengthof(keys); place++)
+		{
+			JsonbValue *value = member_of(&acknowledgement->root, keys[place]);
+			Jsonb	   *json = value ? JsonbValueToJsonb(value) : NULL;
+
+			if (json)
+				known_hash = hash_bytes_extended((unsigned char *) json, VARSIZE(json), known_hash);
+		}
+	}
+	end_reading(&neighbors);
+	return known_hash != former_hash;
+}
+
+static bool
+owes_acknowledgement(void)
+{
+	Reader		links = begin_reading("sent", 0, NULL);
+	bool		is_due = false;
+
+	while (!is_due && read_next(&links))
+	{
+		ScanKeyData key = condition_on(1, BTEqualStrategyNumber, F_INT2EQ, read_column(&links, "region"));
+		Reader		told = begin_reading("told", 1, &key);
+
+		is_due = !read_next(&told) || read_column(&told, "request") || !is_within(read_column(&told, "told_at"), ACKNOWLEDGE_MS);
+		end_reading(&told);
+	}
+	end_reading(&links);
+	return is_due;
+}
+
+/* Whether a neighbor has applied a batch that has not arrived here. */
+static bool
+is_behind_neighbor(List *arrived)
+{
+	Reader		neighbors = begin_reading("neighbor", 0, NULL);
+	bool		is_behind = false;
+
+	while (!is_behind && read_next(&neighbors))
+	{
+		JsonbValue *applied = member_of(&DatumGetJsonbP(read_column(&neighbors, "acknowledgement"))->root, "applied");
+
+		is_behind = applied && applied->type == jbvBinary && !progress_covers(arrived, applied->val.binary.data);
+	}
+	end_reading(&neighbors);
+	return is_behind;
+}
+
+/* Whether the writer's next batch is missing, or waits for one that is. */
+static bool
+has_gap(const char *writer, List *progress, List *arrived)
+{
+	ScanKeyData keys[] = {
+		condition_on(1, BTEqualStrategyNumber, F_TEXTEQ, CStringGetTextDatum(writer)),
+		condition_on(2, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(number_in(progress, writer) + 1))
+	};
+	Reader		next = begin_reading("batch", lengthof(keys), keys);
+	bool		is_missing = !read_next(&next) || !progress_covers(arrived, &DatumGetJsonbP(read_column(&next, "seen"))->root);
+
+	end_reading(&next);
+	return is_missing;
+}
+
+static bool
+may_lack_batches(void)
+{
+	List	   *progress = highest_numbers("applied");
+	List	   *arrived = highest_numbers("batch");
+	ListCell   *cell;
+
+	foreach(cell, progress)
+	{
+		Position   *applied = lfirst(cell);
+
+		arrived = with_number(arrived, applied->writer, Max(applied->number, number_in(arrived, applied->writer)));
+	}
+	foreach(cell, arrived)
+	{
+		Position   *highest = lfirst(cell);
+
+		if (highest->number > number_in(progress, highest->writer) && has_gap(highest->writer, progress, arrived))
+			return true;
+	}
+	return is_behind_neighbor(arrived);
+}
+
+/* ---------- the loops ---------- */
+
+static void
+begin_step(void)
+{
+	MemoryContextSwitchTo(TopTransactionContext);
+	PushActiveSnapshot(GetTransactionSnapshot());
+}
+
+static void
+commit_step(void)
+{
+	PopActiveSnapshot();
+	MemoryContextSwitchTo(PortalContext);
+	SPI_commit();
+}
+
+static void
+send_turn(Loop *loop)
+{
+	int64		began = monotonic_ms();
+
+	commit_silently();
+	if (loop->has_rung && DatumGetBool(call_sql("seal", 0, NULL)))
+		loop->pause_until = began + PACE_MS;
+	if (!loop->is_tick || !(neighbors_have_news() || owes_acknowledgement() || may_lack_batches()))
+		return;
+	commit_step();
+	begin_step();
+	if (DatumGetBool(call_sql("exchange", 0, NULL)))
+		loop->tick_at = monotonic_ms() + FETCHING_TICK_MS;
+}
+
+static bool
+has_open_duties(void)
+{
+	return has_row_where("late_write", 0, NULL) || has_row_where("pending_index", 0, NULL) || has_row_where("owed_copy", 0, NULL);
+}
+
+static void
+apply_turn(Loop *loop)
+{
+	static bool reads_acknowledgements = false;
+	static Applied result = APPLIED_NOTHING;
+	int64		began = monotonic_ms();
+
+	reads_acknowledgements |= loop->is_tick && (neighbors_have_news() || loop->is_first_turn || has_open_duties());
+	if (!loop->has_rung && !loop->has_more && !reads_acknowledgements && result != APPLIED_ALL_BUT_HELD)
+		return;
+	result = apply_ready_batches(reads_acknowledgements);
+	reads_acknowledgements &= result == APPLIER_LOCKED;
+	loop->has_more = result == APPLIED_SOME || result == APPLIER_LOCKED;
+	if (result != APPLIED_NOTHING && result != APPLIED_SOME)
+		loop->pause_until = began + PACE_MS;
+}
+
+static void
+run_loop(Bell bell, void (*turn) (Loop *loop))
+{
+	int64		end = monotonic_ms() + CALL_MS;
+	Loop		loop = {.is_first_turn = true};
+	uint32		rings = 0;
+
+	SPI_connect_ext(SPI_OPT_NONATOMIC);
+	for (int64 now = monotonic_ms(); now < end && can_move_batches(); now = monotonic_ms())
+	{
+		uint32		former_rings = rings;
+
+		rings = rings_of(bell);
+		loop.has_rung = loop.is_first_turn || rings != former_rings;
+		loop.is_tick = now >= loop.tick_at;
+		if (loop.is_tick)
+			loop.tick_at = now + TICK_MS;
+		begin_step();
+		turn(&loop);
+		commit_step();
+		loop.is_first_turn = false;
+		pg_usleep(Max(0, loop.pause_until - monotonic_ms()) * 1000);
+		if (!loop.has_more)
+			wait_for_ring(bell, rings, Min(loop.tick_at, end) - monotonic_ms());
+		CHECK_FOR_INTERRUPTS();
+		/* The next turn needs a later now(), and the catalog as it is after the sleep. */
+		SPI_commit();
+	}
+	SPI_finish();
+}
+
+/* ---------- the replaced functions ---------- */
+
+static bool
+can_loop(FunctionCallInfo fcinfo)
+{
+	return fcinfo->context && IsA(fcinfo->context, CallContext) && !((CallContext *) fcinfo->context)->atomic && can_move_batches();
+}
+
+static Datum
+send_for_a_while(PG_FUNCTION_ARGS)
+{
+	run_loop(BELL_OUTBOX, send_turn);
+	PG_RETURN_VOID();
+}
+
+static Datum
+keep_sending(PG_FUNCTION_ARGS)
+{
+	return can_loop(fcinfo) ? call_with_guard(GUARD_FUNCTIONS, send_for_a_while, fcinfo) : call_body(fcinfo);
+}
+
+static Datum
+apply_for_a_while(PG_FUNCTION_ARGS)
+{
+	run_loop(BELL_ARRIVAL, apply_turn);
+	PG_RETURN_VOID();
+}
+
+static Datum
+keep_applying(PG_FUNCTION_ARGS)
+{
+	return can_loop(fcinfo) ? call_with_guard(GUARD_FUNCTIONS, apply_for_a_while, fcinfo) : call_body(fcinfo);
+}
+
+/* As PL/pgSQL does, a single call gets memory and a snapshot of its own. */
+static MemoryContext
+begin_call(void)
+{
+	CommandCounterIncrement();
+	PushActiveSnapshot(GetTransactionSnapshot());
+	return MemoryContextSwitchTo(AllocSetContextCreate(CurrentMemoryContext, "regent batches", ALLOCSET_DEFAULT_SIZES));
+}
+
+static void
+end_call(MemoryContext outer)
+{
+	MemoryContextDelete(MemoryContextSwitchTo(outer));
+	PopActiveSnapshot();
+}
+
+static Datum
+apply_once(PG_FUNCTION_ARGS)
+{
+	MemoryContext outer = begin_call();
+	Applied		result = apply_ready_batches(!PG_ARGISNULL(0) && PG_GETARG_BOOL(0));
+
+	end_call(outer);
+	PG_RETURN_BOOL(result == APPLIED_SOME);
+}
+
+static Datum
+apply_batches(PG_FUNCTION_ARGS)
+{
+	return can_move_batches() ? call_with_guard(GUARD_FUNCTIONS, apply_once, fcinfo) : call_as_caller(fcinfo);
+}
+
+static Datum
+seal(PG_FUNCTION_ARGS)
+{
+	MemoryContext outer = begin_call();
+	bool		has_sealed = false;
+	bool		is_done = can_move_batches() && seal_outbox(&has_sealed);
+
+	end_call(outer);
+	return is_done ? BoolGetDatum(has_sealed) : call_as_caller(fcinfo);
+}
+
+static Datum
+receive(PG_FUNCTION_ARGS)
+{
+	TriggerData *event = (TriggerData *) fcinfo->context;
+	const char *careful_until = GetConfigOption("regent_union.careful_until", true, false);
+	MemoryContext outer;
+	bool		is_stored;
+
+	if (!CALLED_AS_TRIGGER(fcinfo) || !TRIGGER_FIRED_FOR_ROW(event->tg_event) || !can_move_batches())
+		return call_body(fcinfo);
+	outer = begin_call();
+	if (!careful_until || !careful_until[0])
+	{
+		call_sql("prepare_session", 0, NULL);
+		call_sql("be_careful", 0, NULL);
+	}
+	is_stored = store_message(event->tg_relation, event->tg_trigtuple);
+	end_call(outer);
+	return is_stored ? PointerGetDatum(NULL) : call_body(fcinfo);
+}
+
+PGFunction
+batch_function(const char *name, int argument_count, Oid result_type)
+{
+	static const struct
+	{
+		const char *name;
+		int			argument_count;
+		Oid			result_type;
+		PGFunction	function;
+	}			replaced[] = {
+		{"keep_sending", 0, VOIDOID, keep_sending},
+		{"keep_applying", 0, VOIDOID, keep_applying},
+		{"seal", 0, BOOLOID, seal},
+		{"receive", 0, TRIGGEROID, receive},
+		{"apply_batches", 1, BOOLOID, apply_batches}
+	};
+
+	for (int place = 0; place < lengthof(replaced); place++)
+		if (strcmp(name, replaced[place].name) == 0 && argument_count == replaced[place].argument_count && result_type == replaced[place].result_type)
+			return replaced[place].function;
+	return NULL;
+}
+
+#else							/* a union needs PostgreSQL 15 */
+
+PGFunction
+batch_function(const char *name, int argument_count, Oid result_type)
+{
+	return NULL;
+}
+
+#endif
