@@ -5,7 +5,7 @@ create or replace function regent.protect(shared regent.shared) returns void lan
 declare
     present text[] := array(select regent.full_name(relation) from unnest(regent.relations(shared.name::regclass)) as relation order by 1);
 begin
-    perform regent.link_table(shared.number), regent.grant_rights(shared.number);
+    perform regent.make_key_checks(shared.number), regent.enable_key_checks(shared), regent.grant_rights(shared.number);
     perform regent.adopt_sequences(s) from regent.shared s where s.number = shared.number;
     select * into shared from regent.shared s where s.number = shared.number;
     update regent.shared s set hazards = found_now from regent.hazards(shared.name::regclass) as found_now

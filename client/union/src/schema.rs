@@ -83,6 +83,7 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/tables/generate.sql"),
     include_str!("../sql/tables/survey.sql"),
     include_str!("../sql/tables/warnings.sql"),
+    include_str!("../sql/tables/share.sql"),
     include_str!("../sql/tables/share_all.sql"),
     include_str!("../sql/beats.sql"),
     include_str!("../sql/receive.sql"),

@@ -19,6 +19,15 @@ create or replace function regent.root(relation regclass) returns regclass langu
     select coalesce(pg_partition_root(relation), relation)
 $$;
 
+-- The foreign keys from and to these tables. pg_constraint has no index for the second.
+create or replace function regent.foreign_keys_at(family regclass[]) returns setof pg_constraint language plpgsql stable as $$
+begin
+    return query select * from pg_constraint where contype = 'f' and oid = any (array(
+        select objid from unnest(family) as member,
+            lateral (select * from pg_depend where (refclassid, refobjid) = ('pg_class'::regclass, member) offset 0) as dependent
+        where classid = 'pg_constraint'::regclass));
+end $$;
+
 create or replace function regent.fields(variable text, relation oid, columns smallint[]) returns text language plpgsql stable as $$
 begin
     return (select string_agg(format('%s.%I', variable, regent.column_name(relation, number)), ', ') from unnest(columns) as number);
@@ -93,13 +102,14 @@ $$;
 create or replace function regent.rechecks(relation regclass) returns table (constraint_name text, enabling text) language sql stable as $$
     select format('%s.%I', connamespace::regnamespace, conname),
         case when tgenabled <> 'A' then format('alter table only %s enable always trigger %I', tgrelid::regclass, tgname) end
-    from unnest(regent.relations(relation)) as member join pg_trigger on tgrelid = member join pg_constraint k on k.oid = tgconstraint
-    where tgfoid = 'pg_catalog.unique_key_recheck'::regproc
+    from unnest(regent.relations(relation)) as member,
+        lateral (select * from pg_trigger where tgrelid = member and tgfoid = 'pg_catalog.unique_key_recheck'::regproc offset 0) as t,
+        lateral (select * from pg_constraint where oid = tgconstraint offset 0) as k
 $$;
 
--- PostgreSQL checks no foreign key in a replica's session. This makes the trigger that does, and regent.check_keys_N with the same checks.
+-- PostgreSQL checks no foreign key in a replica's session. This makes the trigger function that does, and regent.check_keys_N with the same checks.
 -- A table without a policy gets only the function, and only for a restore.
-create or replace function regent.link_table(table_number int, is_for_restore boolean default false) returns void language plpgsql
+create or replace function regent.make_key_checks(table_number int, is_for_restore boolean default false) returns void language plpgsql
 set search_path = pg_catalog, pg_temp set timezone = 'UTC' set datestyle = iso as $$
 declare
     shared regent.shared := (select s from regent.shared s where number = table_number);
@@ -112,7 +122,7 @@ begin
     if shared.policy is null and not is_for_restore then return; end if;
     select concat(string_agg(regent.child_check(shared, k), '' order by conname, conrelid::regclass::text) filter (where confrelid = any (family)),
         string_agg(regent.parent_check(shared, k), '' order by conname, conrelid::regclass::text) filter (where conrelid = any (family)))
-    into checks from pg_constraint k where contype = 'f' and conparentid = 0 and regent.is_enforced(k);
+    into checks from regent.foreign_keys_at(family) as k where conparentid = 0 and regent.is_enforced(k);
     body := concat(head, regent.number_checks(shared),
         e'\n    if current_setting(''regent_union.defers_keys'', true) = ''on'' then return null; end if;', checks, e'\n    return null;\nend');
     if not exists (select from pg_proc where oid = to_regproc('regent.after_apply_' || table_number) and prosrc = body) then
@@ -120,6 +130,11 @@ begin
             create or replace function regent.after_apply_%1$s() returns trigger language plpgsql as %4$L;
             grant execute on function regent.check_keys_%1$s to public', table_number, shared.name, head || checks || e'\nend', body));
     end if;
+end $$;
+
+create or replace function regent.enable_key_checks(shared regent.shared) returns void language plpgsql
+set search_path = pg_catalog, pg_temp as $$
+begin
     if shared.policy is null then return; end if;
     if regent.ensure_trigger(shared, 'regent_foreign_keys', 'after insert or update or delete', 'after_apply') then
         perform regent.run_locally(format('alter table %s enable replica trigger regent_foreign_keys', shared.name));
@@ -136,7 +151,7 @@ declare
     rows jsonb := jsonb_build_array(former, regent.lock_row(table_number, key));
 begin
     if shared.policy is null then
-        perform regent.link_table(table_number, is_for_restore => true), regent.grant_rights(table_number);
+        perform regent.make_key_checks(table_number, is_for_restore => true), regent.grant_rights(table_number);
     end if;
     if regent.owner_clause(shared) is null then
         execute query using rows;
@@ -155,7 +170,6 @@ create or replace function regent.home_hazards(relation regclass, checked regcla
 begin
     return query
         select format('foreign key %I connects %s and %s: share them together with --all, or keep both local', conname, conrelid::regclass, confrelid::regclass)
-        from pg_constraint, regent.relations(relation) as family, lateral (select array[regent.root(conrelid), regent.root(confrelid)]) as pair (ends)
-        where contype = 'f' and conparentid = 0 and case when conrelid = any (family) or confrelid = any (family) then ends && checked and not ends <@ checked end
-            and regent.is_enforced(pg_constraint);
+        from regent.foreign_keys_at(regent.relations(relation)) as k, lateral (select array[regent.root(conrelid), regent.root(confrelid)]) as pair (ends)
+        where conparentid = 0 and ends && checked and not ends <@ checked and regent.is_enforced(k);
 end $$;

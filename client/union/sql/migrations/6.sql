@@ -115,3 +115,6 @@ create table regent.unchecked_names (relation oid not null);
 alter table regent.audit add probed_at timestamptz, add sampled int[] not null default '{}';
 alter table regent.audit_progress add began_at timestamptz;
 drop function if exists regent.next_sample(), regent.database_report();
+
+drop function if exists regent.link_table, regent.lock_all;
+create index on regent.shared (name);

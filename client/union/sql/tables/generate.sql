@@ -1,4 +1,4 @@
--- Shares a table, keeps its functions current, and makes it an ordinary one again. Each is one call in a transaction.
+-- Keeps the functions of a shared table current, and makes it an ordinary one again. Each is one call in a transaction.
 -- Their statements run as a replica, so they are neither guarded nor sent to other regions.
 
 create or replace function regent.next_table_number() returns int language sql as $$
@@ -27,14 +27,20 @@ begin
     if is_new and regent.owner_clause(shared) is not null then
         perform regent.grant_only(null, c.oid::regclass::text, relacl, relowner, relowner) from pg_class c where c.oid = any (regent.bookkeeping(shared.number));
     end if;
-    if is_new and shared.is_keyless then execute format('select regent.count_%s()', shared.number); end if;
+end $$;
+
+create or replace function regent.add_row_triggers(shared regent.shared) returns void language plpgsql as $$
+begin
     -- Their names let them fire before and after the application's triggers.
     perform regent.ensure_trigger(shared, '!regent', 'after insert or update or delete', 'capture');
-    if fillings ->> 'adjustments' is not null then perform regent.ensure_trigger(shared, '~regent', 'before insert or update', 'adjust'); end if;
+    if shared.rules -> 'columns' = '{}' then return; end if;
+    if regent.adjust_statements(shared.name, regent.fields_of(shared)) is not null then
+        perform regent.ensure_trigger(shared, '~regent', 'before insert or update', 'adjust');
+    end if;
 end $$;
 
 -- Follows the catalog and the table's row in regent.shared. Returns whether its functions have changed.
-create or replace function regent.generate(table_number int) returns boolean language plpgsql
+create or replace function regent.refresh_functions(table_number int) returns boolean language plpgsql
 set search_path = pg_catalog, pg_temp set quote_all_identifiers = off set standard_conforming_strings = on set jit = off
 set plan_cache_mode = force_generic_plan set client_min_messages = warning as $$
 declare
@@ -50,36 +56,21 @@ begin
         = (shared.rules, shared.merged_columns, shared.stamped_columns, shared.recorded_columns, shared.outline, shared.generated)
     where s.number = table_number and record_image_ne(shared, former);
     if shared.generated is distinct from former.generated then perform regent.make_functions(shared, fillings); end if;
-    if shared.policy is not null then perform regent.forget_sequences(shared); end if;
-    perform regent.protect(shared);
     return shared.generated is distinct from former.generated;
 end $$;
 
--- The caller has checked regent.refusals. `highest` is {serial column: the highest number that another region uses}.
--- Returns it with the numbers of this region.
-create or replace function regent.share_table(
-    table_number int, relation regclass, rules jsonb, policy jsonb, highest jsonb default '{}', must_send boolean default false
-) returns jsonb language plpgsql set session_replication_role = replica set search_path = pg_catalog, pg_temp set jit = off as $$
+-- The same, with its triggers and sequences.
+create or replace function regent.generate(table_number int) returns boolean language plpgsql
+set search_path = pg_catalog, pg_temp set quote_all_identifiers = off set standard_conforming_strings = on set jit = off
+set plan_cache_mode = force_generic_plan set client_min_messages = warning as $$
 declare
-    serial record;
-    limits jsonb := '{}';
+    has_changed boolean := regent.refresh_functions(table_number);
+    shared regent.shared := (select s from regent.shared s where number = table_number);
 begin
-    execute format('lock table %s in share row exclusive mode', relation);
-    for serial in select * from regent.serials(relation) order by name loop
-        highest := highest || jsonb_build_object(serial.column_name, regent.interleave(serial.name,
-            greatest((highest -> serial.column_name)::bigint, regent.highest_number(relation, serial.name, serial.column_name, serial.is_integer))));
-        limits := limits || jsonb_build_object(serial.name, serial.most);
-    end loop;
-    insert into regent.shared (number, name, key_columns, is_keyless, sequences, outline, must_send, revision, rules, policy)
-    select table_number, regent.full_name(relation), coalesce(key, regent.stored_columns(relation)), key is null, limits, '{}', must_send, {{revision}}, rules, policy
-    from regent.key_columns(relation) as key;
-    update regent.numbering set last_table = table_number where last_table < table_number;
-    if policy is null and regent.has_format(3) then insert into regent.owner_applied values (table_number); end if;
-    perform regent.generate(table_number), regent.list_tables();
-    if not regent.applies_as_owner(relation) then perform regent.hide(); end if;
-    -- Their foreign keys may have waited for this table.
-    update regent.shared set hazards = regent.hazards(to_regclass(name)) where hazards <> '{}' and to_regclass(name) in (select regent.related_tables(relation));
-    return highest;
+    if has_changed then perform regent.add_row_triggers(shared); end if;
+    if shared.policy is not null then perform regent.forget_sequences(shared); end if;
+    perform regent.protect(shared);
+    return has_changed;
 end $$;
 
 -- The tables at the other end of its foreign keys, in both directions.
@@ -88,7 +79,7 @@ declare
     family regclass[] := regent.relations(relation);
 begin
     return query select distinct regent.root(case when conrelid = any (family) then confrelid else conrelid end)
-        from pg_constraint where contype = 'f' and (conrelid = any (family)) <> (confrelid = any (family));
+        from regent.foreign_keys_at(family) where (conrelid = any (family)) <> (confrelid = any (family));
 end $$;
 
 -- Revisions before 4 have left the rules to the Raft log, so the agent brings them.

@@ -84,13 +84,13 @@ create or replace function regent.findings(tables jsonb[], kind text) returns te
 $$;
 
 -- Clients lock tables in any order, so a wait must end before they notice a deadlock.
-create or replace function regent.lock_all(tables regclass[]) returns void language plpgsql set lock_timeout = '300ms' as $$
+create or replace function regent.lock_all(tables regclass[], mode text) returns void language plpgsql set lock_timeout = '300ms' as $$
 declare
     relation regclass;
 begin
     for attempt in 1..10 loop
         begin
-            foreach relation in array tables loop execute format('lock table %s in share row exclusive mode', relation); end loop;
+            foreach relation in array tables loop execute format('lock table %s in %s mode', relation, mode); end loop;
             return;
         exception when lock_not_available or deadlock_detected then
             tables := relation || array_remove(tables, relation);
@@ -115,25 +115,27 @@ end $$;
 
 -- Runs in every region. One that has got rows since its dry run sends them too.
 create or replace function regent.share_tables(plan jsonb) returns void language plpgsql
-set session_replication_role = replica set search_path = pg_catalog, pg_temp set jit = off as $$
+set session_replication_role = replica set search_path = pg_catalog, pg_temp set jit = off set plan_cache_mode = force_generic_plan as $$
 declare
     entry jsonb;
-    relation regclass;
+    prepared regent.shared;
+    highest jsonb := plan -> 'sequences';
+    had_plain_tables boolean := exists (select from regent.shared where policy is null);
 begin
-    perform regent.lock_all(regent.named_relations(jsonb_path_query_array(plan, '$.tables[*].name')));
+    perform regent.prepare_tables(plan -> 'tables', plan -> 'policy');
+    perform regent.lock_all(regent.named_relations(jsonb_path_query_array(plan, '$.tables[*].name')), 'share row exclusive');
     for entry in select jsonb_array_elements(plan -> 'tables') loop
-        relation := entry ->> 'name';
-        if regent.is_shared(relation) then
+        select * into prepared from regent.shared where number = (entry ->> 'number')::int;
+        if not found then
             perform regent.give_policy(entry);
             continue;
         end if;
-        perform regent.share_table((entry -> 'number')::int, relation, entry -> 'rules', plan -> 'policy' || jsonb_build_object('is_owned', entry ->> 'mode' = 'owned'),
-            (select coalesce(jsonb_object_agg(column_name, plan -> 'sequences' -> name), '{}') from regent.serials(relation) where plan -> 'sequences' ? name),
-            entry -> 'source' = to_jsonb(regent.region()) or not entry -> 'holders' @> to_jsonb(regent.region()) and regent.has_rows(relation));
+        perform regent.start_table(prepared, highest, entry -> 'source' = to_jsonb(regent.region())
+            or not entry -> 'holders' @> to_jsonb(regent.region()) and regent.has_rows(prepared.name::regclass));
     end loop;
     -- Only now do both ends of each foreign key have their policy.
-    perform regent.protect(shared) from regent.shared
-    where hazards <> '{}' or regent.owner_of(name::regclass) <> any (select regent.owner_of(regent.related_tables(name::regclass)));
+    perform regent.protect(shared) from regent.shared where hazards <> '{}'
+        or had_plain_tables and regent.owner_of(name::regclass) <> any (select regent.owner_of(regent.related_tables(name::regclass)));
     if plan -> 'is_all' = 'false' then return; end if;
     update regent.membership set default_policy = coalesce(default_policy, plan -> 'policy'), local_tables = array(select jsonb_array_elements_text(plan -> 'local'));
     perform regent.share_sequences(plan -> 'sequences');
@@ -143,7 +145,8 @@ end $$;
 -- docs/internals/protocol/home.md has the options and the result. With a refusal or "dry_run", nothing changes.
 create or replace function regent.share_all(options jsonb) returns jsonb language plpgsql strict
 set search_path = pg_catalog, pg_temp set quote_all_identifiers = off set jit = off set timezone = 'UTC' set bytea_output = hex
-set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set lc_monetary = 'C' as $$
+set datestyle = iso set intervalstyle = postgres set extra_float_digits = 3 set lc_monetary = 'C'
+set plan_cache_mode = force_generic_plan as $$
 declare
     is_dry boolean := coalesce(options ->> 'dry_run', 'false');
     chosen regclass[];
@@ -151,30 +154,36 @@ declare
     tables jsonb[];
     refusals text[];
     sequences jsonb;
+    plan jsonb;
+    findings jsonb;
 begin
     options := jsonb_strip_nulls(options);
     if options -> 'tables' = '[]' then options := options - 'tables'; end if;
     if not is_dry then perform regent.require_home('shares tables'); end if;
     select regent.parents_first(array_agg(relation)), array_agg(relation) filter (where mode <> 'local') into chosen, checked from regent.chosen_tables(options);
     tables := array(
-        select regent.compare_table(regent.survey_table(relation, mode, rules, checked || regent.checked_tables()), options -> 'others')
+        select regent.compare_table(regent.survey_table(relation, mode, rules, checked || (select regent.checked_tables())), options -> 'others')
         from regent.chosen_tables(options) order by array_position(chosen, relation));
     refusals := array(select regent.option_refusals(options, chosen) union all select regent.readiness_refusals(options) where not is_dry) || regent.findings(tables, 'refusals');
     refusals := refusals || array(
         select format('in %s: %s', key, refusal) from jsonb_each(options -> 'others'), jsonb_array_elements_text(value -> 'refusals') as refusal where refusal <> all (refusals));
-    if refusals = '{}' then sequences := regent.highest_numbers(checked, not options ? 'tables', options -> 'others'); end if;
+    findings := regent.sharing_warnings(tables, checked, not options ? 'tables') || jsonb_build_object(
+        'region', regent.region(), 'refusals', refusals, 'increments', regent.increments(),
+        'tables', array(select entry - '{rules, refusals, holders}'::text[] from unnest(tables) as entry order by entry ->> 'name'));
     if refusals = '{}' and not is_dry then
-        perform regent.broadcast('share_tables', jsonb_build_object('is_all', not options ? 'tables', 'sequences', sequences,
+        perform regent.lock_schema(), regent.require_home();
+        plan := jsonb_build_object('is_all', not options ? 'tables',
             'policy', jsonb_build_object('deletes_win', coalesce((options ->> 'deletes_win')::boolean, true), 'is_owned', false),
             'local', array(select entry -> 'name' from unnest(tables) as entry where entry ->> 'mode' = 'local'),
             'tables', array(
                 select entry - '{definition, refusals}'::text[] || jsonb_build_object('number', case when entry -> 'is_new' = 'true' then regent.next_table_number() end)
-                from unnest(tables) as entry where entry ->> 'mode' <> 'local')));
+                from unnest(tables) as entry where entry ->> 'mode' <> 'local'));
+        -- Clients take numbers meanwhile, so the sequences are read afterwards.
+        perform regent.prepare_tables(plan -> 'tables', plan -> 'policy');
     end if;
-    return jsonb_build_object('region', regent.region(), 'is_shared', refusals = '{}' and not is_dry, 'refusals', refusals, 'sequences', coalesce(sequences, '{}'),
-        'increments', regent.increments(),
-        'tables', array(select entry - '{rules, refusals, holders}'::text[] from unnest(tables) as entry order by entry ->> 'name'))
-        || regent.sharing_warnings(tables, checked, not options ? 'tables');
+    if refusals = '{}' then sequences := regent.highest_numbers(checked, not options ? 'tables', options -> 'others'); end if;
+    if plan is not null then perform regent.broadcast('share_tables', plan || jsonb_build_object('sequences', sequences)); end if;
+    return findings || jsonb_build_object('is_shared', plan is not null, 'sequences', coalesce(sequences, '{}'));
 end $$;
 
 -- For a table that regent.share_all has shared by name.
