@@ -27,11 +27,9 @@
 #include "utils/timestamp.h"
 
 #include "fallbacks.h"
+#include "partial.h"
 #include "shadow.h"
 #include "union.h"
-
-/* As in regent.omit_statements. */
-#define LARGE_VALUE 2000
 
 #define CONCURRENT_WRITE "concurrent write"
 #define NESTED_WRITE "row written again before its trigger"
@@ -175,6 +173,8 @@ static const char *
 record_update(Shadow *shadow, TupleTableSlot *row, TupleTableSlot *former, bool *is_changed)
 {
 	const char *reason = continue_shadow(shadow, former);
+	JsonbPair	partial = json_pair(PARTIAL_KEY, (JsonbValue) {.type = jbvBool, .val.boolean = true});
+	bool	   *is_omitted;
 
 	if (reason)
 		return reason;
@@ -183,7 +183,8 @@ record_update(Shadow *shadow, TupleTableSlot *row, TupleTableSlot *former, bool 
 		return !TTS_EMPTY(shadow->stored) || store_shadow(shadow) ? NULL : CONCURRENT_WRITE;
 	if (!store_write(shadow, row, is_changed))
 		return CONCURRENT_WRITE;
-	send_state(shadow, texts_of_row(shadow->layout, row), NULL);
+	is_omitted = omitted_columns(shadow->layout, row, is_changed);
+	send_state(shadow, texts_without(shadow->layout, row, is_omitted), is_omitted ? &partial : NULL);
 	return NULL;
 }
 

@@ -17,6 +17,7 @@
 #include "utils/lsyscache.h"
 #include "utils/xid8.h"
 
+#include "partial.h"
 #include "shadow.h"
 #include "union.h"
 
@@ -232,13 +233,19 @@ make_first_shadow(Shadow *shadow, TupleTableSlot *row)
 Datum
 texts_of_row(Layout *layout, TupleTableSlot *row)
 {
+	return texts_without(layout, row, NULL);
+}
+
+Datum
+texts_without(Layout *layout, TupleTableSlot *row, const bool *is_omitted)
+{
 	JsonbPair  *pairs = palloc(layout->column_count * sizeof(JsonbPair));
 
 	for (int place = 0; place < layout->column_count; place++)
 	{
 		Column	   *column = &layout->columns[place];
 
-		pairs[place] = json_pair(column->name,
+		pairs[place] = json_pair(column->name, is_omitted && is_omitted[place] ? marker_of(column) :
 								 row->tts_isnull[column->index] ? JSON_NULL : json_string(text_of(column, row->tts_values[column->index])));
 	}
 	return build_object(pairs, layout->column_count);

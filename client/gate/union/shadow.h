@@ -51,6 +51,9 @@ extern Datum numeric_in_column(Column *column, TupleTableSlot *row);
 /* regent.to_texts_N.  Like all rows here, this one has all its values extracted. */
 extern Datum texts_of_row(Layout *layout, TupleTableSlot *row);
 
+/* The same with markers for the result of omitted_columns(). */
+extern Datum texts_without(Layout *layout, TupleTableSlot *row, const bool *is_omitted);
+
 /* regent.send_N for the state of a shadow, with one more pair or NULL. */
 extern void send_state(Shadow *shadow, Datum texts, JsonbPair *extra);
 
