@@ -9,6 +9,7 @@
  *	restored.c		a database that was restored from a backup
  *	start.c			a standby that was started without its agent
  *	commits.c		tells the agent whether clients' commits succeed
+ *	progress.c		WAL positions for the agent, without a query
  *	agent_wal.c		WAL without content: tests of the disk, and the rest of a file
  *	subscription.c	what an apply worker reports to its publisher
  *	link.c			a changed link of a union starts at once
@@ -124,6 +125,10 @@ extern void commits_startup(void);
 extern void commit_begins(void);
 extern void count_for_agent(Counted what);
 extern void commit_ends(XLogRecPtr end);
+
+/* ---------- progress.c ---------- */
+
+extern void define_progress(void);
 
 /* ---------- agent_wal.c ---------- */
 

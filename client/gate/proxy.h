@@ -158,6 +158,8 @@ extern bool terminate_session(uint64 id);
 extern bool is_proxy_role(void);
 extern Size sessions_size(void);
 extern void sessions_startup(void);
+extern const char *show_proxied(void);
+extern const char *show_draining(void);
 extern void define_sessions(void);
 
 /* ---------- outcomes.c ---------- */

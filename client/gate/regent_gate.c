@@ -175,6 +175,7 @@ _PG_init(void)
 							GUC_UNIT_BYTE | GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE, NULL, NULL, NULL);
 	ddl_hooks();
 	define_position();
+	define_progress();
 	define_tiers();
 	define_defaults();
 	define_sessions();

@@ -117,7 +117,7 @@ note_busy(bool is_busy)
 	pg_atomic_write_u32(&own_entry->activity, activity);
 }
 
-static const char *
+const char *
 show_proxied(void)
 {
 	static const char *const names[] = {"none", "idle", "busy"};
@@ -133,7 +133,7 @@ show_proxied(void)
 }
 
 /* Not a fourth value of regent.proxied, which older agents would take for "none". */
-static const char *
+const char *
 show_draining(void)
 {
 	uint64		now = boottime_ns();
