@@ -29,6 +29,7 @@
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
+#include "join.h"
 #include "union.h"
 
 #define OWNER_OF "regent_union.owner_of"
@@ -261,7 +262,9 @@ choose_wrapper(Oid oid)
 		wrapper = batch_function(NameStr(function->proname), function->pronargs, function->prorettype);
 	if (is_ours && !wrapper && function->prokind == PROKIND_FUNCTION)
 	{
-		if (function->prorettype != TRIGGEROID)
+		if (strcmp(NameStr(function->proname), "join_in_gate") == 0)
+			wrapper = join_in_gate;
+		else if (function->prorettype != TRIGGEROID)
 			wrapper = has_owner_clause(tuple) ? call_as_owner : applies_as_superuser(function) ? call_unguarded : call_as_caller;
 		else if (strncmp(NameStr(function->proname), "capture_", strlen("capture_")) == 0)
 			wrapper = has_owner_clause(tuple) ? capture_as_owner : capture;

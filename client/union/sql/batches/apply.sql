@@ -1,8 +1,20 @@
 -- How batches are applied: each in one transaction, and after all that its writer had applied.
 
--- Joins the states of one table by the cheapest of three ways that works. Only the last one needs a subtransaction for
--- each state. What cannot be joined goes into regent.waiting.
+-- Returns the states that are left to the SQL. The gate replaces this body: see join.c. The SET clause lets it see the call.
+create or replace function regent.join_in_gate(table_number int, states jsonb) returns jsonb language plpgsql set jit = off as $$
+begin
+    return states;
+end $$;
+
 create or replace function regent.apply_states(part regent.batch, states jsonb) returns void language plpgsql as $$
+begin
+    states := regent.join_in_gate(part.table_number, states);
+    if states <> '[]' then perform regent.apply_in_sql(part, states); end if;
+end $$;
+
+-- Joins the states of one table in one subtransaction, and after an error in one for each state.
+-- What cannot be joined goes into regent.waiting.
+create or replace function regent.apply_in_sql(part regent.batch, states jsonb) returns void language plpgsql as $$
 declare
     outcome text;
     error text;

@@ -21,7 +21,8 @@ declare
 begin
     execute regent.fill(concat(case when is_new then regent.shadow_template() end, regent.row_template(), case
         when shared.is_keyless then regent.keyless_template()
-        else regent.table_template() || regent.replace_template() || regent.checked_template() end), fillings);
+        else regent.table_template() || regent.replace_template() || regent.checked_template() end,
+        case when fillings ->> 'parents' is not null then regent.parents_template() end), fillings);
     perform regent.omit_statistics(('regent.shadow_' || shared.number)::regclass);
     -- Default privileges may have let others put triggers on the shadow.
     if is_new and regent.owner_clause(shared) is not null then

@@ -140,3 +140,15 @@ create or replace function regent.parent_statements(shared regent.shared, fields
     ) as parts, format('has_table_privilege(to_regclass(''regent.shadow_%s''), ''update'')', parent.number) as may_read
     where cardinality(referring) = jsonb_array_length(reference -> 'parts')
 $$;
+
+-- The same statements for the gate, which calls this after it has written a row.
+create or replace function regent.parents_template() returns text language sql immutable as $function$ select $template$
+create or replace function regent.find_parents_{{n}}(merged {{table}}, present {{table}}, has_row boolean) returns void
+language plpgsql {{as_owner}} as {{quote}}
+#variable_conflict use_variable
+declare
+    is_alive constant boolean := true;
+begin
+    {{parents}}
+end {{quote}};
+$template$ $function$;

@@ -1,0 +1,262 @@
+/*
+ * join.c - joins the states of one part, with the rights that regent.join_N has.
+ *
+ * The states keep their order: an unusual one goes to regent.join_N on the spot.
+ * After any error, such as a locked row or a violated constraint, all of them are
+ * rolled back and left to regent.apply_in_sql, which finds the one that has to wait.
+ */
+#include "postgres.h"
+
+#include "access/table.h"
+#include "access/xact.h"
+#include "commands/sequence.h"
+#include "miscadmin.h"
+#include "utils/acl.h"
+#include "utils/guc.h"
+#include "utils/memutils.h"
+#include "utils/resowner.h"
+#include "utils/snapmgr.h"
+
+#include "fallbacks.h"
+#include "join.h"
+#include "joining.h"
+#include "union.h"
+
+/* As in regent.join_all. */
+#define LOCK_TIMEOUT_MS "5"
+#define ROW_PRIVILEGES (ACL_SELECT | ACL_INSERT | ACL_UPDATE | ACL_DELETE)
+
+typedef struct Part
+{
+	int			table_number;
+	JsonbContainer *states;
+	int			count;
+	Layout	   *layout;
+	Relation	table;
+	JsonbValue *waiting;		/* the states that regent.join_N could not join yet */
+	int			waiting_count;
+} Part;
+
+static bool
+has_earlier_version(Part *part)
+{
+	for (int place = 0; part->layout->version != 0 && place < part->count; place++)
+	{
+		JsonbValue *version = state_field(state_container(getIthJsonbValueFromContainer(part->states, place), JB_FOBJECT), "s");
+
+		if (!version || state_integer(version) != part->layout->version)
+			return true;
+	}
+	return false;
+}
+
+/* Why the whole part is left to the SQL, or NULL. */
+static const char *
+obstacle_of(Part *part)
+{
+	Layout	   *layout = part->layout;
+
+	if (layout->is_keyless)
+		return "table without a key";
+	if (layout->has_claims)
+		return "unique rule first";
+	if (layout->has_user_cast)
+		return "user-defined cast";
+	if (has_replica_actions(part->table))
+		return "replica trigger or rule";
+	if (layout->applies_as_owner && pg_class_aclmask(layout->table, layout->owner, ROW_PRIVILEGES, ACLMASK_ALL) != ROW_PRIVILEGES)
+		return "owner lacks a privilege";
+	return has_earlier_version(part) ? "written before a schema change" : NULL;
+}
+
+/* Returns whether it has needed no SQL. */
+static bool
+join_one(Part *part, Target *target, JsonbValue *state)
+{
+	const char *reason = join_row(target, state_container(state, JB_FOBJECT));
+	char	   *outcome;
+
+	if (!reason)
+		return true;
+	outcome = call_join(target, state);
+	if (strcmp(outcome, "joined") != 0 && strcmp(outcome, "known") != 0)
+		part->waiting[part->waiting_count++] = *state;
+	return fall_back(STEP_JOIN, reason);
+}
+
+static void
+advance(Layout *layout, const char *prefix, int count)
+{
+	Oid			sequence = count > 0 ? numbered_relation(layout, prefix) : InvalidOid;
+
+	while (count-- > 0)
+		nextval_internal(sequence, false);
+}
+
+static Datum
+join_each(PG_FUNCTION_ARGS)
+{
+	Part	   *part = (Part *) PG_GETARG_POINTER(0);
+	EState	   *executor = CreateExecutorState();
+	MemoryContext outer = MemoryContextSwitchTo(executor->es_query_cxt);
+	MemoryContext row_memory = AllocSetContextCreate(CurrentMemoryContext, "regent state", ALLOCSET_DEFAULT_SIZES);
+	Target	   *target = open_target(part->layout, part->table, executor);
+	int			handled = 0;
+
+	make_readers(target);
+	for (int place = 0; place < part->count; place++)
+	{
+		CHECK_FOR_INTERRUPTS();
+		MemoryContextSwitchTo(row_memory);
+		CommandCounterIncrement();
+		PushActiveSnapshot(GetTransactionSnapshot());
+		executor->es_snapshot = GetActiveSnapshot();
+		handled += join_one(part, target, getIthJsonbValueFromContainer(part->states, place));
+		PopActiveSnapshot();
+		MemoryContextSwitchTo(executor->es_query_cxt);
+		ResetPerTupleExprContext(executor);
+		MemoryContextReset(row_memory);
+	}
+	CommandCounterIncrement();
+	executor->es_snapshot = GetActiveSnapshot();
+	close_target(target);
+	advance(part->layout, "joined", target->joined_count);
+	advance(part->layout, "conflicts", target->concurrent_count);
+	count_handled(STEP_JOIN, handled);
+	MemoryContextSwitchTo(outer);
+	FreeExecutorState(executor);
+	PG_RETURN_VOID();
+}
+
+/* As call_as_owner() and call_unguarded() in rights.c.  After an error, the rollback restores the role. */
+static void
+join_with_rights(Part *part)
+{
+	LOCAL_FCINFO(call, 1);
+	Oid			caller;
+	int			context;
+
+	InitFunctionCallInfoData(*call, NULL, 1, InvalidOid, NULL, NULL);
+	call->args[0] = (NullableDatum) {PointerGetDatum(part), false};
+	GetUserIdAndSecContext(&caller, &context);
+	if (part->layout->applies_as_owner)
+		SetUserIdAndSecContext(part->table->rd_rel->relowner, context | RESTRICTED_ROLE | SECURITY_NOFORCE_RLS);
+	call_with_guard(GUARD_OFF, join_each, call);
+	SetUserIdAndSecContext(caller, context);
+}
+
+static const char *
+join_part(Part *part)
+{
+	int			level = use_safe_path();
+	const char *obstacle = "table has no current layout";
+
+	set_config_option("lock_timeout", LOCK_TIMEOUT_MS, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+	part->layout = layout_of_number(part->table_number, RowExclusiveLock);
+	if (part->layout)
+	{
+		part->table = table_open(part->layout->table, NoLock);
+		obstacle = obstacle_of(part);
+		if (!obstacle)
+			join_with_rights(part);
+		table_close(part->table, NoLock);
+	}
+	AtEOXact_GUC(false, level);
+	return obstacle;
+}
+
+static const char *
+reason_of(int code)
+{
+	if (code == ERRCODE_LOCK_NOT_AVAILABLE || code == ERRCODE_T_R_DEADLOCK_DETECTED)
+		return "locked row";
+	return ERRCODE_TO_CATEGORY(code) == ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION ? "violated constraint" : "error";
+}
+
+/* Returns NULL, or why nothing was joined. */
+static const char *
+try_part(Part *part)
+{
+	MemoryContext memory = CurrentMemoryContext;
+	ResourceOwner owner = CurrentResourceOwner;
+	const char *volatile obstacle = NULL;
+	ErrorData  *volatile error = NULL;
+
+	BeginInternalSubTransaction(NULL);
+	MemoryContextSwitchTo(memory);
+	PG_TRY();
+	{
+		obstacle = join_part(part);
+		ReleaseCurrentSubTransaction();
+	}
+	PG_CATCH();
+	{
+		MemoryContextSwitchTo(memory);
+		error = CopyErrorData();
+		FlushErrorState();
+		RollbackAndReleaseCurrentSubTransaction();
+	}
+	PG_END_TRY();
+	MemoryContextSwitchTo(memory);
+	CurrentResourceOwner = owner;
+	if (!error)
+		return obstacle;
+	if (error->sqlerrcode == ERRCODE_QUERY_CANCELED)
+		ReThrowError(error);
+	elog(DEBUG1, "states of table %d are joined in SQL: %s", part->table_number, error->message);
+	return reason_of(error->sqlerrcode);
+}
+
+Jsonb *
+join_states(int table_number, JsonbValue *states)
+{
+	Part		part = {.table_number = table_number};
+	MemoryContext outer = CurrentMemoryContext;
+	MemoryContext memory;
+	const char *obstacle;
+	Jsonb	   *rest = NULL;
+
+	if (!fast_paths || states->type != jbvBinary || !JsonContainerIsArray(states->val.binary.data))
+		return JsonbValueToJsonb(states);
+	part.states = states->val.binary.data;
+	part.count = JsonContainerSize(part.states);
+	if (part.count == 0)
+		return NULL;
+	memory = AllocSetContextCreate(outer, "regent part", ALLOCSET_DEFAULT_SIZES);
+	MemoryContextSwitchTo(memory);
+	part.waiting = palloc(part.count * sizeof(JsonbValue));
+	if (SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA && !XactReadOnly && superuser())
+		obstacle = try_part(&part);
+	else
+		obstacle = "not the applier's session";
+	MemoryContextSwitchTo(outer);
+	if (obstacle)
+	{
+		count_fallbacks(STEP_JOIN, obstacle, part.count);
+		rest = JsonbValueToJsonb(states);
+	}
+	else if (part.waiting_count > 0)
+		rest = DatumGetJsonbP(build_array(part.waiting, part.waiting_count));
+	MemoryContextDelete(memory);
+	return rest;
+}
+
+static Datum
+join_arguments(PG_FUNCTION_ARGS)
+{
+	JsonbValue	states = json_container(PG_GETARG_DATUM(1));
+	Jsonb	   *rest = join_states(PG_GETARG_INT32(0), &states);
+
+	return rest ? JsonbPGetDatum(rest) : build_array(NULL, 0);
+}
+
+Datum
+join_in_gate(PG_FUNCTION_ARGS)
+{
+	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
+	{
+		fcinfo->isnull = PG_ARGISNULL(1);
+		return PG_GETARG_DATUM(1);
+	}
+	return call_with_guard(GUARD_FUNCTIONS, join_arguments, fcinfo);
+}

@@ -1,0 +1,256 @@
+/*
+ * join_table.c - finds and writes the rows of a shared table, as an apply worker does.
+ *
+ * The executor computes generated columns, checks constraints, maintains indexes and
+ * queues the row triggers.  Those fire at the end of the part, as after one statement.
+ */
+#include "postgres.h"
+
+#include "access/table.h"
+#include "access/tableam.h"
+#include "access/xact.h"
+#include "commands/trigger.h"
+#include "executor/execPartition.h"
+#include "nodes/makefuncs.h"
+#include "parser/parse_relation.h"
+#include "rewrite/rewriteDefine.h"
+#include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
+#include "utils/rel.h"
+
+#include "joining.h"
+
+/* The table, or one of its partitions. */
+typedef struct Leaf
+{
+	ResultRelInfo *result;
+	Layout	   *layout;
+	KeyIndex   *key;
+	TupleTableSlot *found;
+	TupleTableSlot *written;
+} Leaf;
+
+typedef struct Writing
+{
+	ResultRelInfo *root;
+	List	   *leaves;
+	Leaf	   *leaf;			/* that of the latest key */
+	bool		has_row;
+	/* Only for a partitioned table. */
+	PartitionTupleRouting *routing;
+	ModifyTableState *statement;
+	TupleTableSlot *routed;
+} Writing;
+
+static bool
+fires_on_replica(Trigger *trigger)
+{
+	return trigger->tgenabled == TRIGGER_FIRES_ALWAYS || trigger->tgenabled == TRIGGER_FIRES_ON_REPLICA;
+}
+
+/* Whether a write would run more than the checks of regent.link_table.  Such code can tell statements apart. */
+bool
+has_replica_actions(Relation relation)
+{
+	for (int place = 0; relation->trigdesc && place < relation->trigdesc->numtriggers; place++)
+	{
+		Trigger    *trigger = &relation->trigdesc->triggers[place];
+
+		if (fires_on_replica(trigger) && trigger->tgfoid != F_UNIQUE_KEY_RECHECK && strcmp(trigger->tgname, "regent_foreign_keys") != 0)
+			return true;
+	}
+	for (int place = 0; relation->rd_rules && place < relation->rd_rules->numLocks; place++)
+		if (relation->rd_rules->rules[place]->enabled == RULE_FIRES_ALWAYS || relation->rd_rules->rules[place]->enabled == RULE_FIRES_ON_REPLICA)
+			return true;
+	return false;
+}
+
+/* At the commit, a violation could no longer be traced to its state. */
+static void
+make_immediate(Relation relation, Oid constraint)
+{
+	ConstraintsSetStmt *statement = makeNode(ConstraintsSetStmt);
+
+	statement->constraints = list_make1(makeRangeVar(get_namespace_name(RelationGetNamespace(relation)), get_constraint_name(constraint), -1));
+	AfterTriggerSetState(statement);
+}
+
+static void
+prepare_triggers(ResultRelInfo *result)
+{
+	TriggerDesc *triggers = result->ri_TrigDesc;
+
+	if (!triggers)
+		return;
+	/* None of them fires on a replica, but each would lock the row again.  The executor has its own copy of these. */
+	triggers->trig_insert_before_row = triggers->trig_update_before_row = triggers->trig_delete_before_row = false;
+	for (Trigger *trigger = triggers->triggers; trigger < triggers->triggers + triggers->numtriggers; trigger++)
+		if (trigger->tgfoid == F_UNIQUE_KEY_RECHECK)
+			make_immediate(result->ri_RelationDesc, trigger->tgconstraint);
+}
+
+static Leaf *
+open_leaf(Target *target, ResultRelInfo *result)
+{
+	MemoryContext outer = MemoryContextSwitchTo(target->executor->es_query_cxt);
+	Relation	relation = result->ri_RelationDesc;
+	Layout	   *layout = relation == target->table ? target->layout : layout_of(relation);
+	Leaf	   *leaf = palloc(sizeof(Leaf));
+
+	leaf->key = layout ? table_key(layout, relation) : NULL;
+	if (!leaf->key || layout->column_count != target->layout->column_count || has_replica_actions(relation))
+		elog(ERROR, "table %s can only be written by statements", RelationGetRelationName(relation));
+	prepare_triggers(result);
+	leaf->result = result;
+	leaf->layout = layout;
+	leaf->found = table_slot_create(relation, &target->executor->es_tupleTable);
+	leaf->written = ExecInitExtraTupleSlot(target->executor, relation->rd_att, &TTSOpsVirtual);
+	target->writing->leaves = lappend(target->writing->leaves, leaf);
+	MemoryContextSwitchTo(outer);
+	return leaf;
+}
+
+/* It names no updated column, so that all generated ones are computed. */
+static void
+set_range_table(EState *executor, Relation table)
+{
+	RangeTblEntry *entry = makeNode(RangeTblEntry);
+#if PG_VERSION_NUM >= 160000
+	List	   *permissions = NIL;
+#endif
+
+	entry->rtekind = RTE_RELATION;
+	entry->relid = RelationGetRelid(table);
+	entry->relkind = table->rd_rel->relkind;
+	entry->rellockmode = RowExclusiveLock;
+#if PG_VERSION_NUM >= 180000
+	addRTEPermissionInfo(&permissions, entry);
+	ExecInitRangeTable(executor, list_make1(entry), permissions, bms_make_singleton(1));
+#elif PG_VERSION_NUM >= 160000
+	addRTEPermissionInfo(&permissions, entry);
+	ExecInitRangeTable(executor, list_make1(entry), permissions);
+#else
+	/* PostgreSQL 15.0 and 15.1 compute only these. */
+	for (int index = 0; index < table->rd_att->natts; index++)
+		if (TupleDescAttr(table->rd_att, index)->attgenerated)
+			entry->extraUpdatedCols = bms_add_member(entry->extraUpdatedCols, index + 1 - FirstLowInvalidHeapAttributeNumber);
+	ExecInitRangeTable(executor, list_make1(entry));
+#endif
+}
+
+/* `place` is that in the range table, or 0. */
+ResultRelInfo *
+open_result(EState *executor, Relation relation, Index place)
+{
+	MemoryContext outer = MemoryContextSwitchTo(executor->es_query_cxt);
+	ResultRelInfo *result = makeNode(ResultRelInfo);
+
+	InitResultRelInfo(result, relation, place, NULL, 0);
+	if (relation->rd_rel->relkind == RELKIND_RELATION)
+		ExecOpenIndices(result, false);
+	executor->es_opened_result_relations = lappend(executor->es_opened_result_relations, result);
+	MemoryContextSwitchTo(outer);
+	return result;
+}
+
+Target *
+open_target(Layout *layout, Relation table, EState *executor)
+{
+	Target	   *target = palloc(sizeof(Target));
+	Writing    *writing = palloc0(sizeof(Writing));
+
+	*target = (Target) {.layout = layout, .executor = executor, .table = table, .writing = writing};
+	target->shadows = table_open(layout->shadow, RowExclusiveLock);
+	target->shadow = table_slot_create(target->shadows, &executor->es_tupleTable);
+	set_range_table(executor, table);
+	writing->root = open_result(executor, table, 1);
+	if (table->rd_rel->relkind == RELKIND_PARTITIONED_TABLE)
+	{
+		writing->statement = makeNode(ModifyTableState);
+		writing->statement->ps.state = executor;
+		writing->statement->operation = CMD_INSERT;
+		writing->statement->resultRelInfo = writing->statement->rootResultRelInfo = writing->root;
+		writing->routing = ExecSetupPartitionTupleRouting(executor, table);
+		writing->routed = ExecInitNullTupleSlot(executor, table->rd_att, &TTSOpsVirtual);
+	}
+	else
+		writing->leaf = open_leaf(target, writing->root);
+	AfterTriggerBeginQuery();
+	return target;
+}
+
+void
+close_target(Target *target)
+{
+	AfterTriggerEndQuery(target->executor);
+	ExecResetTupleTable(target->executor->es_tupleTable, false);
+	if (target->writing->routing)
+		ExecCleanupTupleRouting(target->writing->statement, target->writing->routing);
+	ExecCloseResultRelations(target->executor);
+	if (target->conflicts)
+		table_close(target->conflicts->ri_RelationDesc, NoLock);
+	table_close(target->shadows, NoLock);
+}
+
+/* A unique key has all columns by which its table is partitioned, so a join never moves a row. */
+static Leaf *
+partition_of(Target *target, Datum *key)
+{
+	Writing    *writing = target->writing;
+	ResultRelInfo *result;
+	ListCell   *cell;
+
+	for (int place = 0; place < target->layout->key_count; place++)
+	{
+		writing->routed->tts_values[target->layout->columns[place].index] = key[place];
+		writing->routed->tts_isnull[target->layout->columns[place].index] = false;
+	}
+	result = ExecFindPartition(writing->statement, writing->root, writing->routing, writing->routed, target->executor);
+	foreach(cell, writing->leaves)
+		if (((Leaf *) lfirst(cell))->result == result)
+			return lfirst(cell);
+	return open_leaf(target, result);
+}
+
+Row
+lock_row(Target *target, Datum *key)
+{
+	Writing    *writing = target->writing;
+	Leaf	   *leaf = writing->routing ? partition_of(target, key) : writing->leaf;
+	Row			row;
+
+	/* Each filled slot pins a buffer. */
+	if (writing->leaf)
+		ExecClearTuple(writing->leaf->found);
+	writing->leaf = leaf;
+	writing->has_row = lock_by_key(leaf->result->ri_RelationDesc, leaf->key, key, LockTupleNoKeyExclusive, leaf->found);
+	if (!writing->has_row)
+		return NULL;
+	slot_getallattrs(leaf->found);
+	row = palloc(leaf->layout->column_count * sizeof(NullableDatum));
+	for (int column = 0; column < leaf->layout->column_count; column++)
+		row[column].value = slot_getattr(leaf->found, leaf->layout->columns[column].index + 1, &row[column].isnull);
+	return row;
+}
+
+void
+change_row(Target *target, Row row)
+{
+	Leaf	   *leaf = target->writing->leaf;
+
+	if (!row)
+	{
+		ExecSimpleRelationDelete(leaf->result, target->executor, NULL, leaf->found);
+		return;
+	}
+	ExecStoreAllNullTuple(leaf->written);
+	for (int column = 0; column < leaf->layout->column_count; column++)
+	{
+		leaf->written->tts_values[leaf->layout->columns[column].index] = row[column].value;
+		leaf->written->tts_isnull[leaf->layout->columns[column].index] = row[column].isnull;
+	}
+	if (target->writing->has_row)
+		ExecSimpleRelationUpdate(leaf->result, target->executor, NULL, leaf->found, leaf->written);
+	else
+		ExecSimpleRelationInsert(leaf->result, target->executor, leaf->written);
+}
