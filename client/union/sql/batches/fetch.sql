@@ -1,5 +1,5 @@
 -- How a region gets the batches that it lacks. Any message may be lost: each acknowledgement repeats the open request,
--- and names the last request that was served.
+-- and names the request that was served for as long as that is repeated.
 
 -- For an apply worker, which only stores. It takes no lock that a client or another link could hold.
 create or replace function regent.store(message regent.journal) returns void language plpgsql as $$
@@ -109,16 +109,15 @@ begin
                     and (request is null or regent.is_recent(requested_at))));
 end $$;
 
-create or replace function regent.acknowledge(link regent.told, peer regent.neighbor, pruned jsonb) returns void language plpgsql as $$
+-- `extras` is {recipient: the fields that only it gets}. Usually there are none, and one message serves all regions.
+create or replace function regent.acknowledge(extras jsonb, routes jsonb, heads jsonb) returns void language plpgsql as $$
 begin
+    if extras = (select jsonb_object_agg(region, jsonb '{}') from regent.sent) then extras := '{"0": {}}'; end if;
     insert into regent.journal (sender, recipient, format, kind, writer, content)
-    select regent.region(), link.region, 2, 'acknowledgement', regent.writer(), report || jsonb_build_object(
-        'request', link.request, 'served', link.served, 'pruned', pruned, 'routes', link.routes, 'relayed', regent.reports_for(peer, link.routes),
+    select regent.region(), key::smallint, 2, 'acknowledgement', regent.writer(), report || value || jsonb_build_object('routes', routes,
         'hears', array(select region from regent.neighbor where regent.is_recent(arrived_at)),
-        'stalled', array(select writer from regent.heads(report -> 'applied') where not regent.is_recent(stored_at)))
-    from regent.own_report() as report;
-    insert into regent.told values (link.region, now(), link.request, link.requested_at, link.served, link.routes)
-    on conflict (region) do update set (told_at, request, requested_at, served, routes) = (now(), link.request, link.requested_at, link.served, link.routes);
+        'stalled', array(select writer from jsonb_to_recordset(heads) as head (writer text, stored_at timestamptz) where not regent.is_recent(stored_at)))
+    from regent.own_report() as report, jsonb_each(extras);
 end $$;
 
 -- Serves requests, makes new ones, and acknowledges. Returns whether batches are being fetched.
@@ -127,6 +126,10 @@ declare
     progress jsonb := regent.progress();
     chosen jsonb := regent.routes();
     heads jsonb := (select jsonb_agg(head) from regent.heads(progress) as head);
+    -- regent.told is written each second, so it keeps only this of the routes.
+    routes_hash jsonb := to_jsonb(jsonb_hash_extended(chosen, 0));
+    is_due boolean := exists (select from regent.sent left join regent.told using (region) where (told_at between now() - interval '0.9 s' and now()) is not true);
+    extras jsonb := '{}';
     link regent.told;
     peer regent.neighbor;
     pruned jsonb;
@@ -140,8 +143,7 @@ begin
         select * into peer from regent.neighbor where region = link.region;
         peer.region := link.region;
         pruned := null;
-        has_news := link.routes is distinct from chosen;
-        link.routes := chosen;
+        has_news := link.routes is distinct from routes_hash;
         if peer.acknowledgement -> 'request' ->> 'id' <> coalesce(link.served, '') then
             pruned := regent.serve(link.region, peer.acknowledgement -> 'request' -> 'ranges', progress);
             link.served := peer.acknowledgement -> 'request' ->> 'id';
@@ -160,9 +162,14 @@ begin
         is_waiting := link.request is not null and regent.is_recent(link.requested_at);
         is_fetching := is_fetching or has_news or is_waiting;
         -- After a failover, the first request is often written before its slot exists.
-        continue when not has_news and link.told_at between now() - case when is_waiting then interval '0.2 s' else '0.9 s' end and now();
-        perform regent.acknowledge(link, peer, pruned);
+        continue when not (is_due or has_news or is_waiting and link.told_at < now() - interval '0.2 s');
+        extras := extras || jsonb_build_object(link.region, jsonb_strip_nulls(jsonb_build_object(
+            'request', link.request, 'pruned', pruned, 'relayed', regent.reports_for(peer, chosen),
+            'served', case when peer.acknowledgement -> 'request' ? 'id' then link.served end)));
+        insert into regent.told values (link.region, now(), link.request, link.requested_at, link.served, routes_hash)
+        on conflict (region) do update set (told_at, request, requested_at, served, routes) = (now(), link.request, link.requested_at, link.served, routes_hash);
     end loop;
+    if extras <> '{}' then perform regent.acknowledge(extras, chosen, heads); end if;
     return is_fetching;
 end $$;
 

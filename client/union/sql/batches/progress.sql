@@ -1,8 +1,9 @@
 -- How far a region has come, and how clients wait for that.
 
-create or replace function regent.has_batches() returns boolean language sql stable as $$
-    select format >= 2 from regent.membership
-$$;
+create or replace function regent.has_batches() returns boolean language plpgsql stable as $$
+begin
+    return (select format >= 2 from regent.membership);
+end $$;
 
 -- {writer: its highest batch that is applied here}, with one index lookup for each writer.
 create or replace function regent.progress() returns jsonb language plpgsql stable as $$

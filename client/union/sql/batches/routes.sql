@@ -67,6 +67,9 @@ select region, acknowledgement ->> 'writer' as writer, arrived_at, acknowledgeme
 -- {region: report} of the regions that this one reaches, and that a neighbor does not hear itself.
 create or replace function regent.reports_for(peer regent.neighbor, routes jsonb) returns jsonb language plpgsql stable as $$
 begin
+    if not exists (select from jsonb_object_keys(routes - peer.region::text) as other where not peer.acknowledgement -> 'hears' @> other::jsonb) then
+        return null;
+    end if;
     return (
         select jsonb_object_agg(region, acknowledgement - '{relayed,routes,hears,stalled,request,served,pruned}'::text[]) from regent.acknowledgements
         where region <> peer.region and routes ? region::text and not peer.acknowledgement -> 'hears' @> to_jsonb(region) and acknowledgement is not null);

@@ -118,3 +118,4 @@ drop function if exists regent.next_sample(), regent.database_report();
 
 drop function if exists regent.link_table, regent.lock_all;
 create index on regent.shared (name);
+drop function if exists regent.acknowledge(regent.told, regent.neighbor, jsonb);
