@@ -17,6 +17,7 @@
 
 #include "batches.h"
 #include "fallbacks.h"
+#include "join.h"
 #include "union.h"
 
 #if PG_VERSION_NUM >= 150000
@@ -135,7 +136,7 @@ as_argument(Part *part)
 static void
 apply_states(Part part, JsonbValue *states)
 {
-	Jsonb	   *rest = JsonbValueToJsonb(states);
+	Jsonb	   *rest = join_states(DatumGetInt32(part.values[BATCH_TABLE]), states);
 	Datum		arguments[2];
 
 	if (!rest)
@@ -144,7 +145,7 @@ apply_states(Part part, JsonbValue *states)
 	arguments[0] = as_argument(&part);
 	arguments[1] = JsonbPGetDatum(rest);
 	arguments[1] = call_sql("translate_states", 2, arguments);
-	call_sql("apply_states", 2, arguments);
+	call_sql("apply_in_sql", 2, arguments);
 }
 
 static void
