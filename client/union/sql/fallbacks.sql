@@ -3,13 +3,13 @@
 -- `recent` covers this minute and the one before. The view is empty on the gate of 1.0.0.
 create or replace view regent.code_paths as
 select
-    step,
-    total,
-    recent,
-    nullif(reason, '') as fallback_reason
+    counted.step,
+    counted.total,
+    counted.recent,
+    nullif(counted.reason, '') as fallback_reason
 from
     jsonb_to_recordset(nullif(current_setting('regent.union_work', true), '')::jsonb)
-    as counted (step text, reason text, total bigint, recent bigint);
+        as counted (step text, reason text, total bigint, recent bigint);
 
 -- For the status. Below 5,000 in one or two minutes, SQL is fast enough.
 create or replace function regent.fallback_problems() returns setof text language plpgsql as $$
