@@ -16,6 +16,7 @@
 #include "utils/typcache.h"
 
 #include "joining.h"
+#include "partial.h"
 
 #define OLD_FORM "written by an earlier release"
 
@@ -70,8 +71,6 @@ read_state(RowJoin *join)
 
 	if (!overwrites)
 		return OLD_FORM;
-	if (state_field(join->state, "u"))
-		return "omitted value";
 	expect_of_state(generation == (int32) generation);
 	join->texts = state_container(state_field(join->state, "row"), JB_FOBJECT);
 	join->theirs = blank_history(join->layout);
@@ -444,6 +443,28 @@ find_row(RowJoin *join)
 		assume_first_shadow(join);
 }
 
+/* As regent.filled, but the stored values are neither read nor written again.  Returns false if the row lacks one. */
+static bool
+take_omitted_values(RowJoin *join)
+{
+	if (!join->present || join->theirs.generation != join->ours.generation)
+		return false;
+	for (int index = 0; index < join->layout->column_count; index++)
+	{
+		Column	   *column = &join->layout->columns[index];
+		int			place = marked_place(state_field(join->texts, column->name));
+
+		if (place < 0)
+			continue;
+		if (column->merging != STAMPED || place != column->place || join->theirs.stamps[place] > join->ours.stamps[place])
+			return false;
+		join->theirs.stamps[place] = join->ours.stamps[place];
+		join->incoming[index] = join->present[index];
+		join->is_read[index] = true;
+	}
+	return true;
+}
+
 const char *
 join_row(Target *target, JsonbContainer *state)
 {
@@ -455,8 +476,10 @@ join_row(Target *target, JsonbContainer *state)
 		return reason;
 	join.incoming = palloc(layout->column_count * sizeof(NullableDatum));
 	join.is_read = palloc0(layout->column_count);
-	check_domains(&join);
 	find_row(&join);
+	if (state_field(state, PARTIAL_KEY) && !take_omitted_values(&join))
+		return "omitted value is not in the row";
+	check_domains(&join);
 	if (!join.present && !join.has_shadow)
 		return join_new_row(&join);
 	if (join.has_shadow && slot_attisnull(target->shadow, layout->key_count + LAST + 1) != (join.present != NULL))

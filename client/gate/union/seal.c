@@ -24,6 +24,7 @@
 #include "batches.h"
 #include "fallbacks.h"
 #include "json.h"
+#include "partial.h"
 #include "parts.h"
 #include "union.h"
 
@@ -343,6 +344,7 @@ supersede(Sealer *sealer)
 	int64		write_count = 0;
 	int64		added = 0;
 	Entry	   *next;
+	Jsonb	   *dropped = NULL;
 
 	tuplesort_performsort(sealer->by_row);
 	for (Entry *entry = next_entry(sealer->by_row); entry; entry = next)
@@ -351,6 +353,12 @@ supersede(Sealer *sealer)
 
 		next = next_entry(sealer->by_row);
 		MemoryContextSwitchTo(sealer->entry_memory);
+		if (dropped)
+		{
+			state = with_earlier_values(dropped, state);
+			pfree(dropped);
+			dropped = NULL;
+		}
 		write_count++;
 		added += member_of(&state->root, "d") ? -1 : 1;
 		if (!is_same_row(entry, next))
@@ -361,6 +369,8 @@ supersede(Sealer *sealer)
 			write_count = 0;
 			added = 0;
 		}
+		else if (member_of(&content_of(next)->root, PARTIAL_KEY))
+			dropped = memcpy(MemoryContextAlloc(sealer->memory, VARSIZE(state)), state, VARSIZE(state));
 		MemoryContextSwitchTo(sealer->memory);
 		MemoryContextReset(sealer->entry_memory);
 		pfree(entry);

@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 const TABLES: &str = "
 create table team (id int primary key, code int not null unique, boss int);
 create table person (id int primary key, name int not null, is_active bool not null default true, low int default 0, high int default 9,
-    team int references team (code) on update cascade on delete set null, check (low < high));
+    team int references team (code) on update cascade on delete set null, check (low < high),
+    story text default repeat(md5(random()::text), 70));
 create unique index on person ((name % 7)) where is_active;
 alter table team add foreign key (boss) references person;
 create table booking (id int primary key, person int not null references person on delete cascade, span int4range, exclude using gist (span with &&) deferrable);
@@ -24,6 +25,10 @@ const ORPHANS: &str =
     + (select count(*) from person p where p.team not in (select code from team) and p.team is not null)
     + (select count(*) from visit v where v.person not in (select id from person) and v.person is not null)
     + (select count(*) from booking b where b.person not in (select id from person))";
+/// Most updates leave this large value out of their states.
+const MISSING_STORIES: &str = "select count(*) from (select story from person union all
+    select rejected_row ->> 'story' from regent.rejected_writes where table_name = 'public.person') as stories
+    where length(story) is distinct from 32 * 70";
 
 fn random_write(random: &mut StdRng, id: u32) -> String {
     let value = random.random_range(0..9);
@@ -36,7 +41,7 @@ fn random_write(random: &mut StdRng, id: u32) -> String {
         5 | 6 => format!("insert into booking values ({id}, {person}, int4range({value}, {value} + 2))"),
         7 => format!("update person set name = {value}, team = {code} where id = {person}"),
         8 => format!("update person set is_active = not is_active where id = {person}"),
-        9 => format!("update person set low = {value} where high > {value}"),
+        9 => format!("update person set low = {value}, story = default where high > {value}"),
         10 => format!("update person set high = {value} where low < {value}"),
         11 => "update team set code = code + 100; update team set code = 108 - code".to_owned(),
         12 => format!("update team set boss = {person} where id = {team}"),
@@ -86,6 +91,7 @@ async fn all_regions_end_with_the_rows_of_home_and_no_insert_vanishes_unrecorded
         regions.heal().await;
         assert_eq!(regions.differences().await, [""; 0], "seed {seed}");
         assert_eq!(regions.sql(1, ORPHANS).await, "0", "seed {seed}");
+        assert_eq!(regions.sql(3, MISSING_STORIES).await, "0", "seed {seed}");
         let recorded = ids(&regions, 3, RECORDED).await;
         assert!(!recorded.is_empty(), "seed {seed} has no conflict");
         assert_eq!(&(&expected - &recorded) - &ids(&regions, 3, IDS).await, BTreeSet::new(), "seed {seed}");
