@@ -332,6 +332,7 @@ union_hooks(void)
 {
 	guard_hooks();
 	copies_hook();
+	plans_hook();
 	bells_hook();
 	CacheRegisterSyscacheCallback(PROCOID, forget_wrappers, 0);
 	prev_needs_hook = needs_fmgr_hook;

@@ -13,6 +13,8 @@
  *	positions.c	sees without SQL that no sequence has to move
  *	fallbacks.c	counts what C handles, and what it leaves to SQL
  *	batches.h	lists the files that seal, store and apply batches
+ *	join.c	joins the usual arriving states without PL/pgSQL; joining.h lists its files
+ *	plans.c	keeps lookups on the index of their key
  *	numbers.c	keeps sequences on the numbers of this region
  *
  * The schema "regent" has no function in C.  The gate steps in when one of its
@@ -82,6 +84,7 @@ typedef enum Guard
 
 extern void guard_hooks(void);
 extern void copies_hook(void);
+extern void plans_hook(void);
 extern Datum call_with_guard(Guard guard, PGFunction function, FunctionCallInfo fcinfo);
 
 /* Whether a caller has chosen a guard, even GUARD_OFF, for the present role. */

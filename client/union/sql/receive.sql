@@ -1,14 +1,22 @@
 -- What happens to the rows that arrive in the journal.
 
+-- A binary search in these sorted numbers.
+create or replace function regent.join_branches(numbers int[]) returns text language plpgsql stable as $$
+declare
+    half int := cardinality(numbers) / 2;
+begin
+    if half > 0 then
+        return format('if table_number <= %s then %s else %s end if;',
+            numbers[half], regent.join_branches(numbers[:half]), regent.join_branches(numbers[half + 1:]));
+    end if;
+    return case when numbers <> '{}' then format('if table_number = %1$s then return regent.join_%1$s(state); end if;', numbers[1]) end;
+end $$;
+
 -- Makes regent.join_state, which calls the join of a shared table. A dynamic statement would be planned for each state.
 create or replace function regent.list_tables() returns void language plpgsql as $$
 begin
     execute format('create or replace function regent.join_state(table_number int, state jsonb) returns text language plpgsql as %L',
-        concat('begin ', (select string_agg(format('if table_number = %1$s then return regent.join_%1$s(state); end if; ', number), '')
-            from regent.shared), 'return ''unknown''; end'));
-    execute format('create or replace function regent.replace_states(table_number int, states jsonb, writer text, are_copies boolean) returns jsonb language plpgsql as %L',
-        concat('begin ', (select string_agg(format('if table_number = %1$s then return regent.replace_%1$s(states, writer, are_copies); end if; ', number), '' order by number)
-            from regent.shared), 'return states; end'));
+        format('begin %s return ''unknown''; end', regent.join_branches(array(select number from regent.shared order by 1))));
 end $$;
 select regent.list_tables();
 

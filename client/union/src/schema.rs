@@ -59,7 +59,6 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/keyless.sql"),
     include_str!("../sql/table.sql"),
     include_str!("../sql/claim.sql"),
-    include_str!("../sql/replace.sql"),
     include_str!("../sql/home/table.sql"),
     include_str!("../sql/tables/refusals.sql"),
     include_str!("../sql/partial/states.sql"),

@@ -1,4 +1,4 @@
-//! Tokens, causal order and the set-wise apply. `batches.txt` has more cases. `REGENT_TEST_SEEDS` is the number of runs.
+//! Tokens, causal order and the gate's joins. `batches.txt` has more cases. `REGENT_TEST_SEEDS` is the number of runs.
 
 use crate::regions::{ALL, Kind, Regions, answer};
 use crate::server::Server;
@@ -47,15 +47,14 @@ async fn a_token_is_reached_only_when_its_rows_can_be_read() {
 }
 
 #[tokio::test]
-async fn a_client_that_commits_during_the_set_wise_apply_keeps_its_write() {
+async fn a_client_that_commits_while_the_gate_joins_keeps_its_write() {
     const IS_BLOCKED: &str = "select count(*) from pg_locks where not granted";
     let Some(server) = Server::start().await else { return };
-    let table = "(id int primary key, stock int not null); insert into item select generate_series(1, 5), 0";
+    // The check of the first row lets the gate wait for the third one.
+    let table =
+        "(id int primary key check (set_config('lock_timeout', '0', true) <> ''), stock int not null);
+        insert into item select generate_series(1, 5), 0";
     let mut regions = with_table(&server, table, "stock=counter").await;
-    assert_eq!(
-        answer(&regions.region(2).worker, "alter function regent.replace_1 set lock_timeout = 0").await,
-        ""
-    );
     // First without a shadow, and then with one.
     for expected in ["105", "210"] {
         regions.sql(1, "update item set stock = stock + 1").await;
@@ -129,22 +128,20 @@ fn random_statement(random: &mut StdRng) -> String {
 }
 
 #[tokio::test]
-async fn the_set_wise_apply_gives_the_rows_and_losses_of_single_joins() {
+async fn the_gate_gives_the_rows_and_losses_of_joins_in_sql() {
     compare_applies(Kind::Recommended).await;
 }
 
 #[tokio::test]
-async fn the_set_wise_apply_does_so_for_a_plain_table_where_updates_win() {
+async fn the_gate_does_so_for_a_plain_table_where_updates_win() {
     compare_applies(Kind::Plain).await;
 }
 
-/// Each delivery is tried with joins alone, rolled back, and then applied as usual.
+/// Each delivery is tried with SQL alone, rolled back, and then applied as usual.
 async fn compare_applies(kind: Kind) {
     const TABLE: &str = "(id int primary key, name text, high int, stock int not null default 0, tags text[] not null default '{}',
         options jsonb not null default '{}'); insert into item select generate_series(1, 35)";
-    const ONLY_JOINS: &str =
-        "create or replace function regent.replace_1(states jsonb, writer text, are_copies boolean)
-        returns jsonb language sql as 'select states'";
+    const ONLY_JOINS: &str = "set local regent.fast_capture = off";
     const RESULT: &str = "do 'begin while regent.apply_batches() loop end loop; end';
         select regent.state_1(key)::text from regent.keys_1() as key union all select concat(kind, key, lost) from regent.conflicts order by 1";
     let Some(server) = Server::start().await else { return };

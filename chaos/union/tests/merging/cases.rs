@@ -266,7 +266,7 @@ const MUTANTS: &[(&str, Mutant, &str)] = &[
     ),
     (
         "a covering state hides a loss",
-        ["replace_1", "not regent.is_lost(", "true or regent.is_lost("],
+        ["is_lost", "regent.region_of_stamp(stamp) = regent.region()", "false"],
         "a state that covers a row still shows its loss",
     ),
     (

@@ -457,9 +457,6 @@ impl<'a> Regions<'a> {
                  when to_jsonb(s) -> 'stamped_columns' @? 'strict $[*] ? (@.size() == 0)' then regent.fingerprint_{number}(key)
                  else regent.state_{number}(key) - 'row' #- '{{o,below}}' end) as state where number = {number}"
             );
-            // The applier would hide a mistake in this statement by falling back to single joins.
-            let replace = format!("select regent.replace_{number}('[]', '', false)");
-            assert_eq!(answer(witness.client(), &replace).await, "[]");
             let mut seen = Vec::new();
             for region in self.members.iter().map(|member| self.region(*member)) {
                 let digest = region.agent.digest(name, &rules).await.unwrap();

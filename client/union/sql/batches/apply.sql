@@ -20,12 +20,14 @@ declare
     error text;
     is_patient boolean;
 begin
-    begin
-        -- Starting the large statement costs as much as a few joins.
-        if jsonb_array_length(states) > 3 then states := regent.replace_states(part.table_number, states, part.writer, part.is_copy); end if;
-    exception when others then
-        null;
-    end;
+    -- Only a table without a key has this function, for many deletes.
+    if jsonb_array_length(states) >= 200 and (select is_keyless from regent.shared where number = part.table_number) then
+        begin
+            execute format('select regent.replace_%s($1, $2, $3)', part.table_number) using states, part.writer, part.is_copy;
+        exception when others then
+            null;
+        end;
+    end if;
     if states = '[]' then return; end if;
     begin
         perform regent.join_all(part, states);

@@ -119,3 +119,5 @@ drop function if exists regent.next_sample(), regent.database_report();
 drop function if exists regent.link_table, regent.lock_all;
 create index on regent.shared (name);
 drop function if exists regent.acknowledge(regent.told, regent.neighbor, jsonb);
+
+drop function if exists regent.replace_template, regent.replace_states;

@@ -21,7 +21,7 @@ declare
 begin
     execute regent.fill(concat(case when is_new then regent.shadow_template() end, regent.row_template(), case
         when shared.is_keyless then regent.keyless_template()
-        else regent.table_template() || regent.replace_template() || regent.checked_template() end,
+        else regent.table_template() || regent.checked_template() end,
         case when fillings ->> 'parents' is not null then regent.parents_template() end), fillings);
     perform regent.omit_statistics(('regent.shadow_' || shared.number)::regclass);
     -- Default privileges may have let others put triggers on the shadow.
@@ -96,6 +96,9 @@ begin
             alter table regent.shadow_%1$s add overwrites jsonb, add counted jsonb', table_number, shared.name);
     end if;
     if shared.revision < 4 then execute format('drop function regent.join_%1$s(jsonb); create sequence regent.generation_%1$s', table_number); end if;
+    if to_regproc('regent.replace_' || table_number) is not null and not shared.is_keyless then
+        execute format('drop function regent.replace_%s', table_number);
+    end if;
     update regent.shared s set rules = coalesce(s.rules, logged_rules), revision = {{revision}} where s.number = table_number;
     perform regent.generate(table_number);
     if shared.policy is null then perform regent.hide(); end if;

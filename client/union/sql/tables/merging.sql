@@ -108,7 +108,7 @@ create or replace function regent.claim_statements(shared regent.shared, fields 
     where shared.rules -> 'first_claims' ? (index ->> 'name') and yielding is not null and not names @> shared.key_columns
 $$;
 
--- Without a policy, both ways of applying note the parents that are not here. They may still arrive, or have to return.
+-- Without a policy, a join notes the parents that are not here. They may still arrive, or have to return.
 -- Only a role that may apply the parent's rows looks for them here. For the others, regent.note_missing_rows does.
 create or replace function regent.parent_statements(shared regent.shared, fields regent.field[]) returns jsonb language sql stable as $$
     select jsonb_build_object(
@@ -121,16 +121,10 @@ create or replace function regent.parent_statements(shared regent.shared, fields
                     jsonb_build_array(jsonb_build_object('number', %s, 'key', jsonb_object(array[%s], array[%s]))));
             end if;
         end if;$sql$, regent.differ('merged', 'present', referring), regent.list(referring, 'merged.@column'), may_read, parent.name, is_parent,
-            shared.number, parent.number, names, regent.listed_texts(referring, 'merged.@column')), '' order by reference ->> 'name'),
-        'reads_parents', coalesce(string_agg(distinct may_read, ' and '), 'true'),
-        'missing_parents', string_agg(format($sql$
-            union all select %s, jsonb_object(array[%s], array[%3$s]), null from covering i
-            where i.deleted is null and num_nulls(%3$s) = 0 and not exists (select from %s t where %s)$sql$,
-            parent.number, names, regent.list(referring, 'i.texts ->> @name'), parent.name, is_parent_of_state), '' order by reference ->> 'name'))
+            shared.number, parent.number, names, regent.listed_texts(referring, 'merged.@column')), '' order by reference ->> 'name'))
     from jsonb_array_elements(shared.outline -> 'foreign_keys') as reference join regent.shared parent on parent.name = reference ->> 'parent', lateral (
         select array_agg(f) as referring, string_agg(quote_literal(part ->> 'parent_column'), ', ') as names,
-            string_agg(comparison || regent.list(array[f], 'merged.@column'), ' and ') as is_parent,
-            string_agg(comparison || regent.list(array[f], '(i.texts ->> @name)::@type'), ' and ') as is_parent_of_state
+            string_agg(comparison || regent.list(array[f], 'merged.@column'), ' and ') as is_parent
         from jsonb_array_elements(reference -> 'parts') as part join unnest(fields) as f on f.name = part ->> 'column',
             format('t.%s%s %s ', regent.quoted(part ->> 'parent_column'), (
                 select ' collate ' || p.attcollation::regcollation from pg_attribute c, pg_attribute p

@@ -1,5 +1,5 @@
--- What the templates are filled with. In a statement, `t` is the table, `s` its shadow, and `i` an incoming state.
--- The last two call their key columns k1, k2 and so on, so no name of a user collides with their own.
+-- What the templates are filled with. In a statement, `t` is the table, and `s` its shadow.
+-- That calls its key columns k1, k2 and so on, so no name of a user collides with its own.
 
 -- The settings on which the text of these fields depends. Each costs time in every write.
 create or replace function regent.text_settings(fields regent.field[]) returns text language plpgsql immutable as $$
@@ -42,24 +42,15 @@ begin
         'shadow_key', regent.list(key, 'k@place'),
         'present_key', regent.list(key, 'present.@column'),
         'row_key', regent.list(key, 't.@column'),
-        'key', regent.list(key, 'i.k@place'),
-        'key_texts', regent.list(key, 'state -> ''row'' ->> @name'),
-        'typed_key', regent.list(key, '(texts ->> @name)::@type@collate as k@place'),
-        'key_object', format('jsonb_build_object(%s)', regent.list(key, '@name, i.texts -> @name')),
         'key_of_row', regent.texts_of('t', key),
         'key_of_shadow', format('jsonb_object(array[%s], array[%s])', regent.list(key, '@name'), regent.listed_texts(key, 's.k@place')),
         'key_is_respelled', regent.differ('changed', 'former', key),
-        'key_has_changed', regent.differ('new', 'old', key),
-        -- For joins. With a plain `=`, the planner may read the whole index of a table that ANALYZE has found empty.
-        'lookup_of_state', array_to_string(array(
-            select regent.list(array[f], 't.@column @equals '
-                || case typcategory when 'A' then 'i.k@place' else 'any (array[i.k@place])' end)
-            from unnest(key) as f join pg_type t on t.oid = base_type::regtype order by place), ' and ')
+        'key_has_changed', regent.differ('new', 'old', key)
     ) || (
         select jsonb_object_agg(subject || '_of_' || source, regent.list(key, own || ' @equals ' || other, ' and '))
         from (values ('row', 't.@column'), ('shadow', 's.k@place')) as subjects (subject, own), (values
             ('changed', 'changed.@column'), ('incoming', 'incoming.@column'), ('written', 'written.@column'), ('row', 't.@column'),
-            ('key', '(key ->> @name)::@type'), ('state', 'i.k@place')) as sources (source, other));
+            ('key', '(key ->> @name)::@type')) as sources (source, other));
 end $$;
 
 -- The arrays of a shadow. The place of a dropped column is in them too.
@@ -109,15 +100,12 @@ declare
     statement text := case when cardinality(settable) = 0 then 'null;' else 'update {{table}} t set {{from_merged}} where {{row_of_incoming}};' end;
 begin
     fillings := fillings || jsonb_build_object('from_merged', regent.list(settable, '@column = merged.@column'),
-        'from_state', regent.list(settable, '@column = (i.texts ->> @name)::@type'), 'identity_differs', regent.differ('merged', 'present', identities));
+        'identity_differs', regent.differ('merged', 'present', identities));
     return jsonb_build_object(
         'update', regent.fill(case when cardinality(identities) = 0 then statement else 'if {{identity_differs}} then
                 with gone as (delete from {{table}} t where {{row_of_incoming}} returning 1)
                 insert into {{table}} ({{columns}}) overriding system value select {{merged_values}} from gone;
-            else ' || statement || ' end if;' end, fillings),
-        'update_all', regent.fill(format(case when cardinality(settable) = 0 then 'select from {{table}} t, covering i where %s'
-            else 'update {{table}} t set {{from_state}} from covering i where %s returning 1' end, 'i.has_row and i.deleted is null and {{lookup_of_state}}'), fillings),
-        'keeps_identities', regent.list(identities, ' and (i.stamps[@place] = coalesce(s.stamps[@place], 1) or s.ctid is null and not i.vector ? ''0.0'')', ''));
+            else ' || statement || ' end if;' end, fillings));
 end $$;
 
 create or replace function regent.rule_values(shared regent.shared, fields regent.field[]) returns jsonb language plpgsql stable as $$
@@ -126,14 +114,7 @@ begin
         'writes', regent.write_statements(fields),
         'markers', regent.marker_statements(shared, fields),
         'joins', regent.join_statements(fields),
-        'adjustments', regent.adjust_statements(shared.name, fields),
-        -- A stamp that the state omits makes the condition null.
-        'covers_stamps', (select string_agg(format('
-                    and (i.stamps[%1$s] = %2$s or i.stamps[%1$s] > %2$s and not regent.is_lost(%1$s, %2$s, i.stamps[%1$s], i.overwrites, s.counted))',
-            place, format('coalesce(s.stamps[%s], 1)', place)), '') from regent.stamps_of(fields)),
-        -- A key with the entries of two writers may hide a value of this region.
-        'are_maps_plain', regent.list(regent.with_rule(fields, 'map'), ' and jsonb_array_length(jsonb_path_query_array(i.records[@place], ''$.*.*''))'
-            ' = jsonb_array_length(jsonb_path_query_array(i.records[@place], ''$.*''))', ''));
+        'adjustments', regent.adjust_statements(shared.name, fields));
 end $$;
 
 -- Columns of these types narrow the search for a row, and let it use an index.
@@ -168,25 +149,18 @@ declare
     fillings jsonb := regent.table_values(shared, fields);
 begin
     fillings := fillings || regent.key_values(key) || regent.shadow_values(shared, fields) || regent.rule_values(shared, fields)
-        || regent.audit_values(shared, key, merged) || '{"claims": null, "omissions": null, "parents": null, "missing_parents": "null"}'
-        || '{"reads_parents": true}';
+        || regent.audit_values(shared, key, merged) || '{"claims": null, "omissions": null, "parents": null}';
     if shared.rules -> 'first_claims' <> '[]' then
         fillings := fillings || jsonb_build_object('claims', regent.claim_statements(shared, fields, fillings));
     end if;
     -- With a policy, a batch has only the last state of each row, which must have all stamps.
     if shared.policy is null then
         fillings := fillings || regent.parent_statements(shared, fields) || jsonb_build_object('omissions', regent.omit_statements(fields));
-        fillings := fillings || jsonb_build_object('missing_parents', regent.fill($sql$(select jsonb_agg(missing) from (
-            select {{n}}, {{key_object}}, jsonb_build_object('g', i.generation, 'x', i.deleted, 'to', i.successor) from covering i where i.deleted is not null
-            {{missing_parents}}
-        ) as missing (number, key, deletion))$sql$, fillings));
     elsif shared.is_keyless then
         return fillings || regent.keyless_values(fields) || regent.stored_layout(shared, fields, fillings);
     end if;
     return fillings || regent.stored_layout(shared, fields, fillings) || regent.update_values(merged, fillings) || jsonb_build_object(
-        'has_claims', fillings ->> 'claims' is not null,
         'values_differ', regent.differ('merged', 'present', merged),
-        'values', regent.list(key, 'i.k@place') || regent.list(merged, ', (i.texts ->> @name)::@type', ''),
         'scan', regent.fill('select {{key_of_row}} as key, {{content}} as content,
             (select regent.version(s.generation, s.vector, s.deleted, {{live_stamps}}) from regent.shadow_{{n}} s where {{shadow_of_row}}) as version,
             case when upto is not null then record_gt(row({{row_key}}), row({{upto}})) end as is_beyond from {{table}} t', fillings));
