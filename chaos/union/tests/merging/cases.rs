@@ -366,6 +366,26 @@ const MUTANTS: &[(&str, Mutant, &str)] = &[
         "large values",
     ),
     (
+        "a dropped state takes its large value with it",
+        ["supersede", "not later ? 'u'", "true"],
+        "partial: values stay out of batches, and are never lost",
+    ),
+    (
+        "an omitted value is taken from a lower stamp",
+        ["filled", "'1') = state #> stamp", "'1') <= state #> stamp"],
+        "partial: values stay out of batches, and are never lost",
+    ),
+    (
+        "a partial state is given up before all have answered",
+        ["seek_values", "elsif is_answered", "elsif true"],
+        "partial: misfits, and rows that have to be fetched",
+    ),
+    (
+        "an expression reads the marker of an omitted value",
+        ["translate_row", "failed || regent.omitted(former)", "failed"],
+        "partial: late writes",
+    ),
+    (
         "states that teach nothing are stored",
         ["receive", "'known' then return null;", "'known' then return new;"],
         "states overtake each other",
