@@ -9,6 +9,7 @@
 #include "access/htup_details.h"
 #include "funcapi.h"
 #include "utils/builtins.h"
+#include "utils/datum.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -145,7 +146,8 @@ apply_states(Part part, JsonbValue *states)
 	arguments[0] = as_argument(&part);
 	arguments[1] = JsonbPGetDatum(rest);
 	arguments[1] = call_sql("translate_states", 2, arguments);
-	call_sql("apply_in_sql", 2, arguments);
+	/* Translated states get another try in C. */
+	call_sql(datum_image_eq(arguments[1], JsonbPGetDatum(rest), false, -1) ? "apply_in_sql" : "apply_states", 2, arguments);
 }
 
 static void

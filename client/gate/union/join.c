@@ -4,6 +4,7 @@
  * The states keep their order: an unusual one goes to regent.join_N on the spot.
  * After any error, such as a locked row or a violated constraint, all of them are
  * rolled back and left to regent.apply_in_sql, which finds the one that has to wait.
+ * A large part is first tried again in slices, so that the SQL gets only those that fail.
  */
 #include "postgres.h"
 
@@ -24,23 +25,25 @@
 
 /* As in regent.join_all. */
 #define LOCK_TIMEOUT_MS "5"
+#define SLICE_STATES 50
 #define ROW_PRIVILEGES (ACL_SELECT | ACL_INSERT | ACL_UPDATE | ACL_DELETE)
 
 typedef struct Part
 {
 	int			table_number;
 	JsonbContainer *states;
-	int			count;
+	int			first;			/* the slice that is being joined */
+	int			end;
 	Layout	   *layout;
 	Relation	table;
-	JsonbValue *waiting;		/* the states that regent.join_N could not join yet */
+	JsonbValue *waiting;		/* the states that are left to regent.apply_in_sql */
 	int			waiting_count;
 } Part;
 
 static bool
 has_earlier_version(Part *part)
 {
-	for (int place = 0; part->layout->version != 0 && place < part->count; place++)
+	for (int place = part->first; part->layout->version != 0 && place < part->end; place++)
 	{
 		JsonbValue *version = state_field(state_container(getIthJsonbValueFromContainer(part->states, place), JB_FOBJECT), "s");
 
@@ -56,12 +59,16 @@ obstacle_of(Part *part)
 {
 	Layout	   *layout = part->layout;
 
+	if (SessionReplicationRole != SESSION_REPLICATION_ROLE_REPLICA || XactReadOnly)
+		return "not the applier's session";
 	if (layout->is_keyless)
 		return "table without a key";
 	if (layout->has_claims)
 		return "unique rule first";
 	if (layout->has_user_cast)
 		return "user-defined cast";
+	if (part->table->rd_rel->relkind == RELKIND_RELATION && !table_key(layout, part->table))
+		return "unusual index on the key";
 	if (has_replica_actions(part->table))
 		return "replica trigger or rule";
 	if (layout->applies_as_owner && pg_class_aclmask(layout->table, layout->owner, ROW_PRIVILEGES, ACLMASK_ALL) != ROW_PRIVILEGES)
@@ -104,7 +111,7 @@ join_each(PG_FUNCTION_ARGS)
 	int			handled = 0;
 
 	make_readers(target);
-	for (int place = 0; place < part->count; place++)
+	for (int place = part->first; place < part->end; place++)
 	{
 		CHECK_FOR_INTERRUPTS();
 		MemoryContextSwitchTo(row_memory);
@@ -175,7 +182,7 @@ reason_of(int code)
 
 /* Returns NULL, or why nothing was joined. */
 static const char *
-try_part(Part *part)
+try_part(Part *part, bool *has_failed)
 {
 	MemoryContext memory = CurrentMemoryContext;
 	ResourceOwner owner = CurrentResourceOwner;
@@ -199,6 +206,9 @@ try_part(Part *part)
 	PG_END_TRY();
 	MemoryContextSwitchTo(memory);
 	CurrentResourceOwner = owner;
+	/* A failed attempt leaves its executor behind. */
+	MemoryContextDeleteChildren(memory);
+	*has_failed = error != NULL;
 	if (!error)
 		return obstacle;
 	if (error->sqlerrcode == ERRCODE_QUERY_CANCELED)
@@ -207,36 +217,50 @@ try_part(Part *part)
 	return reason_of(error->sqlerrcode);
 }
 
+static void
+join_slice(Part *part, int first, int end)
+{
+	int			waiting_count = part->waiting_count;
+	const char *obstacle;
+	bool		has_failed;
+
+	part->first = first;
+	part->end = end;
+	part->layout = NULL;
+	obstacle = try_part(part, &has_failed);
+	if (!obstacle)
+		return;
+	part->waiting_count = waiting_count;
+	/* Without a layout, the whole table was locked. */
+	if (has_failed && part->layout && end - first > SLICE_STATES)
+	{
+		for (int place = first; place < end; place += SLICE_STATES)
+			join_slice(part, place, Min(place + SLICE_STATES, end));
+		return;
+	}
+	count_fallbacks(STEP_JOIN, obstacle, end - first);
+	for (int place = first; place < end; place++)
+		part->waiting[part->waiting_count++] = *getIthJsonbValueFromContainer(part->states, place);
+}
+
 Jsonb *
 join_states(int table_number, JsonbValue *states)
 {
 	Part		part = {.table_number = table_number};
 	MemoryContext outer = CurrentMemoryContext;
 	MemoryContext memory;
-	const char *obstacle;
-	Jsonb	   *rest = NULL;
+	Jsonb	   *rest;
 
-	if (!fast_paths || states->type != jbvBinary || !JsonContainerIsArray(states->val.binary.data))
+	if (!fast_paths || !superuser() || states->type != jbvBinary ||
+		!JsonContainerIsArray(states->val.binary.data) || JsonContainerIsScalar(states->val.binary.data))
 		return JsonbValueToJsonb(states);
-	part.states = states->val.binary.data;
-	part.count = JsonContainerSize(part.states);
-	if (part.count == 0)
-		return NULL;
-	memory = AllocSetContextCreate(outer, "regent part", ALLOCSET_DEFAULT_SIZES);
+	memory = AllocSetContextCreate(outer, "regent join", ALLOCSET_DEFAULT_SIZES);
 	MemoryContextSwitchTo(memory);
-	part.waiting = palloc(part.count * sizeof(JsonbValue));
-	if (SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA && !XactReadOnly && superuser())
-		obstacle = try_part(&part);
-	else
-		obstacle = "not the applier's session";
+	part.states = states->val.binary.data;
+	part.waiting = palloc(JsonContainerSize(part.states) * sizeof(JsonbValue));
+	join_slice(&part, 0, JsonContainerSize(part.states));
 	MemoryContextSwitchTo(outer);
-	if (obstacle)
-	{
-		count_fallbacks(STEP_JOIN, obstacle, part.count);
-		rest = JsonbValueToJsonb(states);
-	}
-	else if (part.waiting_count > 0)
-		rest = DatumGetJsonbP(build_array(part.waiting, part.waiting_count));
+	rest = part.waiting_count > 0 ? DatumGetJsonbP(build_array(part.waiting, part.waiting_count)) : NULL;
 	MemoryContextDelete(memory);
 	return rest;
 }

@@ -11,7 +11,7 @@
 
 /*
  * Joins an array of states in a subtransaction.  Returns NULL, or the states that
- * are left to regent.apply_in_sql.  Those are all after an error, and if one needs
+ * are left to regent.apply_in_sql.  Those are all of them if one needs
  * regent.translate_states first.  The caller is a superuser with a snapshot.
  */
 extern Jsonb *join_states(int table_number, JsonbValue *states);
