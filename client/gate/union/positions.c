@@ -10,6 +10,7 @@
 #include "miscadmin.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
 
 #include "fallbacks.h"
 #include "layout.h"
@@ -33,6 +34,16 @@ has_skipped_lost_numbers(void)
 	return timeline == present_timeline();
 }
 
+/* The last number, or the next one if none was taken yet.  That stays so where clients bring their own numbers. */
+static int64
+position_of(Oid sequence)
+{
+	int64		last = last_value_or(sequence, -1);
+	Datum		next;
+
+	return last == -1 && read_first_row(sequence, "last_value", GetTransactionSnapshot(), &next) ? DatumGetInt64(next) : last;
+}
+
 bool
 has_own_numbers(TriggerData *event)
 {
@@ -44,7 +55,7 @@ has_own_numbers(TriggerData *event)
 	{
 		Oid			sequence = DatumGetObjectId(DirectFunctionCall1(regclassin, CStringGetDatum(event->tg_trigger->tgargs[place])));
 
-		if (last_value_or(sequence, -1) % KEY_STEP != layout->region)
+		if (position_of(sequence) % KEY_STEP != layout->region)
 			return false;
 	}
 	return true;

@@ -13,6 +13,7 @@
 
 #include "access/htup_details.h"
 #include "access/xact.h"
+#include "access/xlog.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_proc.h"
@@ -330,6 +331,9 @@ wrap_call(FmgrHookEventType event, FmgrInfo *function, Datum *argument)
 void
 union_hooks(void)
 {
+	/* PostgreSQL loads a function's language before it calls the hook.  That would take a quarter of a session's first write. */
+	if (wal_level >= WAL_LEVEL_LOGICAL)
+		load_file("$libdir/plpgsql", false);
 	guard_hooks();
 	copies_hook();
 	plans_hook();

@@ -117,10 +117,10 @@ lock_by_key(Relation relation, KeyIndex *index, Datum *key, LockTupleMode mode, 
 }
 
 bool
-read_only_row(const char *table, const char *column, Snapshot snapshot, Datum *value)
+read_first_row(Oid table, const char *column, Snapshot snapshot, Datum *value)
 {
 	Snapshot	registered = RegisterSnapshot(snapshot);
-	Relation	relation = table_open(get_relname_relid(table, get_namespace_oid("regent", false)), AccessShareLock);
+	Relation	relation = table_open(table, AccessShareLock);
 	SysScanDesc scan = systable_beginscan(relation, InvalidOid, false, registered, 0, NULL);
 	HeapTuple	row = systable_getnext(scan);
 	bool		is_null = true;
@@ -132,6 +132,12 @@ read_only_row(const char *table, const char *column, Snapshot snapshot, Datum *v
 	table_close(relation, NoLock);
 	UnregisterSnapshot(registered);
 	return !is_null;
+}
+
+bool
+read_only_row(const char *table, const char *column, Snapshot snapshot, Datum *value)
+{
+	return read_first_row(get_relname_relid(table, get_namespace_oid("regent", false)), column, snapshot, value);
 }
 
 int64

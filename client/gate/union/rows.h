@@ -39,7 +39,8 @@ extern bool insert_plain_if_new(Relation relation, Datum *values, bool *nulls);
 /* Needs no lock on the row.  Returns false, without a change, if another transaction has replaced that version. */
 extern bool update_plain(Relation relation, ItemPointer former, Datum *values, bool *nulls);
 
-/* A column of the only row of a table in the schema "regent".  Returns false for a null.  Its type is passed by value. */
+/* A column whose type is passed by value.  They return false for a null.  The second names a table in the schema "regent". */
+extern bool read_first_row(Oid table, const char *column, Snapshot snapshot, Datum *value);
 extern bool read_only_row(const char *table, const char *column, Snapshot snapshot, Datum *value);
 
 /* pg_sequence_last_value(), which does check the privilege. */

@@ -100,7 +100,8 @@ declare
     is_right boolean := pg_sequence_last_value('regent.timeline_of_keys') = regent.timeline();
 begin
     for place in 0 .. tg_nargs - 1 loop
-        is_right := is_right and pg_sequence_last_value(tg_argv[place]::regclass) % {{key_step}} = regent.region();
+        is_right := is_right and coalesce(pg_sequence_last_value(tg_argv[place]::regclass),
+            (regent.position_of(tg_argv[place]::regclass)).latest) % {{key_step}} = regent.region();
     end loop;
     if is_right is not true then perform regent.move_keys_on(); end if;
     return null;

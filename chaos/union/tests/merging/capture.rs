@@ -3,6 +3,7 @@
 use crate::locks::with_items;
 use crate::regions::{ALL, Kind, Regions, answer};
 use crate::server::Server;
+use serde_json::json;
 
 /// Each of 150 groups has four keys, and three rows from before the sharing.
 const TABLE: &str = "
@@ -126,5 +127,83 @@ async fn compare_captures(kind: Kind) {
             "{statement}"
         );
         regions.carry(region, 3 - region).await;
+    }
+}
+
+/// The partition numbers its columns otherwise than its table, and one name could end the quote of a stored layout.
+#[tokio::test]
+async fn the_ordinary_writes_of_a_new_session_run_no_function_in_sql() {
+    const TABLES: &str = r#"
+        create table account (id serial primary key, balance numeric not null default 0, "$layout$}\'" text);
+        create table part (id int primary key, name text, n int not null) partition by range (id);
+        create table low (gone int, n int not null, name text, id int not null);
+        alter table low drop gone;
+        alter table part attach partition low default;
+        create table log (line text, at date);
+        create table price (id int primary key, cents int);
+        insert into account (balance) values (1.5), (2), (3), (4);
+        insert into part values (1, 'a', 1), (2, 'b', 2)"#;
+    const CALLED: &str = "select funcname from pg_stat_xact_user_functions where schemaname = 'regent'
+        and funcname !~ '^(capture_|adjust_|before_insert)'
+        union all select ident from pg_backend_memory_contexts where name = 'PL/pgSQL function'";
+    let Some(server) = Server::start().await else { return };
+    let mut regions = Regions::of_kind(&server, Kind::Recommended, None).await;
+    for region in ALL {
+        assert_eq!(regions.sql(region, TABLES).await, "");
+    }
+    let rules = json!({"account": {"balance": "counter"}, "part": {"n": "counter"}});
+    regions.share_all(json!({"rules": rules, "owned": ["public.price"]})).await.unwrap();
+    for (level, writes) in [
+        (
+            "read committed",
+            r#"insert into account values (default, 5, 'x'); update account set balance = balance + 1 where id = 1;
+            update account set id = id where id = 2; delete from account where id = 3; insert into price values (1, 1);
+            insert into log values ('a "b"', null), ('a "b"', null), ('NULL', '2020-01-02')"#,
+        ),
+        (
+            "repeatable read",
+            "insert into account values (3); update part set n = 7 where id = 1; delete from part where id = 2;
+            delete from log where at is null; update price set cents = 2",
+        ),
+        ("serializable", "insert into part values (2, 'c', 3); delete from account where id < 3"),
+    ] {
+        let session = server.connect(&regions.region(1).name).await;
+        let statements = format!("begin isolation level {level}; set track_functions = 'all'; {writes}; {CALLED}");
+        assert_eq!(answer(&session, &statements).await, "", "{level}");
+        assert_eq!(answer(&session, "commit").await, "");
+    }
+    // The SQL must find the shadow that C has made.
+    let delete =
+        "set regent.fast_capture = off; delete from log; select sum(abs(events[1])) from regent.shadow_";
+    let number = regions.sql(1, "select number from regent.shared where name = 'public.log'").await;
+    assert_eq!(regions.sql(1, &format!("{delete}{number}")).await, "0");
+    regions.heal().await;
+    assert_eq!(regions.differences().await, [""; 0]);
+    assert_eq!(regions.sql(2, "table part order by id").await, "1|a|7, 2|c|3");
+}
+
+#[tokio::test]
+async fn a_shadow_that_is_newer_than_the_snapshot_fails_the_write() {
+    let Some(server) = Server::start().await else { return };
+    let mut regions = Regions::of_kind(&server, Kind::Recommended, None).await;
+    for region in ALL {
+        let table = "create table item (id int primary key, n int); insert into item values (1, 0)";
+        assert_eq!(regions.sql(region, table).await, "");
+    }
+    regions.share("item", "").await.unwrap();
+    let session = server.connect(&regions.region(1).name).await;
+    // What arrives changes only a shadow. The first one is new, and the second exists.
+    for (arriving, write) in [
+        ("update item set n = 1; update item set n = 0", "update item set n = 5"),
+        ("update item set n = 1; update item set n = 0", "delete from item"),
+        ("insert into item values (2); delete from item where id = 2", "insert into item values (2)"),
+    ] {
+        let version = answer(&session, "begin isolation level repeatable read; select xmin from item").await;
+        assert_eq!(regions.sql(2, arriving).await, "");
+        regions.carry(2, 1).await;
+        assert_eq!(regions.sql(1, "select xmin from item").await, version);
+        let outcome = answer(&session, write).await;
+        assert!(outcome.contains("could not serialize"), "{write}: {outcome}");
+        assert_eq!(answer(&session, "rollback").await, "");
     }
 }
