@@ -44,14 +44,14 @@ impl Database {
     /// Changes when a schema change has arrived, or has failed for the first time.
     pub async fn last_replay(&self) -> Result<(i32, bool), Error> {
         let query = "select regent.schema_version(), failure is not null from regent.schema_state";
-        let row = self.client.query_one(query, &[]).await?;
+        let row = self.query_prepared(query, &[]).await?;
         Ok((row.try_get(0)?, row.try_get(1)?))
     }
 
     /// Runs the schema changes that wait for a session outside a transaction. They may take hours.
     pub async fn run_statements(&self) -> Result<(), Error> {
         const NEXT: &str = "select regent.next_statement()";
-        while let Some(statement) = self.client.query_one(NEXT, &[]).await?.try_get::<_, Option<String>>(0)? {
+        while let Some(statement) = self.query_prepared(NEXT, &[]).await?.try_get::<_, Option<String>>(0)? {
             let error =
                 self.client.batch_execute(&statement).await.err().map(|error| Error::from(error).to_string());
             self.client.execute("select regent.statement_ended($1)", &[&error]).await?;

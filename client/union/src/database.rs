@@ -5,9 +5,11 @@ use regent_core::union::orders::Membership;
 use regent_core::union::report::Report;
 use regent_core::union::{FORMAT, RegionNumber, TableNumber, Union};
 use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio_postgres::types::ToSql;
-use tokio_postgres::{Client, GenericClient};
+use tokio_postgres::{Client, GenericClient, Row, Statement};
 
 /// As a replica, the session fires no trigger of a shared table. The other settings undo those of applications.
 const SESSION: &str = "
@@ -26,12 +28,32 @@ pub const DROP_PUBLICATIONS: &str = "do $$ begin execute (
 /// The connection must be that of a superuser.
 pub struct Database {
     pub(crate) client: Client,
+    prepared: Mutex<BTreeMap<&'static str, Statement>>,
 }
 
 impl Database {
     pub async fn new(client: Client) -> Result<Database, Error> {
         client.batch_execute(&format!("{SESSION}; set regent_union.agent_format = {FORMAT}")).await?;
-        Ok(Database { client })
+        Ok(Database { client, prepared: Mutex::default() })
+    }
+
+    /// For a frequent query with one row. After the first call, it takes one round trip and no planning.
+    pub(crate) async fn query_prepared(
+        &self,
+        query: &'static str,
+        parameters: &[&(dyn ToSql + Sync)],
+    ) -> Result<Row, Error> {
+        let known = self.prepared().get(query).cloned();
+        let statement = match known {
+            Some(statement) => statement,
+            None => self.client.prepare(query).await?,
+        };
+        self.prepared().insert(query, statement.clone());
+        Ok(self.client.query_one(&statement, parameters).await?)
+    }
+
+    fn prepared(&self) -> MutexGuard<'_, BTreeMap<&'static str, Statement>> {
+        self.prepared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// For what is not in the schema, such as slots and subscriptions.
@@ -116,7 +138,7 @@ impl Database {
         // In revision 1, the function may return nothing.
         const RETRY: &str = "select regent.retry()::text = 'true'";
         let began = Instant::now();
-        while self.client.query_one(RETRY, &[]).await?.try_get(0)? {
+        while self.query_prepared(RETRY, &[]).await?.try_get(0)? {
             if began.elapsed() >= time_limit {
                 return Ok(true);
             }
@@ -146,7 +168,7 @@ impl Database {
 
     /// Removes what all regions have had for this long, and records the states of tables that are no longer shared.
     pub async fn prune(&self, kept: Duration, union: &Union) -> Result<(), Error> {
-        self.client.execute("select regent.prune(make_interval(secs => $1))", &[&kept.as_secs_f64()]).await?;
+        self.query_prepared("select regent.prune(make_interval(secs => $1))", &[&kept.as_secs_f64()]).await?;
         if union.layout.shares_all || self.revision().await? < crate::REVISION {
             return Ok(());
         }

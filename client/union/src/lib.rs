@@ -8,6 +8,7 @@ mod database;
 mod digest;
 mod members;
 mod operations;
+mod routine;
 mod schema;
 mod sharing;
 mod text;
@@ -16,6 +17,7 @@ use tokio_postgres::error::SqlState;
 
 pub use database::{DROP_PUBLICATIONS, Database};
 pub use members::Contents;
+pub use routine::Chore;
 pub use schema::{REVISION, Upgrade};
 pub use sharing::Shared;
 pub use text::{identifier, literal};

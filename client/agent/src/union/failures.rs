@@ -40,6 +40,10 @@ impl Failures {
         None
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Whether this task has failed less than that long ago.
     pub fn has_failed_within(&self, task: &str, span: Duration) -> bool {
         self.0.get(task).is_some_and(|failure| failure.last.elapsed() < span)

@@ -4,6 +4,7 @@ use super::batches::{Job, Worker};
 use super::failures::Failures;
 use super::joining::Joining;
 use super::links::{LinkKeeper, Site};
+use super::routine::{BEAT, FULL_CHECK, Routine, do_chores};
 use crate::Config;
 use crate::postgres::{DumpRequest, FORMAT_OF_ANY_GATE, Links, Remote, Secret, Server};
 use regent_core::ids::GroupName;
@@ -12,7 +13,7 @@ use regent_core::union::orders::{Duty, Orders, Peer};
 use regent_core::union::question::FromUnionAgent;
 use regent_core::union::report::{Report, WaitReason};
 use regent_core::union::{FORMAT, RegionNumber, Union};
-use regent_union::{Database, Error, REVISION, Shared, Upgrade};
+use regent_union::{Chore, Database, Error, REVISION, Shared, Upgrade};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,12 +21,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-/// The time between two beats, and between two looks.
-const BEAT: Duration = Duration::from_secs(1);
 /// The time between two looks while something is under way: at first, and when that has lasted for a beat.
 const SOON: (Duration, Duration) = (Duration::from_millis(15), Duration::from_millis(100));
-/// How long the journal keeps what all regions have. A standby that is this far behind can still be promoted.
-const KEPT: Duration = Duration::from_secs(600);
 /// Rows of a whole table are sent in batches of this size, while no region lacks more bytes of WAL than that. Therefore
 /// they delay other writes by a second or two at most.
 const BATCH: (i32, u64) = (1_000, 4 << 20);
@@ -60,6 +57,9 @@ struct Session {
     role: Option<Option<Secret>>,
     /// When the next beat is due, and the slots that were ready for the last one.
     beat: Option<(Instant, BTreeMap<RegionNumber, String>)>,
+    routine: Option<Routine>,
+    /// The last one, which the next may build on.
+    report: Option<Report>,
 }
 
 #[derive(Default)]
@@ -88,21 +88,33 @@ impl Keeper {
         mut is_primary: watch::Receiver<bool>,
         reports: mpsc::Sender<FromUnionAgent>,
     ) {
-        let (mut session, mut calm_at, mut reported_at) = (None, Instant::now(), None::<Instant>);
+        let (mut session, mut calm_at, mut reported_at) = (None::<Session>, Instant::now(), None::<Instant>);
         let mut told_gate_at = None::<Instant>;
+        let mut gate_format = None;
+        let mut without_slots_at = None::<Instant>;
         while let Ok(present) = orders.wait_for(Option::is_some).await.map(|present| present.clone()) {
             let Some(present) = present else { continue };
             if !present.union.is_deleted && told_gate_at.is_none_or(|last| last.elapsed() >= BEAT) {
                 told_gate_at = Some(Instant::now());
-                let format = self.server.gate_format().await.unwrap_or(FORMAT_OF_ANY_GATE);
-                let _ = reports.try_send(FromUnionAgent::GateFormat(format));
+                // Another gate needs a restart, which ends the session.
+                let is_routine = session.as_ref().is_some_and(|session| {
+                    session.routine.is_some() && !session.database.client().is_closed()
+                });
+                if !is_routine || gate_format.is_none() {
+                    gate_format = self.server.gate_format().await;
+                }
+                let _ =
+                    reports.try_send(FromUnionAgent::GateFormat(gate_format.unwrap_or(FORMAT_OF_ANY_GATE)));
             }
             let mut look = Look::default();
             if !*is_primary.borrow_and_update() {
                 (session, self.removed, self.workers) = (None, None, None);
                 self.joining = None;
-                self.server.drop_link_slots_of_standby().await;
+                if without_slots_at.is_none_or(|last| last.elapsed() >= FULL_CHECK) {
+                    without_slots_at = self.server.drop_link_slots_of_standby().await.then(Instant::now);
+                }
             } else if self.removed != Some((present.union.id, present.version)) {
+                without_slots_at = None;
                 let result = Box::pin(self.look(&present, &mut session)).await;
                 look = self
                     .failures
@@ -137,7 +149,11 @@ impl Keeper {
     }
 
     /// After most errors the next look has a new connection.
-    async fn look(&mut self, orders: &Orders, kept_session: &mut Option<Session>) -> Result<Look, Error> {
+    async fn look(
+        &mut self,
+        orders: &Arc<Orders>,
+        kept_session: &mut Option<Session>,
+    ) -> Result<Look, Error> {
         let (union, config) = (&orders.union, self.configs.borrow().clone());
         let former = kept_session.take().filter(|session| session.union_id == union.id);
         let is_new = former.is_none();
@@ -147,9 +163,25 @@ impl Keeper {
                 let Some(database) = self.server.existing_database(&union.database).await? else {
                     return self.look_without_database(orders, &config);
                 };
-                Session { database, union_id: union.id, links: LinkKeeper::default(), role: None, beat: None }
+                Session {
+                    database,
+                    union_id: union.id,
+                    links: LinkKeeper::default(),
+                    role: None,
+                    beat: None,
+                    routine: None,
+                    report: None,
+                }
             }
         };
+        session.routine.take_if(|routine| !routine.holds_for(orders, &config) || !self.failures.is_empty());
+        if let Some(routine) = &session.routine
+            && let Some(chores) = session.database.routine_beat(&routine.digest).await?
+        {
+            let is_pressing = do_chores(&chores, &session.database, union, &mut self.failures).await;
+            return self.finish_look(kept_session, session, union, is_pressing).await;
+        }
+        (session.routine, session.report) = (None, None);
         let membership = session.database.membership().await?;
         if is_new && let Some(membership) = membership {
             if self.server.gate_format().await.is_some_and(|format| format < membership.format.min(FORMAT)) {
@@ -199,16 +231,34 @@ impl Keeper {
                 if membership.is_some_and(|membership| membership.version < orders.version) {
                     session.database.follow(orders.version).await?;
                 }
-                look.is_pressing |= self.follow(&mut session, &config, union, region, &peers).await?;
+                look.is_pressing |= self.follow(&mut session, &config, orders, region, &peers).await?;
+                // The database may not have noted these orders yet.
+                session.routine.take_if(|_| {
+                    is_new || membership.is_none_or(|membership| membership.version < orders.version)
+                });
                 if membership.is_some_and(|membership| membership.format < FORMAT) {
                     look.is_pressing |= self.switch_format(&session.database, orders.readable_format).await?;
                 }
             }
         }
+        look.is_pressing |= do_chores(&[Chore::Retry], &session.database, union, &mut self.failures).await;
+        self.finish_look(kept_session, session, union, look.is_pressing).await
+    }
+
+    /// Makes the report, acts on it, and keeps the session.
+    async fn finish_look(
+        &mut self,
+        kept_session: &mut Option<Session>,
+        mut session: Session,
+        union: &Union,
+        mut is_pressing: bool,
+    ) -> Result<Look, Error> {
         let database = &session.database;
-        let has_more = self.failures.note("waiting states cannot be tried", database.retry(BEAT).await);
-        look.is_pressing |= has_more.unwrap_or(false);
-        let mut report = match database.report().await {
+        let result = match session.routine {
+            Some(_) => database.next_report(session.report.take()).await,
+            None => database.report().await,
+        };
+        let mut report = match result {
             Ok(report) => report,
             Err(error) => {
                 // A migration that drops a table would block a new session too, and with it beats and links.
@@ -219,18 +269,21 @@ impl Keeper {
         // The database does not know the name of its group.
         let resume = format!("regent union resume {}", union.name);
         for (_, text) in &mut report.database.problems {
-            *text = text.replace(&format!("{resume} GROUP"), &format!("{resume} {}", config.group));
+            *text = text
+                .replace(&format!("{resume} GROUP"), &format!("{resume} {}", self.configs.borrow().group));
         }
         let waiting = report.tables.iter().flat_map(|table| &table.waiting);
-        look.is_pressing |= waiting.into_iter().any(|waiting| waiting.reason == WaitReason::Unknown);
+        is_pressing |= waiting.into_iter().any(|waiting| waiting.reason == WaitReason::Unknown);
         if report.tables.iter().any(|table| table.unsent_rows > 0) {
-            look.is_pressing = true;
+            is_pressing = true;
             if Links(database).backlog().await?.is_some_and(|bytes| bytes < BATCH.1) {
                 self.failures.note("the rows of a table cannot be sent", database.send_rows(BATCH.0).await);
             }
         }
+        session.routine.take_if(|_| is_pressing || report.database.home != union.layout.home());
+        session.report = session.routine.is_some().then(|| report.clone());
         *kept_session = Some(session);
-        Ok(Look { report: Some(report), ..look })
+        Ok(Look { report: Some(report), is_pressing })
     }
 
     fn look_without_database(&mut self, orders: &Orders, config: &Config) -> Result<Look, Error> {
@@ -360,17 +413,27 @@ impl Keeper {
     async fn follow(
         &mut self,
         session: &mut Session,
-        config: &Config,
-        union: &Union,
+        config: &Arc<Config>,
+        orders: &Arc<Orders>,
         region: RegionNumber,
         peers: &[Peer],
     ) -> Result<bool, Error> {
+        let union = &orders.union;
         let password = self.server.settings().link_password.clone();
         if session.role.as_ref() != Some(&password) {
             self.server.keep_link_role(&session.database, &union.database).await?;
             session.role = Some(password);
         }
-        let is_upgraded = session.database.revision().await? >= REVISION;
+        let revision = session.database.revision().await?;
+        let is_upgraded = revision >= REVISION;
+        // A later revision may have chores that this agent does not know.
+        let digest = match revision == REVISION && union.layout.stages.is_empty() {
+            true => self
+                .failures
+                .note("the links cannot be checked", session.database.setup_digest().await)
+                .flatten(),
+            false => None,
+        };
         if is_upgraded {
             let configured = self.configure(&session.database, union, region).await;
             self.failures.note("the regions or the home of the union cannot be changed", configured);
@@ -386,13 +449,19 @@ impl Keeper {
             let (began, linked) = (Instant::now(), progress.linked.keys().copied().collect::<Vec<_>>());
             let is_delayed = session.database.beat(&linked, &progress.listening).await?;
             session.beat = Some((began + if is_delayed { SOON.1 } else { BEAT }, progress.linked));
-            self.failures.note("deleted parents cannot return", session.database.return_parents().await);
-            self.failures.note("the journal cannot be pruned", session.database.prune(KEPT, union).await);
+            do_chores(&[Chore::ReturnParents, Chore::Prune], &session.database, union, &mut self.failures)
+                .await;
             self.failures.note("the links cannot write", Links(&session.database).keep_writable().await);
             if is_upgraded && !is_delayed {
-                self.failures.note("a sequence cannot be moved on", session.database.pass_floors().await);
-                self.failures.note("the regions cannot be compared", session.database.audit().await);
+                do_chores(&[Chore::PassFloors, Chore::Audit], &session.database, union, &mut self.failures)
+                    .await;
             }
+            session.routine = digest.filter(|_| session.links.is_idle()).map(|digest| Routine {
+                orders: orders.clone(),
+                config: config.clone(),
+                digest,
+                since: began,
+            });
         }
         let is_beat_near = session.beat.as_ref().is_some_and(|(due, _)| *due <= Instant::now() + SOON.1);
         Ok((is_upgraded

@@ -148,6 +148,10 @@ impl LinkKeeper {
         Ok(is_changing)
     }
 
+    pub fn is_idle(&self) -> bool {
+        self.under_way.is_empty()
+    }
+
     fn may_begin(&self, task: &str, failures: &Failures) -> bool {
         !self.under_way.contains_key(task) && !failures.has_failed_within(task, AGAIN)
     }

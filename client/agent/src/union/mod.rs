@@ -1,6 +1,6 @@
 //! The agent's part in a union. It decides nothing: the orders of the nodes say which links and tables there are.
 //!
-//! - `keeper` follows the orders on a primary, writes its beats, and reports.
+//! - `keeper` follows the orders on a primary, writes its beats, and reports. `routine` is what it does while nothing changes.
 //! - `links` keeps the slots and subscriptions for it, and `failures` what has not worked.
 //! - `batches` seals and applies batches.
 //! - `answers` answers the questions of nodes, and `operations` those that `regent union` asks.
@@ -15,6 +15,7 @@ mod joining;
 mod keeper;
 mod links;
 mod operations;
+mod routine;
 
 use crate::Config;
 use crate::observe::monitor::Monitor;

@@ -33,8 +33,9 @@ select current_setting('wal_level'),
   to_regnamespace('regent') is not null or exists (select from pg_replication_slots where starts_with(slot_name, $1))";
 
 /// A standby uses no slot of a link. It may still have those from its time as the primary.
-const DROP_SLOTS: &str = "select pg_drop_replication_slot(slot_name) from pg_replication_slots
-     where pg_is_in_recovery() and slot_type = 'logical' and starts_with(slot_name, $1) and not active";
+const DROP_SLOTS: &str = "
+select pg_is_in_recovery() and count(*) = 0, count(pg_drop_replication_slot(slot_name)) filter (where not active)
+from pg_replication_slots where pg_is_in_recovery() and slot_type = 'logical' and starts_with(slot_name, $1)";
 
 impl Server {
     /// A new connection to the database of a union.
@@ -86,9 +87,10 @@ impl Server {
     }
 
     /// Such slots would keep WAL and old rows permanently. Other parts of the agent notice a server that does not answer.
-    pub(crate) async fn drop_link_slots_of_standby(&self) {
-        let _ = self
-            .query(|session| async move { session.client.execute(DROP_SLOTS, &[&SLOT_PREFIX]).await })
-            .await;
+    /// Returns whether the server is a standby that had none.
+    pub(crate) async fn drop_link_slots_of_standby(&self) -> bool {
+        self.query(|session| async move { session.client.query_one(DROP_SLOTS, &[&SLOT_PREFIX]).await })
+            .await
+            .is_ok_and(|row| row.column(0))
     }
 }
