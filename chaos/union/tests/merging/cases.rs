@@ -300,6 +300,16 @@ const MUTANTS: &[(&str, Mutant, &str)] = &[
         "a write on its way is no difference",
     ),
     (
+        "only a region whose hash differs from a probe sends its sample",
+        ["answer_probes", "message -> 'samples'", "null::jsonb"],
+        "the audit names rows that differ, until they are equal",
+    ),
+    (
+        "a region that catches up counts as overloaded",
+        ["overload_problems", "late.delay < watch.lowest", "false"],
+        "routine: a delay that does not fall is overload, until the backlog has drained",
+    ),
+    (
         "a round of the audit ends while a state waits",
         ["end_round", "not exists (select from regent.waiting)", "true"],
         "a state that waits is no difference",
