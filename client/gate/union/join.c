@@ -65,8 +65,6 @@ obstacle_of(Part *part)
 		return "table without a key";
 	if (layout->has_claims)
 		return "unique rule first";
-	if (layout->has_user_cast)
-		return "user-defined cast";
 	if (part->table->rd_rel->relkind == RELKIND_RELATION && !table_key(layout, part->table))
 		return "unusual index on the key";
 	if (has_replica_actions(part->table))

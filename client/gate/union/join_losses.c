@@ -79,7 +79,7 @@ judge_stamps(RowJoin *join, int place)
 		if (column->merging != STAMPED || column->place != place)
 			continue;
 		has_value |= !join->present[index].isnull || !incoming_value(join, index).isnull;
-		texts[count++] = json_pair(column->name, json_text(column, is_ours ? join->present[index] : incoming_value(join, index)));
+		texts[count++] = json_pair(column->name, json_text(join->target, index, is_ours ? join->present[index] : incoming_value(join, index)));
 	}
 	if (!has_value)
 		return;

@@ -239,7 +239,6 @@ join_recorded(RowJoin *join, int index)
 	Column	   *column = &join->layout->columns[index];
 	Jsonb	   *ours = join->ours.records[column->place];
 	Jsonb	   *theirs = join->theirs.records[column->place];
-	JsonbValue	total;
 
 	if (is_same_json(ours, theirs))
 		return true;
@@ -253,8 +252,7 @@ join_recorded(RowJoin *join, int index)
 		return true;
 	}
 	join->joined.records[column->place] = join_counters(ours, theirs);
-	total = json_string(counter_total(join->joined.records[column->place]));
-	join->merged[index] = read_value(join->target, index, &total);
+	join->merged[index] = read_total(join->target, index, counter_total(join->joined.records[column->place]));
 	return true;
 }
 
@@ -295,7 +293,7 @@ merged_texts(RowJoin *join)
 	JsonbPair  *texts = palloc(join->layout->column_count * sizeof(JsonbPair));
 
 	for (int index = 0; index < join->layout->column_count; index++)
-		texts[index] = json_pair(columns[index].name, json_text(&columns[index], join->merged[index]));
+		texts[index] = json_pair(columns[index].name, json_text(join->target, index, join->merged[index]));
 	return build_object(texts, join->layout->column_count);
 }
 
@@ -336,7 +334,7 @@ note_deletion(RowJoin *join)
 	JsonbPair	deletion[] = {
 		json_pair("g", json_number(join->joined.generation)),
 		json_pair("x", json_container(JsonbPGetDatum(join->joined.deleted))),
-		json_pair("to", successor ? *successor : (JsonbValue) {.type = jbvNull})
+		json_pair("to", successor ? *successor : JSON_NULL)
 	};
 	JsonbPair	fields[] = {
 		json_pair("key", *state_field(join->state, "row")),

@@ -26,6 +26,7 @@ typedef struct Reader
 	ExprState  *cast;			/* NULL if the input function does the same */
 	FmgrInfo	input;
 	Oid			input_parameter;
+	ExprState  *to_text;		/* only for USER_CAST */
 } Reader;
 
 static Form_pg_attribute
@@ -50,28 +51,51 @@ make_readers(Target *target)
 		target->readers[column].may_have_domain = may_have_domain(attribute_of(target, column)->atttypid);
 }
 
-/* The cast in regent.to_row_N.  All types that a text is read as are stored alike. */
 static ExprState *
-cast_to(Form_pg_attribute attribute, const char *read_as)
+make_cast(Target *target, Oid source_type, Oid collation, Oid type, int32 modifier)
 {
+	MemoryContext outer = MemoryContextSwitchTo(target->executor->es_query_cxt);
 	CaseTestExpr *source = makeNode(CaseTestExpr);
 	Node	   *cast;
+	ExprState  *result;
 
-	source->typeId = !read_as ? TEXTOID : strcmp(read_as, "varchar") == 0 ? VARCHAROID : BPCHAROID;
+	source->typeId = source_type;
 	source->typeMod = -1;
-	source->collation = DEFAULT_COLLATION_OID;
-	cast = coerce_to_target_type(NULL, (Node *) source, source->typeId, attribute->atttypid, attribute->atttypmod,
-								 COERCION_EXPLICIT, COERCE_EXPLICIT_CAST, -1);
+	source->collation = collation;
+	cast = coerce_to_target_type(NULL, (Node *) source, source_type, type, modifier, COERCION_EXPLICIT, COERCE_EXPLICIT_CAST, -1);
 	if (!cast)
-		elog(ERROR, "column %s cannot be read from a text", NameStr(attribute->attname));
+		elog(ERROR, "there is no cast from %s to %s", format_type_be(source_type), format_type_be(type));
 	assign_expr_collations(NULL, cast);
-	return ExecInitExpr((Expr *) cast, NULL);
+	result = ExecInitExpr((Expr *) cast, NULL);
+	MemoryContextSwitchTo(outer);
+	return result;
 }
 
+static NullableDatum
+run_cast(Target *target, ExprState *cast, NullableDatum source)
+{
+	ExprContext *context = GetPerTupleExprContext(target->executor);
+	NullableDatum result;
+
+	context->caseValue_datum = source.value;
+	context->caseValue_isNull = source.isnull;
+	result.value = ExecEvalExpr(cast, context, &result.isnull);
+	return result;
+}
+
+/* All of them are stored alike. */
+static Oid
+text_type(const char *read_as)
+{
+	if (!read_as)
+		return TEXTOID;
+	return strcmp(read_as, "varchar") == 0 ? VARCHAROID : BPCHAROID;
+}
+
+/* As in regent.to_row_N. */
 static void
 prepare_reader(Target *target, int column)
 {
-	MemoryContext outer = MemoryContextSwitchTo(target->executor->es_query_cxt);
 	Reader	   *reader = &target->readers[column];
 	Form_pg_attribute attribute = attribute_of(target, column);
 	Oid			function;
@@ -80,16 +104,16 @@ prepare_reader(Target *target, int column)
 		find_coercion_pathway(attribute->atttypid, TEXTOID, COERCION_EXPLICIT, &function) == COERCION_PATH_COERCEVIAIO))
 	{
 		getTypeInputInfo(attribute->atttypid, &function, &reader->input_parameter);
-		fmgr_info(function, &reader->input);
+		fmgr_info_cxt(function, &reader->input, target->executor->es_query_cxt);
 	}
 	else
-		reader->cast = cast_to(attribute, target->layout->columns[column].read_as);
+		reader->cast = make_cast(target, text_type(target->layout->columns[column].read_as), DEFAULT_COLLATION_OID,
+								 attribute->atttypid, attribute->atttypmod);
 	reader->is_prepared = true;
-	MemoryContextSwitchTo(outer);
 }
 
 /* `text` is NULL for a null. */
-NullableDatum
+static NullableDatum
 read_value(Target *target, int column, JsonbValue *text)
 {
 	Reader	   *reader = &target->readers[column];
@@ -98,17 +122,22 @@ read_value(Target *target, int column, JsonbValue *text)
 	expect_of_state(!text || text->type == jbvString);
 	if (!reader->is_prepared)
 		prepare_reader(target, column);
-	if (reader->cast)
-	{
-		ExprContext *context = GetPerTupleExprContext(target->executor);
-
-		context->caseValue_datum = PointerGetDatum(text ? cstring_to_text_with_len(text->val.string.val, text->val.string.len) : NULL);
-		context->caseValue_isNull = !text;
-		result.value = ExecEvalExpr(reader->cast, context, &result.isnull);
-	}
+	if (text && reader->cast)
+		result.value = PointerGetDatum(cstring_to_text_with_len(text->val.string.val, text->val.string.len));
 	else if (text)
 		result.value = InputFunctionCall(&reader->input, pnstrdup(text->val.string.val, text->val.string.len), reader->input_parameter, -1);
-	return result;
+	return reader->cast ? run_cast(target, reader->cast, result) : result;
+}
+
+/* The total of a counter passes no cast from text. */
+NullableDatum
+read_total(Target *target, int column, char *total)
+{
+	Oid			input;
+	Oid			parameter;
+
+	getTypeInputInfo(attribute_of(target, column)->atttypid, &input, &parameter);
+	return (NullableDatum) {OidInputFunctionCall(input, total, parameter, attribute_of(target, column)->atttypmod), false};
 }
 
 NullableDatum
@@ -129,10 +158,18 @@ check_domains(RowJoin *join)
 			incoming_value(join, column);
 }
 
+/* As in regent.to_texts_N.  Unlike capture, a join may run the owner's casts. */
 JsonbValue
-json_text(Column *column, NullableDatum value)
+json_text(Target *target, int column, NullableDatum value)
 {
-	return value.isnull ? (JsonbValue) {.type = jbvNull} : json_string(text_of(column, value.value));
+	Reader	   *reader = &target->readers[column];
+
+	if (target->layout->columns[column].spelling != USER_CAST)
+		return value.isnull ? JSON_NULL : json_string(text_of(&target->layout->columns[column], value.value));
+	if (!reader->to_text)
+		reader->to_text = make_cast(target, attribute_of(target, column)->atttypid, attribute_of(target, column)->attcollation, TEXTOID, -1);
+	value = run_cast(target, reader->to_text, value);
+	return value.isnull ? JSON_NULL : json_string(TextDatumGetCString(value.value));
 }
 
 /* ---------- the table's functions ---------- */

@@ -96,10 +96,10 @@ extern void note_losses(RowJoin *join);
 
 /* join_values.c */
 extern void make_readers(Target *target);
-extern NullableDatum read_value(Target *target, int column, JsonbValue *text);
+extern NullableDatum read_total(Target *target, int column, char *total);
 extern NullableDatum incoming_value(RowJoin *join, int column);
 extern void check_domains(RowJoin *join);
-extern JsonbValue json_text(Column *column, NullableDatum value);
+extern JsonbValue json_text(Target *target, int column, NullableDatum value);
 extern char *call_join(Target *target, JsonbValue *state);
 extern void call_note(Target *target, const char *what, Datum detail);
 extern Datum call_first_shadow(Target *target, Row present);
