@@ -5,6 +5,7 @@
  */
 #include "postgres.h"
 
+#include "access/xact.h"
 #include "catalog/pg_type.h"
 #include "mb/pg_wchar.h"
 #include "utils/array.h"
@@ -63,13 +64,13 @@ record_copies(Shadow *shadow, TupleTableSlot *row, int added)
 {
 	Datum		texts = texts_of_row(shadow->layout, row);
 	JsonbPair	is_delete = json_pair("d", (JsonbValue) {.type = jbvBool, .val.boolean = true});
-	bool		is_first_copy;
 
 	shadow->key[0] = hash_of(shadow->layout, texts);
-	make_empty_shadow(shadow, 1);
-	is_first_copy = added > 0 && store_copies(shadow, texts, added);
-	if (!is_first_copy && !(find_shadow(shadow) && store_copies(shadow, texts, added)))
-		return "concurrent write";
+	/* Serializable inserts would conflict if they began with a look at the index. */
+	if ((added > 0 && IsolationIsSerializable()) || !find_shadow(shadow))
+		make_empty_shadow(shadow, 1);
+	if (!store_copies(shadow, texts, added))
+		return "concurrent or repeated write";
 	send_state(shadow, texts, added < 0 ? &is_delete : NULL);
 	return NULL;
 }

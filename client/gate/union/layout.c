@@ -132,7 +132,7 @@ choose_spelling(Layout *layout, Column *column, Oid type, bool needs_output)
 			column->spelling = AS_STORED;
 			return;
 		case COERCION_PATH_FUNC:
-			column->spelling = function < FirstNormalObjectId && get_func_nargs(function) == 1 &&
+			column->spelling = !OidIsValid(interpreted_language(function)) && get_func_nargs(function) == 1 &&
 				func_volatile(function) == PROVOLATILE_IMMUTABLE ? BY_CAST : USER_CAST;
 			break;
 		default:
@@ -398,7 +398,23 @@ forget_all(Datum argument, int cache, uint32 hash)
 	forget_relation(argument, InvalidOid);
 }
 
-/* A layout that is unfinished or replaced goes with the transaction, because a caller may still read the latter. */
+/* Also those of dropped tables.  Their memory goes with the transaction, because a caller may still read it. */
+static void
+remove_outdated(void)
+{
+	HASH_SEQ_STATUS scan;
+	Cached	   *cached;
+
+	hash_seq_init(&scan, layouts);
+	while ((cached = hash_seq_search(&scan)))
+		if (!cached->layout->is_current)
+		{
+			MemoryContextSetParent(cached->layout->memory, TopTransactionContext);
+			hash_search(layouts, &cached->relation, HASH_REMOVE, NULL);
+		}
+}
+
+/* After an error, the unfinished layout goes with the transaction too. */
 static Cached *
 cache_layout(Relation relation)
 {
@@ -406,15 +422,13 @@ cache_layout(Relation relation)
 	Layout	   *layout = MemoryContextAllocZero(memory, sizeof(Layout));
 	uint64		former_invalidations = invalidations;
 	bool		is_usable;
-	bool		is_known;
 	Cached	   *cached;
 
 	layout->memory = memory;
 	is_usable = read_layout(layout, relation);
 	layout->is_current = invalidations == former_invalidations;
-	cached = hash_search(layouts, &relation->rd_id, HASH_ENTER, &is_known);
-	if (is_known)
-		MemoryContextSetParent(cached->layout->memory, TopTransactionContext);
+	remove_outdated();
+	cached = hash_search(layouts, &relation->rd_id, HASH_ENTER, NULL);
 	MemoryContextSetParent(memory, CacheMemoryContext);
 	cached->layout = layout;
 	cached->is_usable = is_usable;
