@@ -16,7 +16,16 @@ const STEPS: [&str; 5] = ["capture", "seal", "store", "apply", "join"];
 const ODD_SETTINGS: &str =
     "set datestyle = german; set intervalstyle = sql_standard; set extra_float_digits = -3;
     set timezone = 'Asia/Kolkata'; set bytea_output = escape";
-const APPLY: &str = "do $$ begin while regent.apply_batches() loop end loop; end $$";
+/// Home answers late writes when it reads acknowledgements, so that must not depend on the number of calls.
+const APPLY: &str =
+    "do $$ begin while regent.apply_batches(false) loop end loop; perform regent.apply_batches(); end $$";
+/// Leaves stamps that are ahead of every clock.
+const SKEWED_WRITE: &str =
+    "set local regent.fast_capture = off; set local session_replication_role = replica;
+    alter function regent.clock rename to true_clock;
+    create function regent.clock() returns bigint return regent.true_clock() + 86400000000;
+    reset session_replication_role; {writes}; set local session_replication_role = replica;
+    drop function regent.clock; alter function regent.true_clock rename to clock";
 const HANDLED: &str = "select step, total from regent.code_paths where fallback_reason is null order by step";
 
 struct Run<'a> {
@@ -38,12 +47,13 @@ async fn c_and_sql_have_the_same_effects() {
         let regions = Regions::of_kind(&server, kind, None).await;
         let mut run = Run { regions, random: StdRng::seed_from_u64(seed), handled: BTreeMap::new() };
         run.share_tables(kind).await;
+        run.write_with_skew().await;
         for round in 1..=ROUNDS {
             if round % 15 == 0 && kind != Kind::Plain {
                 let migration = run.generate(1, &format!("fuzz.new_migration('new{round}')")).await;
                 execute(&run.regions.region(1).application, &migration).await;
             }
-            run.round().await;
+            run.round(round % 18 == 9).await;
         }
         run.regions.heal().await;
         assert_eq!(run.regions.differences().await, [""; 0]);
@@ -87,8 +97,15 @@ impl Run<'_> {
         execute(&self.regions.region(2).application, ODD_SETTINGS).await;
     }
 
+    async fn write_with_skew(&mut self) {
+        let writes =
+            self.generate(3, "fuzz.new_insert('parent', 5) || ';' || fuzz.new_insert('parted', 5)").await;
+        execute(&self.regions.region(3).application, &SKEWED_WRITE.replace("{writes}", &writes)).await;
+    }
+
     /// One transaction of a client. Batches may arrive after its snapshot, and may be sealed before its commit.
-    async fn round(&mut self) {
+    /// With `holds_locks`, they also arrive for its locked rows, which costs a lock timeout.
+    async fn round(&mut self, holds_locks: bool) {
         let mut order = ALL;
         order.shuffle(&mut self.random);
         let [region, second, third] = order;
@@ -105,6 +122,9 @@ impl Run<'_> {
         }
         let writes = format!("set local role app; {writes}; reset role");
         compare(&self.regions.region(region).application, &writes, &mut self.handled).await;
+        if holds_locks && is_current {
+            self.carry(third, region).await;
+        }
         if self.random.random_bool(0.2) {
             self.carry(region, second).await;
         }
@@ -159,15 +179,17 @@ async fn compare_and_commit(client: &Client, step: &str, handled: &mut BTreeMap<
 
 /// Needs an open transaction, and leaves the effects of C in it. Returns the answer, which may be an error.
 async fn compare(client: &Client, step: &str, handled: &mut BTreeMap<String, i64>) -> String {
+    // A seal and a store touch no shared table, and reading those takes much of the test's time.
+    let has_tables = !step.contains("regent.seal") && !step.contains("regent.journal");
     let began: i64 = execute(client, "select regent.clock()").await.parse().unwrap();
     let before = counters(client).await;
     execute(client, "savepoint oracle; set local regent.fast_capture = off").await;
     let expected = answer(client, step).await;
-    let of_sql = if expected.starts_with("ERROR: ") { None } else { Some(observe(client).await) };
+    let of_sql = if expected.starts_with("ERROR: ") { None } else { Some(observe(client, has_tables).await) };
     execute(client, "rollback to oracle; release oracle").await;
     assert_eq!(answer(client, step).await, expected, "C (left) and SQL answer {}", shortened(step));
     let Some(of_sql) = of_sql else { return expected };
-    let of_c = observe(client).await;
+    let of_c = observe(client, has_tables).await;
     let only_sql = without_chance(client, except(&of_sql, &of_c), began).await;
     let only_c = without_chance(client, except(&of_c, &of_sql), began).await;
     assert!(
@@ -187,11 +209,20 @@ async fn counters(client: &Client) -> BTreeMap<String, i64> {
     client.query(HANDLED, &[]).await.unwrap().iter().map(|row| (row.get(0), row.get(1))).collect()
 }
 
-async fn observe(client: &Client) -> Vec<String> {
-    client.query("select fuzz.observe()", &[]).await.unwrap().iter().map(|row| row.get(0)).collect()
+async fn observe(client: &Client, has_tables: bool) -> Vec<String> {
+    client
+        .query("select fuzz.observe($1)", &[&has_tables])
+        .await
+        .unwrap()
+        .iter()
+        .map(|row| row.get(0))
+        .collect()
 }
 
 async fn without_chance(client: &Client, lines: Vec<String>, began: i64) -> Vec<String> {
+    if lines.is_empty() {
+        return lines;
+    }
     let query = "select array(select fuzz.without_chance(unnest($1::text[]), $2) order by 1)";
     client.query_one(query, &[&lines, &began]).await.unwrap().get(0)
 }

@@ -1,9 +1,9 @@
 -- All that a step can change, with one line for each row.
-create function fuzz.observe() returns setof text language plpgsql set extra_float_digits = 3 as $$
+create function fuzz.observe(has_tables boolean) returns setof text language plpgsql set extra_float_digits = 3 as $$
 declare
     shared regent.shared;
 begin
-    for shared in select * from regent.shared loop
+    for shared in select * from regent.shared where has_tables loop
         return query execute format($sql$
             select concat(tableoid::regclass, ' ', t) from %1$s t
             union all select concat('shadow of %1$s ', to_jsonb(s) - 'events' #- '{counted, place}',

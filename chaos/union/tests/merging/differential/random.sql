@@ -82,7 +82,9 @@ create function fuzz.new_tables(has_home boolean) returns text language sql as $
         create table high partition of parted default; create index on child (parent); create index on parent ((twice + 1))',
         fuzz.new_columns(), case when has_home then fuzz.pick('unique', '') end,
         fuzz.new_columns(), fuzz.pick('on delete cascade on update cascade', 'on delete set null', ''),
-        key, split_part(key, ' ', 1), fuzz.new_columns(), fuzz.new_column('a', 'key'))
+        key, split_part(key, ' ', 1), fuzz.new_columns(),
+        -- Format 2 drops the trailing spaces of a bpchar, as 1.0.0 does.
+        replace(fuzz.new_column('a', 'key'), 'bpchar', case when regent.has_format(3) then 'bpchar' else 'text' end))
     from fuzz.new_column('key', 'key') as key
 $$;
 
