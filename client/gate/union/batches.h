@@ -5,6 +5,7 @@
  *	bells.c		wakes those loops when a transaction commits
  *	seal.c		moves the outbox into a batch
  *	parts.c		packs its entries into parts
+ *	senders.c	lets the WAL sender of a link rest between two batches
  *	store.c		keeps what a link brings
  *	apply.c		applies batches in causal order
  *	progress.c	what is applied, what is stored, and who expects it
@@ -130,6 +131,7 @@ extern Applied apply_ready_batches(bool reads_acknowledgements);
 typedef enum Bell
 {
 	BELL_OUTBOX,
+	BELL_JOURNAL,
 	BELL_ARRIVAL,
 	BELL_COUNT
 } Bell;
@@ -145,6 +147,11 @@ extern void wait_for_ring(Bell bell, uint32 known_rings, long timeout_ms);
 
 /* Unlike the time of day, it is never set back. */
 extern int64 monotonic_ms(void);
+
+/* ---------- senders.c ---------- */
+
+/* For the end of an aborted transaction.  A WAL sender has one for each commit that it decodes. */
+extern void rest_if_link_sender(void);
 
 #pragma GCC visibility pop
 

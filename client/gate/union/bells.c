@@ -1,5 +1,5 @@
 /*
- * bells.c - wakes the sealer and the applier when a commit brings them work.
+ * bells.c - wakes the sealer, the links and the applier when a commit brings them work.
  *
  * A bell counts its rings.  A transaction rings after it has become visible, which
  * is after any wait for a standby.  A loop reads the count before it takes its
@@ -14,6 +14,7 @@
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "portability/instr_time.h"
+#include "replication/logicalworker.h"
 #include "storage/condition_variable.h"
 #include "storage/lock.h"
 #include "storage/shmem.h"
@@ -94,7 +95,7 @@ monotonic_ms(void)
 
 /* The lock shows every writer, in C or in SQL. */
 static bool
-has_written_outbox(void)
+has_written(const char *table)
 {
 	Oid			schema;
 	LOCKTAG		tag;
@@ -104,7 +105,7 @@ has_written_outbox(void)
 	schema = get_namespace_oid("regent", true);
 	if (!OidIsValid(schema))
 		return false;
-	SET_LOCKTAG_RELATION(tag, MyDatabaseId, get_relname_relid("outbox", schema));
+	SET_LOCKTAG_RELATION(tag, MyDatabaseId, get_relname_relid(table, schema));
 #if PG_VERSION_NUM >= 170000
 	return LockHeldByMe(&tag, RowExclusiveLock, false);
 #else
@@ -117,7 +118,9 @@ at_transaction_event(XactEvent event, void *argument)
 {
 	if (event == XACT_EVENT_PRE_COMMIT)
 	{
-		is_due[BELL_OUTBOX] = !is_silent && has_written_outbox();
+		is_due[BELL_OUTBOX] = !is_silent && has_written("outbox");
+		/* What a link inserts there is not sent on. */
+		is_due[BELL_JOURNAL] = !IsLogicalWorker() && has_written("journal");
 		return;
 	}
 	for (Bell bell = 0; bell < BELL_COUNT; bell++)
@@ -127,6 +130,8 @@ at_transaction_event(XactEvent event, void *argument)
 		is_due[bell] = false;
 	}
 	is_silent = false;
+	if (event == XACT_EVENT_ABORT)
+		rest_if_link_sender();
 }
 
 Size

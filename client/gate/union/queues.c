@@ -193,11 +193,10 @@ has_row_where(const char *table, int key_count, ScanKey keys)
 	return finds_row(begin_reading(table, key_count, keys));
 }
 
-/* migrations/4.sql makes this partial index. */
 bool
 has_misfits(void)
 {
-	return finds_row(begin_reading_by("waiting", "waiting_id_idx1", 0, NULL));
+	return finds_row(begin_reading_by("waiting", "waiting_misfits", 0, NULL));
 }
 
 /* ---------- writing and calling ---------- */

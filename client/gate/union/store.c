@@ -1,5 +1,7 @@
 /*
  * store.c - keeps the part of a batch that a link has brought, as regent.store does.
+ *
+ * It rings a bell, and does not count in regent.arrivals, which only the loop in SQL watches.
  */
 #include "postgres.h"
 

@@ -12,6 +12,8 @@
 #include "common/hashfn.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
+#include "pgstat.h"
+#include "storage/latch.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/guc.h"
@@ -19,6 +21,7 @@
 #include "utils/snapmgr.h"
 
 #include "batches.h"
+#include "fallbacks.h"
 #include "union.h"
 
 #if PG_VERSION_NUM >= 150000
@@ -214,6 +217,17 @@ apply_turn(Loop *loop)
 }
 
 static void
+sleep_until(int64 end)
+{
+	for (int64 now = monotonic_ms(); now < end; now = monotonic_ms())
+	{
+		WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, end - now, WAIT_EVENT_PG_SLEEP);
+		ResetLatch(MyLatch);
+		CHECK_FOR_INTERRUPTS();
+	}
+}
+
+static void
 run_loop(Bell bell, void (*turn) (Loop *loop))
 {
 	int64		end = monotonic_ms() + CALL_MS;
@@ -234,7 +248,7 @@ run_loop(Bell bell, void (*turn) (Loop *loop))
 		turn(&loop);
 		commit_step();
 		loop.is_first_turn = false;
-		pg_usleep(Max(0, loop.pause_until - monotonic_ms()) * 1000);
+		sleep_until(loop.pause_until);
 		if (!loop.has_more)
 			wait_for_ring(bell, rings, Min(loop.tick_at, end) - monotonic_ms());
 		CHECK_FOR_INTERRUPTS();
@@ -278,6 +292,12 @@ keep_applying(PG_FUNCTION_ARGS)
 	return can_loop(fcinfo) ? call_with_guard(GUARD_FUNCTIONS, apply_for_a_while, fcinfo) : call_body(fcinfo);
 }
 
+static bool
+can_take(Step step)
+{
+	return can_move_batches() || (fast_paths && fall_back(step, IsolationUsesXactSnapshot() ? "isolation level" : "schema revision or role"));
+}
+
 /* As PL/pgSQL does, a single call gets memory and a snapshot of its own. */
 static MemoryContext
 begin_call(void)
@@ -307,7 +327,7 @@ apply_once(PG_FUNCTION_ARGS)
 static Datum
 apply_batches(PG_FUNCTION_ARGS)
 {
-	return can_move_batches() ? call_with_guard(GUARD_FUNCTIONS, apply_once, fcinfo) : call_as_caller(fcinfo);
+	return can_take(STEP_APPLY) ? call_with_guard(GUARD_FUNCTIONS, apply_once, fcinfo) : call_as_caller(fcinfo);
 }
 
 static Datum
@@ -315,7 +335,7 @@ seal(PG_FUNCTION_ARGS)
 {
 	MemoryContext outer = begin_call();
 	bool		has_sealed = false;
-	bool		is_done = can_move_batches() && seal_outbox(&has_sealed);
+	bool		is_done = can_take(STEP_SEAL) && seal_outbox(&has_sealed);
 
 	end_call(outer);
 	return is_done ? BoolGetDatum(has_sealed) : call_as_caller(fcinfo);
@@ -329,7 +349,7 @@ receive(PG_FUNCTION_ARGS)
 	MemoryContext outer;
 	bool		is_stored;
 
-	if (!CALLED_AS_TRIGGER(fcinfo) || !TRIGGER_FIRED_FOR_ROW(event->tg_event) || !can_move_batches())
+	if (!CALLED_AS_TRIGGER(fcinfo) || !TRIGGER_FIRED_FOR_ROW(event->tg_event) || !can_take(STEP_STORE))
 		return call_body(fcinfo);
 	outer = begin_call();
 	if (!careful_until || !careful_until[0])

@@ -121,3 +121,6 @@ create index on regent.shared (name);
 drop function if exists regent.acknowledge(regent.told, regent.neighbor, jsonb);
 
 drop function if exists regent.replace_template, regent.replace_states;
+
+-- The gate reads it by this name.
+alter index regent.waiting_id_idx1 rename to waiting_misfits;
