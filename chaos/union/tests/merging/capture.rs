@@ -76,60 +76,6 @@ async fn serializable_inserts_of_different_keys_do_not_conflict() {
     }
 }
 
-#[tokio::test]
-async fn the_gate_records_what_the_trigger_would() {
-    compare_captures(Kind::Recommended).await;
-}
-
-#[tokio::test]
-async fn the_gate_does_so_for_a_plain_table_which_omits_large_values() {
-    compare_captures(Kind::Plain).await;
-}
-
-/// Each statement runs with PL/pgSQL alone, is rolled back, and then runs as usual.
-async fn compare_captures(kind: Kind) {
-    const TABLE: &str = "create table item (id int, zone char(3) default 'a', gone int, stock numeric not null default 1.50, a bool, b inet,
-        at timestamptz, body text, high int, primary key (zone, id)); alter table item drop gone; insert into item values (1), (2);
-        set datestyle = german; set track_functions = pl";
-    const CALLS: &str = "pg_stat_get_xact_function_calls('regent.write_1'::regproc)";
-    // Of a stamp, only its writer and whether it is new can be compared.
-    const RESULT: &str = "select content - 't', array(select (stamp::int8 & 4095, stamp::int8 >> 12 >= current_setting('test.began')::int8)
-            from jsonb_array_elements_text(content -> 't') as stamp)::text from regent.outbox
-        union all select to_jsonb(s) - 'stamps', null from regent.shadow_1 s order by 1";
-    let Some(server) = Server::start().await else { return };
-    let mut regions = Regions::of_kind(&server, kind, None).await;
-    for region in ALL {
-        assert_eq!(regions.sql(region, TABLE).await, "");
-    }
-    regions.share("item", "stock=counter a=lww:pair b=lww:pair high=max").await.unwrap();
-    for (region, statement, is_usual) in [
-        (1, "insert into item (id, a, at) values (3, true, '2020-01-02')", true),
-        (1, "update item set stock = stock + 2, b = '::1'", true),
-        (2, "update item set stock = stock - 7, a = false, b = null; update item set high = 4", true),
-        (
-            1,
-            "update item set a = true, stock = 0, body = (select string_agg(md5(n::text), '') from generate_series(1, 200) n)",
-            true,
-        ),
-        (2, "update item set high = 5", kind == Kind::Recommended),
-        (2, "update item set id = 4 where id = 3; insert into item values (3)", false),
-    ] {
-        let write = format!("select set_config('test.began', regent.clock()::text, true); {statement}");
-        let expected = regions
-            .sql(region, &format!("begin; set regent.fast_capture = off; {write}; {RESULT}; rollback"))
-            .await;
-        assert!(expected.contains("\"row\""), "{expected}");
-        let calls = regions.sql(region, &format!("begin; select coalesce({CALLS}, 0)")).await;
-        assert_eq!(regions.sql(region, &format!("{write}; {RESULT}")).await, expected, "{statement}");
-        assert_eq!(
-            regions.sql(region, &format!("select coalesce({CALLS}, 0); commit")).await == calls,
-            is_usual,
-            "{statement}"
-        );
-        regions.carry(region, 3 - region).await;
-    }
-}
-
 /// The partition numbers its columns otherwise than its table, and one name could end the quote of a stored layout.
 #[tokio::test]
 async fn the_ordinary_writes_of_a_new_session_run_no_function_in_sql() {

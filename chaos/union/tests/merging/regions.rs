@@ -454,7 +454,8 @@ impl<'a> Regions<'a> {
             // The places of dropped columns are no longer joined.
             let query = format!(
                 "select md5(string_agg(state, '' order by state)) from regent.shared s, regent.keys_{number}() as key, concat(case
-                 when to_jsonb(s) -> 'stamped_columns' @? 'strict $[*] ? (@.size() == 0)' then regent.fingerprint_{number}(key)
+                 when to_jsonb(s) -> 'stamped_columns' @? 'strict $[*] ? (@.size() == 0)'
+                    or to_jsonb(s) -> 'recorded_columns' @> '[null]' then regent.fingerprint_{number}(key)
                  else regent.state_{number}(key) - 'row' #- '{{o,below}}' end) as state where number = {number}"
             );
             let mut seen = Vec::new();

@@ -108,6 +108,7 @@ begin
     update regent.shared set policy = jsonb_build_object('deletes_win', false, 'is_owned', entry ->> 'mode' = 'owned'), rules = entry -> 'rules' || rules
     where name = entry ->> 'name' and policy is null returning number into changed;
     if not found then return; end if;
+    perform regent.lock('regent.outbox');
     -- These may omit large values, so the last state of a row does not stand for the others.
     update regent.outbox set is_copy = true where table_number = changed and kind = 'state';
     perform regent.generate(changed);

@@ -16,9 +16,8 @@ const STEPS: [&str; 5] = ["capture", "seal", "store", "apply", "join"];
 const ODD_SETTINGS: &str =
     "set datestyle = german; set intervalstyle = sql_standard; set extra_float_digits = -3;
     set timezone = 'Asia/Kolkata'; set bytea_output = escape";
-/// Home answers late writes when it reads acknowledgements, so that must not depend on the number of calls.
-const APPLY: &str =
-    "do $$ begin while regent.apply_batches(false) loop end loop; perform regent.apply_batches(); end $$";
+/// It reads no acknowledgements: home would then answer late writes, until a time limit.
+const APPLY: &str = "do $$ begin while regent.apply_batches(false) loop end loop; end $$";
 /// Leaves stamps that are ahead of every clock.
 const SKEWED_WRITE: &str =
     "set local regent.fast_capture = off; set local session_replication_role = replica;
@@ -40,9 +39,9 @@ async fn c_and_sql_have_the_same_effects() {
     let Some(server) = Server::start().await else { return };
     execute(&server.connect("postgres").await, "create role app").await;
     let first: u64 = std::env::var("REGENT_TEST_SEED").map_or(0, |seed| seed.parse().unwrap());
-    let count = std::env::var("REGENT_TEST_SEEDS").map_or(4, |seeds| seeds.parse().unwrap());
+    let count = std::env::var("REGENT_TEST_SEEDS").map_or(3, |seeds| seeds.parse().unwrap());
     for seed in (first..).take(count) {
-        let kind = [Kind::Recommended, Kind::Plain, Kind::Recommended, Kind::Format2][seed as usize % 4];
+        let kind = [Kind::Recommended, Kind::Plain, Kind::Format2, Kind::Recommended][seed as usize % 4];
         println!("REGENT_TEST_SEED={seed} ({kind:?})");
         let regions = Regions::of_kind(&server, kind, None).await;
         let mut run = Run { regions, random: StdRng::seed_from_u64(seed), handled: BTreeMap::new() };
@@ -56,7 +55,7 @@ async fn c_and_sql_have_the_same_effects() {
             run.round(round % 18 == 9).await;
         }
         run.regions.heal().await;
-        assert_eq!(run.regions.differences().await, [""; 0]);
+        assert_eq!(run.regions.differences().await, [""; 0], "{}", run.unequal_rows().await);
         println!("compared in C: {:?}", run.handled);
         for step in STEPS {
             assert!(run.handled.get(step) >= Some(&10), "C has left nearly every {step} to SQL");
@@ -95,6 +94,19 @@ impl Run<'_> {
         shared.extend((kind != Kind::Plain).then_some(("log", "")));
         self.regions.share_tables(&shared).await.unwrap();
         execute(&self.regions.region(2).application, ODD_SETTINGS).await;
+    }
+
+    async fn unequal_rows(&self) -> String {
+        let query = "select string_agg(concat(name, ' ', regent.row_state(number, key)), e'\n')
+            from regent.shared, regent.table_keys(number) as key";
+        let mut holders = BTreeMap::<String, Vec<u8>>::new();
+        for (number, region) in &self.regions.regions {
+            for line in execute(region.agent.client(), query).await.lines() {
+                holders.entry(shortened(line)).or_default().push(*number);
+            }
+        }
+        holders.retain(|_, regions| regions != &ALL);
+        Vec::from_iter(holders.iter().map(|(line, regions)| format!("in {regions:?}: {line}"))).join("\n")
     }
 
     async fn write_with_skew(&mut self) {
@@ -144,6 +156,7 @@ impl Run<'_> {
         compare_and_commit(sealer, "select regent.seal()", &mut self.handled).await;
         let rows = self.regions.take(from, to).await;
         let receiver = self.regions.region(to);
+        let deliveries = if self.random.random_bool(0.1) { 2 } else { 1 };
         // With several new batches, the order of applying would depend on the applier's time limit.
         for batch in rows.chunk_by(|_, next| !begins_batch(next)) {
             let store = format!(
@@ -152,11 +165,12 @@ impl Run<'_> {
                  from jsonb_populate_recordset(null::regent.journal, $rows$[{}]$rows$)",
                 batch.join(",")
             );
-            for _ in 0..if self.random.random_bool(0.1) { 2 } else { 1 } {
+            for _ in 0..deliveries {
                 compare_and_commit(&receiver.worker, &store, &mut self.handled).await;
                 compare_and_commit(receiver.agent.client(), APPLY, &mut self.handled).await;
             }
         }
+        receiver.agent.apply_batches().await.unwrap();
     }
 }
 

@@ -1,5 +1,6 @@
 -- All that a step can change, with one line for each row.
-create function fuzz.observe(has_tables boolean) returns setof text language plpgsql set extra_float_digits = 3 as $$
+create function fuzz.observe(has_tables boolean) returns setof text language plpgsql
+set extra_float_digits = 3 set max_parallel_workers_per_gather = 0 as $$
 declare
     shared regent.shared;
 begin
