@@ -71,6 +71,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::{Store, first_record};
 use tasks::{Known, Tasks};
+use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use upkeep::addresses::AddressKeeper;
@@ -223,12 +224,19 @@ fn now() -> Time {
 ///
 /// A running PostgreSQL is left running, unless another instance had to take over first, or a container ends with
 /// the agent. Its gate closes by itself when the lease ends, and the next start of the agent finds it.
-pub fn run(config: Config) -> futures::future::LocalBoxFuture<'static, Result<(), AgentError>> {
-    // An `async fn` would be compiled in each program that awaits it.
-    Box::pin(run_agent(config))
+///
+/// The loop and the streams to the witnesses share the calling thread, through the single-threaded runtime `local`.
+/// Waking another thread for each report and answer would cost more than handling them. Any other task goes to
+/// `workers`, where it cannot delay the lease.
+pub fn run(config: Config, local: &Runtime, workers: &Handle) -> Result<(), AgentError> {
+    let mut agent = Box::pin(run_agent(config, local.handle().clone()));
+    local.block_on(std::future::poll_fn(|context| {
+        let _workers = workers.enter();
+        agent.as_mut().poll(context)
+    }))
 }
 
-async fn run_agent(mut config: Config) -> Result<(), AgentError> {
+async fn run_agent(mut config: Config, local: Handle) -> Result<(), AgentError> {
     let hangups = Signals::reload(); // from here on, it does not end the process
     config.remember_peers()?;
     if config.is_exposed() {
@@ -304,6 +312,7 @@ async fn run_agent(mut config: Config) -> Result<(), AgentError> {
     let place = LeasePlace::new(lease_file.clone(), run_as, monitor.clone());
     match CommitsFile::open(&lease_file, run_as) {
         Ok(commits) => {
+            let _local = local.enter(); // its file is on tmpfs
             write_probe::watch_commits(server.clone(), commits, lease_file, monitor.primary(), events.clone())
         }
         Err(error) => tracing::warn!(
@@ -360,6 +369,7 @@ async fn run_agent(mut config: Config) -> Result<(), AgentError> {
         configs,
         events,
         union,
+        local,
     };
     shell.connect_to(&config);
     let result = shell.run(first, ended).await;
@@ -398,13 +408,20 @@ struct Shell {
     /// For the links of new nodes.
     events: mpsc::Sender<Event>,
     union: union::Inbox,
+    /// The runtime of the loop's own thread. Nothing on it may wait for a disk.
+    local: Handle,
 }
 
 impl Shell {
     async fn run(mut self, first: Vec<Effect>, mut ended: JoinHandle<()>) -> Result<(), AgentError> {
         self.carry_out(first).await?;
+        let mut timer = {
+            let _local = self.local.enter();
+            Box::pin(tokio::time::sleep(Duration::ZERO))
+        };
         loop {
             let due = now().until(self.agent.wake_at());
+            timer.as_mut().reset(tokio::time::Instant::now() + due);
             let event = tokio::select! {
                 biased;
                 _ = &mut ended => return Ok(()),
@@ -414,7 +431,7 @@ impl Shell {
                 }
                 Some(event) = async { self.waiting.pop_front() } => event,
                 event = self.inbox.recv() => event.unwrap_or(Event::Wake),
-                () = tokio::time::sleep(due) => Event::Wake,
+                () = &mut timer => Event::Wake,
             };
             self.notifier.observed(&event, self.agent.durable().seen());
             self.unanswered.follow(&event, self.agent.durable().incarnation);
@@ -513,6 +530,7 @@ impl Shell {
                     union: self.union.clone(),
                     inquiries: self.tasks.answer_inquiries(),
                 };
+                let _local = self.local.enter();
                 let link = Link::start(id, node.address.clone(), config, receivers);
                 self.links.insert(id, link);
             }

@@ -114,9 +114,10 @@ fn main() -> ExitCode {
         return checked(&path, &runtime.block_on(check(config)));
     }
     match flags.command {
-        None => match runtime.block_on(run(config)) {
+        None => match tokio::runtime::Builder::new_current_thread().enable_all().build() {
             // PostgreSQL stays up. Work on it that is still under way ends with this process.
-            Ok(()) => ExitCode::SUCCESS,
+            Ok(local) => run(config, &local, runtime.handle())
+                .map_or_else(|error| fail(&error, 1), |()| ExitCode::SUCCESS),
             Err(error) => fail(&error, 1),
         },
         Some(Command::Adopt { dry_run, postgresql_conf, .. }) => {
