@@ -23,6 +23,7 @@ mod locked_out;
 mod measure;
 mod others;
 mod probe;
+mod progress;
 mod refusals;
 mod rejoin;
 mod relay;

@@ -234,6 +234,34 @@ async fn a_locked_catalogue_costs_one_connection_and_hides_no_wrong_file() {
     assert_eq!(holder.query_one(waiting, &[]).await.unwrap().get::<_, i64>(0), 1);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_inspection_finds_a_change_without_a_reload() {
+    enum Change {
+        File(&'static str, &'static str),
+        Sql(&'static str),
+    }
+    let cases = [
+        (Change::File("postgresql.conf", "work_mem = 'much'\n"), "invalid value"),
+        (Change::File("pg_hba.conf", "host all\n"), "of pg_hba.conf is wrong"),
+        (Change::Sql("create role shop; alter role shop set session_preload_libraries = './apm'"), "./apm"),
+    ];
+    let checks = cases.map(async |(change, expected)| {
+        let (_bench, a) = lone_primary().await;
+        let mut inspector = Inspector::default();
+        a.inspect(&mut inspector).await.expect("it is due");
+        match change {
+            Change::File(name, line) => {
+                let path = a.settings().data_dir.join(name);
+                fs::write(&path, fs::read_to_string(&path).unwrap() + line).unwrap();
+            }
+            Change::Sql(statement) => sql(&a, statement).await,
+        }
+        let found = until_some("an inspection is due", async || a.inspect(&mut inspector).await).await;
+        assert!(format!("{found:?}").contains(expected), "{expected}: {found:?}");
+    });
+    futures::future::join_all(checks).await;
+}
+
 /// Each belief about a start is tried on the server itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_would_prevent_the_next_start_is_named_while_the_server_runs() {

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use tokio_postgres::Client;
 use tokio_postgres::types::PgLsn;
 
 use super::Server;
 use super::process::wake_replay;
+use super::session::Session;
 use crate::postgres::columns::Columns;
 
 /// Whether the replay waits for a session, for which one, and where. That is one with a lock that the replay
@@ -47,8 +47,8 @@ pub(super) struct HoldUp {
     replayed: Option<PgLsn>,
 }
 
-pub(super) async fn hold_up(client: &Client) -> Result<Option<HoldUp>, tokio_postgres::Error> {
-    let row = client.query_one(QUESTION, &[]).await?;
+pub(super) async fn hold_up(session: &Session) -> Result<Option<HoldUp>, tokio_postgres::Error> {
+    let row = session.row(QUESTION, &[]).await?;
     let found = || HoldUp { by: row.column("blocker"), replayed: row.column("replayed") };
     Ok(row.column::<bool>("waits").then(found))
 }
@@ -60,7 +60,7 @@ impl Server {
         let (mut before, mut ended, mut next) = (None, BTreeSet::new(), Instant::now());
         loop {
             // If it does not answer, the promotion itself notices that.
-            let found = self.query(|session| async move { hold_up(&session.client).await }).await;
+            let found = self.query(|session| async move { hold_up(&session).await }).await;
             let found = found.ok().flatten();
             // The session may have ended without the replay knowing: that one sleeps for up to a second between
             // two looks. So it is woken, and a session is ended only if nothing has changed after that.

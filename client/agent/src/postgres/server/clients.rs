@@ -8,8 +8,9 @@ use regent_core::postgres::proxy::Proxy;
 use regent_core::postgres::subscriber::Subscriber;
 use regent_core::union::orders::SLOT_PREFIX;
 use tokio_postgres::types::PgLsn;
-use tokio_postgres::{Client, Error, Row};
+use tokio_postgres::{Error, Row};
 
+use super::session::Session;
 use crate::postgres::columns::Columns;
 
 /// The clients that are connected over TCP, except for other instances.
@@ -69,8 +70,8 @@ impl Seen {
 }
 
 /// Each as a rule without a method. `user` is the role that instances connect to each other as.
-pub(super) async fn connected(client: &Client, user: &str) -> Result<Vec<Rule>, Error> {
-    Ok(client.query(CONNECTED, &[&user]).await?.iter().map(rule).collect())
+pub(super) async fn connected(session: &Session, user: &str) -> Result<Vec<Rule>, Error> {
+    Ok(session.rows(CONNECTED, &[&user]).await?.iter().map(rule).collect())
 }
 
 fn rule(row: &Row) -> Rule {
@@ -79,8 +80,11 @@ fn rule(row: &Row) -> Rule {
 }
 
 /// `are_slots_fetched`: the standbys fetch failover slots.
-pub(super) async fn subscribers(client: &Client, are_slots_fetched: bool) -> Result<Vec<Subscriber>, Error> {
-    let rows = client.query(SUBSCRIBERS, &[]).await?;
+pub(super) async fn subscribers(
+    session: &Session,
+    are_slots_fetched: bool,
+) -> Result<Vec<Subscriber>, Error> {
+    let rows = session.rows(SUBSCRIBERS, &[]).await?;
     Ok(rows
         .iter()
         .map(|row| Subscriber {
@@ -94,8 +98,8 @@ pub(super) async fn subscribers(client: &Client, are_slots_fetched: bool) -> Res
         .collect())
 }
 
-pub(super) async fn proxies(client: &Client) -> Result<Vec<Proxy>, Error> {
-    let rows = client.query(PROXIES, &[]).await?;
+pub(super) async fn proxies(session: &Session) -> Result<Vec<Proxy>, Error> {
+    let rows = session.rows(PROXIES, &[]).await?;
     let mut proxies: Vec<Proxy> =
         rows.iter().filter_map(|row| proxy(&row.column::<String>(0), row.column(1))).collect();
     proxies.sort_by(|a, b| (&a.region, &a.name, &a.address).cmp(&(&b.region, &b.name, &b.address)));

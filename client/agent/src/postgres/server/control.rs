@@ -217,7 +217,7 @@ impl Server {
     pub(crate) async fn shown(&self, parameter: &'static str) -> Result<(String, String), PostgresError> {
         const STATEMENT: &str = "select setting, coalesce(sourcefile || ':' || sourceline, source) from pg_settings where name = $1";
         self.query(|session| async move {
-            let row = session.client.query_one(STATEMENT, &[&parameter]).await?;
+            let row = session.row(STATEMENT, &[&parameter]).await?;
             Ok((row.column(0), row.column(1)))
         })
         .await

@@ -15,6 +15,7 @@ pub(super) mod login;
 pub(super) mod observe;
 pub(super) mod probe;
 pub(super) mod process;
+mod progress;
 pub(super) mod role;
 pub(super) mod run;
 pub(super) mod session;

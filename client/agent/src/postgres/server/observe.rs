@@ -1,4 +1,4 @@
-//! Observes the running server, by one statement that is cheap enough for every 50 ms.
+//! Observes the running server, by one statement. While only positions move, the gate tells those (`progress`).
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -12,6 +12,7 @@ use super::error::PostgresError;
 use super::files::{off_thread, room_in};
 use super::lsn::Lsn;
 use super::own::Kept;
+use super::progress::{Baseline, Progress};
 use super::session::Session;
 use super::settings::Settings;
 use super::streams::{IN_TRANSIT, Stream, Streams};
@@ -52,6 +53,8 @@ pub struct Observation {
     /// A standby's connection to its upstream, if there is one.
     pub streaming_from: Option<Streaming>,
     pub standbys: Vec<Standby>,
+    /// The processes that send to subscribers.
+    pub subscribers: Vec<i32>,
     /// The setting `synchronous_standby_names`.
     pub synchronous: Option<String>,
     /// The same for all copies of one cluster.
@@ -129,6 +132,8 @@ pub(crate) struct Checked {
 /// streams, again and again, the upstream's WAL of the old timeline. By then the standby has fetched every
 /// history up to the newer timeline. So a history with the next number exists, real or a placeholder
 /// (`timelines`).
+///
+/// Whatever changes this answer must also change `regent.progress`.
 pub(crate) const STATEMENT: &str = "
 select r.recovering,
   case when r.recovering then coalesce(lpad(to_hex(w.received_tli), 8, '0'),
@@ -157,7 +162,8 @@ select r.recovering,
   current_setting('synchronous_standby_names') as synchronous,
   current_setting('regent.proxied', true) as proxied,
   current_setting('regent.draining', true) is not distinct from 'on' as draining,
-  extract(epoch from pg_conf_load_time())::float8 as loaded
+  extract(epoch from pg_conf_load_time())::float8 as loaded,
+  coalesce(current_setting('regent.progress', true), '') as progress
 from (select pg_is_in_recovery() as recovering offset 0) r
 left join pg_stat_wal_receiver w on true";
 
@@ -179,19 +185,16 @@ impl Server {
     pub async fn observe(&self) -> Observation {
         let Some(pid) = self.postmaster_pid() else { return Observation::default() };
         let mut seen = Observation { pid: Some(pid), ..Observation::default() };
-        let answer = self
-            .query(|session| async move {
-                let row = session.client.query_one(&session.observation, &[]).await?;
-                let checked = check_settings(&session, row.column("loaded")).await?;
-                Ok((row, checked, session))
-            })
-            .await;
-        match answer.and_then(|(row, checked, session)| {
-            self.fill(&mut seen, &row, checked)?;
-            (seen.system_id, seen.wal_segment) = (Some(session.system_id), Some(session.wal_segment));
-            Ok(())
-        }) {
-            Ok(()) => seen.accepting = true,
+        match self
+            .query(|session| async move { self.observe_over(&session).await })
+            .await
+            .and_then(|answer| answer)
+        {
+            Ok(answer) => {
+                seen = Observation { pid: Some(pid), accepting: true, ..answer };
+                seen.asks &= !self.takes_histories.load(Ordering::Relaxed);
+                self.note_streams(&seen);
+            }
             Err(trouble) => {
                 seen.trouble = Some(trouble.to_string());
                 if let PostgresError::LockedOut { what, .. } = trouble {
@@ -211,6 +214,47 @@ impl Server {
         .await
     }
 
+    /// The inner error is an answer that cannot be read.
+    async fn observe_over(
+        &self,
+        session: &Session,
+    ) -> Result<Result<Observation, PostgresError>, tokio_postgres::Error> {
+        let mut before = None;
+        if session.shows_progress {
+            before = Progress::parse(&session.row("show regent.progress", &[]).await?.column::<String>(0));
+        }
+        if let Some(seen) = before.as_ref().and_then(|now| session.baseline.locked().as_ref()?.advanced(now))
+        {
+            return Ok(Ok(seen));
+        }
+        let row = session.client.query_one(&session.observation, &[]).await?;
+        let checked = check_settings(session, row.column("loaded")).await?;
+        let mut seen = Observation {
+            system_id: Some(session.system_id),
+            wal_segment: Some(session.wal_segment),
+            ..Observation::default()
+        };
+        if let Err(error) = self.fill(&mut seen, &row, checked) {
+            return Ok(Err(error));
+        }
+        let after = Progress::parse(&row.column::<String>("progress"));
+        *session.baseline.locked() = before.and_then(|before| Baseline::between(before, &seen, after?));
+        Ok(Ok(seen))
+    }
+
+    fn note_streams(&self, seen: &Observation) {
+        let stream =
+            |to: &Standby| Stream { pid: to.pid, name: to.application_name.clone(), flushed: to.flushed };
+        let physical = seen.standbys.iter().map(stream).collect();
+        let streams = Streams { written: seen.written, physical, logical: seen.subscribers.clone() };
+        let (in_transit, now) = (self.wal_rate.locked().bytes_in(IN_TRANSIT), std::time::Instant::now());
+        self.near_receivers.locked().record(&streams, in_transit, now);
+        *self.streams.locked() = streams;
+        if let Some(written) = seen.written {
+            self.wal_rate.locked().record(written, now);
+        }
+    }
+
     fn fill(&self, seen: &mut Observation, row: &Row, checked: Checked) -> Result<(), PostgresError> {
         let place = |name: &str| row.column::<Option<PgLsn>>(name).map(|lsn| Lsn(lsn.into()));
         let timeline = row.column::<Option<String>>("timeline");
@@ -220,26 +264,12 @@ impl Server {
         seen.promoted_at = place("promoted_at");
         seen.streaming_from = streaming(row);
         seen.whole = row.column("whole");
-        seen.asks = row.column::<bool>("asks") && !self.takes_histories.load(Ordering::Relaxed);
+        seen.asks = row.column("asks");
         seen.standbys = serde_json::from_str(&row.column::<String>("standbys"))
             .map_err(|error| session::sql(&self.settings, format!("pg_stat_replication: {error}")))?;
-        let stream =
-            |to: &Standby| Stream { pid: to.pid, name: to.application_name.clone(), flushed: to.flushed };
-        let physical = seen.standbys.iter().map(stream).collect();
-        let streams = Streams { written: seen.written, physical, logical: row.column("subscribers") };
-        let (in_transit, now) = (self.wal_rate.locked().bytes_in(IN_TRANSIT), std::time::Instant::now());
-        self.near_receivers.locked().record(&streams, in_transit, now);
-        *self.streams.locked() = streams;
-        if let Some(written) = seen.written {
-            self.wal_rate.locked().record(written, now);
-        }
+        seen.subscribers = row.column("subscribers");
         seen.synchronous = Some(row.column("synchronous"));
-        seen.proxied = match row.column::<Option<String>>("proxied").as_deref() {
-            Some("busy") if row.column("draining") => Proxied::Draining,
-            Some("busy") => Proxied::Busy,
-            Some("idle") => Proxied::Idle,
-            _ => Proxied::None,
-        };
+        seen.proxied = proxied(row.column::<Option<String>>("proxied").as_deref(), row.column("draining"));
         seen.gate_armed = gate_armed(&self.settings, &checked);
         // A parameter on the command line can differ from the file for ever: a restart does not change that.
         let fixed = config::required(&self.settings, &Kept::default());
@@ -274,6 +304,15 @@ pub(super) fn gate_armed(settings: &Settings, checked: &Checked) -> bool {
         let loaded = checked.preloaded.split(',').any(|library| library.trim() == gate.library);
         loaded && gate.lease_file == Path::new(&checked.lease_file) && !checked.restored
     })
+}
+
+pub(super) fn proxied(activity: Option<&str>, is_draining: bool) -> Proxied {
+    match activity {
+        Some("busy") if is_draining => Proxied::Draining,
+        Some("busy") => Proxied::Busy,
+        Some("idle") => Proxied::Idle,
+        _ => Proxied::None,
+    }
 }
 
 fn streaming(row: &Row) -> Option<Streaming> {

@@ -7,6 +7,7 @@
 //! No statement has a password in it, but a SCRAM verifier: statements can reach PostgreSQL's log, or tables
 //! that other users read.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use super::error::PostgresError;
@@ -82,32 +83,46 @@ fn grant(user: &str, right: &str) -> String {
     format!("GRANT {right} TO \"{user}\"")
 }
 
+static QUESTION: LazyLock<String> = LazyLock::new(|| {
+    let held: Vec<String> = rights().into_iter().map(|(held, _)| held).collect();
+    format!(
+        "select r.rolcanlogin and r.rolreplication, r.rolpassword, array[{}] from pg_authid r \
+         where r.rolname = $1::text",
+        held.join(", ")
+    )
+});
+
 /// Asks a server for the role; `None` if there is none. `knows_password` is left open.
 pub(crate) async fn ask(
     client: &tokio_postgres::Client,
     user: &str,
 ) -> Result<Option<(ReplicationRole, Option<String>)>, tokio_postgres::Error> {
+    Ok(client.query_opt(QUESTION.as_str(), &[&user]).await?.map(|row| read(&row, user)))
+}
+
+/// The same over the lasting connection.
+pub(super) async fn ask_again(
+    session: &session::Session,
+    user: &str,
+) -> Result<Option<(ReplicationRole, Option<String>)>, tokio_postgres::Error> {
+    Ok(session.rows(QUESTION.as_str(), &[&user]).await?.first().map(|row| read(row, user)))
+}
+
+fn read(row: &tokio_postgres::Row, user: &str) -> (ReplicationRole, Option<String>) {
     let rights = rights();
-    let held: Vec<&str> = rights.iter().map(|(held, _)| held.as_str()).collect();
-    let question = format!(
-        "select r.rolcanlogin and r.rolreplication, r.rolpassword, array[{}] from pg_authid r \
-         where r.rolname = $1::text",
-        held.join(", ")
-    );
-    let Some(row) = client.query_opt(&question, &[&user]).await? else { return Ok(None) };
     let (may_log_in, password, held): (bool, Option<String>, Vec<bool>) =
         (row.column(0), row.column(1), row.column(2));
     let alter = (!may_log_in).then(|| format!("ALTER ROLE \"{user}\" LOGIN REPLICATION"));
     let missing = rights.iter().zip(held).filter(|(_, held)| !held).map(|((_, right), _)| grant(user, right));
     let lacks = alter.into_iter().chain(missing).collect();
-    Ok(Some((ReplicationRole { lacks, has_password: password.is_some(), knows_password: None }, password)))
+    (ReplicationRole { lacks, has_password: password.is_some(), knows_password: None }, password)
 }
 
 impl Server {
     /// The role for other instances as this server has it; `None` if there is none.
     pub async fn replication_role(&self) -> Result<Option<ReplicationRole>, PostgresError> {
         let user = &self.settings.replication_user;
-        let asked = self.query(|session| async move { ask(&session.client, user).await }).await?;
+        let asked = self.query(|session| async move { ask_again(&session, user).await }).await?;
         let Some((role, stored)) = asked else { return Ok(None) };
         let knows_password = match &self.settings.replication_password {
             Some(password) => Some(self.has_password(password, stored.unwrap_or_default()).await?),

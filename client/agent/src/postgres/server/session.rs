@@ -1,16 +1,19 @@
 //! The one connection to the local server.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
+use regent_proto::lock::Lock;
 use tokio::task::JoinHandle;
 use tokio_postgres::error::Severity;
-use tokio_postgres::types::Type;
-use tokio_postgres::{Client, Statement};
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Client, Error, Row, Statement};
 
 use super::error::PostgresError;
 use super::login::{self, connect};
+use super::progress::Baseline;
 use super::settings::Settings;
 use super::{Server, observe};
 use crate::postgres::columns::Columns;
@@ -22,12 +25,45 @@ pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) observation: Statement,
     pub(crate) recovery: Statement,
+    /// Whether the gate has `regent.progress`. That of release 1.0.0 does not.
+    pub(super) shows_progress: bool,
+    pub(super) baseline: std::sync::Mutex<Option<Baseline>>,
+    prepared: std::sync::Mutex<BTreeMap<&'static str, Statement>>,
     pub(crate) system_id: u64,
     /// The size of a WAL file, in bytes.
     pub(crate) wal_segment: u64,
     /// The last result of `observe::SETTINGS`, and the time of the reload before it.
     pub(crate) settings: std::sync::Mutex<Option<(f64, observe::Checked)>>,
     driver: JoinHandle<()>,
+}
+
+impl Session {
+    /// Runs a recurring query, which is planned only once: for the system views, that is most of the cost.
+    pub(crate) async fn rows(
+        &self,
+        query: &'static str,
+        values: &[&(dyn ToSql + Sync)],
+    ) -> Result<Vec<Row>, Error> {
+        self.client.query(&self.prepare(query).await?, values).await
+    }
+
+    /// The same for a query with exactly one row.
+    pub(crate) async fn row(
+        &self,
+        query: &'static str,
+        values: &[&(dyn ToSql + Sync)],
+    ) -> Result<Row, Error> {
+        self.client.query_one(&self.prepare(query).await?, values).await
+    }
+
+    async fn prepare(&self, query: &'static str) -> Result<Statement, Error> {
+        if let Some(statement) = self.prepared.locked().get(query) {
+            return Ok(statement.clone());
+        }
+        let statement = self.client.prepare(query).await?;
+        self.prepared.locked().insert(query, statement.clone());
+        Ok(statement)
+    }
 }
 
 impl Drop for Session {
@@ -119,7 +155,9 @@ async fn open(settings: &Settings) -> Result<Session, PostgresError> {
     let row = client
         .query_one(
             "select system_identifier, current_setting('data_directory'),
-               pg_size_bytes(current_setting('wal_segment_size')) from pg_control_system()",
+               pg_size_bytes(current_setting('wal_segment_size')),
+               current_setting('regent.progress', true) is not null,
+               set_config('plan_cache_mode', 'force_generic_plan', false) from pg_control_system()",
             &[],
         )
         .await
@@ -132,6 +170,9 @@ async fn open(settings: &Settings) -> Result<Session, PostgresError> {
         client,
         observation,
         recovery,
+        shows_progress: row.column(3),
+        baseline: Default::default(),
+        prepared: Default::default(),
         system_id,
         wal_segment,
         settings: Default::default(),

@@ -10,14 +10,15 @@ use regent_core::postgres::archive::ArchivedWal;
 use regent_core::postgres::proxy::Proxy;
 use regent_core::postgres::setup::{ARCHIVE_PARAMETERS, CAPACITY_PARAMETERS, Capacity, Replay, Setup};
 use regent_core::postgres::subscriber::Subscriber;
+use tokio_postgres::Row;
 use tokio_postgres::types::PgLsn;
-use tokio_postgres::{Client, Row};
 
 use super::blockers::{self, HoldUp};
 use super::clients::{self, Seen};
 use super::files::off_thread;
 use super::lsn::Lsn;
 use super::service::digest;
+use super::session::Session;
 use super::wal::failover_slots;
 use super::{Directory, Server, Settings, capacity, role};
 use crate::postgres::columns::Columns;
@@ -82,8 +83,7 @@ impl Server {
         // Only over the connection that is there. Where the agent's login is refused, each further attempt
         // costs the server a process and a line in its log.
         let session = self.session.lock().await.clone().filter(|session| !session.client.is_closed())?;
-        let asked =
-            tokio::time::timeout(self.settings.sql_timeout, ask(&session.client, &self.settings)).await;
+        let asked = tokio::time::timeout(self.settings.sql_timeout, ask(&session, &self.settings)).await;
         let Answer { row, hold_up, missing_rights, connected, proxies, subscribers, failover_slots } =
             asked.ok()?.ok()?;
         let capacity = read_capacity(&row)?;
@@ -145,21 +145,22 @@ struct Answer {
     failover_slots: Vec<String>,
 }
 
-async fn ask(client: &Client, settings: &Settings) -> Result<Answer, tokio_postgres::Error> {
+async fn ask(session: &Session, settings: &Settings) -> Result<Answer, tokio_postgres::Error> {
     let user = &settings.replication_user;
-    let row = client.query_one(QUESTION, &[&CAPACITY_PARAMETERS.as_slice()]).await?;
-    let hold_up = blockers::hold_up(client).await?;
+    let row = session.row(QUESTION, &[&CAPACITY_PARAMETERS.as_slice()]).await?;
+    let hold_up = if row.column("recovering") { blockers::hold_up(session).await? } else { None };
     // The agent of the primary makes a role that is missing.
-    let missing_rights = role::ask(client, user).await?.map(|(role, _)| role.lacks).unwrap_or_default();
+    let missing_rights =
+        role::ask_again(session, user).await?.map(|(role, _)| role.lacks).unwrap_or_default();
     let (mut connected, mut subscribers) = (Vec::new(), Vec::new());
     let mut proxies = Vec::new();
     if !row.column::<bool>("recovering") {
-        proxies = clients::proxies(client).await?;
-        connected = clients::connected(client, user).await?;
-        subscribers = clients::subscribers(client, settings.failover_slots).await?;
+        proxies = clients::proxies(session).await?;
+        connected = clients::connected(session, user).await?;
+        subscribers = clients::subscribers(session, settings.failover_slots).await?;
     }
     let failover_slots =
-        if settings.failover_slots { failover_slots::usable(client).await? } else { Vec::new() };
+        if settings.failover_slots { failover_slots::usable(session).await? } else { Vec::new() };
     Ok(Answer { row, hold_up, missing_rights, connected, proxies, subscribers, failover_slots })
 }
 

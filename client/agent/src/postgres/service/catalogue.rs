@@ -91,7 +91,7 @@ const AUTHORITY: &str = "ssl_ca_file";
 /// How long the list of a machine's locales may take.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Answer {
     /// Without what only the machine knows: its TLS, its unlogged tables, and the locales and libraries that it lacks.
     pub(super) service: Service,

@@ -3,6 +3,7 @@
 
 mod catalogue;
 mod certificates;
+mod changes;
 mod replaced;
 mod spelling;
 mod start;
@@ -22,6 +23,8 @@ use certificates::Handshake;
 /// The time between two inspections of a server that was not reloaded. Files, packages and databases change without a
 /// reload.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// How long results are used at most while `changes` shows no sign of a change.
+const REUSE: Duration = Duration::from_secs(60);
 
 /// How long a planned stop waits for PostgreSQL's opinion of `pg_hba.conf`. The question may wait for a lock. The stop
 /// goes on without an answer, so a busy machine must not use this time up.
@@ -50,6 +53,17 @@ pub struct Inspector {
     waiting: Option<JoinHandle<Option<Answer>>>,
     filled: FilledLimits,
     unlogged: unlogged::Search,
+    results: Option<Results>,
+}
+
+/// The results of the costly parts, for one version of the configuration.
+#[derive(Debug)]
+struct Results {
+    version: (Loaded, Option<u64>),
+    since: Instant,
+    are_files_valid: bool,
+    /// With the version of the catalogs before the questions.
+    answer: Option<(String, Answer)>,
 }
 
 /// A postmaster, and when it has loaded its configuration.
@@ -63,7 +77,7 @@ impl Server {
             return None;
         }
         inspector.last = Some((loaded, Instant::now()));
-        let answer = inspector.ask(&self.settings).await;
+        let (answer, mistake) = self.examine_changes(inspector, loaded).await;
         inspector.handshake.take_if(|(before, _)| *before != loaded);
         if let (None, Some(answer)) = (inspector.handshake, &answer) {
             let handshake = if answer.has_ssl { self.handshake().await } else { Some(Handshake::Refused) };
@@ -73,7 +87,7 @@ impl Server {
         let mut inspection = Inspection {
             pid: loaded.0,
             service: None,
-            start_obstacles: self.obstacles_in_files().await,
+            start_obstacles: self.obstacles_in_files(mistake).await,
             expiring: self.expiring(handshake).await,
         };
         if let Some(answer) = answer {
@@ -102,13 +116,37 @@ impl Server {
             let (client, _driver) = login::connect(&self.settings).await.ok()?;
             catalogue::wrong_rule(&client).await.ok()?
         });
-        let (mut obstacles, wrong_rule) = tokio::join!(self.obstacles_in_files(), wrong_rule);
+        let in_files = async { self.obstacles_in_files(self.configuration_mistake().await).await };
+        let (mut obstacles, wrong_rule) = tokio::join!(in_files, wrong_rule);
         obstacles.extend(wrong_rule.ok().flatten());
         obstacles
     }
 
-    async fn obstacles_in_files(&self) -> Vec<String> {
-        let mut obstacles = self.start_obstacles().await;
+    /// The answer of the catalogs, and PostgreSQL's objection to its configuration files.
+    async fn examine_changes(
+        &self,
+        inspector: &mut Inspector,
+        loaded: Loaded,
+    ) -> (Option<Answer>, Option<String>) {
+        let version = (loaded, self.files_version().await);
+        let mut results = match inspector.results.take() {
+            Some(results) if results.version == version && results.since.elapsed() < REUSE => results,
+            _ => Results { version, since: Instant::now(), are_files_valid: false, answer: None },
+        };
+        let catalogs = self.catalog_version().await;
+        let answer = match results.answer.take() {
+            Some((before, answer)) if Some(&before) == catalogs.as_ref() => Some(answer),
+            _ => inspector.ask(&self.settings).await,
+        };
+        results.answer = catalogs.zip(answer.clone());
+        let mistake = if results.are_files_valid { None } else { self.configuration_mistake().await };
+        results.are_files_valid = mistake.is_none();
+        inspector.results = Some(results);
+        (answer, mistake)
+    }
+
+    async fn obstacles_in_files(&self, mistake: Option<String>) -> Vec<String> {
+        let mut obstacles = self.obstacles_with(mistake).await;
         obstacles.extend(self.stray_label().await);
         obstacles
     }

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nix::unistd::Uid;
+use nix::unistd::{AccessFlags, Uid, access};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -41,7 +41,12 @@ type Filed = BTreeMap<String, String>;
 impl Server {
     /// Why the server of this data directory would not start, one clause each. It need not run.
     pub async fn start_obstacles(&self) -> Vec<String> {
-        let mut obstacles = Vec::from_iter(self.configuration_mistake().await);
+        self.obstacles_with(self.configuration_mistake().await).await
+    }
+
+    /// `mistake` is what PostgreSQL itself says about its configuration files.
+    pub(super) async fn obstacles_with(&self, mistake: Option<String>) -> Vec<String> {
+        let mut obstacles = Vec::from_iter(mistake);
         let settings = self.settings.clone();
         let Ok(filed) = off_thread(move || settings.filed(&settings.data_dir)).await else {
             return obstacles;
@@ -85,6 +90,11 @@ impl Server {
 
     /// An agent that runs as root can read more than PostgreSQL. A look that takes too long says nothing.
     async fn can_read(&self, path: &Path) -> bool {
+        if self.settings.run_as.is_none() {
+            let path = path.to_owned();
+            let test = off_thread(move || Ok(access(&path, AccessFlags::R_OK)));
+            return !matches!(tokio::time::timeout(PATIENCE, test).await, Ok(Ok(Err(_))));
+        }
         let test = Tool::new(Path::new("sh"), self.settings.run_as).args(["-c", "test -r \"$0\" || echo no"]);
         !test.arg(path).timeout(PATIENCE).run().await.is_ok_and(|said| said.stdout.starts_with("no"))
     }

@@ -27,7 +27,7 @@ impl Server {
     /// The archiver of a primary. `None` if nothing is archived. `before` is the last result: PostgreSQL soon
     /// removes the marks that tell how long a file took.
     pub async fn archiver(&self, before: Option<Archive>) -> Result<Option<Archive>, PostgresError> {
-        let row = self.query(|session| async move { session.client.query_one(QUESTION, &[]).await }).await?;
+        let row = self.query(|session| async move { session.row(QUESTION, &[]).await }).await?;
         let (archives, fails, failed): (bool, bool, i64) = (row.column(0), row.column(1), row.column(2));
         if !archives {
             return Ok(None);

@@ -1,10 +1,9 @@
 //! Logical slots that survive a change of primary, from PostgreSQL 17 on. PostgreSQL copies them to its standbys by
 //! itself, but needs help in two cases.
 
-use tokio_postgres::Client;
-
 use super::Server;
 use super::error::PostgresError;
+use super::session::Session;
 use super::settings::Upstream;
 use crate::postgres::columns::Columns;
 
@@ -17,8 +16,8 @@ const FORMER: &str = "select slot_name::text from pg_replication_slots
 where failover and not synced and not active and pg_is_in_recovery()";
 
 /// The slots that subscribers can use on this server, or could after its promotion.
-pub(crate) async fn usable(client: &Client) -> Result<Vec<String>, tokio_postgres::Error> {
-    Ok(client.query(USABLE, &[]).await?.iter().map(|row| row.column(0)).collect())
+pub(crate) async fn usable(session: &Session) -> Result<Vec<String>, tokio_postgres::Error> {
+    Ok(session.rows(USABLE, &[]).await?.iter().map(|row| row.column(0)).collect())
 }
 
 impl Server {
@@ -33,7 +32,7 @@ impl Server {
     /// Drops the slots of a former primary that its upstream has too. While it has one, PostgreSQL fetches none. A slot
     /// that the upstream lacks stays: only that one has the rest for its subscriber.
     pub async fn drop_superseded_slots(&self, upstream: &Upstream) -> Result<(), PostgresError> {
-        let former = self.query(|session| async move { session.client.query(FORMER, &[]).await }).await?;
+        let former = self.query(|session| async move { session.rows(FORMER, &[]).await }).await?;
         if former.is_empty() {
             return Ok(());
         }

@@ -149,9 +149,8 @@ impl Server {
     pub async fn keep_slots(&self, owners: &[Owner]) -> Result<Slots, PostgresError> {
         let (timeline, end) = self.replayed().await?;
         let troubles = self.take_steps(steps(owners, &self.slots().await?, timeline, end)).await?;
-        let limit: i64 = self
-            .query(|session| async move { Ok(session.client.query_one(LIMIT, &[]).await?.column(0)) })
-            .await?;
+        let limit: i64 =
+            self.query(|session| async move { Ok(session.row(LIMIT, &[]).await?.column(0)) }).await?;
         Ok(Slots { slots: self.slots().await?, end, limit: u64::try_from(limit).ok(), troubles })
     }
 
@@ -242,7 +241,7 @@ impl Server {
     }
 
     async fn physical_slots(&self) -> Result<Vec<Slot>, PostgresError> {
-        let rows = self.query(|session| async move { session.client.query(QUESTION, &[]).await }).await?;
+        let rows = self.query(|session| async move { session.rows(QUESTION, &[]).await }).await?;
         let slot = |row: &tokio_postgres::Row| Slot {
             name: row.column(0),
             active: row.column(1),

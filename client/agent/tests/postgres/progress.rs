@@ -1,0 +1,75 @@
+//! Observations from the gate's `regent.progress` equal those of the statement.
+
+use std::fs;
+
+use regent_agent::postgres::*;
+use regent_gate::LeaseFile;
+use regent_test_support::server::{Build, library};
+
+use super::fixture::*;
+use super::service::reload;
+
+/// Returns an observation that has needed no statement.
+async fn from_gate(server: &Server) -> Observation {
+    const WAS_SHOWN: &str =
+        "select exists(select from pg_stat_activity where query = 'show regent.progress')";
+    until_some("the gate's answer is enough", async || {
+        let seen = server.observe().await;
+        value::<bool>(server, WAS_SHOWN).await.then_some(seen)
+    })
+    .await
+}
+
+/// Compares both ways at a moment in which nothing moves.
+async fn agreed(server: &Server) -> Observation {
+    until_some("the gate and the statement agree", async || {
+        let seen = from_gate(server).await;
+        reload(server).await;
+        (server.observe().await == seen).then_some(seen)
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_gate_tells_positions_and_hides_no_other_change() {
+    let bench = Bench::new();
+    fs::copy(library(Build::Real), bench.path("gate.so")).unwrap();
+    let gated = |name: &str| {
+        let library = bench.path("gate.so").display().to_string();
+        let gate = Gate { library, lease_file: bench.path(&format!("{name}.lease")) };
+        Settings { gate: Some(gate), ..bench.settings(name) }
+    };
+    let lease = LeaseFile::open(&bench.path("a.lease"), 1).unwrap();
+    lease.open_until(1, u64::MAX);
+    let a = new_primary(gated("a")).await;
+    let b = new_standby(gated("b"), &a).await;
+    until("it has replayed all", || async { agreed(&b).await.asks }).await;
+
+    sql(&b, "select pg_wal_replay_pause()").await;
+    sql(&a, "insert into t values (1)").await;
+    until("its replay is behind", || async {
+        let (standbys, seen) = (agreed(&a).await.standbys, agreed(&b).await);
+        standbys[0].replayed < standbys[0].flushed && seen.replayed < seen.flushed && !seen.asks
+    })
+    .await;
+    sql(&b, "select pg_wal_replay_resume()").await;
+
+    from_gate(&a).await;
+    sql(&a, "alter system set max_files_per_process = 999").await;
+    reload(&a).await;
+    assert_eq!(a.observe().await.pending_restart, ["max_files_per_process"]);
+
+    from_gate(&b).await;
+    let history = b.settings().data_dir.join("pg_wal/00000002.history");
+    fs::write(&history, "").unwrap();
+    assert_eq!(b.observe().await.streaming_from.unwrap().status, "turning");
+    fs::remove_file(history).unwrap();
+
+    from_gate(&a).await;
+    from_gate(&b).await;
+    sql(&b, "select pg_promote()").await;
+    let promoted = b.observe().await;
+    assert_eq!((promoted.in_recovery, promoted.timeline), (Some(false), Some(2)));
+    until("the stream has ended", || value::<bool>(&a, "select count(*) = 0 from pg_stat_replication")).await;
+    assert_eq!(a.observe().await.standbys, []);
+}
