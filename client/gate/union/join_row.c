@@ -210,8 +210,8 @@ join_stamped(RowJoin *join, int index, bool *is_judged)
 	}
 }
 
-/* As GREATEST and LEAST: a null is ignored, and the first of two equal values stays. */
-static void
+/* As GREATEST and LEAST: a null is ignored.  Returns false for equal values that are stored differently. */
+static bool
 join_extreme(RowJoin *join, int index)
 {
 	Column	   *column = &join->layout->columns[index];
@@ -221,15 +221,16 @@ join_extreme(RowJoin *join, int index)
 
 	expect_of_state(OidIsValid(type->cmp_proc));
 	if (theirs.isnull)
-		return;
+		return true;
 	if (!join->present[index].isnull)
 	{
 		int			order = DatumGetInt32(FunctionCall2Coll(&type->cmp_proc_finfo, attribute->attcollation, join->present[index].value, theirs.value));
 
 		if (strcmp(column->rule, "max") == 0 ? order >= 0 : order <= 0)
-			return;
+			return order != 0 || datum_image_eq(join->present[index].value, theirs.value, attribute->attbyval, attribute->attlen);
 	}
 	join->merged[index] = theirs;
+	return true;
 }
 
 /* Returns false if it needs regent.join_sets.  That gives their record if they have seen all our events. */
@@ -412,7 +413,10 @@ join_present_row(RowJoin *join)
 		if (layout->columns[index].merging == STAMPED)
 			join_stamped(join, index, is_judged);
 		else if (layout->columns[index].merging == EXTREME)
-			join_extreme(join, index);
+		{
+			if (!join_extreme(join, index))
+				return "equal extremes in two spellings";
+		}
 		else if (!join_recorded(join, index))
 			return "concurrent set, flag or map";
 	}

@@ -44,7 +44,7 @@ begin
         may_have_shadow := true;
         if kind = 'put' and shadow.counted ? 'removed' and shadow.counted -> 'removed' = regent.write_span() then
             former := regent.to_row_{{n}}(shadow.last);
-            if not ({{key_is_respelled}}) then
+            if not ({{key_is_respelled}} or {{reverses_extreme}}) then
                 perform regent.note_{{n}}('retract', null, shadow.counted -> 'place');
                 kind := 'update';
                 shadow.deleted := nullif(shadow.counted -> 'deleted', 'null');

@@ -339,6 +339,11 @@ const MUTANTS: &[(&str, Mutant, &str)] = &[
         ["with_own_numbers", "to_jsonb(used)", "entry -> 'used'"],
         "numbers: setval and restarts",
     ),
+    (
+        "a tie keeps the local spelling",
+        ["join_1", "record_image_lt(", "record_image_ne("],
+        "extremes: of equal values, all regions keep the same spelling",
+    ),
     ("beats send nothing again", ["missed", "and kind <> 'beat'", "and false"], "a lost slot"),
     (
         "a region does not get its own writes back",

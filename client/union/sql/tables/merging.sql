@@ -45,8 +45,8 @@ begin
         select string_agg(format(pattern, regent.quoted(name),
             format('raise check_violation using message = %L;', format('column %s of the shared table %s is a %s, so %s', name, table_name, rule, demand))), e'\n    ')
         from unnest(fields) join (values
-            ('max', 'new.%1$s := greatest(new.%1$s, old.%1$s);', null),
-            ('min', 'new.%1$s := least(new.%1$s, old.%1$s);', null),
+            ('max', 'new.%1$s := greatest(old.%1$s, new.%1$s);', null),
+            ('min', 'new.%1$s := least(old.%1$s, new.%1$s);', null),
             ('map', 'if jsonb_typeof(new.%s) <> ''object'' then %s end if;', 'it must be a JSON object'),
             ('counter', 'if new.%s in (''NaN'', ''Infinity'', ''-Infinity'') then %s end if;', 'it must be a finite number'),
             ('set', 'if new.%1$s is distinct from old.%1$s and new.%1$s is not null then
@@ -55,6 +55,19 @@ begin
     end if;', 'no element may be null')
         ) as adjustment (rule, pattern, demand) using (rule) where rule <> 'counter' or base_type = 'numeric');
 end $$;
+
+-- GREATEST and LEAST return the first of equal values, such as 1.0 and 1.00. So their stored bytes decide the order.
+create or replace function regent.extreme_join(function text) returns text language sql stable as $$
+    select format('merged.@column := case when record_image_lt(row(merged.@column), row(incoming.@column))
+                then %1$s(merged.@column, incoming.@column) else %1$s(incoming.@column, merged.@column) end;', function)
+$$;
+
+-- Whether no update could lead from the row `former` to `changed`.
+create or replace function regent.reverses_extreme(fields regent.field[]) returns text language sql stable as $$
+    select coalesce(string_agg(regent.list(array[f], format('record_image_ne(row(changed.@column), row(%s(former.@column, changed.@column)))',
+        case rule when 'max' then 'greatest' else 'least' end)), ' or '), 'false')
+    from unnest(fields) as f where rule in ('max', 'min')
+$$;
 
 -- A replaced value is lost even if the winner is equal: both regions may have computed `n + 1`.
 create or replace function regent.join_statements(fields regent.field[]) returns text language plpgsql stable as $$
@@ -73,8 +86,8 @@ begin
         from regent.stamps_of(fields)
         union all
         select regent.list(array[f], e'\n            ' || case rule
-            when 'max' then 'merged.@column := greatest(merged.@column, incoming.@column);'
-            when 'min' then 'merged.@column := least(merged.@column, incoming.@column);'
+            when 'max' then regent.extreme_join('greatest')
+            when 'min' then regent.extreme_join('least')
             when 'counter' then 'if records[@place] <> shadow.records[@place] then
                 counter := regent.join_counters(shadow.records[@place], records[@place]);
                 shadow.records[@place] := counter.joined; merged.@column := counter.total;

@@ -113,6 +113,7 @@ begin
     return jsonb_build_object(
         'writes', regent.write_statements(fields),
         'markers', regent.marker_statements(shared, fields),
+        'reverses_extreme', regent.reverses_extreme(fields),
         'joins', regent.join_statements(fields),
         'adjustments', regent.adjust_statements(shared.name, fields));
 end $$;

@@ -97,7 +97,7 @@ $$;
 create function fuzz.new_rules(relation regclass) returns text language sql as $$
     select string_agg(name || '=' || case
         when use in ('counter', 'set', 'flag', 'map') then use
-        when use = 'ordered' and random() < 0.25 then fuzz.pick('max', 'min')
+        when use = 'ordered' and random() < 0.5 then fuzz.pick('max', 'min')
         else fuzz.pick('lww', 'lww', 'lww:pair') end, ' ')
     from fuzz.columns(relation) where use is not null and name !~ '^key'
 $$;
