@@ -30,20 +30,28 @@ create or replace function regent.end_round() returns void language sql as $$
 $$;
 
 -- The buckets of a range. `hashes` is [versions, values]. The salt keeps a busy row from always hiding the same others.
-create or replace function regent.buckets(sample jsonb, most int) returns table (bucket text, hashes jsonb, keys jsonb[], last_key jsonb)
-language plpgsql as $$
+-- The session keeps the last few results, because a range is sampled here and compared with each other region.
+create or replace function regent.buckets(sample jsonb) returns table (bucket text, hashes jsonb, keys jsonb[]) language plpgsql as $$
+declare
+    range jsonb := sample - '{hash,buckets}'::text[];
+    topic text := 'buckets_' || (sample ->> 'salt')::bigint % 8;
+    memo jsonb := regent.recall(topic);
 begin
-    return query execute format($sql$
-        select (jsonb_hash_extended(key, $4) & 63)::text,
-            jsonb_build_array(bit_xor(version) & 65535, bit_xor(jsonb_hash_extended(key, content)) & 16777215),
-            array_agg(key), (array_agg(key) filter (where is_cut))[1]
-        from regent.scan_%s($1, $2, $3) group by 1$sql$, (sample ->> 'table')::int)
-    using nullif(sample -> 'after', 'null'), nullif(sample -> 'upto', 'null'), most, (sample ->> 'salt')::bigint;
+    if memo -> 'range' is distinct from range then
+        execute format($sql$
+            select jsonb_build_object('range', $4, 'buckets', coalesce(jsonb_agg(b), '[]')) from (
+                select jsonb_hash_extended(key, $3) & 63 as bucket, array_agg(key) as keys,
+                    jsonb_build_array(bit_xor(version) & 65535, bit_xor(jsonb_hash_extended(key, content)) & 16777215) as hashes
+                from regent.scan_%s($1, $2, 2000) group by 1) as b$sql$, (sample ->> 'table')::int)
+        into memo using nullif(sample -> 'after', 'null'), nullif(sample -> 'upto', 'null'), (sample ->> 'salt')::bigint, range;
+        perform regent.remember(topic, memo);
+    end if;
+    return query select * from jsonb_to_recordset(memo -> 'buckets') as b (bucket text, hashes jsonb, keys jsonb[]);
 end $$;
 
 create or replace function regent.sample_of(range jsonb) returns jsonb language plpgsql strict as $$
 begin
-    return (select range - 'hash' || jsonb_build_object('buckets', jsonb_object_agg(bucket, hashes)) from regent.buckets(range, 2000));
+    return (select range - 'hash' || jsonb_build_object('buckets', jsonb_object_agg(bucket, hashes)) from regent.buckets(range));
 end $$;
 
 create or replace function regent.is_audited(table_number int) returns boolean language plpgsql stable as $$
@@ -64,7 +72,7 @@ begin
     end if;
     with different as (
         select keys, hashes -> 0 = coalesce(sample -> 'buckets' -> bucket -> 0, '0') as has_same_versions
-        from regent.buckets(sample, 2000) where hashes -> 1 is distinct from sample -> 'buckets' -> bucket -> 1
+        from regent.buckets(sample) where hashes -> 1 is distinct from sample -> 'buckets' -> bucket -> 1
     )
     insert into regent.suspect (table_number, key, region)
     select number, unnest(keys), peer from (

@@ -17,20 +17,23 @@ declare
     own text := regent.writer();
 begin
     return query select * from (
-        -- Each beat makes a batch. No beat is written while commits wait for a standby.
-        select 'seal', a.applied_at, (select written_at from regent.beat order by id desc offset 1 limit 1) - a.applied_at
-        from regent.applied a where a.writer = own and a.number = regent.number_in(progress, own)
+        -- Each beat makes a batch. No beat is written while commits wait for a standby. A seal takes the whole outbox, so the
+        -- one before the last shows a slow sealer at any moment.
+        select 'seal', a.applied_at, (select written_at from regent.beat order by id desc offset 2 limit 1) - a.applied_at
+        from regent.applied a where a.writer = own and a.number = regent.number_in(progress, own) - 1
         union all
         -- A batch that waits for a missing one is not the applier's fault.
         select 'apply', min(stored_at), now() - min(stored_at) from regent.heads(progress) h
         where case when stored_at < now() - interval '2 s'
             then h.number = regent.number_in(progress, h.writer) + 1 and regent.covers(progress, seen) end
         union all
-        -- A region that has stored the batch tells that itself.
+        -- A receiver or a relay that has stored the batch tells that itself.
         select n.region::text, applied_at, arrived_at - applied_at from regent.neighbor n, lateral (
             select applied_at from regent.applied a
             where a.writer = own and a.number = regent.number_in(acknowledgement -> 'applied', own) + 1 offset 0) as lacking
-        where not exists (select from regent.neighbor where acknowledgement -> 'stalled' ? own)
+        where not exists (
+            select from regent.neighbor where acknowledgement -> 'stalled' ? own
+                and (region = n.region or n.region in (select region from regent.sent where is_standby)))
     ) as steps (name, since, span) where span > '2 s';
 end $$;
 

@@ -114,7 +114,7 @@ create table regent.unchecked_names (relation oid not null);
 -- check/probes.sql: the last step, the salts of the last samples, and the beginning of a pass that has not ended.
 alter table regent.audit add probed_at timestamptz, add sampled int[] not null default '{}';
 alter table regent.audit_progress add began_at timestamptz;
-drop function if exists regent.next_sample(), regent.database_report();
+drop function if exists regent.next_sample(), regent.buckets(jsonb, int), regent.database_report();
 
 drop function if exists regent.link_table, regent.lock_all;
 create index on regent.shared (name);
