@@ -298,7 +298,7 @@ merged_texts(RowJoin *join)
 	return build_object(texts, join->layout->column_count);
 }
 
-/* The shadow was read without a lock.  Returns false if another transaction has written it since. */
+/* The shadow was read without a lock.  Returns false if another transaction has replaced it.  A concurrent insert is an error. */
 static bool
 store_shadow(RowJoin *join, bool is_tombstone)
 {
@@ -324,7 +324,8 @@ store_shadow(RowJoin *join, bool is_tombstone)
 	nulls[key_count + COUNTED] = !join->counted;
 	if (join->has_shadow)
 		return update_plain(target->shadows, &target->shadow->tts_tid, values, nulls);
-	return insert_plain_if_new(target->shadows, values, nulls);
+	insert_plain(target->shadows, values, nulls);
+	return true;
 }
 
 /* Without a policy, children may still need the row. */

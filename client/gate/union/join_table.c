@@ -14,11 +14,16 @@
 #include "nodes/makefuncs.h"
 #include "parser/parse_relation.h"
 #include "rewrite/rewriteDefine.h"
+#include "utils/builtins.h"
+#include "utils/datum.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 
 #include "joining.h"
+
+/* regent.make_key_checks writes this before a JSON array of column names. */
+#define WATCHES "\n    -- watches "
 
 /* The table, or one of its partitions. */
 typedef struct Leaf
@@ -28,6 +33,8 @@ typedef struct Leaf
 	KeyIndex   *key;
 	TupleTableSlot *found;
 	TupleTableSlot *written;
+	bool		always_fires;
+	List	   *watched;		/* otherwise, the columns whose change needs the triggers */
 } Leaf;
 
 typedef struct Writing
@@ -75,18 +82,46 @@ make_immediate(Relation relation, Oid constraint)
 	AfterTriggerSetState(statement);
 }
 
-static void
-prepare_triggers(ResultRelInfo *result)
+/* Returns false if the function does not name its columns, or names one that is only computed during the write. */
+static bool
+watch_columns(Leaf *leaf, Oid function)
 {
-	TriggerDesc *triggers = result->ri_TrigDesc;
+	Relation	relation = leaf->result->ri_RelationDesc;
+	char	   *line = strstr(body_of(function), WATCHES);
+	JsonbContainer *names;
+
+	if (!line)
+		return false;
+	line += strlen(WATCHES);
+	names = &DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(pnstrdup(line, strcspn(line, "\n")))))->root;
+	for (int place = 0; place < JsonContainerSize(names); place++)
+	{
+		JsonbValue *name = getIthJsonbValueFromContainer(names, place);
+		int			number = name->type == jbvString ? attnameAttNum(relation, pnstrdup(name->val.string.val, name->val.string.len), false) : 0;
+
+		if (number == 0 || TupleDescAttr(relation->rd_att, number - 1)->attgenerated)
+			return false;
+		leaf->watched = lappend_int(leaf->watched, number - 1);
+	}
+	return true;
+}
+
+static void
+prepare_triggers(Leaf *leaf)
+{
+	TriggerDesc *triggers = leaf->result->ri_TrigDesc;
 
 	if (!triggers)
 		return;
 	/* None of them fires on a replica, but each would lock the row again.  The executor has its own copy of these. */
 	triggers->trig_insert_before_row = triggers->trig_update_before_row = triggers->trig_delete_before_row = false;
 	for (Trigger *trigger = triggers->triggers; trigger < triggers->triggers + triggers->numtriggers; trigger++)
+	{
 		if (trigger->tgfoid == F_UNIQUE_KEY_RECHECK)
-			make_immediate(result->ri_RelationDesc, trigger->tgconstraint);
+			make_immediate(leaf->result->ri_RelationDesc, trigger->tgconstraint);
+		if (fires_on_replica(trigger) && !watch_columns(leaf, trigger->tgfoid))
+			leaf->always_fires = true;
+	}
 }
 
 static Leaf *
@@ -95,13 +130,13 @@ open_leaf(Target *target, ResultRelInfo *result)
 	MemoryContext outer = MemoryContextSwitchTo(target->executor->es_query_cxt);
 	Relation	relation = result->ri_RelationDesc;
 	Layout	   *layout = relation == target->table ? target->layout : layout_of(relation);
-	Leaf	   *leaf = palloc(sizeof(Leaf));
+	Leaf	   *leaf = palloc0(sizeof(Leaf));
 
 	leaf->key = layout ? table_key(layout, relation) : NULL;
 	if (!leaf->key || layout->column_count != target->layout->column_count || has_replica_actions(relation))
 		elog(ERROR, "table %s can only be written by statements", RelationGetRelationName(relation));
-	prepare_triggers(result);
 	leaf->result = result;
+	prepare_triggers(leaf);
 	leaf->layout = layout;
 	leaf->found = table_slot_create(relation, &target->executor->es_tupleTable);
 	leaf->written = ExecInitExtraTupleSlot(target->executor, relation->rd_att, &TTSOpsVirtual);
@@ -233,24 +268,44 @@ lock_row(Target *target, Datum *key)
 	return row;
 }
 
+/* In doubt it says yes: equal values can be stored differently. */
+static bool
+changes_watched_column(Leaf *leaf)
+{
+	ListCell   *cell;
+
+	foreach(cell, leaf->watched)
+	{
+		int			index = lfirst_int(cell);
+		Form_pg_attribute attribute = TupleDescAttr(leaf->found->tts_tupleDescriptor, index);
+
+		if (leaf->found->tts_isnull[index] != leaf->written->tts_isnull[index] || (!leaf->found->tts_isnull[index] &&
+			!datumIsEqual(leaf->found->tts_values[index], leaf->written->tts_values[index], attribute->attbyval, attribute->attlen)))
+			return true;
+	}
+	return false;
+}
+
 void
 change_row(Target *target, Row row)
 {
 	Leaf	   *leaf = target->writing->leaf;
+	TriggerDesc *triggers = leaf->result->ri_TrigDesc;
+	bool		is_update = row && target->writing->has_row;
 
-	if (!row)
-	{
-		ExecSimpleRelationDelete(leaf->result, target->executor, NULL, leaf->found);
-		return;
-	}
 	ExecStoreAllNullTuple(leaf->written);
-	for (int column = 0; column < leaf->layout->column_count; column++)
+	for (int column = 0; row && column < leaf->layout->column_count; column++)
 	{
 		leaf->written->tts_values[leaf->layout->columns[column].index] = row[column].value;
 		leaf->written->tts_isnull[leaf->layout->columns[column].index] = row[column].isnull;
 	}
-	if (target->writing->has_row)
+	if (triggers && !leaf->always_fires)
+		triggers->trig_insert_after_row = triggers->trig_update_after_row = triggers->trig_delete_after_row =
+			is_update ? changes_watched_column(leaf) : leaf->watched != NIL;
+	if (is_update)
 		ExecSimpleRelationUpdate(leaf->result, target->executor, NULL, leaf->found, leaf->written);
-	else
+	else if (row)
 		ExecSimpleRelationInsert(leaf->result, target->executor, leaf->written);
+	else
+		ExecSimpleRelationDelete(leaf->result, target->executor, NULL, leaf->found);
 }

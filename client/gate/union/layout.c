@@ -68,7 +68,7 @@ numbered_relation(Layout *layout, const char *prefix)
 }
 
 /* Empty unless a superuser has such a function. */
-static char *
+char *
 body_of(Oid function)
 {
 	HeapTuple	tuple = SearchSysCacheCopy1(PROCOID, ObjectIdGetDatum(function));

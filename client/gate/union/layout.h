@@ -98,6 +98,8 @@ extern int	present_timeline(void);
 /* As in regent.to_texts_N, under the caller's settings. */
 extern char *text_of(Column *column, Datum value);
 
+extern char *body_of(Oid function);
+
 #pragma GCC visibility pop
 
 #endif

@@ -117,13 +117,20 @@ declare
     -- A session plans the checks again only if their text changes, and it must after a change of a column's type.
     head text := format(e'#variable_conflict use_column\nbegin -- %s', shared.generated);
     checks text;
+    numbers text;
     body text;
 begin
     if shared.policy is null and not is_for_restore then return; end if;
     select concat(string_agg(regent.child_check(shared, k), '' order by conname, conrelid::regclass::text) filter (where confrelid = any (family)),
         string_agg(regent.parent_check(shared, k), '' order by conname, conrelid::regclass::text) filter (where conrelid = any (family)))
     into checks from regent.foreign_keys_at(family) as k where conparentid = 0 and regent.is_enforced(k);
-    body := concat(head, regent.number_checks(shared),
+    numbers := regent.number_checks(shared);
+    -- client/gate/union/join_table.c reads this comment, and skips the trigger for a write that changes none of these columns.
+    body := concat(head, e'\n    -- watches ', to_jsonb(array(
+            select regent.column_name(relation, unnest(columns))::text collate "C" from regent.foreign_keys_at(family),
+                lateral (values (conrelid, conkey), (confrelid, confkey)) as ends (relation, columns)
+            where checks <> '' and relation = any (family)
+            union select column_name from regent.serials(shared.name::regclass) where numbers is not null order by 1)), numbers,
         e'\n    if current_setting(''regent_union.defers_keys'', true) = ''on'' then return null; end if;', checks, e'\n    return null;\nend');
     if not exists (select from pg_proc where oid = to_regproc('regent.after_apply_' || table_number) and prosrc = body) then
         perform regent.run_locally(format('create or replace function regent.check_keys_%1$s(old %2$s, new %2$s) returns void language plpgsql as %3$L;
