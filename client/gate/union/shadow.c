@@ -35,6 +35,7 @@ open_shadow(Shadow *shadow, Layout *layout, Relation shadows)
 	shadow->layout = layout;
 	shadow->relation = shadows;
 	shadow->stored = table_slot_create(shadows, NULL);
+	shadow->is_first = false;
 	shadow->values = shadow->key + layout->shadow_key->count;
 	shadow->nulls = shadow->key_nulls + layout->shadow_key->count;
 	memset(shadow->key_nulls, false, sizeof(shadow->key_nulls));
@@ -58,9 +59,13 @@ find_shadow(Shadow *shadow)
 bool
 store_shadow(Shadow *shadow)
 {
-	if (TTS_EMPTY(shadow->stored))
+	if (!TTS_EMPTY(shadow->stored))
+		return update_plain(shadow->relation, &shadow->stored->tts_tid, shadow->key, shadow->key_nulls);
+	if (!shadow->is_first || IsolationUsesXactSnapshot())
 		return insert_plain_if_new(shadow->relation, shadow->key, shadow->key_nulls);
-	return update_plain(shadow->relation, &shadow->stored->tts_tid, shadow->key, shadow->key_nulls);
+	/* Any rival needs the lock on the row, under which a new snapshot has shown no shadow.  This saves a WAL record. */
+	insert_plain(shadow->relation, shadow->key, shadow->key_nulls);
+	return true;
 }
 
 bool
@@ -207,6 +212,7 @@ make_first_shadow(Shadow *shadow, TupleTableSlot *row)
 	JsonbPair	first_event = json_pair(FIRST_WRITER, json_number(1));
 	Datum	   *records;
 
+	shadow->is_first = true;
 	begin_shadow(shadow, 1);
 	set_field(shadow, VECTOR, build_object(&first_event, 1));
 	if (layout->record_count == 0)

@@ -14,6 +14,7 @@ typedef struct Shadow
 	Layout	   *layout;
 	Relation	relation;
 	TupleTableSlot *stored;		/* empty unless find_shadow() has found one */
+	bool		is_first;		/* make_first_shadow() has made it */
 	Datum		key[INDEX_MAX_KEYS + SHADOW_COLUMNS];	/* and the other columns behind it */
 	bool		key_nulls[INDEX_MAX_KEYS + SHADOW_COLUMNS];
 	Datum	   *values;			/* those others */

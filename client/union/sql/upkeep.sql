@@ -94,15 +94,22 @@ end $$;
 
 select setval('regent.timeline_of_keys', regent.timeline()) where pg_sequence_last_value('regent.timeline_of_keys') is null;
 
--- A statement trigger fires before any default is evaluated. Therefore no insert has to wait for the agent.
-create or replace function regent.before_insert() returns trigger language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+create or replace function regent.check_numbers(sequences text[]) returns void language plpgsql set search_path = pg_catalog, pg_temp as $$
 declare
     is_right boolean := pg_sequence_last_value('regent.timeline_of_keys') = regent.timeline();
+    sequence regclass;
 begin
-    for place in 0 .. tg_nargs - 1 loop
-        is_right := is_right and coalesce(pg_sequence_last_value(tg_argv[place]::regclass),
-            (regent.position_of(tg_argv[place]::regclass)).latest) % {{key_step}} = regent.region();
+    foreach sequence in array coalesce(sequences, '{}')::regclass[] loop
+        is_right := is_right
+            and coalesce(pg_sequence_last_value(sequence), (regent.position_of(sequence)).latest) % {{key_step}} = regent.region();
     end loop;
     if is_right is not true then perform regent.move_keys_on(); end if;
+end $$;
+
+-- A statement trigger fires before any default is evaluated. Therefore no insert has to wait for the agent.
+-- The gate usually stands in for it, and would still pay for a search path. So it uses no type and no operator.
+create or replace function regent.before_insert() returns trigger language plpgsql security definer as $$
+begin
+    perform regent.check_numbers(tg_argv);
     return null;
 end $$;

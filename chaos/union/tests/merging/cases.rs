@@ -326,7 +326,7 @@ const MUTANTS: &[(&str, Mutant, &str)] = &[
     ),
     (
         "a new primary gives out the same keys",
-        ["before_insert", "perform regent.move_keys_on();", "null;"],
+        ["check_numbers", "perform regent.move_keys_on();", "null;"],
         "numbers: a new primary skips ahead before its first nextval",
     ),
     (
