@@ -56,7 +56,7 @@ end $$;
 create or replace function regent.put_aside(part regent.batch, state jsonb, reason text, error text) returns void language sql as $$
     insert into regent.waiting (table_number, format, state, reason, error, writer, batch)
     select part.table_number, 1, state, reason, error, part.writer, part.number
-    where case when state ? 'u' then not regent.join_completed(part.table_number, state, part.writer, part.number) else true end
+    where case when state ? 'u' then regent.join_completed(part.table_number, state, part.writer, part.number) is not true else true end
     on conflict do nothing
 $$;
 

@@ -57,7 +57,9 @@ begin
         return 'insert';
     end if;
     is_lost := exists (select from unnest(failed) as name, regent.stamp_place(shared, name) as place
-        where state -> 't' -> place > present -> 't' -> place or present -> 'row' -> name = 'null');
+        where state -> 't' -> place > present -> 't' -> place or present -> 'row' -> name = 'null'
+            -- A partial state also fails for a column that it has not written, if its expression reads an omitted one.
+            and (not state ? 'u' or state -> 't' -> place > coalesce(late.known_stamps -> place, '1')));
     state := regent.reverted(shared, state, present, places);
     insert into regent.waiting (table_number, format, state, reason, writer, batch) values (shared.number, 1, state, 'misfit', late.writer, late.batch) on conflict do nothing;
     perform regent.send_copy(shared.number, state), regent.settle_misfits();

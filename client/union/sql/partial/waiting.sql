@@ -1,7 +1,8 @@
 -- What becomes of a partial state that cannot be joined at once.
 
--- Takes the omitted values from the row, its tombstone, or a state that waits.
-create or replace function regent.completed(number int, partial jsonb) returns jsonb language plpgsql
+-- Takes the omitted values from the row, its tombstone, or a state that waits. Null after an error, such as a locked table.
+-- The newer value of a waiting state is the last resort, because it may be the one that does not fit.
+create or replace function regent.completed(number int, partial jsonb, is_last_try boolean) returns jsonb language plpgsql
 set lock_timeout = '5ms' as $$
 declare
     key jsonb := regent.key_of(number, partial -> 'row');
@@ -9,22 +10,23 @@ declare
 begin
     partial := regent.filled(partial, regent.with_stored_values(format('select regent.row_state(%s, %L)', number, key))::jsonb);
     if not partial ? 'u' then return partial; end if;
-    for source in select state from regent.waiting where table_number = number and reason <> 'row' order by id desc loop
-        if source -> 'row' @> key then partial := regent.filled(partial, source); end if;
+    for source in select state from regent.waiting where table_number = number and reason <> 'row' and state -> 'row' @> key loop
+        partial := regent.filled(partial, source, takes_newer => is_last_try);
         exit when not partial ? 'u';
     end loop;
     return partial;
 exception when others then
-    -- The join meets the same error, and reports it.
-    return partial;
+    return null;
 end $$;
 
--- Joins the completed state, or lets it wait like any other. Returns false if it is still partial.
-create or replace function regent.join_completed(number int, partial jsonb, origin text, batch_number bigint) returns boolean
-language plpgsql as $$
+-- Joins the completed state, or lets it wait like any other. Returns false if it is still partial, and null after an error.
+create or replace function regent.join_completed(
+    number int, partial jsonb, origin text, batch_number bigint, is_last_try boolean default false
+) returns boolean language plpgsql as $$
 declare
-    whole jsonb := regent.completed(number, partial);
+    whole jsonb := regent.completed(number, partial, is_last_try);
 begin
+    if whole is null then return null; end if;
     if whole ? 'u' then return false; end if;
     insert into regent.waiting (table_number, format, state, reason, error, writer, batch)
     select number, 1, whole, outcome, error, origin, batch_number from regent.try_to_join(number, whole, is_patient => false)
@@ -60,12 +62,16 @@ create or replace function regent.seek_values(stuck regent.waiting) returns bool
 declare
     -- A region's answer precedes the beat in which it accepts a later beat of this one. So this is read before the row.
     is_answered boolean := stuck.asked_by = regent.writer() and regent.settled_beat() > stuck.asked_after;
+    is_whole boolean;
 begin
-    if regent.join_completed(stuck.table_number, stuck.state, stuck.writer, stuck.batch) then return true; end if;
     if exists (select from regent.owed_copy) then
         -- All rows are on their way already.
         update regent.waiting set asked_by = null where id = stuck.id and asked_by is not null;
-    elsif stuck.asked_by is distinct from regent.writer() then
+        return false;
+    end if;
+    is_whole := regent.join_completed(stuck.table_number, stuck.state, stuck.writer, stuck.batch, is_answered);
+    if is_whole is not false then return is_whole is true; end if;
+    if stuck.asked_by is distinct from regent.writer() then
         perform regent.ask_for_row(stuck.table_number, stuck.state);
         update regent.waiting set asked_by = regent.writer(), asked_after = coalesce((select max(id) from regent.beat), 0)
         where id = stuck.id;
