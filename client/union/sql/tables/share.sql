@@ -75,6 +75,10 @@ declare
     checked regclass[];
 begin
     if fresh = '{}' then return; end if;
+    -- Rows that several regions have are taken to be equal, so a write without a trigger would never reach the others.
+    if tables @? '$[*] ? (@.holders.size() > 1)' then
+        perform regent.lock_all(regent.named_relations(jsonb_path_query_array(tables, '$[*].name')), 'share row exclusive');
+    end if;
     -- This mode keeps schema changes out, and lets writers pass.
     perform regent.lock_all(array(select (unnest(fresh) ->> 'name')::regclass), 'share update exclusive');
     -- The checks of a foreign key need both its tables registered.
