@@ -44,7 +44,7 @@ create or replace function regent.prepare_session() returns void language sql as
         -- An apply worker begins with the settings of the database. This also stops the timer of its first transaction.
         ('transaction_timeout', '0'), ('default_transaction_isolation', 'read committed'), ('temp_file_limit', '-1'), ('exit_on_error', 'off'),
         -- A shadow begins empty. A plan from that time would read all of it for each row.
-        ('enable_seqscan', 'off'), ('jit', 'off'),
+        ('enable_seqscan', 'off'), ('jit', 'off'), ('max_parallel_workers_per_gather', '0'),
         -- Both end before the deadlock_timeout of a client, so a single wait never causes an error for the client.
         ('lock_timeout', '400ms'), ('deadlock_timeout', '20ms')
     ) as settings (name, setting) where current_setting(name, true) is not null
