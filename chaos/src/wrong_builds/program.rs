@@ -34,15 +34,13 @@ pub fn run(args: &Args) -> anyhow::Result<bool> {
     select(Some(rule));
     tracing_subscriber::fmt().with_target(false).with_ansi(false).with_writer(std::io::stderr).init();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    runtime.block_on(async {
-        match args.which {
-            Which::Node => node(args).await,
-            Which::Agent => {
-                let config = agent::Config::load(&args.config)?;
-                Ok(Box::pin(agent::run(config)).await?)
-            }
+    match args.which {
+        Which::Node => runtime.block_on(node(args))?,
+        Which::Agent => {
+            let local = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            agent::run(agent::Config::load(&args.config)?, &local, runtime.handle())?;
         }
-    })?;
+    }
     Ok(true)
 }
 
