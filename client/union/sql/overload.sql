@@ -1,5 +1,5 @@
 -- Whether this region keeps up. A step is overloaded if its oldest work has waited for over 2 s, and that delay has not fallen
--- for 4 s. After a failover or an outage it falls. Only this region's clock is used.
+-- for 3 s. After a failover or an outage it falls. Only this region's clock is used.
 
 -- What a session keeps between two calls, without writing WAL. A rollback takes it back.
 create or replace function regent.remember(topic text, memo jsonb) returns text language sql as $$
@@ -75,7 +75,7 @@ begin
             watch.since := moment;
             watch.lowest := late.delay;
         end if;
-        watch.is_told := moment - watch.since >= '4 s';
+        watch.is_told := moment - watch.since >= '3 s';
         if watch.is_told then return next regent.overload_advice(late.step, late.delay); end if;
         watches := watches || jsonb_build_object(late.step, watch);
     end loop;
