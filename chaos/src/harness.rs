@@ -70,7 +70,7 @@ pub enum Bench {
         #[command(flatten)]
         common: Common,
     },
-    /// What a shared table costs beside a plain one, and how soon links work again after a failover
+    /// The speed of active-active beside pglogical and plain tables, and how soon links work again after a failover
     Union(union::bench::Args),
     /// Calls of GetPrimary per second and their latency, LOCAL and LINEARIZABLE, with distances and without
     Reads {

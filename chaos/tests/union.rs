@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test ends where it cannot go on")]
 
+#[path = "union/bench.rs"]
+mod bench;
 #[path = "union/commands.rs"]
 mod commands;
 #[path = "union/django.rs"]
@@ -17,6 +19,9 @@ mod sample;
 mod upgrade;
 
 use regent_chaos::cluster::topology::RoundTrips;
+
+/// Transactions a second in each region.
+const RATE: u32 = 20;
 
 /// Of the long tests.
 fn round_trips() -> RoundTrips {
@@ -35,8 +40,7 @@ mod on_stage {
     use regent_chaos::union::verdict::judge;
     use std::time::Duration;
 
-    /// Transactions a second in each region. At the usual rate, a busy machine never catches up after the failover.
-    const RATE: u32 = 5;
+    static ONE_CLUSTER: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_database_becomes_a_union_under_load_and_survives_a_failover_in_a_region_that_is_cut_off() {
@@ -53,6 +57,12 @@ mod on_stage {
         run(without_failover(), crate::commands::rules_and_regions).await;
     }
 
+    #[test]
+    fn the_benchmark_compares_a_union_with_pglogical() {
+        let _turn = ONE_CLUSTER.blocking_lock();
+        crate::bench::compares_both_systems();
+    }
+
     mod quick {
         #[tokio::test(flavor = "multi_thread")]
         async fn a_union_merges_concurrent_writes_and_restores_rejected_ones() {
@@ -67,11 +77,10 @@ mod on_stage {
 
     /// Its lease outlasts the stalls of a busy machine.
     fn without_failover() -> Layout {
-        Layout { ttl_ms: 4000, ..layout() }
+        Layout { ttl_ms: Some(4000), ..layout() }
     }
 
     async fn run(layout: Layout, play: impl AsyncFnOnce(&mut Stage) -> anyhow::Result<()>) {
-        static ONE_CLUSTER: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
         let _turn = ONE_CLUSTER.lock().await;
         Stage::run(layout, async move |stage| if_supported(stage, play).await).await.unwrap();
     }
@@ -122,7 +131,7 @@ mod on_stage {
     }
 
     async fn whole_database(stage: &mut Stage) -> anyhow::Result<()> {
-        let mut load = Load::new(stage, Mix::Ordinary, 1, RATE)?;
+        let mut load = Load::new(stage, Mix::Ordinary, 1, crate::RATE)?;
         stage.create_shop(&mut load, "--hub us-east").await?;
         load.announce("the database is in three regions");
         let encrypted = "select count(*) from pg_stat_replication join pg_stat_ssl using (pid) where usename = 'regent_link' and client_dn is not null";

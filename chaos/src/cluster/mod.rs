@@ -233,7 +233,7 @@ impl Cluster {
     fn make(options: &Options) -> anyhow::Result<Cluster> {
         let (programs, instances) = (Programs::find()?, options.instances);
         let network = match &options.network {
-            ChosenNetwork::Relays(round_trips) => Network::Relays(Relays::start()?, *round_trips),
+            ChosenNetwork::Relays(round_trips) => Network::Relays(Box::new(Relays::start()?), *round_trips),
             ChosenNetwork::Emulated(network) => Network::Emulated(network.clone()),
         };
         let tls = options.tls.then_some(TlsMode::Required);

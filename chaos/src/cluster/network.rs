@@ -28,7 +28,7 @@ use crate::wan::relays::{LinkSpec, Relays};
 const PORTS: std::ops::Range<u16> = 15_000..31_000;
 
 pub(super) enum Network {
-    Relays(Relays, RoundTrips),
+    Relays(Box<Relays>, RoundTrips),
     Emulated(Arc<EmulatedNetwork>),
 }
 

@@ -1,6 +1,7 @@
 //! Agents and proxies for groups that form a union.
 
 use std::fmt::Write;
+use std::time::Duration;
 
 use regent_client::{GroupName, InstanceName, RegionName};
 use regent_pki::Names;
@@ -53,6 +54,11 @@ impl Cluster {
             }
         }
         self.add_agent(member, &text)
+    }
+
+    /// See [`Relays::set_tick`](crate::wan::relays::Relays::set_tick).
+    pub fn set_link_tick(&self, tick: Duration) -> anyhow::Result<()> {
+        self.network.relays("a tick for links").map(|relays| relays.set_tick(tick))
     }
 
     /// The address `strong` of the result leads to the nearest healthy region.

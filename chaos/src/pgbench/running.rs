@@ -42,6 +42,10 @@ impl Running {
         Ok(running)
     }
 
+    pub fn pid(&self) -> Option<u32> {
+        self.child.id()
+    }
+
     /// Waits for the next unread progress report, and returns its transactions per second.
     pub async fn next_second(&mut self) -> anyhow::Result<f64> {
         match self.next_report().await? {

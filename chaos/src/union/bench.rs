@@ -1,10 +1,13 @@
-//! `regent-chaos bench union`: what a shared table costs beside a plain one, in one run. `docs/benchmarks.md` has the method.
+//! `regent-chaos bench union`: a union beside [pglogical](super::speed), and a shared table beside a plain one.
+//! `docs/benchmarks.md` has the method.
 
 use super::demo::RATE;
 use super::figures;
 use super::load::Load;
 use super::membership::HYBRID;
 use super::shop::Mix;
+use super::speed::results::Results;
+use super::speed::{self, Setup, System};
 use super::stage::{ALL, FOURTH, Layout, Stage, UNION, connect, until};
 use super::verdict::judge;
 use crate::bench::report::quantile;
@@ -12,6 +15,7 @@ use crate::cluster::topology::RoundTrips;
 use crate::wait::Wait;
 use anyhow::Context;
 use nix::sys::signal::Signal;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use tokio_postgres::Client;
@@ -33,12 +37,30 @@ pub struct Args {
     #[arg(long, default_value = "60,80,140", value_name = "A,B,C", value_parser = RoundTrips::parse)]
     rtt: RoundTrips,
     /// Measure only these
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "cost,lag,failovers,large,regions")]
+    #[arg(
+        long,
+        value_enum,
+        value_delimiter = ',',
+        default_value = "mesh,hub,standbys,loss,cost,lag,failovers,large,regions"
+    )]
     only: Vec<Part>,
+    /// Write the figures of mesh, hub, standbys and loss to this file as well
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+    #[command(flatten)]
+    speed: speed::Settings,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Part {
+    /// Peak rate, CPU time, WAL and lag beside pglogical
+    Mesh,
+    /// The same with us-east as the hub, for Regent alone
+    Hub,
+    /// The same as mesh, with an asynchronous standby in each region
+    Standbys,
+    /// How many ms of acknowledged writes a destroyed region takes with it
+    Loss,
     /// Throughput, WAL and CPU time
     Cost,
     /// Replication lag beside a plain subscription
@@ -52,13 +74,46 @@ enum Part {
 }
 
 pub async fn run(args: Args) -> anyhow::Result<bool> {
-    if args.only != [Part::Regions] {
-        Stage::run(Layout::new(args.rtt), async |stage| measure(stage, &args).await).await?;
+    let mut results = Results::new(args.json.clone())?;
+    for (part, setup) in
+        [(Part::Mesh, Setup::Mesh), (Part::Hub, Setup::Hub), (Part::Standbys, Setup::Standbys)]
+    {
+        if args.only.contains(&part) {
+            speed::compare(setup, args.rtt, &args.speed, &mut results).await;
+        }
+    }
+    if args.only.contains(&Part::Loss) {
+        results.begin("loss", System::Regent);
+        let outcome =
+            Stage::run(Layout::new(args.rtt), async |stage| losses(stage, &mut results).await).await;
+        results.conclude("run", outcome);
+    }
+    if args.only.iter().any(|part| matches!(part, Part::Cost | Part::Lag | Part::Failovers | Part::Large)) {
+        results.begin("single table", System::Regent);
+        results.conclude(
+            "run",
+            Stage::run(Layout::new(args.rtt), async |stage| measure(stage, &args).await).await,
+        );
     }
     if args.only.contains(&Part::Regions) {
-        Stage::run(Layout { has_fourth_region: true, ..Layout::new(args.rtt) }, regions).await?;
+        results.begin("regions", System::Regent);
+        results.conclude(
+            "run",
+            Stage::run(Layout { has_fourth_region: true, ..Layout::new(args.rtt) }, regions).await,
+        );
     }
-    Ok(true)
+    results.finish()
+}
+
+async fn losses(stage: &mut Stage, results: &mut Results) -> anyhow::Result<()> {
+    let mut load = Load::new(stage, Mix::Payments, 1, RATE)?;
+    stage.create_shop(&mut load, "").await?;
+    stage.settle().await?;
+    for _ in 0..ROUNDS {
+        results.note("lost_ms", figures::lost_writes(stage, &mut load, 2).await?.oldest_ms as f64);
+    }
+    results.say(&judge(stage, &load.stop().await?).await?);
+    Ok(())
 }
 
 async fn regions(stage: &mut Stage) -> anyhow::Result<()> {
@@ -71,7 +126,7 @@ async fn regions(stage: &mut Stage) -> anyhow::Result<()> {
         println!("eu-west is destroyed: {}", figures::lost_writes(stage, &mut load, 2).await?);
     }
     for region in ALL {
-        // A gap is only as exact as the time between two writes. Two processors carry this rate in one region only.
+        // A gap is only as exact as the time between two writes.
         load.rate = if region == 2 { 4 * RATE } else { RATE };
         let proxy = stage.add_proxy(region).await?;
         load.stop_writer(region).await?;
@@ -120,7 +175,7 @@ async fn measure(stage: &mut Stage, args: &Args) -> anyhow::Result<()> {
             }
             Part::Failovers => time_failovers(stage, args.failovers).await?,
             Part::Large => large_table(stage).await?,
-            Part::Regions => {}
+            Part::Mesh | Part::Hub | Part::Standbys | Part::Loss | Part::Regions => {}
         }
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! `regent-chaos demo --union`: a running database becomes a union, grows, loses a region in three ways, and ends equal.
 
-use super::figures;
+use super::figures::{self, LAG_LIMIT_MS, Lag};
 use super::load::Load;
 use super::membership::HYBRID;
 use super::shop::Mix;
@@ -8,13 +8,13 @@ use super::stage::{FOURTH, Layout, Stage, UNION};
 use super::verdict::judge;
 use crate::cluster::topology::{REGIONS, RoundTrips, address};
 use crate::cluster::ways::Ways;
-use crate::terminal::{Progress, bold, dim, shell_word};
+use crate::terminal::{Progress, bold, dim, shell_word, verdict};
 use std::time::Duration;
 use tokio_postgres::Config;
 
 const VICTIM: usize = 2;
-/// Transactions a second in each region, which two processors can carry beside all servers of four regions.
-pub(super) const RATE: u32 = 5;
+/// Transactions a second in each region.
+pub(super) const RATE: u32 = 25;
 
 /// With `stays`, the regions stay up afterwards, until Ctrl-C.
 pub async fn run(round_trips: RoundTrips, stays: bool) -> anyhow::Result<bool> {
@@ -26,21 +26,31 @@ pub async fn run(round_trips: RoundTrips, stays: bool) -> anyhow::Result<bool> {
     Stage::run(Layout { has_fourth_region: true, ..Layout::new(round_trips) }, async move |stage| {
         progress.done("each has a node and a group of its own");
         let mut load = Load::new(stage, Mix::Payments, 1, RATE)?;
-        grow(stage, &mut load).await?;
+        let lag = grow(stage, &mut load).await?;
         let proxies = lose_region(stage, &mut load).await?;
         let progress = Progress::begin("the dumps are compared");
         progress.done(judge(stage, &load.stop().await?).await?);
         println!("\n{}\n{}", dim("$ regent union status"), stage.regent("union status").await?.text);
+        let is_timely = judge_lag(&lag, round_trips);
         if stays {
             how_to_try(stage, &proxies);
             std::future::pending::<()>().await;
         }
-        Ok(true)
+        Ok(is_timely)
     })
     .await
 }
 
-async fn grow(stage: &mut Stage, load: &mut Load) -> anyhow::Result<()> {
+/// Over longer distances than the usual ones, the network alone may exceed the limit.
+fn judge_lag(lag: &Lag, round_trips: RoundTrips) -> bool {
+    let is_timely = f64::from(lag.p99_ms) < LAG_LIMIT_MS;
+    let relation = if is_timely { "under" } else { "not under" };
+    let outcome = verdict(is_timely, format!("{} ms, {relation} {LAG_LIMIT_MS} ms", lag.p99_ms));
+    println!("p99 replication lag at {RATE} transactions a second in each region: {outcome}\n");
+    is_timely || round_trips.longest_ms() > RoundTrips::USUAL.longest_ms()
+}
+
+async fn grow(stage: &mut Stage, load: &mut Load) -> anyhow::Result<Lag> {
     let progress = Progress::begin("a running shop becomes a union");
     stage.create_shop(load, "--hub us-east").await?;
     progress.done("regent union create shop --from shop-us-east --groups shop-us-west,shop-eu-west ...");
@@ -52,8 +62,9 @@ async fn grow(stage: &mut Stage, load: &mut Load) -> anyhow::Result<()> {
     progress.done(format!("hybrid topology: {HYBRID}"));
 
     let progress = Progress::begin("all write the same 100 accounts");
-    progress.done(figures::lag(stage, Duration::from_secs(5)).await?);
-    Ok(())
+    let lag = figures::lag(stage, Duration::from_secs(15)).await?;
+    progress.done(&lag);
+    Ok(lag)
 }
 
 /// Returns how to connect to the proxy of each region.

@@ -1,4 +1,4 @@
-//! Measures a union while its clients make payments. Each function returns a sentence.
+//! Measures a union while its clients make payments. Each result prints as a sentence.
 
 use super::demo::RATE;
 use super::load::{Account, Load};
@@ -9,14 +9,46 @@ use crate::clock::now_ns;
 use crate::cluster::topology::REGIONS;
 use anyhow::ensure;
 use nix::sys::signal::Signal;
+use std::fmt;
 use std::time::{Duration, SystemTime};
 use tokio::time::sleep;
 
 /// Transactions a second in a region that is destroyed.
 const RATE_BEFORE_LOSS: u32 = 100;
+/// The p99 of the replication lag has to stay below this.
+pub const LAG_LIMIT_MS: f64 = 500.0;
+
+pub struct Lag {
+    median_ms: i32,
+    pub p99_ms: i32,
+    arrivals: usize,
+}
+
+/// The acknowledged writes that a destroyed region has taken with it.
+pub struct LostWrites {
+    count: usize,
+    pub oldest_ms: u64,
+}
+
+impl fmt::Display for Lag {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Lag { median_ms, p99_ms, arrivals } = self;
+        write!(out, "replication lag: median {median_ms} ms, p99 {p99_ms} ms, of {arrivals} arrivals")
+    }
+}
+
+impl fmt::Display for LostWrites {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let LostWrites { count, oldest_ms } = self;
+        write!(
+            out,
+            "{count} writes of its last {oldest_ms} ms are missing until it returns, at {RATE_BEFORE_LOSS} a second"
+        )
+    }
+}
 
 /// From the insert of each payment to the commit that applies it in each other region. All servers share one clock.
-pub async fn lag(stage: &Stage, span: Duration) -> anyhow::Result<String> {
+pub async fn lag(stage: &Stage, span: Duration) -> anyhow::Result<Lag> {
     stage.settle().await?;
     let start = SystemTime::now();
     sleep(span).await;
@@ -32,8 +64,8 @@ pub async fn lag(stage: &Stage, span: Duration) -> anyhow::Result<String> {
     }
     ensure!(!millis.is_empty(), "no payment was made in {span:?}");
     millis.sort_unstable();
-    let [median, p99] = [50, 99].map(|percent| millis[millis.len() * percent / 100]);
-    Ok(format!("replication lag: median {median} ms, p99 {p99} ms, of {} arrivals", millis.len()))
+    let [median_ms, p99_ms] = [50, 99].map(|percent| millis[millis.len() * percent / 100]);
+    Ok(Lag { median_ms, p99_ms, arrivals: millis.len() })
 }
 
 /// The database of a region falls silent while all clients write through proxies. It is back afterwards.
@@ -80,7 +112,7 @@ fn longest_gap_ms(account: &Account, region: usize, start_ns: u64) -> u64 {
 
 /// Destroys a region together with the data on its links, and counts what the first region never gets. The region is back
 /// afterwards, with clients that use no proxy.
-pub async fn lost_writes(stage: &mut Stage, load: &mut Load, region: usize) -> anyhow::Result<String> {
+pub async fn lost_writes(stage: &mut Stage, load: &mut Load, region: usize) -> anyhow::Result<LostWrites> {
     load.stop_writer(region).await?;
     let usual_rate = std::mem::replace(&mut load.rate, RATE_BEFORE_LOSS);
     load.start_writer(region, stage.application(region));
@@ -104,8 +136,5 @@ pub async fn lost_writes(stage: &mut Stage, load: &mut Load, region: usize) -> a
     stage.settle().await?;
     load.start_writer(region, stage.application(region));
     let oldest_ms = ages_ns.iter().max().unwrap_or(&0) / 1_000_000;
-    Ok(format!(
-        "{} writes of its last {oldest_ms} ms are missing until it returns, at {RATE_BEFORE_LOSS} a second",
-        ages_ns.len()
-    ))
+    Ok(LostWrites { count: ages_ns.len(), oldest_ms })
 }

@@ -3,6 +3,7 @@
 //! - [`stage`] has a group in each region, and [`membership`] makes them a union.
 //! - [`load`] runs the transactions of [`shop`], and [`verdict`] judges what the regions have afterwards.
 //! - [`soak`] adds random [`faults`], and [`figures`] measures lag, write gaps and lost writes.
+//! - `speed` compares a union with pglogical.
 
 #[cfg(feature = "harness")]
 pub mod bench;
@@ -15,6 +16,8 @@ pub mod membership;
 pub mod shop;
 #[cfg(feature = "harness")]
 pub mod soak;
+#[cfg(feature = "harness")]
+mod speed;
 pub mod stage;
 #[cfg(feature = "harness")]
 mod storage;

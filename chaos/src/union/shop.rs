@@ -33,6 +33,7 @@ create unique index on note (customer, place) where place > 0;
 alter table customer add foreign key (pinned) references note deferrable initially deferred;
 create table visit (token bigint not null, page text);
 create table cart (token bigint primary key, content text);
+create table document (id int primary key, revision bigint not null, body jsonb not null);
 create table migration (number int primary key)";
 /// They repeat in this order. Each is one transaction, unless it says `concurrently`.
 pub const MIGRATIONS: [&str; 8] = [
@@ -96,7 +97,7 @@ impl Mix {
         let kinds = match self {
             Mix::Payments => 1,
             Mix::Merging => 10,
-            Mix::Ordinary => 17,
+            Mix::Ordinary => 19,
         };
         match random.random_range(0..kinds) {
             0..4 => (payment(token, random), Some(Trace::Payment)),
@@ -112,7 +113,8 @@ impl Mix {
                 format!("update customer set name = 'NAME {second}' where id = {}", newest_customer(random)),
                 None,
             ),
-            _ => (cart(token), None),
+            14..17 => (cart(token), None),
+            _ => (document(token, random), None),
         }
     }
 }
@@ -150,6 +152,19 @@ fn cart(token: i64) -> String {
     format!(
         "insert into cart values ({token}, repeat('x', 200)); delete from cart where token between {first} and {token} - 100"
     )
+}
+
+/// Mostly an update beside an unchanged large value, which other regions replace or delete at the same time.
+fn document(token: i64, random: &mut StdRng) -> String {
+    let id = random.random_range(1..=4);
+    match random.random_range(0..16) {
+        0 => format!("delete from document where id = {id}"),
+        1..4 => format!(
+            "insert into document select {id}, {token}, jsonb_agg(md5('{token}.' || part)) from generate_series(1, 300) as part \
+             on conflict (id) do update set body = excluded.body"
+        ),
+        _ => format!("update document set revision = {token} where id = {id}"),
+    }
 }
 
 fn element(token: i64) -> String {

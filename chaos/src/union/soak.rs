@@ -32,7 +32,7 @@ pub struct Args {
     /// These faults, each once and in this order. By default, random ones follow each other all the time
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<Fault>,
-    /// Transactions a second, in each region. On two slow processors, long runs need a lower rate
+    /// Transactions a second, in each region
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     rate: u32,
     /// The number of nodes in each region
@@ -97,8 +97,8 @@ async fn play(stage: &mut Stage, args: &Args) -> anyhow::Result<String> {
     if stage.members.contains(&FOURTH) {
         stage.remove_region(FOURTH).await?;
     }
-    storage.check().context(verdict.clone())?;
-    Ok(verdict)
+    let growth = storage.check().context(verdict.clone())?;
+    Ok(format!("{verdict}; {growth}"))
 }
 
 /// The snapshot keeps dead rows in all of Regent's queues, and locks no table.

@@ -1,5 +1,4 @@
-//! A cluster with a group in each region. The first group has two instances, the others one. Everything is done through
-//! `regent` and `psql`, as an admin would.
+//! A cluster with a group in each region. Everything is done through `regent` and `psql`, as an admin would.
 
 use crate::cluster::admin::Admin;
 use crate::cluster::groups::Group;
@@ -35,10 +34,21 @@ pub struct Layout {
     pub has_fourth_region: bool,
     pub login: LinkLogin,
     pub has_logical_wal: bool,
-    /// Load takes both processors of a small machine, and a lease has to last through that.
-    pub ttl_ms: u32,
+    /// Load takes both processors of a small machine, and a lease has to last through that. `None`: the default.
+    pub ttl_ms: Option<u32>,
+    pub standbys: Standbys,
     /// The programs of a release, with which all regions begin.
     pub older: Option<Programs>,
+}
+
+/// Which groups have a second instance.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Standbys {
+    Nowhere,
+    /// It is synchronous.
+    InFirstRegion,
+    /// They are asynchronous.
+    Everywhere,
 }
 
 /// An agent with its PostgreSQL. All its processes work in its directory.
@@ -78,7 +88,8 @@ impl Layout {
             has_fourth_region: false,
             login: LinkLogin::Password,
             has_logical_wal: true,
-            ttl_ms: 1000,
+            ttl_ms: Some(1000),
+            standbys: Standbys::InFirstRegion,
             older: None,
         }
     }
@@ -107,7 +118,7 @@ impl Stage {
         play: impl AsyncFnOnce(&mut Stage) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         let mut stage = Box::new(Stage::start(&layout)?);
-        let prepared = Box::pin(stage.prepare_groups(layout.ttl_ms)).await;
+        let prepared = Box::pin(stage.prepare_groups(&layout)).await;
         stage.cluster.keeping_logs(prepared)?;
         let result = Box::pin(play(&mut stage)).await;
         if result.is_err() {
@@ -120,7 +131,9 @@ impl Stage {
         let mut cluster = Cluster::start(layout.options()?)?;
         let mut groups = Vec::new();
         for region in 0..cluster.regions() {
-            let letters = ["a", "b"].iter().take(if region == 0 { 2 } else { 1 });
+            let has_standby =
+                matches!((layout.standbys, region), (Standbys::Everywhere, _) | (Standbys::InFirstRegion, 0));
+            let letters = ["a", "b"].iter().take(if has_standby { 2 } else { 1 });
             let members =
                 letters.map(|letter| cluster.new_member(format!("{}-{letter}", group(region)), region));
             groups.push(Group { name: group(region), members: members.collect::<anyhow::Result<_>>()? });
@@ -141,15 +154,16 @@ impl Stage {
         Ok(Stage { cluster, machines, members: ALL.to_vec(), groups })
     }
 
-    async fn prepare_groups(&self, ttl_ms: u32) -> anyhow::Result<()> {
+    async fn prepare_groups(&self, layout: &Layout) -> anyhow::Result<()> {
+        let timers = layout
+            .ttl_ms
+            .map(|ttl| format!("--ttl-ms {ttl} --suspicion-ms {}", ttl + 200))
+            .unwrap_or_default();
         for region in 0..self.cluster.regions() {
             let electorate =
                 self.cluster.node_ids(region).iter().map(u64::to_string).collect::<Vec<_>>().join(",");
-            let create = format!(
-                "group create {0} --first {0}-a --electorate {electorate} --ttl-ms {ttl_ms} --suspicion-ms {1}",
-                group(region),
-                ttl_ms + 200
-            );
+            let create =
+                format!("group create {0} --first {0}-a --electorate {electorate} {timers}", group(region));
             until("the group is made", async || {
                 let answer = self.regent(&create).await?;
                 ensure!(answer.code == 0 || answer.text.contains("already exists"), "{}", answer.text);
@@ -157,8 +171,10 @@ impl Stage {
             })
             .await?;
         }
-        let sync = format!("group set {} --mode sync --sync-count 1 --policy proceed", group(0));
-        until("the first group has its standby", async || self.succeed(&sync).await).await?;
+        if layout.standbys == Standbys::InFirstRegion {
+            let sync = format!("group set {} --mode sync --sync-count 1 --policy proceed", group(0));
+            until("the first group has its standby", async || self.succeed(&sync).await).await?;
+        }
         self.until_calm().await?;
         self.create_database(0).await
     }
@@ -219,13 +235,20 @@ impl Stage {
         status.groups.pop().context("the node does not know the group")
     }
 
-    /// Waits until every group has a primary, and the first one can fail over without a loss.
+    /// Waits until every group has a primary, and each one with a standby can fail over.
     pub async fn until_calm(&self) -> anyhow::Result<()> {
         for region in 0..self.cluster.regions() {
             self.primary(region).await?;
+            if self.groups[region].members.len() > 1 {
+                self.until_standby_is_ready(region).await?;
+            }
         }
+        Ok(())
+    }
+
+    async fn until_standby_is_ready(&self, region: usize) -> anyhow::Result<()> {
         until("the standby can take over", async || {
-            let status = self.group_status(0).await?;
+            let status = self.group_status(region).await?;
             let has_candidate = status.instances.iter().any(|one| one.streaming && one.place.is_some());
             ensure!(status.leased && status.group.in_force() && has_candidate, "{:?}", status.troubles);
             Ok(())

@@ -16,7 +16,7 @@ async fn a_region_joins_and_a_lost_home_is_removed_and_salvaged() {
 }
 
 async fn life(stage: &mut Stage) -> anyhow::Result<()> {
-    let mut load = Load::new(stage, Mix::Ordinary, 1, 5)?;
+    let mut load = Load::new(stage, Mix::Ordinary, 1, crate::RATE)?;
     stage.create_shop(&mut load, "--hub us-east").await?;
     load.start_migrations(stage, Duration::from_secs(5), Duration::ZERO);
     load.announce("eu-north joins");
@@ -26,7 +26,7 @@ async fn life(stage: &mut Stage) -> anyhow::Result<()> {
 
     load.announce("us-east, home and hub, is cut off and then lost");
     stage.cluster.cut(&Ways::Around(0))?;
-    load.until_written(0, 30).await?;
+    load.until_written(0, 60).await?;
     load.until_migrated(1).await?;
     stage.cluster.kill_region(0)?;
     load.stop_writer(0).await?;

@@ -1,5 +1,6 @@
 //! A union of a release is upgraded under load, with tombstones and a state that waits.
 
+use crate::RATE;
 use crate::commands::{until_all_have, write};
 use anyhow::ensure;
 use regent_chaos::cluster::Process;
@@ -24,7 +25,7 @@ async fn a_released_union_is_upgraded_under_load() {
 #[ignore = "needs the programs of 1.0.0, which `deploy/test upgrade` builds"]
 async fn a_union_of_format_2_migrates_and_fails_over_while_it_is_upgraded() {
     // The lease must outlast the restart of an agent, or a further failover would replace the old gate.
-    Stage::run(Layout { ttl_ms: 4000, ..released_layout() }, mixed_versions).await.unwrap();
+    Stage::run(Layout { ttl_ms: Some(4000), ..released_layout() }, mixed_versions).await.unwrap();
 }
 
 fn released_layout() -> Layout {
@@ -39,7 +40,7 @@ async fn life(stage: &mut Stage) -> anyhow::Result<()> {
     for arguments in SHARED.into_iter().chain(["stock --column count=counter"]) {
         stage.succeed(&format!("union share shop {arguments} --wait 2m")).await?;
     }
-    let mut load = Load::new(stage, Mix::Merging, 1, 8)?;
+    let mut load = Load::new(stage, Mix::Merging, 1, RATE)?;
     for region in ALL {
         load.start_writer(region, stage.application(region));
     }
@@ -78,7 +79,7 @@ async fn mixed_versions(stage: &mut Stage) -> anyhow::Result<()> {
         "create table login (id bigserial, email text not null); alter table login add unique (email);
         alter table login add primary key (id); insert into login (email) values ('sam')";
     const FORMATS: &str = "select format, readable_format from regent.membership";
-    let mut load = Load::new(stage, Mix::Ordinary, 1, 5)?;
+    let mut load = Load::new(stage, Mix::Ordinary, 1, RATE)?;
     stage.create_shop(&mut load, "").await?;
     write(stage, 0, WRONG_KEY).await?;
     upgrade(stage, 2, None).await?;

@@ -27,8 +27,8 @@ mod timer;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::sync::mpsc as reply;
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -54,6 +54,7 @@ pub struct LinkSpec {
 pub struct Relays {
     commands: mpsc::UnboundedSender<Command>,
     lateness: Arc<Lateness>,
+    tick: Arc<OnceLock<Duration>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -62,12 +63,27 @@ impl Relays {
     pub fn start() -> io::Result<Relays> {
         let (commands, inbox) = mpsc::unbounded_channel();
         let lateness = Arc::new(Lateness::default());
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let tick = Arc::new(OnceLock::new());
+        let pause = tick.clone();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .on_thread_park(move || {
+                if let Some(pause) = pause.get() {
+                    std::thread::sleep(*pause);
+                }
+            })
+            .build()?;
         let measured = lateness.clone();
         let thread = std::thread::Builder::new()
             .name("relays".into())
             .spawn(move || runtime.block_on(relay::run(inbox, measured)))?;
-        Ok(Relays { commands, lateness, thread: Some(thread) })
+        Ok(Relays { commands, lateness, tick, thread: Some(thread) })
+    }
+
+    /// From now on, the thread wakes at most once in each tick. That saves CPU time, and delays data by up to two ticks
+    /// more. Only the first call counts.
+    pub fn set_tick(&self, tick: Duration) {
+        self.tick.get_or_init(|| tick);
     }
 
     /// Opens a link, and returns the address on which it listens.
