@@ -1,12 +1,12 @@
--- The common functions: d0e07919caf4f76df66e38db7215042f
+-- The common functions: df018f09c59b7cc60d89f12ebad98efe
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
  LANGUAGE plpgsql
 AS $function$
 begin
-    new."high" := greatest(new."high", old."high");
-    new."low" := least(new."low", old."low");
+    new."high" := greatest(old."high", new."high");
+    new."low" := least(old."low", new."low");
     if jsonb_typeof(new."options") <> 'object' then raise check_violation using message = 'column options of the shared table public.item is a map, so it must be a JSON object'; end if;
     if new."stock" in ('NaN', 'Infinity', '-Infinity') then raise check_violation using message = 'column stock of the shared table public.item is a counter, so it must be a finite number'; end if;
     if new."tags" is distinct from old."tags" and new."tags" is not null then
@@ -41,6 +41,25 @@ CREATE OR REPLACE FUNCTION regent.empty_shadow_1(present item, generation intege
 AS $function$
 begin
     return row(present."id", generation, '{}', null, null, '{0,0,0}', '{0,0,0}', array['{}', '{}', '{}', '{}']::jsonb[], '{}', null)::regent.shadow_1;
+end $function$
+
+CREATE OR REPLACE FUNCTION regent.find_parents_1(merged item, present item, has_row boolean)
+ RETURNS void
+ LANGUAGE plpgsql
+AS $function$
+#variable_conflict use_variable
+declare
+    is_alive constant boolean := true;
+begin
+    
+        if is_alive and (not has_row or merged."parent" is distinct from present."parent") and num_nulls(merged."parent") = 0 then
+            found := false;
+            if has_table_privilege(to_regclass('regent.shadow_1'), 'update') then perform from public.item t where t."id" operator(pg_catalog.=) merged."parent"; end if;
+            if not found then
+                perform regent.note_1('missing', null,
+                    jsonb_build_array(jsonb_build_object('number', 1, 'key', jsonb_object(array['id'], array[merged."parent"::text collate "default"]))));
+            end if;
+        end if;
 end $function$
 
 CREATE OR REPLACE FUNCTION regent.fingerprint_1(key jsonb)
@@ -100,10 +119,11 @@ CREATE OR REPLACE FUNCTION regent.join_1(state jsonb, is_lifted boolean DEFAULT 
 AS $function$
 #variable_conflict use_variable
 declare
-    incoming public.item := regent.to_row_1(state -> 'row');
+    incoming public.item;
+    known jsonb;
     generation int := state ->> 'g';
     vector jsonb := state -> 'v';
-    stamps bigint[] := array[coalesce(state -> 't' -> 0, '1') ->> 0, coalesce(state -> 't' -> 1, '1') ->> 0, coalesce(state -> 't' -> 2, '1') ->> 0]::bigint[];
+    stamps bigint[];
     records jsonb[] := array[state -> 'r' -> 0, state -> 'r' -> 1, state -> 'r' -> 2, state -> 'r' -> 3]::jsonb[];
     overwrites jsonb := coalesce(state -> 'o', regent.unknown_overwrites(state -> 't'));
     present public.item;
@@ -126,6 +146,13 @@ declare
     claim bigint;
     rival_claim bigint;
 begin
+    if state ? 'u' then
+        known := regent.state_1(state -> 'row');
+        if known -> 'g' > state -> 'g' then return 'known'; end if;
+        state := regent.filled(state, known);
+    end if;
+    incoming := regent.to_row_1(state -> 'row');
+    stamps := array[coalesce(state -> 't' -> 0, '1') ->> 0, coalesce(state -> 't' -> 1, '1') ->> 0, coalesce(state -> 't' -> 2, '1') ->> 0]::bigint[];
     
     for attempt in 1..3 loop
         -- First the row and then its shadow, as in local writes.
@@ -177,12 +204,14 @@ begin
                 end if;
                 if stamps[3] > shadow.stamps[3] then shadow.stamps[3] := stamps[3]; merged."parent" := incoming."parent"; end if;
             end if;
-            merged."high" := greatest(merged."high", incoming."high");
+            merged."high" := case when record_image_lt(row(merged."high"), row(incoming."high"))
+                then greatest(merged."high", incoming."high") else greatest(incoming."high", merged."high") end;
             if records[1] <> shadow.records[1] then
                 shadow.records[1] := regent.join_sets(shadow.records[1], earlier.vector, records[1], vector);
                 merged."is_open" := shadow.records[1] <> '{}';
             end if;
-            merged."low" := least(merged."low", incoming."low");
+            merged."low" := case when record_image_lt(row(merged."low"), row(incoming."low"))
+                then least(merged."low", incoming."low") else least(incoming."low", merged."low") end;
             if records[2] <> shadow.records[2] then
                 shadow.records[2] := regent.join_sets(shadow.records[2], earlier.vector, records[2], vector);
                 merged."options" := regent.object(shadow.records[2]);
@@ -305,6 +334,14 @@ begin
         union all select jsonb_object(array['id'], array[s.k1::text collate "default"]) from regent.shadow_1 s where s.last is not null;
 end $function$
 
+CREATE OR REPLACE FUNCTION regent.layout_1()
+ RETURNS jsonb
+ LANGUAGE sql
+ IMMUTABLE
+AS $function$
+    select $layout${"fields": [{"name": "id", "rule": "key", "place": 1}, {"name": "a", "rule": "lww:pair", "place": 1}, {"name": "b", "rule": "lww:pair", "place": 1}, {"name": "high", "rule": "max"}, {"name": "is_open", "rule": "flag", "place": 1}, {"name": "low", "rule": "min"}, {"name": "name", "rule": "lww", "place": 2}, {"name": "options", "rule": "map", "place": 2}, {"name": "parent", "rule": "lww", "place": 3}, {"name": "stock", "rule": "counter", "place": 3}, {"name": "tags", "rule": "set", "place": 4}], "version": 0, "is_owned": false, "has_claims": true, "has_policy": false, "is_keyless": false, "deletes_win": false, "has_parents": true, "stamp_count": 3, "record_count": 4}$layout$::jsonb
+$function$
+
 CREATE OR REPLACE FUNCTION regent.lift_1(key jsonb)
  RETURNS void
  LANGUAGE plpgsql
@@ -402,81 +439,6 @@ begin
     perform regent.write_1(present, present, 'insert');
 end $function$
 
-CREATE OR REPLACE FUNCTION regent.replace_1(states jsonb, writer text, are_copies boolean)
- RETURNS jsonb
- LANGUAGE plpgsql
- SET lock_timeout TO '5ms'
- SET enable_hashjoin TO 'off'
- SET enable_mergejoin TO 'off'
- SET plan_cache_mode TO 'force_generic_plan'
- SET work_mem TO '16MB'
-AS $function$
-#variable_conflict use_variable
-declare
-    counts record;
-begin
-    -- Who keeps a unique value depends on the order of the states.
-    if true then return states; end if;
-    if not (has_table_privilege(to_regclass('regent.shadow_1'), 'update')) then return states; end if;
-    
-    with grouped as (
-        -- A write covers the earlier ones of its region to the same generation of the row.
-        select max(place) as last_place, array_agg(place) as places
-        from (select place, states -> place as state from generate_series(0, jsonb_array_length(states) - 1) as place offset 0) as listed
-        group by state -> 'row' ->> 'id', state ->> 'g', case when are_copies then place end
-    ), unpacked as (
-        select places, state -> 'row' as texts, (state -> 'g')::int as generation, state -> 'v' as vector, nullif(state -> 'x', 'null') as deleted,
-            array[coalesce(state -> 't' -> 0, '1') ->> 0, coalesce(state -> 't' -> 1, '1') ->> 0, coalesce(state -> 't' -> 2, '1') ->> 0]::bigint[] as stamps, array[state -> 'r' -> 0, state -> 'r' -> 1, state -> 'r' -> 2, state -> 'r' -> 3]::jsonb[] as records, state -> 'o' as overwrites, state -> 'to' as successor
-        from (select places, states -> last_place as state from grouped offset 0) as newest offset 0
-    ), judged as materialized (
-        select i.*, s.xmin as shadow_version, s.ctid as shadow_place,
-            s.ctid is not null or i.vector ? '0.0' and exists (select from public.item t where t."id" operator(pg_catalog.=) i.k1 offset 0) as has_row,
-            (i.overwrites is not null and coalesce(i.deleted = i.vector, true) and case
-                when s.ctid is null then (i.deleted is null or i.vector ? '0.0')
-                    and array_position(i.stamps, null) is null  and jsonb_array_length(jsonb_path_query_array(i.records[2], '$.*.*')) = jsonb_array_length(jsonb_path_query_array(i.records[2], '$.*'))
-                else s.generation = i.generation and s.deleted is null and s.overwrites is not null and i.vector @> (s.vector - writer)
-                    and (i.vector -> writer > coalesce(s.vector -> writer, '0') or i.deleted = s.vector) 
-                    and (i.stamps[1] = coalesce(s.stamps[1], 1) or i.stamps[1] > coalesce(s.stamps[1], 1) and not regent.is_lost(1, coalesce(s.stamps[1], 1), i.stamps[1], i.overwrites, s.counted))
-                    and (i.stamps[2] = coalesce(s.stamps[2], 1) or i.stamps[2] > coalesce(s.stamps[2], 1) and not regent.is_lost(2, coalesce(s.stamps[2], 1), i.stamps[2], i.overwrites, s.counted))
-                    and (i.stamps[3] = coalesce(s.stamps[3], 1) or i.stamps[3] > coalesce(s.stamps[3], 1) and not regent.is_lost(3, coalesce(s.stamps[3], 1), i.stamps[3], i.overwrites, s.counted)) and jsonb_array_length(jsonb_path_query_array(i.records[2], '$.*.*')) = jsonb_array_length(jsonb_path_query_array(i.records[2], '$.*'))
-            end) is true as is_covering
-        from (select *, (texts ->> 'id')::integer as k1 from unpacked offset 0) as i
-        -- `offset 0` forces a lookup by key. If ANALYZE has found a table empty, a join would read all of it for each state.
-        left join lateral (select s.*, s.xmin, s.ctid from regent.shadow_1 s where s.k1 operator(pg_catalog.=) i.k1 offset 0) as s on true
-    ), covering as not materialized (
-        select * from judged where is_covering
-    ), updated_rows as (
-        update public.item t set "a" = (i.texts ->> 'a')::integer, "b" = (i.texts ->> 'b')::integer, "high" = (i.texts ->> 'high')::date, "is_open" = (i.texts ->> 'is_open')::boolean, "low" = (i.texts ->> 'low')::double precision, "name" = (i.texts ->> 'name')::text, "options" = (i.texts ->> 'options')::jsonb, "parent" = (i.texts ->> 'parent')::integer, "stock" = (i.texts ->> 'stock')::numeric, "tags" = (i.texts ->> 'tags')::text[] from covering i where i.has_row and i.deleted is null and t."id" operator(pg_catalog.=) any (array[i.k1]) returning 1
-    ), deleted_rows as (
-        delete from public.item t using covering i where i.has_row and i.deleted is not null and t."id" operator(pg_catalog.=) any (array[i.k1]) returning 1
-    ), inserted_rows as (
-        insert into public.item ("id", "a", "b", "high", "is_open", "low", "name", "options", "parent", "stock", "tags") overriding system value select i.k1, (i.texts ->> 'a')::integer, (i.texts ->> 'b')::integer, (i.texts ->> 'high')::date, (i.texts ->> 'is_open')::boolean, (i.texts ->> 'low')::double precision, (i.texts ->> 'name')::text, (i.texts ->> 'options')::jsonb, (i.texts ->> 'parent')::integer, (i.texts ->> 'stock')::numeric, (i.texts ->> 'tags')::text[] from covering i where not i.has_row and i.deleted is null
-    ), updated_shadows as (
-        update regent.shadow_1 s set vector = i.vector, deleted = i.deleted, last = case when i.deleted is not null then i.texts end,
-            stamps = i.stamps, records = i.records,
-            overwrites = case when i.overwrites @> s.overwrites then i.overwrites else regent.join_vectors(s.overwrites, i.overwrites) end
-        from covering i where s.ctid = i.shadow_place and s.xmin = i.shadow_version returning 1
-    ), inserted_shadows as (
-        insert into regent.shadow_1
-        select i.k1, i.generation, i.vector, i.deleted, case when i.deleted is not null then i.texts end, i.stamps, '{0,0,0}', i.records, i.overwrites
-        from covering i where i.shadow_place is null
-    )
-    select count(*) filter (where has_row) = (select count(*) from updated_rows) + (select count(*) from deleted_rows)
-            and count(shadow_place) = (select count(*) from updated_shadows) as is_complete,
-        sum(cardinality(places)) as joined, (select jsonb_agg(missing) from (
-            select 1, jsonb_build_object('id', i.texts -> 'id'), jsonb_build_object('g', i.generation, 'x', i.deleted, 'to', i.successor) from covering i where i.deleted is not null
-            
-            union all select 1, jsonb_object(array['id'], array[i.texts ->> 'parent']), null from covering i
-            where i.deleted is null and num_nulls(i.texts ->> 'parent') = 0 and not exists (select from public.item t where t."id" operator(pg_catalog.=) (i.texts ->> 'parent')::integer)
-        ) as missing (number, key, deletion))::jsonb as missing,
-        (select coalesce(jsonb_agg(states -> place order by place), '[]') from judged, unnest(places) as place where not is_covering) as rest
-    into counts from covering;
-    if not counts.is_complete then raise serialization_failure; end if;
-    if counts.missing is not null then perform regent.note_1('missing', null, counts.missing); end if;
-    if counts.joined > 0 then perform setval('regent.joined_1', nextval('regent.joined_1') + counts.joined - 1); end if;
-    return counts.rest;
-end $function$
-
 CREATE OR REPLACE FUNCTION regent.rewrite_1(texts jsonb, is_insert boolean)
  RETURNS void
  LANGUAGE plpgsql
@@ -493,8 +455,8 @@ begin
     
     if is_insert then
         merged := regent.to_row_1(texts);
-        new."high" := greatest(new."high", old."high");
-    new."low" := least(new."low", old."low");
+        new."high" := greatest(old."high", new."high");
+    new."low" := least(old."low", new."low");
     if jsonb_typeof(new."options") <> 'object' then raise check_violation using message = 'column options of the shared table public.item is a map, so it must be a JSON object'; end if;
     if new."stock" in ('NaN', 'Infinity', '-Infinity') then raise check_violation using message = 'column stock of the shared table public.item is a counter, so it must be a finite number'; end if;
     if new."tags" is distinct from old."tags" and new."tags" is not null then
@@ -508,8 +470,8 @@ begin
     select t.* into present from public.item t where t."id" operator(pg_catalog.=) (key ->> 'id')::integer for no key update;
     if not found then raise exception 'the updated row of % was deleted since', 'public.item' using hint = 'Dismiss the case.'; end if;
     merged := regent.to_row_1(regent.to_texts_1(present) || texts);
-    new."high" := greatest(new."high", old."high");
-    new."low" := least(new."low", old."low");
+    new."high" := greatest(old."high", new."high");
+    new."low" := least(old."low", new."low");
     if jsonb_typeof(new."options") <> 'object' then raise check_violation using message = 'column options of the shared table public.item is a map, so it must be a JSON object'; end if;
     if new."stock" in ('NaN', 'Infinity', '-Infinity') then raise check_violation using message = 'column stock of the shared table public.item is a counter, so it must be a finite number'; end if;
     if new."tags" is distinct from old."tags" and new."tags" is not null then
@@ -564,6 +526,7 @@ begin
     if jsonb_typeof(state -> 'row') is distinct from 'object' or (state -> 'g')::int is null or coalesce((state -> 's')::int, 0) <> 0 then
         raise invalid_parameter_value using message = 'this is no state of a row';
     end if;
+    if state ? 'u' then state := regent.with_markers(state); end if;
     insert into regent.outgoing (sender, kind, writer, table_number, content) values (regent.region(), 'state', writer, 1, state);
 end $function$
 
@@ -596,6 +559,8 @@ AS $function$
 declare
     result public.item;
 begin
+    -- No marker of a partial state is ever read as a value.
+    if texts @? '$.*.unchanged' then raise sqlstate 'RG003' using message = 'a large value of this row has not arrived'; end if;
     result."id" := (texts ->> 'id')::integer;
     result."a" := (texts ->> 'a')::integer;
     result."b" := (texts ->> 'b')::integer;
@@ -636,6 +601,9 @@ declare
     has_shadow boolean;
     event bigint;
     stamps bigint[];
+    former_stamps bigint[];
+    texts jsonb;
+    markers jsonb := '{}';
 begin
     loop
         if may_have_shadow then select s.* into shadow from regent.shadow_1 s where s.k1 operator(pg_catalog.=) changed."id" for update; end if;
@@ -643,7 +611,7 @@ begin
         may_have_shadow := true;
         if kind = 'put' and shadow.counted ? 'removed' and shadow.counted -> 'removed' = regent.write_span() then
             former := regent.to_row_1(shadow.last);
-            if not (changed."id" is distinct from former."id") then
+            if not (changed."id" is distinct from former."id" or record_image_ne(row(changed."high"), row(greatest(former."high", changed."high"))) or record_image_ne(row(changed."low"), row(least(former."low", changed."low")))) then
                 perform regent.note_1('retract', null, shadow.counted -> 'place');
                 kind := 'update';
                 shadow.deleted := nullif(shadow.counted -> 'deleted', 'null');
@@ -662,6 +630,7 @@ begin
             shadow.overwrites := regent.unknown_overwrites(to_jsonb(shadow.stamps));
         end if;
         shadow.stamps := regent.padded(shadow.stamps, '{1,1,1}');
+        former_stamps := shadow.stamps;
         if kind = 'remove' and false then
             shadow.counted := coalesce(shadow.counted, '{}')
                 || jsonb_build_object('removed', regent.write_span(), 'deleted', shadow.deleted, 'place', pg_current_wal_insert_lsn() - '0/0');
@@ -704,7 +673,9 @@ begin
     stamps := shadow.stamps;
     
     if pg_column_size(changed."name") > 2000 and kind = 'update' and not is_new and not (record_image_ne(row(changed."name"), row(former."name"))) then changed."name" := null; stamps[2] := null; end if;
+    texts := regent.to_texts_1(changed);
     perform regent.send_1(jsonb_build_object(
-        'row', regent.to_texts_1(changed), 'g', shadow.generation, 'v', shadow.vector, 'x', shadow.deleted, 't', stamps, 'r', shadow.records,
-        'o', shadow.overwrites) || case when successor is null then '{}' else jsonb_build_object('to', successor) end, writer);
+        'row', texts, 'g', shadow.generation, 'v', shadow.vector, 'x', shadow.deleted, 't', stamps, 'r', shadow.records,
+        'o', shadow.overwrites) || case when successor is null then '{}' else jsonb_build_object('to', successor) end
+        || case when markers = '{}' then '{}' else jsonb_build_object('u', markers) end, writer);
 end $function$
