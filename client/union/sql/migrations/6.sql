@@ -110,6 +110,7 @@ drop function if exists regent.finish_index();
 
 -- The tables whose rows may name an object that this transaction has dropped. It is empty after each commit.
 create table regent.unchecked_names (relation oid not null);
+alter table regent.unchecked_names replica identity full;
 
 -- check/probes.sql: the last step, the salts of the last samples, and the beginning of a pass that has not ended.
 alter table regent.audit add probed_at timestamptz, add sampled int[] not null default '{}';
