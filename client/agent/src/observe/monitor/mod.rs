@@ -482,8 +482,16 @@ impl Observer {
             }
             (Some(_), _) => self.unanswered(seen.trouble, facts.stops == seen.pid).await,
         };
-        self.last = observed.clone().or(self.last.take());
-        observed
+        observed.map(|observed| self.remember(observed))
+    }
+
+    /// The setup has hundreds of strings and seldom changes, so it is copied only then.
+    fn remember(&mut self, mut observed: Observation) -> Observation {
+        let setup = observed.setup.take();
+        let known = self.last.take().and_then(|last| last.setup);
+        let copy = if known == setup { known } else { setup.clone() };
+        self.last = Some(Observation { setup: copy, ..observed.clone() });
+        Observation { setup, ..observed }
     }
 
     /// The server runs and does not answer: the last observation counts, with the trouble added.
