@@ -18,6 +18,7 @@ pub mod peers;
 mod places;
 mod removal;
 mod repair;
+mod repeats;
 mod restart;
 mod revocations;
 mod serve;
