@@ -191,8 +191,11 @@ pub enum Bench {
         #[command(flatten)]
         output: Output,
     },
-    /// Processor time and memory of each node and agent while nothing happens
+    /// Processor time and memory of nodes, agents and PostgreSQL while nothing happens
     Idle {
+        /// Measure another build: the directory of its programs, with its gate in ../gate
+        #[arg(long, value_name = "DIR")]
+        programs: Option<std::path::PathBuf>,
         /// For how many seconds
         #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=3600))]
         seconds: u64,
@@ -284,8 +287,8 @@ impl Bench {
                     until_told_to_stop(false, proxy::run(&args, Some(&network), json)).await
                 })?;
             }
-            Bench::Idle { seconds, distances, output } => {
-                output.tell("idle", &idle::measure(distances.rtt, seconds).await?)?;
+            Bench::Idle { programs, seconds, distances, output } => {
+                output.tell("idle", &idle::measure(distances.rtt, seconds, programs).await?)?;
             }
         }
         Ok(true)
