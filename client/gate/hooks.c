@@ -81,6 +81,7 @@ before_commit(void)
 {
 	if (!proc_exit_inprogress)
 		repeat_refusal();
+	lastval_at_end(true);
 	seal_schema_changes();
 	if (serves_proxy())
 		list_temporary_objects();
@@ -116,6 +117,7 @@ at_transaction_event(XactEvent event, void *arg)
 			break;
 		case XACT_EVENT_PRE_PREPARE:
 			repeat_refusal();
+			lastval_at_end(true);
 			settings_before_commit();
 			if (commits_are_gated())
 			{
@@ -146,6 +148,7 @@ at_transaction_event(XactEvent event, void *arg)
 			if (!is_proxied())
 				forget_refusal();
 			note_custom_names();
+			lastval_at_end(false);
 			commit_ends(InvalidXLogRecPtr);
 			pins_at_end(false);
 			wait_no_longer();
@@ -240,6 +243,9 @@ gate_ProcessUtility(PlannedStmt *pstmt, const char *queryString,
 		return;
 	if (is_tracked)
 		pins_before_utility(pstmt->utilityStmt);
+	if (is_pooled)
+		pool_before_utility(pstmt->utilityStmt, context == PROCESS_UTILITY_TOPLEVEL);
+	free_database(pstmt->utilityStmt);
 	if (is_two_phase(pstmt->utilityStmt))
 	{
 		refuse_if_read_only("use two-phase commit");
@@ -331,6 +337,8 @@ gate_object_access(ObjectAccessType access, Oid classId, Oid objectId, int subId
 		forget_attempts_of_link(objectId);
 	if (access == OAT_FUNCTION_EXECUTE && is_proxied())
 		pins_before_function(objectId);
+	if (access == OAT_FUNCTION_EXECUTE && is_pooled)
+		pool_before_function(objectId);
 	if (prev_object_access)
 		prev_object_access(access, classId, objectId, subId, arg);
 }

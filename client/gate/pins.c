@@ -209,6 +209,12 @@ pins_at_end(bool is_commit)
 	ending_pins = 0;
 }
 
+bool
+has_pins(void)
+{
+	return pins != 0;
+}
+
 /* Will the commit that is under way leave a pin of which the proxy has not heard? */
 bool
 has_unreported_pin(void)

@@ -14,6 +14,9 @@
  *	settings.c		session settings, which can move
  *	defaults.c		the role and database defaults of the first login
  *	descriptions.c	the types of a prepared statement that has moved
+ *	handover.c		a pooled connection passes to the next client
+ *	lastval.c		lastval() follows the client
+ *	plans.c			cached plans hold no constant of a former client
  *	sessions.c		the proxied sessions of this server, in shared memory
  *	outcomes.c		commit markers, and whether a commit in flight took effect
  *	wal_scan.c		reads this server's WAL across timelines
@@ -57,6 +60,7 @@ extern uint64 ready_count;
 extern bool is_in_block;
 
 extern void start_reports(void);
+extern void restart_reports(bool has_new_settings);
 extern bool is_proxied(void);
 extern bool serves_proxy(void);
 extern void note_read(void);
@@ -119,6 +123,7 @@ extern void pins_before_function(Oid function);
 extern void pins_before_utility(Node *stmt);
 extern void pins_after_utility(NodeTag tag);
 extern void pins_at_end(bool is_commit);
+extern bool has_pins(void);
 extern bool has_unreported_pin(void);
 extern const char *changed_pins(bool is_idle);
 
@@ -142,7 +147,39 @@ extern void settings_before_commit(void);
 extern bool has_unreported_settings(void);
 extern const char *changed_settings(void);
 extern bool restore_settings(Node *stmt);
+extern bool has_privileged_settings(void);
+extern bool are_present_settings(const char *text);
+extern void take_settings(char *text);
 extern void find_settings_list(void);
+
+/* ---------- handover.c ---------- */
+
+extern bool is_pooled;
+
+extern const char *join_pool(void);
+extern const char *come_to_rest(void);
+extern void pool_before_function(Oid function);
+extern void pool_before_utility(Node *stmt, bool is_top_level);
+extern bool handover_before_message(char type);
+extern void end_failed_handover(void);
+extern void free_database(Node *stmt);
+extern void define_handover(void);
+
+/* ---------- lastval.c ---------- */
+
+extern void take_lastval(const char *value, bool is_other_client);
+extern void forget_lastval(void);
+extern const char *changed_lastval(void);
+extern void lastval_before_function(Oid function);
+extern void lastval_at_end(bool is_commit);
+extern Query *with_carried_lastval(Query *query, int *options);
+extern void define_lastval(void);
+
+/* ---------- plans.c ---------- */
+
+extern void plans_before_function(Oid function);
+extern void discard_foreign_plans(bool is_other_client);
+extern void watch_plans(void);
 
 /* ---------- sessions.c ---------- */
 
@@ -154,6 +191,8 @@ extern bool parse_session(const char **text, uint64 *id);
 extern void register_session(void);
 extern void register_if_control(void);
 extern void note_busy(bool is_busy);
+extern bool note_resting(bool is_resting);
+extern void terminate_resting(Oid database);
 extern bool terminate_session(uint64 id);
 extern bool is_proxy_role(void);
 extern Size sessions_size(void);

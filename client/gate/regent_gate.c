@@ -178,6 +178,7 @@ _PG_init(void)
 	define_progress();
 	define_tiers();
 	define_defaults();
+	define_handover();
 	define_sessions();
 	define_outcomes();
 	define_fallbacks();

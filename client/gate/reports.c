@@ -104,21 +104,12 @@ report_seen(void)
 }
 
 static void
-before_ready(bool is_idle)
+report_settings(bool is_login, bool is_idle)
 {
 	static Tier tier = TIER_NONE;
 	static bool is_serializable = false;
 	static char after[POSITION_SIZE];
-	bool		is_login = ready_count++ == 0;
 
-	if (is_login)
-	{
-		register_session();
-		report_server();
-		report("regent.checks", "descriptions");
-		report("regent.defaults", login_defaults);
-		note_set();				/* for login triggers */
-	}
 	if (tier != session_tier())
 	{
 		tier = session_tier();
@@ -136,7 +127,42 @@ before_ready(bool is_idle)
 	}
 	if (is_idle)
 		report("regent.settings", changed_settings());
+}
+
+/* At the end of a handover.  From here on, reports tell what the new client changes. */
+void
+restart_reports(bool has_new_settings)
+{
+	last_commit = (Position) {0};
+	if (!has_new_settings)
+		return;
+#if PG_VERSION_NUM >= 140000
+	ReportChangedGUCOptions();
+#endif
+	report_settings(false, true);
+}
+
+static void
+before_ready(bool is_idle)
+{
+	bool		is_login = ready_count++ == 0;
+
+	if (is_login)
+	{
+		register_session();
+		report_server();
+		report("regent.checks", "descriptions");
+		report("regent.defaults", login_defaults);
+		report("regent.pool", has_pins() ? NULL : join_pool());
+		note_set();				/* for login triggers */
+	}
+	report_settings(is_login, is_idle);
 	report("regent.bound", changed_pins(is_idle));
+	if (is_pooled && is_idle)
+	{
+		report("regent.lastval", changed_lastval());
+		report("regent.held", come_to_rest());
+	}
 	note_busy(!is_idle);
 	is_in_block = !is_idle;
 	if (is_idle)
@@ -149,7 +175,10 @@ put_message(char type, const char *body, size_t length)
 {
 	/* Notifications, errors, notices and parsed statements also tell of other sessions' commits. */
 	bool		is_news = has_read || type == 'A' || type == 'E' || type == 'N' || type == '1';
+	int			result;
 
+	if (is_pooled && handover_before_message(type))
+		return socket_methods->putmessage(type, body, length);
 	if ((type == 'D' || type == 'd') && has_unsent_refusal())
 		return 0;
 	check_description(type, body, length);
@@ -163,7 +192,10 @@ put_message(char type, const char *body, size_t length)
 		replace_by_refusal(&body, &length);
 	if (type == 'Z')
 		before_ready(length == 1 && body[0] == 'I');
-	return socket_methods->putmessage(type, body, length);
+	result = socket_methods->putmessage(type, body, length);
+	if (is_pooled && type == 'E')
+		end_failed_handover();
+	return result;
 }
 
 void

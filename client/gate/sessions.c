@@ -26,13 +26,17 @@ typedef enum Activity
 	ACTIVITY_BUSY
 } Activity;
 
-/* Only its own backend writes an entry. */
+/* In place of a database: the backend is being terminated. */
+#define EVICTED PG_UINT32_MAX
+
+/* Only its own backend writes an entry, but for EVICTED. */
 typedef struct ProxiedSession
 {
 	pg_atomic_uint64 id;
 	pg_atomic_uint64 idle_since;	/* the end of its last transaction */
 	pg_atomic_uint32 pid;		/* 0 = no id; written after it */
 	pg_atomic_uint32 activity;
+	pg_atomic_uint32 rests_in;	/* the database of a pooled connection that no client has */
 } ProxiedSession;
 
 /* regent.session */
@@ -61,6 +65,7 @@ clear_entry(int code, Datum arg)
 {
 	pg_memory_barrier();
 	pg_atomic_write_u32(&own_entry->pid, 0);
+	pg_atomic_write_u32(&own_entry->rests_in, InvalidOid);
 	pg_atomic_write_u32(&own_entry->activity, ACTIVITY_NONE);
 }
 
@@ -113,6 +118,8 @@ note_busy(bool is_busy)
 		return;
 	if (noted == ACTIVITY_BUSY)
 		pg_atomic_write_u64(&own_entry->idle_since, boottime_ns());
+	if (is_busy && is_pooled)
+		note_resting(false);
 	noted = activity;
 	pg_atomic_write_u32(&own_entry->activity, activity);
 }
@@ -142,6 +149,26 @@ show_draining(void)
 		if (pg_atomic_read_u64(&sessions[i].idle_since) + 300 * NS_PER_MS > now)
 			return "on";
 	return "off";
+}
+
+/* Returns false if the backend is being terminated. */
+bool
+note_resting(bool is_resting)
+{
+	return pg_atomic_exchange_u32(&own_entry->rests_in, is_resting ? MyDatabaseId : InvalidOid) != EVICTED;
+}
+
+void
+terminate_resting(Oid database)
+{
+	for (int i = 0; sessions != NULL && i < MaxConnections; i++)
+	{
+		pid_t		pid = pg_atomic_read_u32(&sessions[i].pid);
+		uint32		expected = database;
+
+		if (pid != 0 && pg_atomic_compare_exchange_u32(&sessions[i].rests_in, &expected, EVICTED))
+			(void) kill(pid, SIGTERM);
+	}
 }
 
 /* Returns whether a backend with this id still exists. */
@@ -182,6 +209,7 @@ sessions_startup(void)
 		pg_atomic_init_u64(&sessions[i].id, 0);
 		pg_atomic_init_u64(&sessions[i].idle_since, 0);
 		pg_atomic_init_u32(&sessions[i].pid, 0);
+		pg_atomic_init_u32(&sessions[i].rests_in, InvalidOid);
 		pg_atomic_init_u32(&sessions[i].activity, ACTIVITY_NONE);
 	}
 }

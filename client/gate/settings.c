@@ -38,6 +38,10 @@ static bool may_have_set = false;
 static bool may_have_reset = false;
 
 static bool is_unreported = false;
+static char reported[SETTINGS_SIZE];
+
+/* Whether the value has a setting that another connection might refuse. */
+static bool has_privileged = false;
 
 /* A custom setting exists from its first use on, and is empty after a reset or a rollback. */
 static char custom_names[MOST_NAMES][2 * NAMEDATALEN];
@@ -251,6 +255,7 @@ encode_settings(char *buffer)
 
 	if (!find_own(&own) || !append_empty_names(buffer, &length))
 		return false;
+	has_privileged = false;
 	qsort(own.items, own.count, sizeof(Setting *), compare_for_replay);
 	for (int i = 0; i < own.count; i++)
 	{
@@ -260,6 +265,7 @@ encode_settings(char *buffer)
 		/* A SECURITY DEFINER function may have set what its caller must not read. */
 		if (setting->flags & GUC_SUPERUSER_ONLY)
 			return false;
+		has_privileged |= setting->context == PGC_SUSET || is_named(setting, "temp_buffers");
 		/* In older minor versions the text outlives SET SESSION AUTHORIZATION and DISCARD ALL. */
 		if (is_named(setting, "role") && !OidIsValid(GetCurrentRoleId()))
 			value = "none";
@@ -274,7 +280,6 @@ encode_settings(char *buffer)
 const char *
 changed_settings(void)
 {
-	static char reported[SETTINGS_SIZE];
 	char		current[SETTINGS_SIZE];
 
 	if (!may_have_set)
@@ -285,6 +290,18 @@ changed_settings(void)
 	if (is_unreported || strcmp(current, reported) == 0)
 		return NULL;
 	return strcpy(reported, current);
+}
+
+bool
+has_privileged_settings(void)
+{
+	return has_privileged;
+}
+
+bool
+are_present_settings(const char *text)
+{
+	return !is_unreported && strcmp(text, reported) == 0;
 }
 
 /* ---------- SET regent.settings ---------- */
@@ -395,22 +412,42 @@ set_as_user(const Assignment *item)
 		SetConfigOption(item->name, item->value, context, PGC_S_SESSION);
 }
 
+static void
+reset_settings(void)
+{
+	run_set("RESET session_authorization", "session_authorization");
+	run_set("RESET role", "role");
+	run_set("RESET ALL", NULL);
+}
+
+static void
+set_all(char *text)
+{
+	ListCell   *cell;
+
+	foreach(cell, parse_assignments(text))
+		set_as_user(lfirst(cell));
+}
+
+/* For the next client of a pooled connection, which has not used the former one's custom settings. */
+void
+take_settings(char *text)
+{
+	reset_settings();
+	custom_count = 0;
+	set_all(text);
+}
+
 /* Runs the statement if it is SET regent.settings.  After an error the rollback undoes all of it. */
 bool
 restore_settings(Node *stmt)
 {
 	VariableSetStmt *set = (VariableSetStmt *) stmt;
-	List	   *assignments;
-	ListCell   *cell;
 
 	if (!IsA(stmt, VariableSetStmt) || set->kind != VAR_SET_VALUE || set->is_local ||
 		pg_strcasecmp(set->name, "regent.settings") != 0)
 		return false;
-	assignments = parse_assignments(ExtractSetVariableArgs(set));
-	run_set("RESET session_authorization", "session_authorization");
-	run_set("RESET role", "role");
-	run_set("RESET ALL", NULL);
-	foreach(cell, assignments)
-		set_as_user(lfirst(cell));
+	reset_settings();
+	set_all(ExtractSetVariableArgs(set));
 	return true;
 }

@@ -18,6 +18,8 @@ pub(crate) struct Cancels(Mutex<HashMap<CancelKey, Arc<Target>>>);
 #[derive(Default)]
 struct Target {
     backend: Mutex<Option<(Arc<Instance>, CancelKey)>>,
+    /// A request may be on its way to a backend. It is set under the lock of `backend`.
+    is_sent: AtomicBool,
     is_requested: AtomicBool,
     requested: Notify,
 }
@@ -45,6 +47,12 @@ impl Cancel {
         *self.target.backend.locked() = link.map(|link| (link.instance.clone(), link.welcome.key));
     }
 
+    /// Aims at nothing. Returns whether it is certain that no request will reach the former backend.
+    pub fn withdraw(&self) -> bool {
+        self.aim_at(None);
+        !self.target.is_sent.swap(false, Ordering::Relaxed)
+    }
+
     /// Whether a request has arrived since the last call.
     pub fn take(&self) -> bool {
         self.target.is_requested.swap(false, Ordering::Relaxed)
@@ -68,7 +76,8 @@ pub(crate) async fn handle(shared: &Shared, key: CancelKey, is_forwarded: bool) 
     let settings = shared.settings();
     let target = shared.cancels.0.locked().get(&key).cloned();
     if let Some(target) = target {
-        let backend = target.backend.locked().clone();
+        let backend =
+            target.backend.locked().clone().inspect(|_| target.is_sent.store(true, Ordering::Relaxed));
         target.is_requested.store(true, Ordering::Relaxed);
         target.requested.notify_one();
         if let Some((instance, key)) = backend {

@@ -22,6 +22,7 @@ pub const EXAMPLES: Examples = &[
     ("region", "\"eu-west\""),
     ("nodes", "[[nodes]] with address = \"10.1.0.10:7400\""),
     ("nodes.address", "\"10.1.0.10:7400\""),
+    ("pool_size", "20"),
     ("access", "[[access]] with action = \"allow\" and roles = [\"app\"]"),
     ("access.action", "\"allow\""),
     ("groups", "[[groups]] with name = \"orders\" and strong = \":6432\""),
@@ -63,6 +64,8 @@ regent_daemon::config! {
     pub(crate) networks: Vec<IpNet>,
     #[serde(default, deserialize_with = "access_rules")]
     pub(crate) access: Vec<access::Rule>,
+    /// Switches pooling on: the most connections of one role to one database on each server.
+    pub(crate) pool_size: Option<usize>,
     /// Lets other machines connect without TLS.
     #[serde(default)]
     pub(crate) insecure: bool,
@@ -232,6 +235,7 @@ impl Config {
                 "name",
                 "expected letters, digits, hyphens, underscores and dots, like \"proxy-1\"",
             ),
+            (self.pool_size == Some(0), "pool_size", "expected 1 or more. For no pooling, leave it out"),
             (
                 !self.peers.iter().all(|peer| is_address(peer)),
                 "peers",

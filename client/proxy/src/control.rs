@@ -3,6 +3,7 @@
 use crate::config::SslMode;
 use crate::doubts::{self, Item};
 use crate::group::Group;
+use crate::pool::{self, Pools};
 use crate::scram::Secret;
 use crate::union::Reserve;
 use crate::wire::{Failure, Reply, Wire};
@@ -50,6 +51,7 @@ pub(crate) struct Instance {
     /// Tells of each observation, and of the end of the control connection.
     pub observed: watch::Sender<()>,
     pub reserve: Reserve,
+    pub pools: Pools,
     offers_tls: AtomicBool,
     requests: Mutex<Option<mpsc::Sender<Request>>>,
 }
@@ -66,6 +68,7 @@ impl Instance {
             wanted: Notify::new(),
             observed: watch::Sender::new(()),
             reserve: Reserve::default(),
+            pools: Pools::default(),
             offers_tls: AtomicBool::new(true),
             requests: Mutex::default(),
         }
@@ -137,7 +140,11 @@ pub(crate) fn explain(failure: &Failure) -> String {
 }
 
 pub(crate) async fn run(group: Arc<Group>, instance: Arc<Instance>) {
-    tokio::join!(crate::hba::follow(&group, &instance), stay_connected(&group, &instance));
+    tokio::join!(
+        crate::hba::follow(&group, &instance),
+        pool::keep(&group, &instance),
+        stay_connected(&group, &instance)
+    );
 }
 
 async fn stay_connected(group: &Group, instance: &Instance) {

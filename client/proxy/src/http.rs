@@ -2,6 +2,7 @@
 
 use crate::check::role_name;
 use crate::group::Group;
+use crate::pool::PoolStatus;
 use crate::statistics::DESTINATIONS;
 use crate::union::Union;
 use crate::{Shared, now};
@@ -111,6 +112,7 @@ impl ProxySite {
         let series = self.unions.iter().map(|union| ([union.name.to_string()], f64::from(union.is_local())));
         scrape.gauges("regent_proxy_union_local", help, ["union"], series.collect::<Vec<_>>());
         self.add_routing(&mut scrape);
+        self.add_pools(&mut scrape);
         scrape.answer()
     }
 
@@ -148,6 +150,45 @@ impl ProxySite {
         scrape.durations(&self.shared.waits);
     }
 
+    fn add_pools(&self, scrape: &mut Scrape) {
+        let mut pools = Vec::new();
+        for group in self.all_groups() {
+            for instance in group.instances() {
+                pools.extend(instance.pools.status().into_iter().map(|pool| {
+                    (
+                        [group.name.as_str(), &instance.name, &pool.role, &pool.database].map(String::from),
+                        pool,
+                    )
+                }));
+            }
+        }
+        let labels = ["group", "server", "role", "database"];
+        let mut gauges = |name, help, value: fn(&PoolStatus) -> f64| {
+            scrape.gauges(
+                name,
+                help,
+                labels,
+                pools.iter().map(|(key, pool)| (key.clone(), value(pool))).collect::<Vec<_>>(),
+            );
+        };
+        gauges("regent_proxy_pool_size", "The most connections of a pool.", |pool| pool.size as f64);
+        let help = "Pooled connections that a session has, or that are being opened.";
+        gauges("regent_proxy_pool_active_connections", help, |pool| pool.active as f64);
+        let help = "Free pooled connections. Those on the failover candidate include the spares.";
+        gauges("regent_proxy_pool_idle_connections", help, |pool| pool.idle as f64);
+        let help = "Sessions that wait for a pooled connection.";
+        gauges("regent_proxy_pool_waiting_sessions", help, |pool| pool.waiting as f64);
+        let help = "How long the first session in a pool's queue has waited.";
+        gauges("regent_proxy_pool_longest_wait_seconds", help, |pool| pool.longest_wait_ms as f64 / 1e3);
+        let waits: Vec<_> = pools.into_iter().map(|(key, pool)| (key, pool.waits)).collect();
+        scrape.counters(
+            "regent_proxy_pool_waits_total",
+            "Transactions that have found their pool busy.",
+            labels,
+            waits,
+        );
+    }
+
     fn each<T>(&self, value: impl Fn(&Group) -> T) -> Vec<([String; 1], T)> {
         self.all_groups().into_iter().map(|group| ([group.name.to_string()], value(&group))).collect()
     }
@@ -164,8 +205,10 @@ impl ProxySite {
 fn group_status(group: &Group) -> Value {
     let instances = group.instances();
     let silent_peers = group.peers.silent();
+    // The upkeep of a pool reads the topology under the pool's lock.
+    let pools: Vec<_> = instances.iter().map(|instance| instance.pools.status()).collect();
     let topology = group.topology();
-    let instances = instances.iter().map(|instance| {
+    let instances = instances.iter().zip(pools).map(|(instance, pools)| {
         let observation = if instance.is_connected() { topology.observation(&instance.name) } else { None };
         let server = observation.and(topology.server(&instance.name));
         json!({
@@ -177,6 +220,7 @@ fn group_status(group: &Group) -> Value {
             "staleness_ms": topology.staleness(&instance.name, now()).map(|age| age.as_millis() as u64),
             "problem": *instance.problem.locked(),
             "warnings": *instance.warnings.locked(),
+            "pools": pools,
         })
     });
     json!({

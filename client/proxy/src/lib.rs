@@ -17,6 +17,7 @@ mod http;
 mod login;
 mod peers;
 mod places;
+mod pool;
 mod program;
 mod relay;
 mod router;
@@ -145,6 +146,7 @@ struct Shared {
     tls: Option<Tls>,
     texts: Texts,
     cancels: cancel::Cancels,
+    classes: pool::Classes,
     decoy_seed: Key,
     /// When the ports were opened.
     started: Time,
@@ -177,6 +179,7 @@ impl Shared {
             tls,
             texts: Texts::default(),
             cancels: cancel::Cancels::default(),
+            classes: pool::Classes::default(),
             decoy_seed: rand::random(),
             started: now(),
             nodes_heard: Mutex::default(),

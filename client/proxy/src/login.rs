@@ -3,6 +3,7 @@
 use crate::cancel::{self, Cancel};
 use crate::control::{Instance, explain};
 use crate::group::Group;
+use crate::pool::{Admitted, Place, replayed_application};
 use crate::relay::Relay;
 use crate::router::{PAUSE, Router, Want};
 use crate::scram::{self, Secret};
@@ -37,6 +38,8 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// If this machine is lost, the server releases the locks of its sessions after 11 s instead of two hours.
 const KEEPALIVES: [(&str, &str); 3] =
     [("tcp_keepalives_idle", "5"), ("tcp_keepalives_interval", "2"), ("tcp_keepalives_count", "3")];
+/// In the key of a pooled session. No process has such an id, so `pg_cancel_backend()` of it hits no other client.
+const NO_PROCESS: u64 = 1 << 62;
 
 pub(crate) enum Visitor {
     Client(Box<Relay>),
@@ -219,12 +222,80 @@ impl Login {
         let mut session =
             Session::new(self.port, self.group.shared.texts.clone(), startup.mentions("regent.report"));
         let mut router = Router::new(self.group.clone(), self.seat.clone(), self.account(startup, secret));
+        let admitted = self.admit(client, &mut router, &standing).await?;
+        let key = match &admitted.class {
+            Some(class) => {
+                session.use_pools(rand::random(), replayed_application(&router.account.startup));
+                router.join(class);
+                (rand::random::<u64>() >> 2 | NO_PROCESS).to_be_bytes()
+            }
+            None => router.links.iter().flatten().next().map(|link| link.welcome.key).unwrap_or_default(),
+        };
+        let cancel = Cancel::register(self.group.shared.clone(), key);
+        if let Some(link) = router.links.iter_mut().flatten().next() {
+            link.welcome.messages = Vec::new();
+            cancel.aim_at(Some(link));
+            session.attach(link.side, link.id, link.gate);
+            if link.welcome.method == Method::Relayed {
+                session.pin("a login without SCRAM");
+            }
+        }
+        client.send(&self.welcome(&mut session, &router.account.startup, &admitted, &cancel)).await?;
+        Ok((session, router, cancel))
+    }
+
+    /// Lets PostgreSQL check the login, unless it has just admitted an equal one to a pool.
+    async fn admit(
+        &self,
+        client: &mut Wire,
+        router: &mut Router,
+        standing: &Standing,
+    ) -> Result<Arc<Admitted>, Failure> {
+        let classes = &self.group.shared.classes;
+        let is_known = router.account.secret.is_some() || self.can_be_trusted(standing);
+        router.pool_size = self.settings.config.pool_size.filter(|_| is_known);
+        let mut record = None;
+        if router.pool_size.is_some() {
+            let lock =
+                classes.record(self.group.name.as_str(), &router.account, self.seat.is_some()).lock_owned();
+            record = timeout(router.hold(), lock).await.ok();
+        }
+        match record.as_ref().and_then(|last| last.as_ref()).filter(|last| last.covers(standing)) {
+            Some(last) if last.class.is_some() => return Ok(last.clone()),
+            Some(_) => (record, router.pool_size) = (None, None),
+            None if standing.is_doubtful || standing.stamp.is_none() => record = None,
+            None => {}
+        }
+        let side = Box::pin(self.open_first(client, router, standing)).await?;
+        router.pool_size = None;
+        router.links[1 - side as usize] = None;
+        let link = router.links[side as usize]
+            .as_mut()
+            .ok_or_else(|| io::Error::other("the server connection is gone"))?;
+        let tier = Tier::ALL.into_iter().find(|tier| tier.name() == link.welcome.parameter("regent.tier"));
+        router.account.tier.get_or_init(|| tier.unwrap_or(self.port).name());
+        let scope = self.seat.is_none().then(|| self.group.name.as_str());
+        let admitted = Arc::new(classes.admit(scope, &router.account, link, standing));
+        if let Some(mut last) = record {
+            *last = Some(admitted.clone());
+        }
+        Ok(admitted)
+    }
+
+    async fn open_first(
+        &self,
+        client: &mut Wire,
+        router: &mut Router,
+        standing: &Standing,
+    ) -> Result<Side, Failure> {
+        let hold = router.hold();
         let demand = Demand { tier: self.port, after: None, hash: 0, is_failed: false };
-        let want = Want { demand, settings: None, pin: None, bytes: 0, avoided: Vec::new() };
+        let want = Want { demand, settings: None, pin: None, bytes: 0, avoided: Vec::new(), handover: &[] };
         if router.account.secret.is_some()
-            && let Some(primary) = self.judge(&standing)
+            && let Some(primary) = self.judge(standing)
         {
-            let opening = Box::pin(Link::open(&self.group, primary, &router.account, Side::Reader, None));
+            let opening =
+                Box::pin(Link::open(&self.group, primary, &router.account, Side::Reader, None, None));
             match timeout(hold, opening).await.map_err(|_| router.timed_out(Tier::Strong))? {
                 Ok(link) => link.close(),
                 Err(Failure::Io(error)) => return Err(interrupted(&error).into()),
@@ -235,19 +306,12 @@ impl Login {
             Some(_) => {
                 timeout(hold, router.find_first(want)).await.map_err(|_| router.timed_out(self.port))??
             }
-            None => Box::pin(self.pass_through(client, &mut router, &want, &standing)).await?,
+            None => Box::pin(self.pass_through(client, router, &want, standing)).await?,
         };
         if let Some(seat) = &self.seat {
             seat.check_database(&router.account.startup)?;
         }
-        let link =
-            router.link(Some(side)).ok_or_else(|| io::Error::other("the server connection is gone"))?;
-        let cancel = Cancel::register(self.group.shared.clone(), link.welcome.key);
-        cancel.aim_at(Some(link));
-        session.attach(side, link.id, link.gate);
-        client.send(&self.welcome(&mut session, link, &cancel)).await?;
-        router.account.tier.get_or_init(|| session.reports().tier.name());
-        Ok((session, router, cancel))
+        Ok(side)
     }
 
     fn account(&self, mut startup: Startup, secret: Option<Secret>) -> Account {
@@ -273,15 +337,24 @@ impl Login {
         }
     }
 
-    fn welcome(&self, session: &mut Session, link: &mut Link, cancel: &Cancel) -> Vec<u8> {
-        if link.welcome.method == Method::Relayed {
-            session.pin("a login without SCRAM");
-        }
+    fn welcome(
+        &self,
+        session: &mut Session,
+        startup: &Startup,
+        admitted: &Admitted,
+        cancel: &Cancel,
+    ) -> Vec<u8> {
+        let application = replayed_application(startup);
+        let own_name = [b"application_name\0", application, b"\0"].concat();
         let mut messages = vec![scram::request(scram::OK, &[])];
-        for (tag, body) in std::mem::take(&mut link.welcome.messages) {
-            if tag != b'S' || session.take_parameter(&body) {
-                messages.push(message(tag, &[&body]));
-            } else if split_string(&body).0 == b"in_hot_standby" {
+        for &(tag, ref body) in &admitted.welcome {
+            let is_replayed = admitted.class.is_some()
+                && !application.is_empty()
+                && split_string(body).0 == b"application_name";
+            let body = if is_replayed { &own_name } else { body };
+            if tag != b'S' || session.take_parameter(body) {
+                messages.push(message(tag, &[body]));
+            } else if split_string(body).0 == b"in_hot_standby" {
                 let value = if self.port == Tier::Eventual { "on\0" } else { "off\0" };
                 messages.push(message(b'S', &[b"in_hot_standby\0", value.as_bytes()]));
             }
@@ -316,7 +389,7 @@ impl Login {
     }
 
     async fn standing(&self, startup: &Startup) -> Standing {
-        let sql = Standing::query(startup, self.port);
+        let sql = Standing::query(startup, self.port, self.settings.config.pool_size.is_some());
         let mut avoided = Vec::new();
         loop {
             let source = verifier_source(&self.group.topology(), &avoided);
@@ -382,7 +455,7 @@ impl Login {
             }
         };
         let instance = self.judge(standing).unwrap_or(instance);
-        let opening = Box::pin(self.open_relayed(client, instance, &router.account, side, standing));
+        let opening = Box::pin(self.open_relayed(client, instance, router, side, standing));
         let opened = self.group.shared.places.limit(opening).await?;
         match opened {
             Ok(Some(link)) => {
@@ -406,27 +479,39 @@ impl Login {
         Err(wrong_password(startup).into())
     }
 
+    fn can_be_trusted(&self, standing: &Standing) -> bool {
+        self.address.is_loopback() && !standing.is_expired
+    }
+
     /// `None` if the server would not authenticate the client.
     async fn open_relayed(
         &self,
         client: &mut Wire,
         instance: Arc<Instance>,
-        account: &Account,
+        router: &mut Router,
         side: Side,
         standing: &Standing,
     ) -> Result<Option<Link>, Failure> {
         // A server that trusts the proxy's address knows nothing about a client on another machine, yet it would act on
         // its options at once. A server that asks for a password ignores them until it has the right one.
-        let can_be_trusted = self.address.is_loopback() && !standing.is_expired;
-        if !can_be_trusted {
+        let can_be_trusted = self.can_be_trusted(standing);
+        let account = &router.account.clone();
+        let mut place: Option<Place> = None;
+        if !can_be_trusted || router.pool_size.is_some() {
             let server = instance.connect(&self.settings).await?;
-            if ask_method(server, &account.startup).await? != Method::Relayed {
-                return Ok(None);
+            match ask_method(server, &account.startup).await? {
+                Method::Relayed => {}
+                Method::Trust if can_be_trusted => {
+                    let waiting = timeout(router.hold(), router.place_for_login(&instance)).await;
+                    place = waiting.map_err(|_| router.pool_timeout())?;
+                }
+                _ => return Ok(None),
             }
         }
-        let link = Link::open(&self.group, instance, account, side, Some(client)).await?;
+        let link = Link::open(&self.group, instance, account, side, Some(client), place).await?;
         // `pg_hba.conf` may have been reloaded in between.
-        if !can_be_trusted && link.welcome.method == Method::Trust {
+        let is_trusted = link.welcome.method == Method::Trust;
+        if is_trusted && !can_be_trusted || !is_trusted && link.place.is_some() {
             link.close();
             return Ok(None);
         }

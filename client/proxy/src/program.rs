@@ -47,6 +47,9 @@ struct Flags {
     /// A second port, which leads to the union's home region.
     #[arg(long, value_name = "ADDRESS", requires = "union", conflicts_with_all = ["group", "config"])]
     home: Option<String>,
+    /// Pool by transaction, with at most this many connections for each role and database.
+    #[arg(long, value_name = "COUNT")]
+    pool_size: Option<std::num::NonZeroU16>,
     /// Where to serve /healthz, /status and /metrics, or "off" [default: port 6480].
     #[arg(long, value_name = "ADDRESS")]
     http_listen: Option<String>,
@@ -86,7 +89,9 @@ impl Flags {
             }
         }
         document.read_secret_file("password")?;
-        Config::read(&document)
+        let mut config = Config::read(&document)?;
+        config.pool_size = self.pool_size.map(|size| size.get().into()).or(config.pool_size);
+        Ok(config)
     }
 
     /// A JSON string is also a TOML string.

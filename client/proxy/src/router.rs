@@ -2,6 +2,7 @@
 
 use crate::group::Group;
 use crate::now;
+use crate::pool::{Class, Place};
 use crate::statistics::Counted;
 use crate::union::Seat;
 use crate::upstream::{Account, Link};
@@ -41,6 +42,8 @@ pub(crate) struct Want<'a> {
     pub bytes: usize,
     /// Servers that have failed this transaction.
     pub avoided: Vec<Name>,
+    /// What a pooled connection needs before it is put into a failed transaction.
+    pub handover: &'a [u8],
 }
 
 pub(crate) struct Choice {
@@ -58,6 +61,12 @@ pub(crate) struct Router {
     pub seat: Option<Box<Seat>>,
     pub account: Arc<Account>,
     pub links: [Option<Link>; 2],
+    /// Of a pooled session.
+    pub class: Option<Arc<Class>>,
+    /// During a login whose connection is to join a pool: the size of that.
+    pub pool_size: Option<usize>,
+    /// Whether it was last waiting for a place in a pool.
+    pub is_queued: bool,
     /// A login at the likely next primary. It takes several round trips, and survives the promotion.
     advance: Option<(Name, Opening)>,
     seed: u64,
@@ -74,6 +83,9 @@ impl Router {
             seat: seat.map(Box::new),
             account: Arc::new(account),
             links: [None, None],
+            class: None,
+            pool_size: None,
+            is_queued: false,
             advance: None,
             seed: rand::random(),
             shuns_standbys_until: Time::ZERO,
@@ -118,6 +130,7 @@ impl Router {
         if Arc::ptr_eq(&group, &self.group) {
             return;
         }
+        self.return_unused();
         for link in self.links.iter_mut().filter_map(Option::take) {
             self.group.statistics.moved.fetch_add(1, Ordering::Relaxed);
             link.close();
@@ -139,6 +152,8 @@ impl Router {
         let mut place = None;
         loop {
             changes.mark_unchanged();
+            self.is_queued = false;
+            self.return_unused();
             if let Some(choice) = self.choose(&want).await? {
                 match self.prepare(&choice, &want).await {
                     Ok(true) => return Ok(choice.side),
@@ -162,7 +177,8 @@ impl Router {
             // A standby may merely lack a new role or database, but every server has been tried now.
             if let Some(Failure::Refused(error)) = &self.failure
                 && (!is_transient(error) || error.code == "53300" && want.settings.is_none())
-                && (want.demand.tier == Tier::Eventual || self.links[Side::Primary as usize].is_none())
+                && (want.demand.tier == Tier::Eventual
+                    || self.links[Side::Primary as usize].is_none() && self.class.is_none())
             {
                 return Err(error.clone().fatal());
             }
@@ -183,6 +199,9 @@ impl Router {
 
     /// The error for a transaction that has waited for `hold`.
     pub fn timed_out(&self, tier: Tier) -> Notice {
+        if self.is_queued && (tier == Tier::Eventual || self.group.topology().ready().is_some()) {
+            return self.pool_timeout();
+        }
         let config = self.group.config();
         let hold = humantime::format_duration(self.hold());
         let server = match tier {
@@ -216,19 +235,21 @@ impl Router {
         self.advance.take_if(|(server, _)| server != name && self.group.topology().primary() != Some(server));
         if !matches!(phase, Phase::Ready(_))
             && self.advance.is_none()
+            && self.class.is_none()
+            && self.pool_size.is_none()
             && let Some(settings) = settings
         {
-            self.advance = Some((name.clone(), self.open(name, Side::Primary, settings)));
+            self.advance = Some((name.clone(), self.open(name, Side::Primary, settings, None)));
         }
     }
 
-    fn open(&self, server: &Name, side: Side, settings: &str) -> Opening {
+    fn open(&self, server: &Name, side: Side, settings: &str, place: Option<Place>) -> Opening {
         let group = self.group.clone();
         let account = self.account.clone();
         let instance = group.instance(server).ok_or_else(|| io::Error::other("the instance was removed"));
         let settings = settings.to_owned();
         AbortOnDropHandle::new(tokio::spawn(async move {
-            let mut link = Link::open(&group, instance?, &account, side, None).await?;
+            let mut link = Link::open(&group, instance?, &account, side, None, place).await?;
             if !settings.is_empty() {
                 link.apply(&settings).await?;
             }
@@ -302,6 +323,10 @@ impl Router {
             // A pinned session must not go on without its connection: `choose` ends it if this is cancelled.
             let slot = &mut self.links[choice.side as usize];
             let Some(mut link) = slot.take() else { return Ok(false) };
+            if let Some(place) = &mut link.place {
+                place.is_dirty = true;
+                link.wire.send(want.handover).await?;
+            }
             link.query(FAIL_TRANSACTION).await?;
             *slot = Some(link);
         }
@@ -325,9 +350,15 @@ impl Router {
         {
             link = self.keep_if_usable(early, choice);
         }
-        let mut link = match link {
-            Some(link) => link,
-            None => self.open(&choice.server, choice.side, "").await.map_err(io::Error::other)??,
+        let instance =
+            self.group.instance(&choice.server).ok_or_else(|| io::Error::other("the instance was removed"));
+        let mut link = match (link, self.class.clone()) {
+            (Some(link), _) => link,
+            (None, Some(class)) => self.borrow(&class, instance?, choice.side).await?,
+            (None, None) => {
+                let place = Box::pin(self.place_for_login(&*instance?)).await;
+                self.open(&choice.server, choice.side, "", place).await.map_err(io::Error::other)??
+            }
         };
         if let Some(settings) = settings {
             link.apply(settings).await?;

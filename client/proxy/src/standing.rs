@@ -13,12 +13,14 @@ pub(crate) struct Standing {
     pub is_expired: bool,
     /// The server may refuse the login even with the right password, and a standby may not know that yet.
     pub is_doubtful: bool,
+    /// It changes with whatever else decides a login, or what a new session starts with.
+    pub stamp: Option<String>,
 }
 
 impl Standing {
     /// It needs only the setup SQL of 1.0.0. The statements are separate, because some sites revoke access to these
     /// catalogs. Names are compared as bytes where they need not be valid in the server's encoding.
-    pub fn query(startup: &Startup, port: Tier) -> String {
+    pub fn query(startup: &Startup, port: Tier, has_pools: bool) -> String {
         let user = bytea(startup.user());
         let is_role =
             format!("rolname = pg_catalog.convert_from({user}, pg_catalog.getdatabaseencoding())::name");
@@ -26,12 +28,21 @@ impl Standing {
             "SELECT regent_proxy.verifier({user}); \
              SELECT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE {is_role} AND rolvaliduntil < pg_catalog.now())"
         );
-        if port != Tier::Strong {
+        if port != Tier::Strong || has_pools {
             sql += &format!(
                 "; SELECT EXISTS (SELECT FROM pg_catalog.pg_roles r, pg_catalog.pg_database d \
                  WHERE {is_role} AND pg_catalog.namesend(datname) = {} AND rolcanlogin AND datallowconn \
                  AND rolconnlimit <> 0 AND datconnlimit <> 0 \
                  AND pg_catalog.has_database_privilege(r.oid, d.oid, 'CONNECT'))",
+                bytea(startup.database())
+            );
+        }
+        if has_pools {
+            sql += &format!(
+                "; SELECT ROW(pg_catalog.pg_conf_load_time(), r.oid, rolsuper, rolinherit, rolconnlimit, d.oid, d.xmin, \
+                 ARRAY(SELECT xmin FROM pg_catalog.pg_db_role_setting WHERE setdatabase IN (0, d.oid) AND setrole IN (0, r.oid)), \
+                 (SELECT pg_catalog.sum(xmin::text::int8) FROM pg_catalog.pg_auth_members)) \
+                 FROM pg_catalog.pg_roles r, pg_catalog.pg_database d WHERE {is_role} AND pg_catalog.namesend(datname) = {}",
                 bytea(startup.database())
             );
         }
@@ -53,6 +64,7 @@ impl Standing {
             verifier: if is_expired { None } else { rows.first().and_then(|row| Verifier::parse(row)) },
             is_expired,
             is_doubtful: is_expired || rows.get(2).is_none_or(|row| row != "t"),
+            stamp: rows.get(3).cloned(),
         })
     }
 }

@@ -3,6 +3,7 @@
 use crate::control::Instance;
 use crate::group::Group;
 use crate::now;
+use crate::pool::Place;
 use crate::scram::Secret;
 use crate::wire::{Failure, Reply, Wire};
 use regent_pgwire::login::{Method, Proof, Welcome, log_in};
@@ -16,6 +17,10 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Waker};
+use std::time::Duration;
+
+/// How long a new connection waits for the end of the one whose place it takes.
+const FAREWELL: Duration = Duration::from_millis(20);
 
 /// What opens a server connection for a client.
 pub(crate) struct Account {
@@ -28,6 +33,20 @@ pub(crate) struct Account {
     pub tier: OnceLock<&'static str>,
     /// Likewise, the gate's report of all role and database defaults.
     pub defaults: OnceLock<String>,
+}
+
+impl Account {
+    /// For another client of the same class.
+    pub fn with(&self, startup: Startup, secret: Option<Secret>) -> Account {
+        Account {
+            startup,
+            port: self.port,
+            secret,
+            expects_scram: self.expects_scram.load(Relaxed).into(),
+            tier: self.tier.clone(),
+            defaults: self.defaults.clone(),
+        }
+    }
 }
 
 /// A server connection of a session.
@@ -44,6 +63,9 @@ pub(crate) struct Link {
     /// The value of `regent.settings` on this connection.
     pub settings: String,
     pub welcome: Welcome,
+    pub side: Side,
+    /// While it is on loan from a pool.
+    pub place: Option<Place>,
 }
 
 impl Link {
@@ -53,6 +75,7 @@ impl Link {
         account: &Account,
         side: Side,
         client: Option<&mut Wire>,
+        place: Option<Place>,
     ) -> Result<Link, Failure> {
         // A client that is slow to answer must not hold up other logins.
         let permit = if client.is_none() { instance.logins.acquire().await.ok() } else { None };
@@ -66,6 +89,9 @@ impl Link {
             startup.set("regent.session", format!("{id:016x}"));
             startup.set("regent.read_only", if side == Side::Reader { "on" } else { "off" });
             startup.set("regent_proxy.defaults", account.defaults.get().map_or("?", String::as_str));
+            if place.is_some() {
+                startup.set("regent_proxy.offer", "on");
+            }
             if let Some(tier) = account.tier.get() {
                 startup.set("regent.consistency", tier);
             }
@@ -83,7 +109,15 @@ impl Link {
             (None, Some(client)) => Proof::Client(client),
             (None, None) => Proof::None,
         };
-        let welcome = log_in(&mut wire, startup, proof).await?;
+        let welcome = match log_in(&mut wire, startup, proof).await {
+            // The caller tries again after such a failure. Only this message is about the whole server.
+            Err(Failure::Refused(error))
+                if error.code == "53300" && !error.message.contains('"') && instance.pools.make_room() =>
+            {
+                return Err(io::Error::other(error.message).into());
+            }
+            welcome => welcome?,
+        };
         drop(permit);
         account.expects_scram.store(welcome.method == Method::Scram, Relaxed);
         if has_reports {
@@ -111,6 +145,8 @@ impl Link {
             gate,
             hidden_answers: 1,
             settings,
+            side,
+            place: place.filter(|_| !welcome.parameter("regent.pool").is_empty()),
             welcome,
         })
     }
@@ -120,9 +156,10 @@ impl Link {
         self.wire.query(sql).await
     }
 
-    /// Gives this connection the session's settings. The answer is awaited, so nothing runs with a wrong role.
+    /// Gives this connection the session's settings. The answer is awaited, so nothing runs with a wrong role. A pooled
+    /// connection gets them in its handover.
     pub async fn apply(&mut self, settings: &str) -> Result<(), Failure> {
-        if self.settings == settings {
+        if self.settings == settings || self.place.is_some() {
             return Ok(());
         }
         if self.gate == Gate::Silent || settings.contains(['\'', '\\']) {
@@ -133,6 +170,12 @@ impl Link {
         }
         settings.clone_into(&mut self.settings);
         Ok(())
+    }
+
+    /// Closes it, and gives the backend a moment to free its place on the server.
+    pub async fn retire(mut self) {
+        let farewell = async { self.wire.send(&message(b'X', &[])).await.and(self.wire.fill().await) };
+        let _ = tokio::time::timeout(FAREWELL, farewell).await;
     }
 
     /// Sends `Terminate` if that needs no waiting, so that the server logs no lost connection. No message may be half

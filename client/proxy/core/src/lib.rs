@@ -4,11 +4,12 @@
 //! - [`session`] follows one client's conversation with PostgreSQL. It knows what is in flight, and so what the client
 //!   must be told when the server is lost.
 //! - [`access`], [`hba`] and [`throttle`] say who may log in, and how soon after a failure.
+//! - [`pool`] says who gets the next pooled connection.
 //! - [`position`] compares WAL positions across timelines.
 //! - [`union`] chooses among the regions of a union, each of which has a topology.
 //!
 //! `docs/internals/proxy.md` has the rules and their safety arguments. Left out on purpose: an SQL parser (the gate
-//! reports what a statement did), pooling, and caching.
+//! reports what a statement did) and caching.
 
 pub mod access;
 pub mod buffer;
@@ -20,6 +21,7 @@ pub mod fuzz;
 pub mod hba;
 mod mutant;
 pub mod notice;
+pub mod pool;
 pub mod position;
 pub mod reads;
 pub mod session;

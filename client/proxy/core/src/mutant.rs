@@ -30,6 +30,12 @@ pub(crate) enum Mutant {
     LateCommitIgnored,
     /// Sessions return to a region that has not caught up.
     LaggingRegionChosen,
+    /// Each client of a pooled connection counts its answers from zero, and so finds the markers of others.
+    CountStartsAgain,
+    /// A connection returns to its pool with a client's temporary tables.
+    PinnedConnectionReturned,
+    /// A former client's statement stands in for any other of its name.
+    ForeignStatementKept,
 }
 
 #[cfg(test)]

@@ -145,6 +145,11 @@ impl Startup {
         self.parameters.push((name.as_ref().to_vec(), value.as_ref().to_vec()));
     }
 
+    /// Two spellings of one name keep their order, because the last one wins.
+    pub fn sort(&mut self) {
+        self.parameters.sort_by_cached_key(|(name, _)| name.to_ascii_lowercase());
+    }
+
     /// Whether the client sets this parameter, directly or in `options`.
     pub fn mentions(&self, name: &str) -> bool {
         !self.get(name).is_empty() || crate::sql::contains(self.get("options"), name)

@@ -3,6 +3,8 @@
 
 use crate::Side;
 use crate::description::{Description, FIRST_LOCAL_OID};
+use crate::frame::split_string;
+use crate::mutant::{self, Mutant};
 use crate::sql::Kind;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
@@ -27,6 +29,7 @@ struct Store {
 pub(crate) struct Text {
     pub bytes: Box<[u8]>,
     pub hash: u64,
+    is_plain: bool,
     texts: Texts,
 }
 
@@ -46,7 +49,9 @@ impl Texts {
         if store.bytes + bytes.len() > MOST_BYTES {
             return None;
         }
-        let text = Arc::new(Text { bytes: bytes.into(), hash, texts: self.clone() });
+        let query = split_string(bytes).0;
+        let is_plain = query.is_ascii() && !query.contains(&b'\\');
+        let text = Arc::new(Text { bytes: bytes.into(), hash, is_plain, texts: self.clone() });
         store.bytes += bytes.len();
         store.by_hash.insert(hash, Arc::downgrade(&text));
         Some(text)
@@ -90,7 +95,20 @@ impl Statement {
     pub fn unknown() -> Statement {
         Statement::new(Kind::Script { may_begin: false }, None)
     }
+
+    /// Whether a server that has parsed one would run the other alike. The meaning of a backslash or of other bytes
+    /// than ASCII depends on settings.
+    fn is_like(&self, other: &Statement) -> bool {
+        let [one, two] = [self, other].map(|statement| {
+            let description = statement.description.get().filter(|_| statement.oid_limit == u32::MAX)?;
+            Some((&statement.text.as_ref().filter(|text| text.is_plain)?.bytes, description.hash(u32::MAX)))
+        });
+        Arc::ptr_eq(&self.description, &other.description) || one.is_some() && one == two
+    }
 }
+
+/// A name that is in use on a pooled connection, and its statement if that is known.
+pub(crate) type Prepared = (Vec<u8>, Option<Statement>);
 
 /// A message that changes the prepared statements if it succeeds.
 pub(crate) enum Step {
@@ -163,6 +181,41 @@ impl Statements {
 
     pub fn can_move(&self) -> bool {
         self.entries.iter().all(|(name, entry)| name.is_empty() || entry.statement.text.is_some())
+    }
+
+    pub fn has_all_texts(&self) -> bool {
+        self.entries.values().all(|entry| entry.statement.text.is_some())
+    }
+
+    /// What stays on this side's connection, which the session leaves.
+    pub fn bequeath(&mut self, side: Side) -> Vec<Prepared> {
+        let mut left: Vec<Prepared> = self.take_stale(side).into_iter().map(|name| (name, None)).collect();
+        for (name, entry) in &mut self.entries {
+            let presence = std::mem::replace(&mut entry.presence[side as usize], Presence::Nothing);
+            if presence != Presence::Nothing && !name.is_empty() {
+                left.push((name.clone(), (presence == Presence::Statement).then(|| entry.statement.clone())));
+            }
+        }
+        left
+    }
+
+    /// Keeps those statements of a pooled connection that the client has too. The next exchange closes the others.
+    pub fn inherit(&mut self, side: Side, left: Vec<Prepared>) {
+        for (name, statement) in left {
+            match (self.entries.get_mut(&name), statement) {
+                (Some(entry), Some(other))
+                    if entry.statement.is_like(&other) || mutant::on(Mutant::ForeignStatementKept) =>
+                {
+                    entry.presence[side as usize] = Presence::Statement;
+                }
+                _ => self.stale[side as usize].push(name),
+            }
+        }
+    }
+
+    /// The server has deallocated a statement, and the proxy does not know which.
+    pub fn distrust(&mut self, side: Side) {
+        self.mark_all(side, Presence::Anything);
     }
 
     /// The client has been told of this step. `side` is `None` if the proxy has answered by itself.

@@ -199,6 +199,12 @@ impl Topology {
         }
     }
 
+    /// The likely next primary.
+    pub fn successor(&self) -> Option<&Name> {
+        let mut candidates = self.roster.candidates.iter().filter(|name| Some(*name) != self.primary());
+        candidates.find(|name| self.observation(name).is_some())
+    }
+
     pub fn last_ready(&self) -> Option<Time> {
         self.last_ready
     }
@@ -321,12 +327,7 @@ impl Topology {
         }
         let phase = match self.primary() {
             Some(name) if self.is_ready(name, now) => Phase::Ready(name.clone()),
-            primary => {
-                let mut candidates = self.roster.candidates.iter().filter(|name| Some(*name) != primary);
-                Phase::Waiting {
-                    candidate: candidates.find(|name| self.observation(name).is_some()).cloned(),
-                }
-            }
+            _ => Phase::Waiting { candidate: self.successor().cloned() },
         };
         self.has_changed |= phase != self.phase;
         self.phase = phase;

@@ -7,6 +7,7 @@ use crate::config::{LostCommits, Uncommitted};
 use crate::doubts::{Item, Verdict};
 use crate::group::Group;
 use crate::now;
+use crate::pool::Place;
 use crate::router::{PAUSE, Router, Want};
 use crate::statistics::{Destination, Presence, count};
 use crate::wire::{Failure, Wire};
@@ -102,6 +103,7 @@ impl Relay {
             }
         }
         self.publish();
+        self.router.return_unused();
         if self.session.is_idle() {
             self.router.links.iter_mut().filter_map(Option::take).for_each(crate::upstream::Link::close);
         }
@@ -130,6 +132,7 @@ impl Relay {
                     return Poll::Ready(Ok(Task::Recover(None)));
                 }
             }
+            self.give_back();
             let next = self.forward()?;
             if let Some(link) = self.router.link(self.session.side()) {
                 // After a failed write the server's last words can still be read, and then its end.
@@ -154,6 +157,21 @@ impl Relay {
         }
     }
 
+    /// Returns a pooled connection after its transaction.
+    fn give_back(&mut self) {
+        let Some(side) = self.session.side() else { return };
+        let slot = &mut self.router.links[side as usize];
+        if slot.as_ref().is_some_and(|link| link.place.is_some())
+            && let Some(remains) = self.session.give_back()
+            && let Some(link) = slot.take()
+        {
+            // The gate will not report these positions again to the next client.
+            self.publish();
+            self.early_question = None;
+            if self.cancel.withdraw() { link.release(remains) } else { link.close() }
+        }
+    }
+
     fn forward(&mut self) -> Result<Next, Notice> {
         let is_draining = self.group.shared.is_draining();
         if is_draining && self.session.is_idle() && self.session.from_client.is_empty() {
@@ -171,9 +189,12 @@ impl Relay {
             return Ok(Next::Wait);
         }
         let link = self.router.link(self.session.side());
+        let must_yield = self.session.has_work_in_flight()
+            && link.as_ref().and_then(|link| link.place.as_ref()).is_some_and(Place::is_wanted)
+            && self.session.could_yield();
         let mut admission =
             link.map_or_else(Admission::default, |link| self.group.topology().admission(&link.instance.name));
-        admission.is_open &= self.router.seat.as_ref().is_none_or(|seat| seat.is_open());
+        admission.is_open &= !must_yield && self.router.seat.as_ref().is_none_or(|seat| seat.is_open());
         loop {
             let next = self.session.forward(admission)?;
             let Next::Route(demand) = next else { return Ok(next) };
@@ -204,6 +225,7 @@ impl Relay {
             return Poll::Ready(Ok(match event {
                 None => None,
                 Some(Event::Ended) => Some(Task::End),
+                Some(Event::Unstarted) => Some(Task::Recover(None)),
                 Some(Event::Interrupted(error)) => Some(Task::Recover(Some(error))),
                 Some(Event::Refused(refusal)) => {
                     self.attempt.is_returned = true;
@@ -318,8 +340,15 @@ impl Relay {
         }
         self.cancel.aim_at(None);
         let pin = self.session.side().zip(self.session.pins());
-        let want =
-            Want { demand, settings: Some(settings), pin, bytes: self.session.from_client.len(), avoided };
+        let handover = &if demand.is_failed { self.session.handover() } else { Vec::new() };
+        let want = Want {
+            demand,
+            settings: Some(settings),
+            pin,
+            bytes: self.session.from_client.len(),
+            avoided,
+            handover,
+        };
         let found = tokio::select! {
             biased;
             () = self.cancel.requested() => Err(Notice::cancelled()),
@@ -336,7 +365,10 @@ impl Relay {
             Err(error) if error.severity == Severity::Fatal => return Err(error.into()),
             Err(error) => {
                 // The router may have replaced the connection, or changed its settings.
-                self.session.detach();
+                self.router.return_unused();
+                if !self.session.holds_connection() || self.router.link(self.session.side()).is_none() {
+                    self.session.detach();
+                }
                 self.cancel.aim_at(self.router.link(self.session.side()).as_deref());
                 self.session.reject(&error)?;
             }
@@ -361,9 +393,16 @@ impl Relay {
     }
 
     fn attach(&mut self, side: Side, tier: Tier) {
+        // A session has one pooled connection at a time. It was holding the other, which nobody else may have.
+        if let Some(other) = self.router.links[1 - side as usize].take_if(|link| link.place.is_some()) {
+            other.close();
+        }
         let Some(link) = &mut self.router.links[side as usize] else { return };
         link.welcome.messages = Vec::new();
-        self.session.attach(side, link.id, link.gate);
+        match link.place.as_mut().and_then(|place| place.remains.take()) {
+            Some(remains) => self.session.borrow(side, link.id, remains),
+            None => self.session.attach(side, link.id, link.gate),
+        }
         self.cancel.aim_at(Some(link));
         let topology = self.group.topology();
         let destination = match topology.roster().members.get(&link.instance.name) {

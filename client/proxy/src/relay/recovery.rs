@@ -44,6 +44,7 @@ impl Relay {
         let Some(link) = self.router.links[side as usize].take() else { return Ok(()) };
         self.cancel.aim_at(None);
         let had_work = self.session.has_work_in_flight();
+        let has_started = !self.session.has_failed_handover();
         if side == Side::Primary && !self.session.is_idle() && self.session.pins().is_none() {
             self.router.anticipate(Some(&self.session.reports().settings));
             self.router.anticipate_move();
@@ -59,13 +60,14 @@ impl Relay {
             None => Outcome::Absent,
         };
         // A statement that crashes its server must not go on to crash one after the other.
-        let is_vetoed = self.attempt.has_lost_server || side == Side::Primary && !self.may_repeat;
+        let is_vetoed =
+            has_started && (self.attempt.has_lost_server || side == Side::Primary && !self.may_repeat);
         let veto =
             if self.cancel.take() { Some(Notice::cancelled()) } else { is_vetoed.then(Notice::rolled_back) };
         self.check_commit()?;
         self.session.recover(outcome, veto)?;
         self.attempt.is_returned = had_work && self.session.is_idle() && !self.session.from_client.is_empty();
-        self.attempt.has_lost_server = had_work;
+        self.attempt.has_lost_server = had_work && (has_started || self.attempt.has_lost_server);
         self.attempt.deadline = None;
         self.group.statistics.moved.fetch_add(1, Relaxed);
         Ok(())

@@ -50,7 +50,7 @@ impl Reserve {
         if account.expects_scram.load(Relaxed) {
             let user = account.startup.user();
             stock.verifiers.entry(user.to_vec()).or_insert_with(|| {
-                fetch(instance.clone(), Standing::query(&account.startup, account.port)).shared()
+                fetch(instance.clone(), Standing::query(&account.startup, account.port, false)).shared()
             });
         }
     }

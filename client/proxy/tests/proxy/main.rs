@@ -10,6 +10,7 @@ mod lab;
 mod limits;
 mod login;
 mod one_session;
+mod pools;
 mod program;
 mod protocol;
 mod raw;

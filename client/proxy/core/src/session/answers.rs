@@ -1,5 +1,6 @@
 //! From the server to the client.
 
+use super::handover::Stage;
 use super::prepared::changed_result_type;
 use super::{Gate, Session, Transaction};
 use crate::exchange::Ending;
@@ -31,6 +32,8 @@ pub enum Event {
     Interrupted(Box<Notice>),
     /// The server has ended the session for a reason of the session's own. The output has the error.
     Ended,
+    /// A pooled connection has ended before it ran anything of this session.
+    Unstarted,
 }
 
 /// The end of `to_client` that may not be written yet.
@@ -83,6 +86,9 @@ impl Session {
     }
 
     fn take(&mut self, frame: Frame<'_>, may_repeat: bool) -> Option<Event> {
+        if self.handover.stage == Stage::Sent {
+            return self.take_handover(frame);
+        }
         let body = frame.body();
         if frame.rest > 0 {
             self.server_rest = frame.rest;

@@ -3,6 +3,7 @@
 //! Work in flight is sent again or failed with 40001 only if it certainly did not commit. The text can prove that,
 //! or else the next primary's gate.
 
+use super::handover::Stage;
 use super::requests::Mode;
 use super::{Demand, Gate, Next, Session, Transaction};
 use crate::exchange::{Commits, Ending, Exchange};
@@ -65,12 +66,16 @@ impl Session {
             self.input.mode = Mode::Normal;
         }
         let doubt = self.doubt();
+        self.handover.stage = Stage::Done;
         self.side = None;
         doubt
     }
 
     /// What [`Session::lose`] would return now.
     pub fn doubt(&self) -> Result<Option<Doubt>, Notice> {
+        if self.has_failed_handover() {
+            return Ok(None);
+        }
         if self.server_rest > 0 {
             return Err(Notice::unknown_outcome("The server was lost in the middle of a message."));
         }
@@ -159,6 +164,7 @@ impl Session {
     }
 
     fn note_commit(&mut self, position: Position) {
+        self.handover.last_value.clear();
         self.reports.last_commit = Some(position);
         self.position = self.position.max(Some(position));
         if self.shows_commits {
@@ -305,7 +311,7 @@ impl Session {
     }
 
     /// Replies as PostgreSQL would to an exchange that does nothing but end the transaction with this command tag.
-    fn imitate(&mut self, exchange: Exchange, length: usize, tag: &str) -> Result<(), Notice> {
+    pub(super) fn imitate(&mut self, exchange: Exchange, length: usize, tag: &str) -> Result<(), Notice> {
         self.warn();
         let mut messages = &self.from_client[..length];
         while let Some(frame) = Frame::of_client(messages)? {

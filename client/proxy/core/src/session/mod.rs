@@ -5,12 +5,14 @@
 //! usually leaves no half answer at the client.
 
 mod answers;
+mod handover;
 mod loss;
 mod parameters;
 mod prepared;
 mod requests;
 
 pub use answers::{Event, Refusal};
+pub use handover::Remains;
 pub use loss::{Doubt, Outcome};
 pub use requests::{Admission, Demand, Next};
 
@@ -98,6 +100,7 @@ pub struct Session {
     transaction: Transaction,
     side: Option<Side>,
     connections: [Connection; 2],
+    handover: handover::Handover,
     input: requests::Input,
     /// Bytes that remain of the server's current message.
     server_rest: usize,
@@ -133,6 +136,7 @@ impl Session {
             transaction: Transaction::Idle,
             side: None,
             connections: Default::default(),
+            handover: handover::Handover::default(),
             input: requests::Input::default(),
             server_rest: 0,
             reports: Reports {
@@ -170,6 +174,7 @@ impl Session {
     pub fn attach(&mut self, side: Side, id: u64, gate: Gate) {
         if self.connections[side as usize].id != id {
             self.connections[side as usize] = Connection { id, answers: 0 };
+            self.handover.is_held = false;
             self.statements.forget(side);
             self.from_server.clear();
         }

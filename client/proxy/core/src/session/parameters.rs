@@ -55,9 +55,12 @@ impl Session {
             }
             b"regent.seen" => self.position = self.position.max(Position::parse(value)),
             b"regent.learned" => self.learned = self.learned.max(Position::parse(value)),
+            b"regent.held" => self.handover.is_held = value == "on",
+            b"regent.lastval" => value.clone_into(&mut self.handover.last_value),
             b"regent.bound" => value.clone_into(&mut self.reports.pins),
             // Clients choose a host by `in_hot_standby`, so it describes the port and not the server.
-            b"in_hot_standby" | b"regent.server" | b"regent.checks" | b"regent.defaults" => {}
+            b"in_hot_standby" | b"regent.server" | b"regent.checks" | b"regent.defaults" | b"regent.pool" => {
+            }
             _ => {
                 let is_idle = self.is_idle();
                 let Parameters { settled, changed } = &mut self.parameters;

@@ -66,6 +66,12 @@ impl Session {
             (b"DEALLOCATE ALL" | b"DISCARD ALL", _) => {
                 exchange.steps.insert(exchange.completed, Step::DeallocateAll)
             }
+            (b"DEALLOCATE", _) => {
+                if let Some(side) = self.side.filter(|_| self.is_pooled()) {
+                    self.statements.distrust(side);
+                }
+                return;
+            }
             _ => return,
         }
         exchange.completed += 1;

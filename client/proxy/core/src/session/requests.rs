@@ -109,6 +109,10 @@ impl Session {
         if self.flights.is_empty() && !is_admitted {
             match self.transaction {
                 Transaction::Open | Transaction::Failed => {}
+                Transaction::Idle if self.prepares_begin() => {
+                    let (exchange, length) = self.preview()?;
+                    return self.imitate(exchange, length, "").map(|()| None);
+                }
                 Transaction::Idle => return Ok(Some(self.demand()?.map_or(Next::Wait, Next::Route))),
                 _ => return self.answer_without_server(),
             }
@@ -116,6 +120,9 @@ impl Session {
             return Ok(Some(Next::Wait));
         }
         let mut exchange = Exchange::new(self.input.offset, admission.position);
+        if self.send_handover() {
+            exchange.displace(b"", &mut self.to_server);
+        }
         for name in self.side.map(|side| self.statements.take_stale(side)).unwrap_or_default() {
             exchange.displace(&name, &mut self.to_server);
         }
@@ -239,7 +246,9 @@ impl Session {
     fn demand(&mut self) -> Result<Option<Demand>, Notice> {
         let primary = Demand { tier: Tier::Strong, after: None, hash: 0, is_failed: false };
         let tier = self.reports.tier;
-        if tier == Tier::Strong || self.pins().is_some() && self.side == Some(Side::Primary) {
+        if tier == Tier::Strong
+            || self.side == Some(Side::Primary) && (self.pins().is_some() || self.holds_connection())
+        {
             return Ok(Some(primary));
         }
         let (exchange, length) = self.preview()?;

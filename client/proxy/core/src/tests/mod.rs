@@ -1,6 +1,7 @@
 //! The rules without servers. `client/proxy/tests` has the same scenarios with PostgreSQL.
 
 mod causal;
+mod pools;
 mod sessions;
 mod topology;
 mod union;
@@ -9,7 +10,10 @@ use crate::mutant::{ACTIVE, Mutant};
 
 #[test]
 fn each_mutant_is_caught() {
-    let tests: [(Mutant, fn()); 14] = [
+    let tests: [(Mutant, fn()); 17] = [
+        (Mutant::CountStartsAgain, pools::a_doubt_covers_no_commit_of_a_former_client),
+        (Mutant::PinnedConnectionReturned, pools::a_connection_with_state_stays),
+        (Mutant::ForeignStatementKept, pools::only_an_equal_statement_is_shared),
         (Mutant::LossReportedOnce, sessions::a_lost_transaction_fails_until_it_ends),
         (
             Mutant::DescriptionIgnored,

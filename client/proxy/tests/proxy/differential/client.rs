@@ -25,8 +25,12 @@ pub struct Client {
 
 impl Client {
     pub async fn connect(address: SocketAddr, database: &str) -> Client {
+        Client::log_in(address, &[("database", database)]).await
+    }
+
+    pub async fn log_in(address: SocketAddr, parameters: &[(&str, &str)]) -> Client {
         let mut client = Client { raw: Raw::open(address).await, parameters: BTreeMap::new() };
-        client.raw.send(&startup(&[("database", database)])).await;
+        client.raw.send(&startup(parameters)).await;
         let answer = client.receive(&[]).await;
         assert_eq!(answer.status, Some('I'), "{answer:?}");
         client

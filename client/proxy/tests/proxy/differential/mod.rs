@@ -5,6 +5,7 @@
 mod client;
 mod cuts;
 mod script;
+mod tenants;
 
 use crate::lab::*;
 use client::{Answer, Client};
@@ -47,21 +48,30 @@ fn the_manual_lists_the_same_differences() {
 
 #[tokio::test]
 async fn random_sessions_get_the_answers_and_rows_of_a_direct_connection() {
+    play_chosen(false).await;
+}
+
+#[tokio::test]
+async fn pooled_sessions_get_them_too() {
+    play_chosen(true).await;
+}
+
+async fn play_chosen(is_pooled: bool) {
     let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().expect(name));
     if let Some(seed) = number("REGENT_TEST_SEED") {
-        return play(seed..seed + 1).await;
+        return play(seed..seed + 1, is_pooled).await;
     }
     let Some(minutes) = number("REGENT_TEST_MINUTES") else {
-        return play(KNOWN.into_iter().chain(0..SEEDS)).await;
+        return play(KNOWN.into_iter().chain(0..SEEDS), is_pooled).await;
     };
     let end = Instant::now() + Duration::from_secs(minutes * 60);
     while Instant::now() < end {
         let first = u64::from(rand::random::<u32>()) * SEEDS;
-        play(first..first + SEEDS).await;
+        play(first..first + SEEDS, is_pooled).await;
     }
 }
 
-async fn play(seeds: impl Iterator<Item = u64>) {
+async fn play(seeds: impl Iterator<Item = u64>, is_pooled: bool) {
     let mut lab = Lab::start(&[""]).await;
     // The direct connection must outlive the failover.
     let reference = Lab::start(&[]).await;
@@ -71,15 +81,20 @@ async fn play(seeds: impl Iterator<Item = u64>) {
         admin.ask(&crate::raw::startup(&[("user", "postgres"), ("database", "played")])).await;
         assert_eq!(admin.sql("DROP SCHEMA public").await, "DROP ZI");
     }
-    let cutter = lab.with_cutter().await;
+    let cutter = lab.with_cutter(if is_pooled { "pool_size = 3" } else { "" }).await;
     let mut failures = Vec::new();
     for seed in seeds {
+        if is_pooled && seed % SEEDS < 2 {
+            tenants::play(seed, &lab, &reference).await;
+        }
         for address in [lab.port(STRONG), reference.networks[0].address] {
             assert_eq!(query(address, SCHEMA).await.code, "");
         }
         lab.catch_up().await;
+        let port = lab.port([STRONG, CAUSAL][seed as usize % 2]);
         let mut pair = Pair {
-            proxied: Client::connect(lab.port([STRONG, CAUSAL][seed as usize % 2]), "played").await,
+            proxied: Client::connect(port, "played").await,
+            neighbor: if is_pooled { Some(Client::connect(port, "played").await) } else { None },
             direct: Client::connect(reference.networks[0].address, "played").await,
             block: Block::None,
             unconfirmed: Vec::new(),
@@ -108,12 +123,12 @@ async fn play(seeds: impl Iterator<Item = u64>) {
 }
 
 impl Lab {
-    async fn with_cutter(&mut self) -> Cutter {
+    async fn with_cutter(&mut self, settings: &str) -> Cutter {
         let cutter = Cutter::default();
         for network in &mut self.networks {
             network.address = cutter.in_front_of(network.address).await;
         }
-        self.proxy = regent_proxy::Proxy::start(config("", "hold = '20s'")).unwrap();
+        self.proxy = regent_proxy::Proxy::start(config(settings, "hold = '20s'")).unwrap();
         self.introduce(&self.proxy).await;
         cutter
     }
@@ -158,6 +173,8 @@ struct Excuses {
 
 struct Pair {
     proxied: Client,
+    /// Another client of the same pool.
+    neighbor: Option<Client>,
     direct: Client,
     block: Block,
     /// Closes what the direct session has prepared, while the proxied one got an error.
@@ -179,6 +196,9 @@ impl Pair {
         let mut script = Script::new(StdRng::seed_from_u64(seed));
         let mut was_cut = false;
         for index in 0..PIPELINES {
+            if let Some(neighbor) = self.neighbor.as_mut().filter(|_| index % 3 > 0) {
+                same(&neighbor.ask(&tenants::disturbance(index)).await.status, &Some('I'))?;
+            }
             let is_failover = seed % SEEDS == SEEDS - 1 && index == PIPELINES / 3;
             if is_failover {
                 // Flushes the commits that PostgreSQL does not wait for.
@@ -314,6 +334,12 @@ impl Pair {
                     let as_empty =
                         row.strip_suffix(&r"\xff".repeat(4)).map(|row| row.to_owned() + &r"\x00".repeat(4));
                     if self.has_lost_work && row.contains("kB") && as_empty.as_ref() == Some(own) {
+                        own.clone_from(row);
+                    }
+                    // A custom setting that another client has used is empty in place of undefined.
+                    let as_empty =
+                        own.strip_suffix(&r"\xff".repeat(4)).map(|own| own.to_owned() + &r"\x00".repeat(4));
+                    if self.neighbor.is_some() && own.contains("kB") && as_empty.as_ref() == Some(row) {
                         own.clone_from(row);
                     }
                 }

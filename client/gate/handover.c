@@ -1,0 +1,255 @@
+/*
+ * handover.c - a pooled connection passes from one client of the proxy to the next.
+ *
+ * The proxy parses the empty statement
+ *
+ *	--regent.handover CLIENT LASTVAL APPLICATION SETTINGS
+ *
+ * and sends the client's request right behind it.  docs/internals/pooling.md says
+ * why nothing of the former client remains.
+ */
+#include "postgres.h"
+
+#include "gate_port.h"
+
+#include "access/htup_details.h"
+#include "access/xact.h"
+#include "catalog/pg_database.h"
+#include "commands/dbcommands.h"
+#include "commands/defrem.h"
+#include "commands/prepare.h"
+#include "libpq/libpq.h"
+#include "miscadmin.h"
+#include "storage/ipc.h"
+#include "tcop/tcopprot.h"
+#include "utils/acl.h"
+#include "utils/guc_tables.h"
+#include "utils/syscache.h"
+#include "utils/timeout.h"
+
+#include "gate.h"
+#include "proxy.h"
+
+#define HANDOVER "--regent.handover "
+
+/* The proxy wants to pool this connection, and the session agrees. */
+static bool is_offered = false;
+static bool allows_pooling = true;
+
+bool		is_pooled = false;
+
+/* No message was answered since a ReadyForQuery outside a transaction. */
+static bool is_at_rest = false;
+
+/* It has state that no handover can undo. */
+static bool is_spoiled = false;
+
+/* At the end of the login.  Returns the value of regent.pool, or NULL. */
+const char *
+join_pool(void)
+{
+	static char text[32];
+
+	is_pooled = is_offered && allows_pooling;
+#if PG_VERSION_NUM >= 170000
+	is_pooled &= !MyDatabaseHasLoginEventTriggers;
+#endif
+	if (!is_pooled)
+		return NULL;
+	watch_plans();
+	snprintf(text, sizeof(text), "%u/%u", GetSessionUserId(), MyDatabaseId);
+	return text;
+}
+
+/* Between transactions.  Returns the value of regent.held, or NULL if it is as last reported. */
+const char *
+come_to_rest(void)
+{
+	static bool was_held = false;
+	bool		is_held = is_spoiled || !allows_pooling || has_privileged_settings();
+
+	is_at_rest = true;
+	if (!is_held && !has_pins())
+		note_resting(true);
+	if (is_held == was_held)
+		return NULL;
+	was_held = is_held;
+	return is_held ? "on" : "off";
+}
+
+void
+pool_before_function(Oid function)
+{
+	is_spoiled |= function == 1599; /* setseed */
+	lastval_before_function(function);
+	if (function < FirstNormalObjectId)
+		return;
+	/* An extension may change a setting without SET. */
+	note_set();
+	plans_before_function(function);
+}
+
+/* The proxy follows only the DEALLOCATE of the client itself. */
+void
+pool_before_utility(Node *stmt, bool is_top_level)
+{
+	if (IsA(stmt, DeallocateStmt) && !is_top_level)
+	{
+		const char *name = ((DeallocateStmt *) stmt)->name;
+		PreparedStatement *statement = name ? FetchPreparedStatement(name, false) : NULL;
+
+		is_spoiled |= name == NULL || (statement != NULL && !statement->from_sql);
+	}
+	if (IsA(stmt, DiscardStmt) && (((DiscardStmt *) stmt)->target == DISCARD_ALL || ((DiscardStmt *) stmt)->target == DISCARD_SEQUENCES))
+		forget_lastval();
+}
+
+/* ---------- the handover ---------- */
+
+static bool
+is_in_handover(void)
+{
+	return is_at_rest && debug_query_string != NULL && strncmp(debug_query_string, HANDOVER, strlen(HANDOVER)) == 0;
+}
+
+/* As in a startup packet, so that RESET returns to it. */
+static bool
+take_application(char *assignment)
+{
+	static char present[4 * NAMEDATALEN];
+
+	if (*assignment == '\0' || strcmp(assignment, present) == 0)
+		return false;
+	strlcpy(present, assignment, sizeof(present));
+	SetConfigOption("application_name", ((Assignment *) linitial(parse_assignments(assignment)))->value, PGC_USERSET, PGC_S_CLIENT);
+	return true;
+}
+
+static void
+hand_over(void)
+{
+	static char present_client[SESSION_DIGITS + 1];
+	char	   *settings = pstrdup(debug_query_string + strlen(HANDOVER));
+	char	   *client = strsep(&settings, " ");
+	char	   *last_value = strsep(&settings, " ");
+	char	   *application = strsep(&settings, " ");
+	bool		is_other = strcmp(client, present_client) != 0;
+	bool		has_changed;
+
+	if (settings == NULL)
+		ereport(ERROR, (errcode(ERRCODE_PROTOCOL_VIOLATION), errmsg("invalid handover of a pooled connection")));
+	if (!note_resting(false))
+		ereport(ERROR, (errcode(ERRCODE_ADMIN_SHUTDOWN), errmsg("terminating a pooled connection to free its database")));
+	strlcpy(present_client, client, sizeof(present_client));
+	take_lastval(last_value, is_other);
+	has_changed = take_application(application);
+	if (!are_present_settings(settings))
+	{
+		/* The former client's timeout has begun with this message. */
+		disable_timeout(STATEMENT_TIMEOUT, false);
+		take_settings(settings);
+		/* No rollback can undo them now, and the new defaults apply to the client's transaction. */
+		CommitTransactionCommand();
+		StartTransactionCommand();
+		has_changed = true;
+	}
+	discard_foreign_plans(is_other);
+	restart_reports(has_changed);
+}
+
+/* Sees each message before it is sent.  Returns whether it acknowledges a handover. */
+bool
+handover_before_message(char type)
+{
+	bool		is_handover = type == '1' && is_in_handover();
+
+	if (is_handover)
+		hand_over();
+	if (type != 'S' && type != 'N' && type != 'E')
+		is_at_rest = false;
+	return is_handover;
+}
+
+/*
+ * After an error was sent.  PostgreSQL would go on at the next Sync, as the former
+ * client.  Only a lack of memory can fail a handover before its text is known.
+ */
+void
+end_failed_handover(void)
+{
+	if (!proc_exit_inprogress && (is_in_handover() || (is_at_rest && debug_query_string == NULL && geterrcode() == ERRCODE_OUT_OF_MEMORY)))
+	{
+		pq_flush();
+		proc_exit(1);
+	}
+}
+
+/* ---------- statements that need a database without connections ---------- */
+
+static const char *
+option_named(List *options, const char *name, const char *fallback)
+{
+	ListCell   *cell;
+
+	foreach(cell, options)
+		if (strcmp(lfirst_node(DefElem, cell)->defname, name) == 0 && lfirst_node(DefElem, cell)->arg != NULL)
+			return defGetString(lfirst(cell));
+	return fallback;
+}
+
+static const char *
+database_needed_alone(Node *stmt)
+{
+	if (IsA(stmt, DropdbStmt))
+		return ((DropdbStmt *) stmt)->dbname;
+	if (IsA(stmt, CreatedbStmt))
+		return option_named(((CreatedbStmt *) stmt)->options, "template", "template1");
+	if (IsA(stmt, RenameStmt) && ((RenameStmt *) stmt)->renameType == OBJECT_DATABASE)
+		return ((RenameStmt *) stmt)->subname;
+	if (IsA(stmt, AlterDatabaseStmt) && option_named(((AlterDatabaseStmt *) stmt)->options, "tablespace", NULL))
+		return ((AlterDatabaseStmt *) stmt)->dbname;
+	return NULL;
+}
+
+/* For every client.  PostgreSQL then waits for the backends to exit. */
+void
+free_database(Node *stmt)
+{
+	const char *name = database_needed_alone(stmt);
+	HeapTuple	tuple = name ? SearchSysCacheCopy1(DATABASEOID, ObjectIdGetDatum(get_database_oid(name, true))) : NULL;
+	Form_pg_database database = tuple ? (Form_pg_database) GETSTRUCT(tuple) : NULL;
+
+	if (database && (database->datistemplate || has_privs_of_role(GetUserId(), database->datdba)))
+		terminate_resting(database->oid);
+}
+
+/* ---------- start ---------- */
+
+static GucRealAssignHook assign_seed;
+
+static void
+note_seed(double value, void *extra)
+{
+	is_spoiled |= is_pooled;
+	assign_seed(value, extra);
+}
+
+static bool
+check_offer(bool *value, void **extra, GucSource source)
+{
+	return is_from_login(source);
+}
+
+void
+define_handover(void)
+{
+	struct config_real *seed = (struct config_real *) find_setting("seed");
+
+	assign_seed = seed->assign_hook;
+	seed->assign_hook = note_seed;
+	DefineCustomBoolVariable("regent_proxy.offer", "regent-proxy wants to pool this connection.",
+							 NULL, &is_offered, false, PGC_BACKEND, UNLISTED, check_offer, NULL, NULL);
+	DefineCustomBoolVariable("regent_proxy.pooling", "Lets regent-proxy lend this session's connection to other clients.",
+							 NULL, &allows_pooling, true, PGC_USERSET, UNLISTED, NULL, NULL, NULL);
+	define_lastval();
+}

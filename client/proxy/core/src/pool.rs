@@ -1,0 +1,141 @@
+//! Who gets the next connection of one role and database on one server.
+
+use crate::Time;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// A waiter that can use a returned connection passes others who came at most this much earlier. It is also how long
+/// a full pipeline keeps its connection while others wait.
+pub const TURN: Duration = Duration::from_millis(100);
+
+/// Connections with the same key can serve the same sessions.
+pub type Key = u64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    Any,
+    /// The server refuses further logins.
+    Existing,
+    /// The server has to check this login.
+    New,
+}
+
+/// A place in the pool, until [`Pool::put`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Grant<C> {
+    Use(C),
+    /// Open a connection, after closing this one.
+    Open(Option<C>),
+}
+
+pub struct Waiter<W> {
+    pub key: Key,
+    pub need: Need,
+    pub since: Time,
+    pub session: W,
+}
+
+pub struct Idle<C> {
+    pub key: Key,
+    pub since: Time,
+    pub connection: C,
+}
+
+pub struct Pool<C, W> {
+    pub size: usize,
+    /// Idle, lent, or being opened.
+    places: BTreeMap<Key, usize>,
+    /// The last one is used first, so that those which the load does not need expire.
+    idle: VecDeque<Idle<C>>,
+    waiters: VecDeque<Waiter<W>>,
+}
+
+impl<C, W> Pool<C, W> {
+    pub fn new(size: usize) -> Self {
+        Pool { size, places: BTreeMap::new(), idle: VecDeque::new(), waiters: VecDeque::new() }
+    }
+
+    pub fn places(&self) -> &BTreeMap<Key, usize> {
+        &self.places
+    }
+
+    pub fn open(&self) -> usize {
+        self.places.values().sum()
+    }
+
+    pub fn idle(&self) -> usize {
+        self.idle.len()
+    }
+
+    pub fn waiters(&self) -> &VecDeque<Waiter<W>> {
+        &self.waiters
+    }
+
+    /// `None` if the session has to [wait](Pool::wait).
+    pub fn take(&mut self, key: Key, need: Need) -> Option<Grant<C>> {
+        if need != Need::New
+            && let Some(index) = self.idle.iter().rposition(|idle| idle.key == key)
+        {
+            return self.idle.remove(index).map(|idle| Grant::Use(idle.connection));
+        }
+        let replaced = match need {
+            Need::Existing => return None,
+            _ if self.open() < self.size => None,
+            _ => Some(self.evict(|_| true)?),
+        };
+        *self.places.entry(key).or_default() += 1;
+        Some(Grant::Open(replaced))
+    }
+
+    pub fn wait(&mut self, waiter: Waiter<W>) {
+        self.waiters.push_back(waiter);
+    }
+
+    /// Gives a place back. Call [`Pool::serve`] next.
+    pub fn put(&mut self, key: Key, connection: Option<C>, now: Time) {
+        match connection {
+            Some(connection) => self.idle.push_back(Idle { key, since: now, connection }),
+            None => self.vacate(key),
+        }
+    }
+
+    /// A login has shown which key its connection has.
+    pub fn rekey(&mut self, from: Key, to: Key) {
+        self.vacate(from);
+        *self.places.entry(to).or_default() += 1;
+    }
+
+    /// The next waiter that can go on.
+    pub fn serve(&mut self, is_gone: impl Fn(&W) -> bool) -> Option<(Waiter<W>, Grant<C>)> {
+        while !self.idle.is_empty() || self.open() < self.size {
+            let opener = self.waiters.iter().position(|waiter| waiter.need != Need::Existing);
+            let latest = opener.map_or(Time::MAX, |index| self.waiters[index].since + TURN);
+            let user = self.waiters.iter().take_while(|waiter| waiter.since <= latest).position(|waiter| {
+                waiter.need != Need::New && self.idle.iter().any(|idle| idle.key == waiter.key)
+            });
+            let waiter = self.waiters.remove(user.or(opener)?)?;
+            if !is_gone(&waiter.session) {
+                return self.take(waiter.key, waiter.need).map(|grant| (waiter, grant));
+            }
+        }
+        None
+    }
+
+    pub fn forget_waiters(&mut self, is_gone: impl Fn(&W) -> bool) {
+        self.waiters.retain(|waiter| !is_gone(&waiter.session));
+    }
+
+    /// Removes the oldest of the idle connections that match.
+    pub fn evict(&mut self, matches: impl FnMut(&mut Idle<C>) -> bool) -> Option<C> {
+        let index = self.idle.iter_mut().position(matches)?;
+        let idle = self.idle.remove(index)?;
+        self.vacate(idle.key);
+        Some(idle.connection)
+    }
+
+    fn vacate(&mut self, key: Key) {
+        if let Some(count @ 2..) = self.places.remove(&key) {
+            self.places.insert(key, count - 1);
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! A session borrows a pooled connection, and gives it back. `docs/internals/pooling.md` has the argument.
+
+use super::requests::Mode;
+use super::{Connection, Event, Gate, Session};
+use crate::Side;
+use crate::frame::{Frame, message, two_strings};
+use crate::mutant::{self, Mutant};
+use crate::notice::Notice;
+use crate::statements::Prepared;
+
+/// What a pooled connection keeps between two sessions.
+#[derive(Default)]
+pub struct Remains {
+    /// The `ReadyForQuery` messages that sessions have received on it.
+    answers: u64,
+    statements: Vec<Prepared>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Stage {
+    #[default]
+    Done,
+    /// It goes ahead of the next exchange.
+    Due,
+    Sent,
+    /// The backend has ended before it read anything of the client.
+    Failed,
+}
+
+#[derive(Default)]
+pub(super) struct Handover {
+    pub stage: Stage,
+    /// The gate keeps `currval()` while this stays the same. It changes with the connection, so no old value returns.
+    client: u64,
+    last_connection: u64,
+    /// The assignment of `application_name`. `None` if the session is not pooled.
+    application: Option<String>,
+    pub last_value: String,
+    /// The connection has state that the next handover could not undo or bring back.
+    pub is_held: bool,
+}
+
+impl Session {
+    /// `client` is a random number, and `application` the name that no server has from a startup packet.
+    pub fn use_pools(&mut self, client: u64, application: &[u8]) {
+        let encoded: String =
+            application
+                .iter()
+                .map(|&byte| {
+                    if byte.is_ascii_alphanumeric() {
+                        char::from(byte).into()
+                    } else {
+                        format!("%{byte:02X}")
+                    }
+                })
+                .collect();
+        self.handover.client = client;
+        self.handover.application =
+            Some(if encoded.is_empty() { encoded } else { format!("name={encoded}") });
+    }
+
+    pub(super) fn is_pooled(&self) -> bool {
+        self.handover.application.is_some()
+    }
+
+    /// [`Session::attach`] for a connection that other sessions may have used.
+    pub fn borrow(&mut self, side: Side, id: u64, remains: Remains) {
+        self.attach(side, id, Gate::ChecksDescriptions);
+        self.connections[side as usize].answers =
+            if mutant::on(Mutant::CountStartsAgain) { 0 } else { remains.answers };
+        self.statements.inherit(side, remains.statements);
+        if side == Side::Primary && std::mem::replace(&mut self.handover.last_connection, id) != id {
+            self.handover.client = self.handover.client.wrapping_add(1);
+        }
+        self.handover.stage = Stage::Due;
+    }
+
+    /// The message that makes a pooled connection this session's.
+    pub fn handover(&self) -> Vec<u8> {
+        let Handover { client, last_value, application, .. } = &self.handover;
+        let client: [u8; 16] = std::array::from_fn(|digit| b'a' + (client >> (4 * digit) & 15) as u8);
+        let [last_value, application, settings] =
+            [last_value, application.as_deref().unwrap_or_default(), &self.reports.settings]
+                .map(str::as_bytes);
+        message(
+            b'P',
+            &[
+                b"\0--regent.handover ",
+                &client,
+                b" ",
+                last_value,
+                b" ",
+                application,
+                b" ",
+                settings,
+                b"\0\0\0",
+            ],
+        )
+    }
+
+    /// Whether the session needs its pooled connection between transactions.
+    pub fn holds_connection(&self) -> bool {
+        self.is_pooled()
+            && (self.pins().is_some() && !mutant::on(Mutant::PinnedConnectionReturned)
+                || self.handover.is_held
+                || !self.statements.has_all_texts())
+    }
+
+    /// Whether it may give its connection back once its pipeline has drained.
+    pub fn could_yield(&self) -> bool {
+        !self.transaction.is_in_block() && !self.holds_connection()
+    }
+
+    /// Whether nothing in flight has run.
+    pub fn has_failed_handover(&self) -> bool {
+        self.handover.stage == Stage::Failed
+    }
+
+    /// Leaves the current connection, if another session can have it.
+    pub fn give_back(&mut self) -> Option<Remains> {
+        let is_quiet = self.is_idle()
+            && self.input.mode != Mode::Admitted
+            && self.input.rest + self.server_rest + self.to_server.len() + self.from_server.len() == 0;
+        if !is_quiet || self.holds_connection() {
+            return None;
+        }
+        let side = self.side.take()?;
+        let Connection { answers, .. } = std::mem::take(&mut self.connections[side as usize]);
+        self.handover.stage = Stage::Done;
+        Some(Remains { answers, statements: self.statements.bequeath(side) })
+    }
+
+    /// Before an exchange. Returns whether the handover's unnamed statement has to be closed.
+    pub(super) fn send_handover(&mut self) -> bool {
+        if self.handover.stage != Stage::Due {
+            return false;
+        }
+        self.handover.stage = Stage::Sent;
+        self.to_server.push(&self.handover());
+        !self.from_client.starts_with(b"Q")
+    }
+
+    /// A message up to the handover's `ParseComplete`. Its reports only repeat what the session knows.
+    pub(super) fn take_handover(&mut self, frame: Frame<'_>) -> Option<Event> {
+        match frame.tag {
+            b'1' => self.handover.stage = Stage::Done,
+            // The gate reports a position only once.
+            b'S' if matches!(two_strings(frame.body()).0, b"regent.seen" | b"regent.learned") => {
+                self.take_parameter(frame.body());
+            }
+            b'E' => {
+                self.handover.stage = Stage::Failed;
+                let error = Notice::decode(frame.body());
+                // A timeout, a termination, a recovery conflict or a lack of memory.
+                if ["25P", "40", "53", "55P", "57"].iter().any(|class| error.code.starts_with(class)) {
+                    return Some(Event::Unstarted);
+                }
+                let message = "terminating connection because a pooled connection has refused its settings";
+                let hint = "Reconnect, and set up the session again.";
+                self.end(&Notice::error("57P01", message, hint).with_detail(error.message).fatal());
+                return Some(Event::Ended);
+            }
+            _ => {}
+        }
+        None
+    }
+
+    /// Whether the next exchange only prepares a plain `BEGIN`. pgbench does that synchronously, while its other
+    /// sessions hold every connection.
+    pub(super) fn prepares_begin(&self) -> bool {
+        let Ok(Some(frame @ Frame { tag: b'P', .. })) = Frame::of_client(&self.from_client) else {
+            return false;
+        };
+        let (name, text) = two_strings(frame.body());
+        self.is_pooled()
+            && self.side.is_none()
+            && text.strip_suffix(b";").unwrap_or(text).eq_ignore_ascii_case(b"begin")
+            && frame.body().len() == name.len() + text.len() + 4
+            && self.from_client[frame.bytes.len()..] == *b"S\0\0\0\x04"
+            && self.statements.count() == 0
+    }
+}

@@ -1,0 +1,94 @@
+use crate::frame::{Frame, message, query};
+use crate::pool::{Grant, Need, Pool, Waiter};
+use crate::position::Position;
+use crate::session::{Admission, Event, Next, Remains, Session};
+use crate::statements::Texts;
+use crate::{Side, Tier, Time};
+
+fn session() -> Session {
+    let mut session = Session::new(Tier::Strong, Texts::default(), false);
+    session.use_pools(1, b"");
+    session
+}
+
+/// Returns the tags of the messages to the server.
+fn send(session: &mut Session, remains: Remains, bytes: &[u8]) -> String {
+    let admission = Admission { is_open: true, position: Some(Position::default()) };
+    session.from_client.push(bytes);
+    assert!(matches!(session.forward(admission), Ok(Next::Route(_))));
+    session.borrow(Side::Primary, 7, remains);
+    session.admit();
+    session.forward(admission).unwrap();
+    let mut tags = String::new();
+    while let Some(frame) = Frame::of_client(&session.to_server).unwrap() {
+        tags.push(frame.tag.into());
+        session.to_server.consume(frame.bytes.len());
+    }
+    tags
+}
+
+fn answer(session: &mut Session, messages: &[(u8, &str)]) -> Option<Event> {
+    messages.iter().for_each(|(tag, body)| session.from_server.push(&message(*tag, &[body.as_bytes()])));
+    session.receive(true).unwrap()
+}
+
+#[test]
+pub fn a_doubt_covers_no_commit_of_a_former_client() {
+    let [mut first, mut second] = [session(), session()];
+    assert_eq!(send(&mut first, Remains::default(), &query("INSERT")), "PQ");
+    assert!(first.give_back().is_none());
+    answer(&mut first, &[(b'1', ""), (b'C', "INSERT\0"), (b'Z', "I")]);
+    send(&mut second, first.give_back().unwrap(), &query("INSERT"));
+    assert_eq!(second.doubt().unwrap().unwrap().answers, 1);
+    // Nothing runs behind a handover that has failed.
+    assert_eq!(answer(&mut second, &[(b'E', "C57014\0\0")]), Some(Event::Unstarted));
+    assert_eq!(second.lose(), Ok(None));
+}
+
+#[test]
+pub fn a_connection_with_state_stays() {
+    for (report, status) in [("regent.bound\0temp\0", "I"), ("regent.held\0on\0", "I"), ("a\0b\0", "T")] {
+        let mut session = session();
+        send(&mut session, Remains::default(), &query("any"));
+        answer(&mut session, &[(b'1', ""), (b'S', report), (b'Z', status)]);
+        assert!(session.give_back().is_none(), "{report}");
+    }
+}
+
+#[test]
+pub fn only_an_equal_statement_is_shared() {
+    let prepare = |text: &str, types: &str| {
+        let mut session = session();
+        let parse = message(b'P', &[b"s\0", text.as_bytes(), b"\0\0\0"]);
+        send(&mut session, Remains::default(), &[parse, message(b'S', &[])].concat());
+        answer(&mut session, &[(b'1', ""), (b'3', ""), (b'1', ""), (b't', types), (b'n', ""), (b'Z', "I")]);
+        (session.give_back().unwrap(), session)
+    };
+    for (former, own, types, expected) in [
+        ("DELETE a", "DELETE a", "\0\0", "PCB"),
+        ("DELETE a", "DELETE b", "\0\0", "PCCCPB"),
+        ("DELETE a", "DELETE a", "\0\x01\0\0\0\x17", "PCCCPB"),
+        ("DELETE '\\n'", "DELETE '\\n'", "\0\0", "PCCCPB"),
+    ] {
+        let bind = message(b'B', &[b"\0s\0\0\0\0\0\0\0"]);
+        assert_eq!(send(&mut prepare(own, types).1, prepare(former, "\0\0").0, &bind), expected, "{own}");
+    }
+}
+
+#[test]
+fn the_queue_is_bounded_and_starves_no_class() {
+    let mut pool = Pool::new(1);
+    assert_eq!(pool.take(1, Need::Any), Some(Grant::Open(None)));
+    for (session, key, ms) in [("gone", 1, 0), ("other", 2, 0), ("early", 1, 100), ("late", 1, 101)] {
+        assert_eq!(pool.take(key, Need::Any), None);
+        pool.wait(Waiter { key, need: Need::Any, since: Time::from_millis(ms), session });
+    }
+    for (key, next, grant) in
+        [(1, "early", Grant::Use(1)), (1, "other", Grant::Open(Some(1))), (2, "late", Grant::Open(Some(2)))]
+    {
+        assert!(pool.serve(|_| false).is_none());
+        pool.put(key, Some(key), Time::ZERO);
+        let (waiter, granted) = pool.serve(|session| *session == "gone").unwrap();
+        assert_eq!((waiter.session, granted, pool.open()), (next, grant, 1));
+    }
+}

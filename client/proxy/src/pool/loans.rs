@@ -1,0 +1,139 @@
+//! How a session gets a pooled connection.
+
+use super::{Class, Place, UNKNOWN, owner};
+use crate::control::Instance;
+use crate::group::Group;
+use crate::now;
+use crate::router::Router;
+use crate::upstream::{Account, Link};
+use crate::wire::Failure;
+use regent_proto::transport::warn_rarely;
+use regent_proxy_core::Side;
+use regent_proxy_core::notice::Notice;
+use regent_proxy_core::pool::Need;
+use regent_runtime::lock::Lock;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long sessions make do with the connections that they have, after the server has refused another.
+const RESPITE: Duration = Duration::from_secs(1);
+
+impl Router {
+    /// At the end of a login. The session's password is the newest of its class now.
+    pub fn join(&mut self, class: &Arc<Class>) {
+        self.pool_size = None;
+        self.class = Some(class.clone());
+        self.return_unused();
+        let mut latest = class.account.locked();
+        self.account = Arc::new(latest.with(self.account.startup.clone(), self.account.secret.clone()));
+        *latest = self.account.clone();
+    }
+
+    /// Behind a gate that cannot pool, the connection has no place, and is the session's own.
+    pub async fn borrow(
+        &mut self,
+        class: &Class,
+        instance: Arc<Instance>,
+        side: Side,
+    ) -> Result<Link, Failure> {
+        let pool = instance.pools.of(&class.owner, class.size);
+        let key = class.key(side);
+        let is_in_use = || pool.0.locked().queue.places().contains_key(&key);
+        loop {
+            self.is_queued = true;
+            let is_full = now() < pool.0.locked().is_full_until;
+            let (place, link) = if is_full && is_in_use() {
+                let Ok(taken) = Box::pin(timeout(RESPITE, pool.take(key, Need::Existing))).await else {
+                    continue;
+                };
+                taken
+            } else {
+                pool.take(key, Need::Any).await
+            };
+            self.is_queued = false;
+            if let Some(mut link) = link
+                && self.group.topology().is_current(&instance.name, link.opened)
+                && !link.wire.has_ended()
+            {
+                link.place = Some(place);
+                return Ok(link);
+            }
+            match Box::pin(class.open(&self.group, instance.clone(), &self.account, side, place)).await {
+                Err(Failure::Refused(error)) if is_in_use() => {
+                    warn_rarely(format!(
+                        "instance {} refuses a further pooled connection: {error}",
+                        instance.name
+                    ));
+                    pool.0.locked().is_full_until = now() + RESPITE;
+                }
+                opened => return opened,
+            }
+        }
+    }
+
+    /// Waits for room for a login that the server has to check. `None` without pooling.
+    pub async fn place_for_login(&mut self, instance: &Instance) -> Option<Place> {
+        let pool = instance.pools.of(&owner(&self.account.startup), self.pool_size?);
+        self.is_queued = true;
+        let (place, _) = pool.take(UNKNOWN, Need::New).await;
+        self.is_queued = false;
+        Some(place)
+    }
+
+    /// Returns the pooled connections that the session has not used.
+    pub fn return_unused(&mut self) {
+        for slot in &mut self.links {
+            if let Some(place) = slot.as_mut().and_then(|link| link.place.as_mut())
+                && let Some(remains) = place.remains.take()
+                && let is_clean = !place.is_dirty
+                && let Some(link) = slot.take()
+                && is_clean
+            {
+                link.release(remains);
+            }
+        }
+    }
+
+    pub fn pool_timeout(&self) -> Notice {
+        let startup = &self.account.startup;
+        let [role, database] = [startup.user(), startup.database()].map(String::from_utf8_lossy);
+        let hold = humantime::format_duration(self.hold());
+        Notice::error(
+            "57P03",
+            format!("no pooled connection of role \"{role}\" to database \"{database}\" was free for {hold}"),
+            "Nothing was committed. Try again. Long transactions and pinned sessions keep their connections; end \
+             them, or raise the proxy's pool_size.",
+        )
+    }
+}
+
+impl Class {
+    pub(super) async fn open(
+        &self,
+        group: &Group,
+        instance: Arc<Instance>,
+        own: &Account,
+        side: Side,
+        mut place: Place,
+    ) -> Result<Link, Failure> {
+        // The place may be that of a connection which has turned out to be closed.
+        place.remains = Some(Default::default());
+        let latest = self.account.locked().clone();
+        let account = latest.with(own.startup.clone(), latest.secret.clone());
+        let opened = Link::open(group, instance, &account, side, None, Some(place)).await;
+        latest.expects_scram.store(account.expects_scram.load(Relaxed), Relaxed);
+        let link = opened?;
+        if link.place.is_some()
+            && self.oids.as_ref().is_some_and(|oids| oids != link.welcome.parameter("regent.pool"))
+        {
+            link.close();
+            return Err(Notice::cannot_move(
+                "Its role or database was replaced by another of the same name.",
+            )
+            .into());
+        }
+        Ok(link)
+    }
+}

@@ -1,0 +1,229 @@
+//! The pools of one server, one for each role and database.
+
+mod classes;
+mod loans;
+mod spares;
+
+pub(crate) use classes::{Admitted, Class, Classes, replayed_application};
+pub(crate) use spares::keep;
+
+use crate::now;
+use crate::upstream::Link;
+use regent_proxy_core::Time;
+use regent_proxy_core::pool::{self, Grant, Idle, Key, Need, TURN, Waiter};
+use regent_proxy_core::session::Remains;
+use regent_proxy_core::startup::Startup;
+use regent_runtime::lock::Lock;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// The key of a connection whose login has not finished.
+const UNKNOWN: Key = 0;
+
+/// Role and database.
+type Owner = [Vec<u8>; 2];
+type Parked = Box<(Link, Remains)>;
+type Answer = oneshot::Sender<(Place, Grant<Parked>)>;
+
+#[derive(Default)]
+pub(crate) struct Pools(Mutex<BTreeMap<Owner, Arc<Pool>>>);
+
+pub(crate) struct Pool(Mutex<State>);
+
+struct State {
+    queue: pool::Pool<Parked, Answer>,
+    /// The server has refused a further connection.
+    is_full_until: Time,
+    waits: u64,
+    waited: Duration,
+}
+
+/// Counts against the size of its pool, until it is dropped.
+pub(crate) struct Place {
+    pool: Arc<Pool>,
+    key: Key,
+    since: Time,
+    /// What the last session has left, until the next one takes it. Only with this can the connection return.
+    pub remains: Option<Remains>,
+    /// The connection is in a transaction of the proxy's.
+    pub is_dirty: bool,
+    returned: Option<Parked>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct PoolStatus {
+    pub role: String,
+    pub database: String,
+    pub size: usize,
+    pub active: usize,
+    pub idle: usize,
+    pub waiting: usize,
+    pub longest_wait_ms: u64,
+    pub waits: u64,
+    pub waited_ms: u64,
+}
+
+fn owner(startup: &Startup) -> Owner {
+    [startup.user().to_vec(), startup.database().to_vec()]
+}
+
+impl Pools {
+    fn of(&self, owner: &Owner, size: usize) -> Arc<Pool> {
+        let mut pools = self.0.locked();
+        pools.get(owner).cloned().unwrap_or_else(|| {
+            let state = State {
+                queue: pool::Pool::new(size),
+                is_full_until: Time::ZERO,
+                waits: 0,
+                waited: Duration::ZERO,
+            };
+            pools.entry(owner.clone()).or_insert(Arc::new(Pool(Mutex::new(state)))).clone()
+        })
+    }
+
+    fn all(&self) -> Vec<Arc<Pool>> {
+        self.0.locked().values().cloned().collect()
+    }
+
+    /// Closes one idle connection that matches. Returns whether there was one.
+    fn close_one(&self, mut matches: impl FnMut(&mut Idle<Parked>) -> bool) -> bool {
+        let parked = self.all().iter().find_map(|pool| pool.0.locked().queue.evict(&mut matches));
+        parked.map(|parked| parked.0.close()).is_some()
+    }
+
+    /// For a server that is out of connections. Returns whether one was closed.
+    pub fn make_room(&self) -> bool {
+        self.close_one(|_| true)
+    }
+
+    /// An idle connection refers to its instance, so neither would ever be dropped.
+    pub fn close(&self) {
+        while self.make_room() {}
+        self.0.locked().clear();
+    }
+
+    /// Follows a new size, and removes what is of no more use.
+    fn tidy(&self, size: Option<usize>, mut is_stale: impl FnMut(&mut Idle<Parked>) -> bool) {
+        for pool in self.all() {
+            let mut state = pool.0.locked();
+            let queue = &mut state.queue;
+            queue.size = size.unwrap_or(queue.size);
+            queue.forget_waiters(Answer::is_closed);
+            while let is_over = queue.open() > queue.size
+                && let Some(parked) = queue.evict(|idle| is_over || is_stale(idle))
+            {
+                parked.0.close();
+            }
+            pool.serve(state);
+        }
+        self.0.locked().retain(|_, pool| Arc::strong_count(pool) > 1 || pool.0.locked().queue.open() > 0);
+    }
+
+    pub fn status(&self) -> Vec<PoolStatus> {
+        let pools = self.0.locked();
+        let all = pools.iter().map(|([role, database], pool)| {
+            let State { queue, waits, waited, .. } = &*pool.0.locked();
+            PoolStatus {
+                role: String::from_utf8_lossy(role).into_owned(),
+                database: String::from_utf8_lossy(database).into_owned(),
+                size: queue.size,
+                active: queue.open() - queue.idle(),
+                idle: queue.idle(),
+                waiting: queue.waiters().len(),
+                longest_wait_ms: queue
+                    .waiters()
+                    .front()
+                    .map_or(0, |first| (now() - first.since).as_millis() as u64),
+                waits: *waits,
+                waited_ms: waited.as_millis() as u64,
+            }
+        });
+        all.collect()
+    }
+}
+
+impl Pool {
+    fn place(self: &Arc<Self>, key: Key, since: Time) -> Place {
+        Place {
+            pool: self.clone(),
+            key,
+            since,
+            remains: Some(Remains::default()),
+            is_dirty: false,
+            returned: None,
+        }
+    }
+
+    /// Waits for a place. Without a connection, the caller opens one.
+    async fn take(self: &Arc<Self>, key: Key, need: Need) -> (Place, Option<Link>) {
+        let (mut place, grant) = loop {
+            let answer = {
+                let queue = &mut self.0.locked().queue;
+                if let Some(grant) = queue.take(key, need) {
+                    break (self.place(key, now()), grant);
+                }
+                let (session, answer) = oneshot::channel();
+                queue.wait(Waiter { key, need, since: now(), session });
+                answer
+            };
+            if let Ok(granted) = answer.await {
+                break granted;
+            }
+        };
+        match grant {
+            Grant::Use(parked) => {
+                place.remains = Some(parked.1);
+                return (place, Some(parked.0));
+            }
+            Grant::Open(Some(replaced)) => Box::pin(replaced.0.retire()).await,
+            Grant::Open(None) => {}
+        }
+        (place, None)
+    }
+
+    fn serve<'a>(self: &'a Arc<Self>, mut state: MutexGuard<'a, State>) {
+        while let Some((waiter, grant)) = state.queue.serve(Answer::is_closed) {
+            let now = now();
+            state.waits += 1;
+            state.waited += now - waiter.since;
+            // A place that nobody receives is dropped, which takes the lock.
+            drop(state);
+            drop(waiter.session.send((self.place(waiter.key, now), grant)));
+            state = self.0.locked();
+        }
+    }
+}
+
+impl Place {
+    /// Whether the session has had its turn, and others wait.
+    pub fn is_wanted(&self) -> bool {
+        now() > self.since + TURN && !self.pool.0.locked().queue.waiters().is_empty()
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut state = self.pool.0.locked();
+        if state.queue.open() > state.queue.size
+            && let Some(parked) = self.returned.take()
+        {
+            parked.0.close();
+        }
+        state.queue.put(self.key, self.returned.take(), now());
+        self.pool.serve(state);
+    }
+}
+
+impl Link {
+    /// Returns it to its pool.
+    pub fn release(mut self, remains: Remains) {
+        self.welcome.messages = Vec::new();
+        match self.place.take() {
+            Some(mut place) => drop(place.returned.replace(Box::new((self, remains)))),
+            None => self.close(),
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The upkeep of one server's pools, and the spare connections on the failover candidate.
+
+use super::{Class, Place};
+use crate::control::{Instance, PATIENCE};
+use crate::group::Group;
+use crate::now;
+use regent_proxy_core::Side;
+use regent_proxy_core::pool::Need;
+use regent_proxy_core::session::Remains;
+use regent_runtime::lock::Lock;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+const LONGEST_IDLE: Duration = Duration::from_secs(600);
+/// The most spares that are opened in one interval.
+const STEP: usize = 4;
+/// After the candidate has refused one.
+const RETRY: Duration = Duration::from_secs(10);
+/// The free places beyond a tenth, which is left to readers.
+const ROOM: &str = "SELECT pg_catalog.current_setting('max_connections')::int * 9 / 10 \
+    - pg_catalog.current_setting('superuser_reserved_connections')::int \
+    - coalesce(pg_catalog.current_setting('reserved_connections', true)::int, 0) - pg_catalog.count(*) \
+    FROM pg_catalog.pg_stat_get_activity(NULL) WHERE datid IS NOT NULL";
+
+/// Closes the idle connections when the instance is no longer watched.
+struct Closer<'a>(&'a Instance);
+
+impl Drop for Closer<'_> {
+    fn drop(&mut self) {
+        self.0.pools.close();
+    }
+}
+
+pub(crate) async fn keep(group: &Group, instance: &Arc<Instance>) {
+    let _closer = Closer(instance);
+    let mut resumes = now();
+    loop {
+        sleep(INTERVAL).await;
+        let is_draining = group.shared.is_draining();
+        instance.pools.tidy(group.shared.settings().config.pool_size, |idle| {
+            let link = &mut idle.connection.0;
+            is_draining
+                || now() > idle.since + LONGEST_IDLE
+                || link.wire.has_ended()
+                || !group.topology().is_current(&instance.name, link.opened)
+        });
+        let classes = group.shared.classes.sweep();
+        // A failover needs the candidate for itself.
+        let primary = group.ready_instance().filter(|primary| primary.name != instance.name);
+        let Some(primary) = primary.filter(|_| !classes.is_empty() && !is_draining) else { continue };
+        let room = instance.query(ROOM.to_owned()).await.and_then(|reply| reply.rows.first()?.parse().ok());
+        let room: isize = room.unwrap_or(0);
+        for _ in room..0 {
+            instance.pools.close_one(|idle| Class::is_for_writes(idle.key));
+        }
+        if now() >= resumes && group.topology().successor() == Some(&instance.name) {
+            let wanted = classes.iter().flat_map(|class| {
+                std::iter::from_fn(|| place_for_spare(class, &primary, instance))
+                    .map(move |place| (class, place))
+            });
+            let openings: Vec<_> = wanted
+                .take(STEP.min(room.max(0).unsigned_abs()))
+                .map(|(class, place)| open_spare(group, instance, class, place))
+                .collect();
+            if futures::future::join_all(openings).await.contains(&false) {
+                resumes = now() + RETRY;
+            }
+        }
+    }
+}
+
+/// A class gets as many as it has on the primary, but only places that are free.
+fn place_for_spare(class: &Class, primary: &Instance, candidate: &Instance) -> Option<Place> {
+    let key = class.key(Side::Primary);
+    let model = primary.pools.0.locked().get(&class.owner)?.clone();
+    let wanted = *model.0.locked().queue.places().get(&key)?;
+    let pool = candidate.pools.of(&class.owner, class.size);
+    let queue = &mut pool.0.locked().queue;
+    if queue.open() >= queue.size || queue.places().get(&key) >= Some(&wanted) {
+        return None;
+    }
+    queue.take(key, Need::New).map(|_| pool.place(key, now()))
+}
+
+/// Returns whether it has succeeded.
+async fn open_spare(group: &Group, instance: &Arc<Instance>, class: &Class, place: Place) -> bool {
+    let account = class.account.locked().clone();
+    let opening = class.open(group, instance.clone(), &account, Side::Primary, place);
+    let Ok(Ok(link)) = timeout(PATIENCE, opening).await else { return false };
+    let is_pooled = link.place.is_some();
+    link.release(Remains::default());
+    is_pooled
+}

@@ -1,0 +1,194 @@
+//! Transaction pooling. `differential` has random sessions.
+
+use crate::lab::*;
+use crate::raw::{Raw, cancel, execute, parse, startup, synced};
+use crate::server::eventually;
+use nix::sys::signal::Signal;
+use regent_proxy::Proxy;
+use regent_proxy_core::frame::query;
+
+const PID: &str = "SELECT pg_backend_pid()";
+
+async fn pooled(standbys: &[&str], size: usize) -> Lab {
+    let mut lab = Lab::start(standbys).await;
+    lab.proxy = Proxy::start(config(&format!("pool_size = {size}"), "hold = '20s'")).unwrap();
+    lab.introduce(&lab.proxy).await;
+    lab
+}
+
+async fn until_connections(lab: &Lab, server: usize, count: usize) {
+    lab.until(server, &format!("count(*) = {count} FROM pg_stat_activity WHERE usename = 'raw'")).await;
+}
+
+#[tokio::test]
+async fn nothing_passes_to_the_next_client() {
+    let lab = pooled(&[], 1).await;
+    let mut clients = [lab.raw(STRONG).await, lab.raw(STRONG).await];
+    let backend = clients[0].sql(PID).await;
+    for (client, sql, expected) in [
+        (
+            0,
+            "CREATE SEQUENCE s; SELECT nextval('s'); GRANT ALL ON s TO tenant; SET ROLE tenant",
+            "CREATE =1 SELECT GRANT SET ZI",
+        ),
+        (0, "SELECT currval('s')", "=1 SELECT ZI"),
+        (1, "BEGIN; ROLLBACK; SELECT current_user", "BEGIN ROLLBACK =raw SELECT ZI"),
+        (1, "SELECT lastval()", "55000 ZI"),
+        (1, "SELECT currval('s')", "55000 ZI"),
+        (1, "SELECT nextval('s') + lastval()", "=4 SELECT ZI"),
+        (0, "SELECT current_user || lastval()", "=tenant1 SELECT ZI"),
+        (0, "SELECT currval('s')", "55000 ZI"),
+        (0, "SET statement_timeout = 300; SET default_transaction_read_only = on", "SET SET ZI"),
+        (1, "INSERT INTO t SELECT lastval() FROM pg_sleep(0.4) RETURNING v", "=2 INSERT ZI"),
+        (0, "INSERT INTO t VALUES (1)", "25006 ZI"),
+        (1, "VACUUM missing", "42P01 ZI"),
+        (0, "DISCARD ALL", "DISCARD ZI"),
+        (0, "SELECT lastval()", "55000 ZI"),
+    ] {
+        assert_eq!(clients[client].sql(sql).await, expected, "{sql}");
+    }
+    let [one, other] = &mut clients;
+    lab.admin(0, "CREATE EXTENSION pg_trgm").await;
+    one.sql("SELECT set_limit(0.9)").await;
+    assert_eq!(other.sql("SELECT show_limit()").await, "=0.3 SELECT ZI");
+    assert_eq!(one.sql("SELECT show_limit()").await, "=0.9 SELECT ZI");
+
+    // Equal statements are shared, but not what their literals meant.
+    for (client, zone) in [(&mut *one, "UTC"), (&mut *other, "Asia/Tokyo")] {
+        client.sql(&format!("SET timezone = '{zone}'")).await;
+        assert_eq!(client.sql("SELECT count(*) FROM pg_prepared_statements").await, "=0 SELECT ZI");
+        client.ask(&synced(&[parse("s", "SELECT extract(epoch FROM timestamptz '1970-01-01')::int")])).await;
+    }
+    assert_eq!(one.ask(&synced(&[execute("s")])).await, "2 =0 SELECT ZI");
+    assert_eq!(other.ask(&synced(&[execute("s")])).await, "2 =-32400 SELECT ZI");
+    assert_eq!(other.sql(PID).await, backend);
+
+    // What is pipelined behind a failed handover does not run as the former client.
+    lab.admin(0, "CREATE ROLE gone ROLE raw").await;
+    one.sql("SET ROLE gone").await;
+    other.sql("").await;
+    lab.admin(0, "DROP ROLE gone").await;
+    let inserts =
+        [synced(&[parse("", "INSERT INTO t VALUES (8)"), execute("")]), query("INSERT INTO t VALUES (9)")];
+    assert_eq!(one.ask(&inserts.concat()).await, "57P01 closed");
+    assert!(one.texts.contains("role \"gone\" does not exist"), "{}", one.texts);
+    until_connections(&lab, 0, 0).await;
+    assert_eq!(lab.rows(0).await, "2");
+
+    for sql in [
+        "CREATE TEMP TABLE a ()",
+        "SELECT setseed(0)",
+        "SET seed = 0",
+        "DO 'BEGIN DEALLOCATE ALL; END'",
+        "BEGIN",
+    ] {
+        let backend = other.sql(PID).await;
+        lab.raw(STRONG).await.sql(sql).await;
+        assert_ne!(other.sql(PID).await, backend, "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn sessions_wait_in_order_and_cancel_only_their_own_statements() {
+    let mut lab = pooled(&[], 1).await;
+    let mut pinned = lab.raw(STRONG).await;
+    pinned.sql("SELECT pg_advisory_lock(1)").await;
+    let mut waiters = Vec::new();
+    for count in 1..=3 {
+        let mut waiter = lab.raw(STRONG).await;
+        assert_eq!(waiter.ask(&synced(&[parse("b", "BEGIN;")])).await, "1 ZI");
+        waiter.send(&query("INSERT INTO t SELECT count(*) FROM t RETURNING v")).await;
+        until_status(&lab.proxy, "/instances/0/pools/0/waiting", count).await;
+        waiters.push(waiter);
+    }
+    cancel(lab.port(STRONG), waiters[1].key).await;
+    pinned.sql("SELECT pg_advisory_unlock(1)").await;
+    for (waiter, expected) in waiters.iter_mut().zip(["=0 INSERT ZI", "57014 ZI", "=1 INSERT ZI"]) {
+        assert_eq!(waiter.answer().await, expected);
+    }
+
+    let backend = pinned.sql(PID).await;
+    pinned.send(&query("SELECT pg_sleep(60)")).await;
+    lab.until_waiting(0, "PgSleep", 1).await;
+    cancel(lab.port(STRONG), waiters[2].key).await;
+    lab.proxy.reload(config("pool_size = 1", "hold = '500ms'")).unwrap();
+    assert_eq!(waiters[0].sql("INSERT INTO t VALUES (9)").await, "57P03 ZI");
+    assert!(waiters[0].texts.contains("raise the proxy's pool_size"), "{}", waiters[0].texts);
+    lab.proxy.reload(config("pool_size = 1", "hold = '20s'")).unwrap();
+    let mut apart = Raw::connect_with(lab.networks[0].address, "").await;
+    let own = format!("SELECT pg_cancel_backend({})", u64::from_be_bytes(waiters[0].key) >> 32);
+    assert_eq!(apart.sql(&own).await, "01000 =f SELECT ZI");
+    lab.until_waiting(0, "PgSleep", 1).await;
+    cancel(lab.port(STRONG), pinned.key).await;
+    assert_eq!(pinned.answer().await, "57014 ZI");
+    assert_ne!(pinned.sql(PID).await, backend, "a late request could still reach it");
+    assert_eq!(lab.rows(0).await, "0 1");
+}
+
+#[tokio::test]
+async fn a_warm_pool_admits_only_whom_postgresql_would() {
+    let lab = pooled(&[], 2).await;
+    let old = lab.log_in(STRONG, "").await.unwrap();
+    for (change, expected, undo) in [
+        ("ALTER ROLE app NOLOGIN", "28P01", "ALTER ROLE app LOGIN"),
+        ("ALTER ROLE app PASSWORD 'new'", "28P01", "ALTER ROLE app PASSWORD 'pw'"),
+        ("ALTER ROLE app VALID UNTIL '2001-01-01'", "28P01", "ALTER ROLE app VALID UNTIL 'infinity'"),
+        ("ALTER ROLE app CONNECTION LIMIT 0", "53300", "ALTER ROLE app CONNECTION LIMIT -1"),
+        (
+            "REVOKE CONNECT ON DATABASE postgres FROM PUBLIC",
+            "42501",
+            "GRANT CONNECT ON DATABASE postgres TO PUBLIC",
+        ),
+    ] {
+        lab.admin(0, change).await;
+        assert_eq!(code(lab.log_in(STRONG, "").await), expected, "{change}");
+        assert_eq!(code(old.simple_query("SELECT").await), "ok", "{change}");
+        lab.admin(0, undo).await;
+        assert_eq!(code(lab.log_in(STRONG, "").await), "ok", "{undo}");
+    }
+    lab.admin(0, "ALTER ROLE app SET work_mem = 99").await;
+    for (client, expected) in [(&lab.log_in(STRONG, "").await.unwrap(), "99kB"), (&old, "4MB")] {
+        assert_eq!(client.query_one("SHOW work_mem", &[]).await.unwrap().get::<_, &str>(0), expected);
+    }
+    let rules = lab.servers[0].dir.path().join("data/pg_hba.conf");
+    std::fs::write(&rules, format!("local all app reject\n{}", std::fs::read_to_string(&rules).unwrap()))
+        .unwrap();
+    lab.servers[0].signal(Signal::SIGHUP);
+    eventually("the rule applies", async || code(lab.log_in(STRONG, "").await) == "28000").await;
+
+    lab.admin(0, "ALTER ROLE raw SET regent_proxy.pooling = off").await;
+    let _apart = [lab.raw(STRONG).await, lab.raw(STRONG).await, lab.raw(STRONG).await];
+    until_connections(&lab, 0, 3).await;
+}
+
+#[tokio::test]
+async fn spares_serve_after_a_failover_and_block_nothing() {
+    let mut lab = pooled(&[""], 2).await;
+    lab.admin(0, "CREATE DATABASE one").await;
+    lab.catch_up().await;
+    let mut visitor = Raw::open(lab.port(STRONG)).await;
+    visitor.ask(&startup(&[("database", "one")])).await;
+    until_connections(&lab, 1, 1).await;
+    for sql in ["CREATE DATABASE two TEMPLATE one", "DROP DATABASE one"] {
+        assert_eq!(visitor.sql("SELECT 1").await, "=1 SELECT ZI");
+        lab.admin(0, sql).await;
+    }
+    assert_eq!(visitor.sql("SELECT 1").await, "3D000 closed");
+    until_connections(&lab, 1, 0).await;
+
+    let mut clients = [lab.raw(STRONG).await, lab.raw(STRONG).await, lab.raw(STRONG).await];
+    clients[2].sql("SET ROLE tenant").await;
+    clients[0].sql("BEGIN").await;
+    clients[1].sql("BEGIN").await;
+    until_connections(&lab, 1, 2).await;
+    let spares = "SELECT array_agg(pid ORDER BY pid) FROM pg_stat_activity WHERE usename = 'raw' AND backend_xmin IS NULL";
+    lab.until(1, &format!("cardinality(({spares})) = 2")).await;
+    let before = lab.admin(1, spares).await;
+    clients[2].send(&query("INSERT INTO t VALUES (1) RETURNING current_user")).await;
+    lab.kill(0);
+    lab.promote().await;
+    assert_eq!(clients[2].answer().await, "=tenant INSERT ZI");
+    assert_eq!(clients[0].sql("COMMIT").await, "40001 ZI");
+    assert_eq!(clients[1].sql("ROLLBACK; SELECT current_user").await, "ROLLBACK =raw SELECT ZI");
+    assert_eq!(lab.admin(1, spares).await, before);
+}
