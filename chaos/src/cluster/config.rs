@@ -176,7 +176,8 @@ impl Cluster {
         // The network of a run belongs to the harness alone, and most of its clients have no TLS.
         format!(
             "cluster = \"{CLUSTER}\"\nname = \"{name}\"\nregion = \"{region}\"\nnetworks = [\"{networks}\"]\n\
-             insecure = true\n{top}{nodes}\n{table}{more}{routes}",
+             insecure = true\n{pools}{top}{nodes}\n{table}{more}{routes}",
+            pools = self.pool_size.map(|size| format!("pool_size = {size}\n")).unwrap_or_default(),
             top = keys.top,
             more = keys.group,
             region = here.region,

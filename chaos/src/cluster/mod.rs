@@ -93,6 +93,8 @@ pub struct Cluster {
     tls_of_clients: Option<TlsMode>,
     /// The library that counts the flushes of nodes, if they are counted.
     flush_count: Option<PathBuf>,
+    /// Of the proxies and PgBouncers that are added from now on.
+    pub pool_size: Option<u32>,
     /// The distances that were asked for.
     pub round_trips: RoundTrips,
     /// How long a promise lasts, if not the default.
@@ -284,6 +286,7 @@ impl Cluster {
             max_connections: options.max_connections,
             ports: Mutex::new(taken),
             services: Vec::new(),
+            pool_size: None,
             wrong_build: options.wrong_build,
             certificates,
             tls_of_clients: tls,

@@ -18,6 +18,12 @@ pub struct PgBouncer {
     pub address: SocketAddr,
 }
 
+/// It does from version 1.21 on.
+pub fn keeps_prepared_statements() -> bool {
+    let Ok(output) = std::process::Command::new("pgbouncer").arg("--version").output() else { return false };
+    String::from_utf8_lossy(&output.stdout).split('.').nth(1).and_then(|minor| minor.parse().ok()) >= Some(21)
+}
+
 impl Cluster {
     /// Starts a PgBouncer in front of `server`, and waits until it listens.
     pub async fn add_pgbouncer(
@@ -34,10 +40,12 @@ impl Cluster {
         let query = format!("SELECT rolpassword FROM pg_authid WHERE rolname = '{user}'");
         let verifier = self.on_primary(&self.first_group(), &query).await?;
         fs::write(dir.join(format!("{name}.users")), format!("\"{user}\" \"{verifier}\"\n"))?;
+        let size = self.pool_size.unwrap_or(1000);
+        let statements = if keeps_prepared_statements() { "max_prepared_statements = 200\n" } else { "" };
         let config = format!(
             "[databases]\n{database} = host={} port={}\n\n[pgbouncer]\nlisten_addr = {}\nlisten_port = {}\n\
              unix_socket_dir =\nauth_type = scram-sha-256\nauth_file = {name}.users\npool_mode = {pool_mode}\n\
-             max_client_conn = 1000\ndefault_pool_size = 1000\nserver_login_retry = 0.2\nserver_connect_timeout = 2\n",
+             max_client_conn = 3000\ndefault_pool_size = {size}\n{statements}server_login_retry = 0.2\nserver_connect_timeout = 2\n",
             server.ip(),
             server.port(),
             address.ip(),

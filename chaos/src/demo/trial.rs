@@ -72,6 +72,7 @@ impl Trials {
     /// From now on, clients connect to the proxy of their region.
     pub async fn start_proxies(&mut self) -> anyhow::Result<()> {
         let progress = Progress::begin("regent-proxy in each region");
+        self.cluster.pool_size = Some(20);
         for region in 0..self.cluster.regions() {
             self.proxies.push(self.cluster.add_proxy(region).await?);
         }

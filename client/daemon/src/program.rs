@@ -54,6 +54,16 @@ pub trait Daemon: Sized {
         problems
     }
 
+    /// Until a process that this one replaces has given up its ports.
+    fn until_serving(&self) -> impl Future<Output = ()> + Send + 'static {
+        std::future::ready(())
+    }
+
+    /// Until another process has taken over. Cancel safe.
+    fn until_replaced(&self) -> impl Future<Output = ()> {
+        std::future::pending()
+    }
+
     /// Finishes its work before the process ends. A second signal cuts this short.
     fn drain(&self) -> impl Future<Output = ()> {
         std::future::ready(())
@@ -108,11 +118,18 @@ async fn serve<D: Daemon>(source: &D::Source, config: D::Config, nodes: Nodes) -
     let tls = nodes.tls.clone();
     let mut daemon = D::start(config, nodes)?;
     let address = common.http_listen.addresses(&[daemon.http_host()], D::HTTP_PORT).pop();
-    let _http =
-        address.map(|address| spawn("HTTP", serve_http(daemon.site(), common.clone(), tls.clone(), address)));
+    let http = address.map(|address| {
+        let turn = daemon.until_serving();
+        let serving = serve_http(daemon.site(), common.clone(), tls.clone(), address);
+        spawn("HTTP", async {
+            turn.await;
+            serving.await;
+        })
+    });
     loop {
         tokio::select! {
             () = stop.recv() => break,
+            () = daemon.until_replaced() => break drop(http),
             () = hangup.recv() => match reload(&mut daemon, source, &common, tls.clone()) {
                 Ok(()) => tracing::info!("the configuration was reloaded"),
                 Err(problems) => tracing::error!("the configuration was not reloaded: {problems}"),

@@ -83,7 +83,10 @@ pub(crate) async fn handle(shared: &Shared, key: CancelKey, is_forwarded: bool) 
         if let Some((instance, key)) = backend {
             send(instance.connect(&settings).await?, key, false).await?;
         }
-    } else if !is_forwarded {
+        return Ok(());
+    }
+    shared.tenure.forward(key).await;
+    if !is_forwarded {
         // A load balancer may have led the request to another proxy than the session's.
         let mut requests = Vec::new();
         for peer in &settings.config.peers {

@@ -45,7 +45,7 @@ impl ProxySite {
     }
 
     /// A failover leaves it healthy: a load balancer would otherwise end the sessions that are about to move.
-    fn is_healthy(&self) -> bool {
+    pub fn is_healthy(&self) -> bool {
         let targets = self.unions.iter().filter_map(|union| union.target(Port::Local));
         !self.shared.is_draining()
             && self.groups.iter().cloned().chain(targets).any(|group| {
@@ -162,30 +162,43 @@ impl ProxySite {
                 }));
             }
         }
-        let labels = ["group", "server", "role", "database"];
-        let mut gauges = |name, help, value: fn(&PoolStatus) -> f64| {
-            scrape.gauges(
-                name,
-                help,
-                labels,
-                pools.iter().map(|(key, pool)| (key.clone(), value(pool))).collect::<Vec<_>>(),
-            );
-        };
-        gauges("regent_proxy_pool_size", "The most connections of a pool.", |pool| pool.size as f64);
-        let help = "Pooled connections that a session has, or that are being opened.";
-        gauges("regent_proxy_pool_active_connections", help, |pool| pool.active as f64);
-        let help = "Free pooled connections. Those on the failover candidate include the spares.";
-        gauges("regent_proxy_pool_idle_connections", help, |pool| pool.idle as f64);
-        let help = "Sessions that wait for a pooled connection.";
-        gauges("regent_proxy_pool_waiting_sessions", help, |pool| pool.waiting as f64);
-        let help = "How long the first session in a pool's queue has waited.";
-        gauges("regent_proxy_pool_longest_wait_seconds", help, |pool| pool.longest_wait_ms as f64 / 1e3);
-        let waits: Vec<_> = pools.into_iter().map(|(key, pool)| (key, pool.waits)).collect();
+        let series =
+            |value: fn(&PoolStatus) -> f64| pools.iter().map(move |(key, pool)| (key.clone(), value(pool)));
+        scrape.gauges(
+            "regent_proxy_pool_size",
+            "The most connections of a pool.",
+            ["group", "server", "role", "database"],
+            series(|pool| pool.size as f64),
+        );
+        scrape.gauges(
+            "regent_proxy_pool_active_connections",
+            "Pooled connections that a session has, or that are being opened.",
+            ["group", "server", "role", "database"],
+            series(|pool| pool.active as f64),
+        );
+        scrape.gauges(
+            "regent_proxy_pool_idle_connections",
+            "Free pooled connections. Those on the failover candidate include the spares.",
+            ["group", "server", "role", "database"],
+            series(|pool| pool.idle as f64),
+        );
+        scrape.gauges(
+            "regent_proxy_pool_waiting_sessions",
+            "Sessions that wait for a pooled connection.",
+            ["group", "server", "role", "database"],
+            series(|pool| pool.waiting as f64),
+        );
+        scrape.gauges(
+            "regent_proxy_pool_longest_wait_seconds",
+            "How long the first session in a pool's queue has waited.",
+            ["group", "server", "role", "database"],
+            series(|pool| pool.longest_wait_ms as f64 / 1e3),
+        );
         scrape.counters(
             "regent_proxy_pool_waits_total",
             "Transactions that have found their pool busy.",
-            labels,
-            waits,
+            ["group", "server", "role", "database"],
+            pools.into_iter().map(|(key, pool)| (key, pool.waits)),
         );
     }
 

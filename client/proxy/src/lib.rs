@@ -24,6 +24,7 @@ mod router;
 mod samples;
 mod standing;
 mod statistics;
+mod takeover;
 mod tls;
 mod union;
 mod upstream;
@@ -53,9 +54,11 @@ use regent_runtime::high_water::HighWater;
 use regent_runtime::lock::Lock;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
+use takeover::{Predecessor, Tenure};
 use tls::{Acceptor, Connector};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -72,6 +75,8 @@ const LIMITS: Limits = Limits { waiting_sessions: 10_000, waiting_bytes: 64 << 2
 /// The most connections that have not logged in yet. Further ones wait in the listen queue.
 const MOST_LOGINS: usize = 4096;
 const DRAIN_TIME: Duration = Duration::from_secs(30);
+/// How long a process that has handed its ports over serves as usual, so that short connections end by themselves.
+const GRACE: Duration = Duration::from_secs(2);
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How much may wait for a server. Further sessions get an error at once.
@@ -158,7 +163,9 @@ struct Shared {
     waiting_bytes: Semaphore,
     places: Places,
     throttle: Mutex<Throttle>,
+    logins: TaskTracker,
     sessions: TaskTracker,
+    tenure: Tenure,
     most_connections: usize,
     is_draining: AtomicBool,
     end: CancellationToken,
@@ -190,7 +197,9 @@ impl Shared {
             waiting_bytes: Semaphore::new(limits.waiting_bytes),
             places: Places::new(logins),
             throttle: Mutex::default(),
+            logins: TaskTracker::new(),
             sessions: TaskTracker::new(),
+            tenure: Tenure::default(),
             most_connections: descriptors.saturating_sub(reserved),
             is_draining: AtomicBool::new(false),
             end: CancellationToken::new(),
@@ -282,19 +291,31 @@ impl Proxy {
 
     pub fn with_limits(config: Config, limits: Limits) -> Result<Proxy, Problems> {
         let nodes = Nodes::load(&config.clone().into())?;
-        Proxy::open(config, nodes, limits)
+        let (proxy, _) = Proxy::open(config, nodes, limits, &mut None)?;
+        proxy.site.shared.tenure.begun.cancel();
+        Ok(proxy)
     }
 
-    fn open(config: Config, nodes: Nodes, limits: Limits) -> Result<Proxy, Problems> {
+    /// Also returns copies of the listening sockets.
+    fn open(
+        config: Config,
+        nodes: Nodes,
+        limits: Limits,
+        predecessor: &mut Option<Predecessor>,
+    ) -> Result<(Proxy, Vec<OwnedFd>), Problems> {
         let settings = Settings::load(config.clone(), &nodes)?;
         let mut ports = Vec::new();
+        let mut copies = Vec::new();
         for (key, address) in config.ports() {
-            ports.push(listen(address).map_err(|error| {
+            let inherited = predecessor.as_mut().and_then(|predecessor| predecessor.take_port(address));
+            let (listener, address, copy) = listen(address, inherited).map_err(|error| {
                 let what = format!(
                     "cannot listen on {address}: {error}. Stop what uses it, or choose another address"
                 );
                 config.places.problem(&key, what)
-            })?);
+            })?;
+            ports.push((listener, address));
+            copies.push(copy);
         }
         let generations = generation::open(&settings.config)?;
         let shared = Arc::new(Shared::new(settings, nodes.tls, limits, generations));
@@ -332,7 +353,7 @@ impl Proxy {
         let site = Arc::new(ProxySite { shared: shared.clone(), groups, unions });
         shared.spawn("latency samples", samples::send(shared.clone()));
         shared.spawn("certificates", shared.clone().follow_certificates());
-        Ok(Proxy { site, addresses, revocations: discovery::revocations(&shared) })
+        Ok((Proxy { site, addresses, revocations: discovery::revocations(&shared) }, copies))
     }
 
     /// Learns the instances from the nodes from now on.
@@ -395,6 +416,11 @@ impl Proxy {
     /// for peers, who would otherwise miss the last commits.
     pub async fn drain(&self) {
         let shared = &self.site.shared;
+        if shared.tenure.ended.is_cancelled() {
+            shared.logins.close();
+            let _ = tokio::time::timeout(DRAIN_TIME, shared.logins.wait()).await;
+            tokio::time::sleep(GRACE).await;
+        }
         tracing::info!("shutting down; sessions left: {}", shared.sessions.len());
         shared.is_draining.store(true, Ordering::Relaxed);
         self.site.all_groups().iter().for_each(|group| group.changes.send_replace(()));
@@ -411,12 +437,22 @@ impl Drop for Proxy {
     }
 }
 
-fn listen(address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    let address = socket.local_addr()?;
-    Ok((socket.listen(MOST_LOGINS as u32)?, address))
+fn listen(
+    address: SocketAddr,
+    inherited: Option<std::net::TcpListener>,
+) -> io::Result<(TcpListener, SocketAddr, OwnedFd)> {
+    let listener = match inherited {
+        Some(listener) => TcpListener::from_std(listener)?,
+        None => {
+            let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+            socket.set_reuseaddr(true)?;
+            socket.bind(address)?;
+            socket.listen(MOST_LOGINS as u32)?
+        }
+    };
+    let address = listener.local_addr()?;
+    let copy = listener.as_fd().try_clone_to_owned()?;
+    Ok((listener, address, copy))
 }
 
 /// What a port leads to.
@@ -428,9 +464,15 @@ enum Entrance {
 async fn accept(listener: TcpListener, entrance: Entrance, groups: Arc<[Arc<Group>]>) {
     // Dropping the set ends the connections. A panic in one of them ends only that one.
     let mut connections = tokio::task::JoinSet::new();
+    let shared = match &entrance {
+        Entrance::Group(group, _) => group.shared.clone(),
+        Entrance::Union(seat) => seat.entrance().shared.clone(),
+    };
+    shared.tenure.begun.cancelled().await;
     loop {
         let (stream, client) = tokio::select! {
             Some(_) = connections.join_next() => continue,
+            () = shared.tenure.ended.cancelled() => break,
             accepted = listener.accept() => match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
@@ -444,14 +486,13 @@ async fn accept(listener: TcpListener, entrance: Entrance, groups: Arc<[Arc<Grou
             Entrance::Group(group, tier) => (group.clone(), *tier, None),
             Entrance::Union(seat) => (seat.entrance(), Tier::Strong, Some(seat.clone())),
         };
-        let shared = &group.shared;
-        samples::measure(shared, &stream, client.ip().to_canonical());
+        samples::measure(&shared, &stream, client.ip().to_canonical());
         let address = client.ip().to_canonical();
         let is_in_networks = shared.settings().config.admits(address);
         let Some(permit) = shared.places.take(is_in_networks).await else { continue };
         let login = Login { group: group.clone(), seat, port, address, settings: shared.settings() };
         let span = tracing::error_span!("session", %client, user = Empty, database = Empty, application_name = Empty);
-        let login = Box::pin(login.run(stream).instrument(span));
+        let login = Box::pin(shared.logins.track_future(login.run(stream).instrument(span)));
         let sessions = shared.sessions.clone();
         let groups = groups.clone();
         let connection = async move {
@@ -465,4 +506,5 @@ async fn accept(listener: TcpListener, entrance: Entrance, groups: Arc<[Arc<Grou
         };
         connections.spawn(connection);
     }
+    while connections.join_next().await.is_some() {}
 }

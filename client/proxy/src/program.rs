@@ -1,6 +1,7 @@
 //! The command line of the proxy, and its life as a daemon.
 
 use crate::http::ProxySite;
+use crate::takeover::{self, Predecessor};
 use crate::{Config, EXAMPLES, LIMITS, Proxy, check, setup_sql};
 use clap::Parser;
 use regent_config::{Document, Problems, variables};
@@ -16,7 +17,7 @@ use std::sync::Arc;
 /// Gives applications one PostgreSQL address that survives failovers.
 ///
 /// REGENT_PASSWORD is the password of the PostgreSQL role regent_proxy. SIGHUP reloads the configuration. SIGTERM lets
-/// open transactions finish, for up to 30 s.
+/// open transactions finish, for up to 30 s. SIGUSR2 restarts it without closing its ports.
 #[derive(Parser)]
 #[command(name = Program::PROGRAM, version = version::FULL, arg_required_else_help = true)]
 struct Flags {
@@ -143,7 +144,11 @@ impl Daemon for Program {
     }
 
     fn start(config: Config, nodes: Nodes) -> Result<Program, Problems> {
-        let proxy = Proxy::open(config, nodes, LIMITS)?;
+        let places = config.places.clone();
+        let problem = |error| places.problem("", format!("cannot take over or hand over the ports: {error}"));
+        let mut predecessor = Predecessor::find().map_err(problem)?;
+        let (proxy, ports) = Proxy::open(config, nodes, LIMITS, &mut predecessor)?;
+        takeover::start(proxy.site.clone(), predecessor, ports).map_err(problem)?;
         proxy.follow_nodes();
         Ok(Program(proxy))
     }
@@ -183,6 +188,19 @@ impl Daemon for Program {
             problem.key = flags.iter().fold(problem.key.clone(), |key, (from, to)| key.replace(from, to));
         }
         problems
+    }
+
+    fn until_serving(&self) -> impl Future<Output = ()> + Send + 'static {
+        let begun = self.0.site.shared.tenure.begun.clone();
+        async move {
+            begun.cancelled().await;
+            // A former process is closing its HTTP port.
+            tokio::time::sleep(crate::group::TICK).await;
+        }
+    }
+
+    async fn until_replaced(&self) {
+        self.0.site.shared.tenure.ended.cancelled().await;
     }
 
     async fn drain(&self) {

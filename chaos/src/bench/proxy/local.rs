@@ -45,6 +45,10 @@ pub struct Local {
 
 impl Local {
     pub async fn start(primary: Primary) -> anyhow::Result<Local> {
+        Local::with_pools(primary, None).await
+    }
+
+    pub async fn with_pools(primary: Primary, size: Option<u32>) -> anyhow::Result<Local> {
         let ttl = (primary == Primary::Alone).then_some(Duration::from_secs(3));
         // PgBouncer keeps its 200 server connections while the other routes are measured.
         let options = Options { ttl, max_connections: Some(650), ..Options::over_relays(RoundTrips::NONE) };
@@ -59,8 +63,10 @@ impl Local {
                 cluster.kill_postgres(standby)?;
             }
         }
+        cluster.pool_size = size;
+        let mode = if size.is_some() { "transaction" } else { "session" };
         let proxy = cluster.add_proxy(HOME).await?;
-        let pgbouncer = cluster.add_pgbouncer(HOME, server, "session", &account).await?;
+        let pgbouncer = cluster.add_pgbouncer(HOME, server, mode, &account).await?;
         let fronts = [
             (Route::Haproxy, haproxy.writes, haproxy.pid),
             (Route::Proxy, proxy.strong, cluster.service_pid(proxy.service)?),

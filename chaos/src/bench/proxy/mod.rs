@@ -4,6 +4,7 @@
 mod failover;
 mod local;
 mod memory;
+mod pooling;
 mod reads;
 mod switchover;
 mod throughput;
@@ -35,6 +36,8 @@ enum Section {
     Throughput,
     /// Memory for idle sessions
     Memory,
+    /// Transaction pooling: 1,000 clients on 20 connections, short connections, and memory
+    Pooling,
     /// Latency and freshness of causal and eventual reads, always 80 ms from the primary
     Reads,
 }
@@ -119,6 +122,7 @@ struct Figures {
     switchover: Vec<switchover::Figures>,
     throughput: Vec<throughput::Figures>,
     memory: Vec<memory::Figures>,
+    pooling: Vec<pooling::Figure>,
     reads: Vec<reads::Figure>,
 }
 
@@ -145,6 +149,10 @@ pub async fn run(
     if args.includes(Section::Memory) {
         figures.memory = Box::pin(memory::measure(args.sessions)).await?;
         report::print(&figures.memory);
+    }
+    if args.includes(Section::Pooling) {
+        figures.pooling = Box::pin(pooling::measure(args)).await?;
+        report::print(&figures.pooling);
     }
     if args.includes(Section::Reads) {
         figures.reads = Box::pin(reads::measure(args)).await?;

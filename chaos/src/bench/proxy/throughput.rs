@@ -140,6 +140,6 @@ fn rates(rows: &[Figures], route: Route) -> Vec<f64> {
     rows.iter().filter(|row| row.route == route).flat_map(|row| row.tps.clone()).collect()
 }
 
-fn median_ratio(rates: &[f64], baseline: &[f64]) -> f64 {
+pub fn median_ratio(rates: &[f64], baseline: &[f64]) -> f64 {
     Spread::of(rates.iter().zip(baseline).map(|(rate, base)| rate / base)).median
 }

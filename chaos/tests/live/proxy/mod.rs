@@ -18,6 +18,7 @@ const NEAR: usize = HOME + 1;
 const SYNC: Mode = Mode::Sync { count: 1 };
 
 /// Plays a scenario with a proxy in `region` and an empty table `proxied`, which has no key.
+/// `REGENT_TEST_POOL_SIZE` switches pooling on.
 fn with_proxy(
     region: usize,
     mode: Mode,
@@ -25,6 +26,8 @@ fn with_proxy(
 ) {
     play(async |stage| {
         stage.stop_readers();
+        stage.cluster.pool_size =
+            std::env::var("REGENT_TEST_POOL_SIZE").ok().and_then(|size| size.parse().ok());
         let proxy = stage.cluster.add_proxy(region).await?;
         connect(stage, proxy).await?.run("CREATE TABLE proxied(client text, number int)").await?;
         setup::set_mode(&stage.cluster, mode).await?;

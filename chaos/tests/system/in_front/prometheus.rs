@@ -128,8 +128,10 @@ async fn lag_is_the_time_since_the_write(cluster: &Cluster, prometheus: &Prometh
 #[ignore = "needs Prometheus: deploy/test --long monitoring"]
 async fn every_query_has_a_result_and_faults_raise_their_alerts() -> anyhow::Result<()> {
     let _alone = crate::alone();
-    let (mut cluster, _) = cluster().await?;
+    let (mut cluster, account) = cluster().await?;
+    cluster.pool_size = Some(2);
     let proxy = cluster.add_proxy(2).await?;
+    let _pooled = regent_chaos::workload::PlainSession::open(proxy.strong, &account).await?;
     let prometheus = Prometheus::start(&cluster, 1, proxy.http)?;
     prometheus.until_result("sum(up) == 7 and count(regent:problems) > 0").await?;
     lag_is_the_time_since_the_write(&cluster, &prometheus).await?;

@@ -24,6 +24,8 @@ pub(crate) struct Freshness {
     /// Positions up to this time are unknown, because a proxy that had them has ended. Any later answer of the primary
     /// covers them.
     unknown_until: Option<Time>,
+    /// Another process serves clients of the same ports.
+    is_overlapping: bool,
     /// Positions of the primary in order, each with the last time at which it was still the newest.
     samples: VecDeque<(Position, Time)>,
 }
@@ -31,7 +33,12 @@ pub(crate) struct Freshness {
 impl Default for Freshness {
     fn default() -> Freshness {
         let unknown_until = (!mutant::on(Mutant::StartRequiresNothing)).then_some(Time::ZERO);
-        Freshness { required: Position::default(), unknown_until, samples: VecDeque::new() }
+        Freshness {
+            required: Position::default(),
+            unknown_until,
+            is_overlapping: false,
+            samples: VecDeque::new(),
+        }
     }
 }
 
@@ -81,9 +88,16 @@ impl Topology {
         self.freshness.unknown_until = Some(now);
     }
 
+    /// Another process begins or ends serving clients of the same ports, in a restart.
+    pub fn overlap(&mut self, is_overlapping: bool, now: Time) {
+        self.freshness.is_overlapping = is_overlapping;
+        self.miss_positions(now);
+    }
+
     /// The position that a causal read needs, given the peers' answers. `None` if any of them is unknown.
     pub fn required(&self, peers: &[Option<Position>]) -> Option<Position> {
-        let own = self.freshness.unknown_until.is_none().then_some(self.freshness.required)?;
+        let own = (self.freshness.unknown_until.is_none() && !self.freshness.is_overlapping)
+            .then_some(self.freshness.required)?;
         if mutant::on(Mutant::PeersIgnored) {
             return Some(own);
         }

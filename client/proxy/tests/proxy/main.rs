@@ -15,8 +15,10 @@ mod program;
 mod protocol;
 mod raw;
 mod reads;
+mod regression;
 mod rules;
 mod samples;
+mod takeover;
 mod union;
 
 use regent_test_support::server;

@@ -60,14 +60,26 @@ impl Program {
         let mut command = Command::new("sh");
         command.args(["-c", "ulimit -n 1024; exec \"$0\" --config proxy.toml", PROGRAM]).current_dir(&dir);
         command.stderr(fs::File::create(dir.path().join("log")).unwrap()).env_remove("REGENT_LOG");
+        command.env_remove("NOTIFY_SOCKET");
         ends_with_its_test(command.as_std_mut(), Signal::SIGKILL);
         let mut program =
             Program { port: 0, child: command.kill_on_drop(true).spawn().unwrap(), dir, _node: node };
-        let prefix = format!("the strong port is {host}:");
-        program.until_logged(&prefix, 1).await;
-        program.port =
-            program.log().lines().find_map(|line| line.split_once(&prefix)?.1.parse().ok()).unwrap();
+        program.port = program.number_after(&format!("the strong port is {host}:")).await as u16;
         program
+    }
+
+    pub async fn number_after(&self, prefix: &str) -> i32 {
+        self.until_logged(prefix, 1).await;
+        self.log().lines().find_map(|line| line.split_once(prefix)?.1.parse().ok()).unwrap()
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        nix::sys::signal::kill(nix::unistd::Pid::from_raw(self.child.id().unwrap() as i32), signal).unwrap();
+    }
+
+    pub fn edit(&self, old: &str, new: &str) {
+        let file = self.dir.path().join("proxy.toml");
+        fs::write(&file, fs::read_to_string(&file).unwrap().replace(old, new)).unwrap();
     }
 
     fn log(&self) -> String {
@@ -82,8 +94,7 @@ impl Program {
     pub async fn add_keys(&self, keys: &str) {
         let file = self.dir.path().join("proxy.toml");
         fs::write(&file, fs::read_to_string(&file).unwrap() + keys).unwrap();
-        let pid = nix::unistd::Pid::from_raw(self.child.id().unwrap() as i32);
-        nix::sys::signal::kill(pid, Signal::SIGHUP).unwrap();
+        self.signal(Signal::SIGHUP);
         self.until_logged("the configuration was reloaded", 1).await;
     }
 
