@@ -24,6 +24,8 @@
 #include "tcop/tcopprot.h"
 #include "utils/acl.h"
 #include "utils/guc_tables.h"
+#include "utils/memutils.h"
+#include "utils/portal.h"
 #include "utils/syscache.h"
 #include "utils/timeout.h"
 
@@ -44,6 +46,9 @@ static bool is_at_rest = false;
 /* It has state that no handover can undo. */
 static bool is_spoiled = false;
 
+/* The names of cursors WITH HOLD.  One that has failed is no pin, but exists until it is closed. */
+static List *cursors = NIL;
+
 /* At the end of the login.  Returns the value of regent.pool, or NULL. */
 const char *
 join_pool(void)
@@ -57,8 +62,21 @@ join_pool(void)
 	if (!is_pooled)
 		return NULL;
 	watch_plans();
+	/* Otherwise one connection would accept any setting with this prefix, and the next refuse it. */
+	load_file("$libdir/plpgsql", false);
 	snprintf(text, sizeof(text), "%u/%u", GetSessionUserId(), MyDatabaseId);
 	return text;
+}
+
+static bool
+has_cursors(void)
+{
+	while (cursors != NIL && GetPortalByName(llast(cursors)) == NULL)
+	{
+		pfree(llast(cursors));
+		cursors = list_delete_last(cursors);
+	}
+	return cursors != NIL;
 }
 
 /* Between transactions.  Returns the value of regent.held, or NULL if it is as last reported. */
@@ -66,7 +84,7 @@ const char *
 come_to_rest(void)
 {
 	static bool was_held = false;
-	bool		is_held = is_spoiled || !allows_pooling || has_privileged_settings();
+	bool		is_held = has_cursors() || is_spoiled || !allows_pooling || has_privileged_settings();
 
 	is_at_rest = true;
 	if (!is_held && !has_pins())
@@ -89,10 +107,17 @@ pool_before_function(Oid function)
 	plans_before_function(function);
 }
 
-/* The proxy follows only the DEALLOCATE of the client itself. */
 void
 pool_before_utility(Node *stmt, bool is_top_level)
 {
+	if (IsA(stmt, DeclareCursorStmt) && (((DeclareCursorStmt *) stmt)->options & CURSOR_OPT_HOLD))
+	{
+		MemoryContext memory = MemoryContextSwitchTo(TopMemoryContext);
+
+		cursors = lappend(cursors, pstrdup(((DeclareCursorStmt *) stmt)->portalname));
+		MemoryContextSwitchTo(memory);
+	}
+	/* The proxy follows only the DEALLOCATE of the client itself. */
 	if (IsA(stmt, DeallocateStmt) && !is_top_level)
 	{
 		const char *name = ((DeallocateStmt *) stmt)->name;

@@ -7,20 +7,19 @@
 #include "postgres.h"
 
 #include "access/xact.h"
-#include "catalog/pg_collation.h"
-#include "catalog/pg_type.h"
 #include "commands/sequence.h"
-#include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
-#include "parser/parse_coerce.h"
+#include "parser/parse_collate.h"
+#include "parser/parse_expr.h"
 #include "storage/proc.h"
+#include "tcop/tcopprot.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/resowner.h"
 
 #include "proxy.h"
 
-#define CURRENT_SETTING 2077
+#define READ "SELECT coalesce((pg_catalog.string_to_array(pg_catalog.current_setting('regent.lastval'), ' '))[1]::bigint, pg_catalog.lastval())"
 
 /* Both are empty if it is undefined. */
 static char carried[MAXINT8LEN + 1];
@@ -53,13 +52,12 @@ changed_lastval(void)
 void
 lastval_before_function(Oid function)
 {
-	has_called_sequence |= function == 1574 || function == 1576 || function == 1765;	/* nextval, setval */
-}
+	bool		is_setval = function == 1576 || function == 1765;
 
-static void
-read_own_value(void)
-{
-	pg_lltoa(DatumGetInt64(OidFunctionCall0(F_LASTVAL)), carried);
+	has_called_sequence |= is_setval || function == 1574;	/* nextval */
+	/* It changes the value only for the same sequence, and which one that was is not known. */
+	if (is_setval)
+		forget_lastval();
 }
 
 /*
@@ -79,7 +77,7 @@ try_own_value(void)
 	PG_TRY();
 	{
 		error_context_stack = NULL;
-		read_own_value();
+		pg_lltoa(DatumGetInt64(OidFunctionCall0(F_LASTVAL)), carried);
 	}
 	PG_CATCH();
 	{
@@ -112,13 +110,12 @@ lastval_at_end(bool is_commit)
 		forget_lastval();
 }
 
+/* Up to version 15, pg_settings calls this too, so it must not fail. */
 static const char *
 show_lastval(void)
 {
-	try_own_value();
-	/* PostgreSQL raises the error. */
-	if (carried[0] == '\0')
-		read_own_value();
+	if (is_pooled && !IsInParallelMode())
+		try_own_value();
 	return carried;
 }
 
@@ -138,26 +135,17 @@ calls_lastval(Node *node, void *context)
 	return node != NULL && (is_lastval(node) || expression_tree_walker(node, calls_lastval, context));
 }
 
-/* The name comes from a CASE over clock_timestamp(), so that the planner takes the whole for volatile. */
+/* If the setting is empty, PostgreSQL's own call raises the error. */
 static Node *
 read_of_setting(void)
 {
-	Const	   *name = makeConst(TEXTOID, -1, DEFAULT_COLLATION_OID, -1, CStringGetTextDatum("regent.lastval"), false, false);
-	NullTest   *always = makeNode(NullTest);
-	CaseWhen   *branch = makeNode(CaseWhen);
-	CaseExpr   *choice = makeNode(CaseExpr);
-	FuncExpr   *read;
+	RawStmt    *parsed = linitial(pg_parse_query(READ));
+	ResTarget  *target = linitial(castNode(SelectStmt, parsed->stmt)->targetList);
+	ParseState *state = make_parsestate(NULL);
+	Node	   *read = transformExpr(state, target->val, EXPR_KIND_SELECT_TARGET);
 
-	always->arg = (Expr *) makeFuncExpr(F_CLOCK_TIMESTAMP, TIMESTAMPTZOID, NIL, InvalidOid, InvalidOid, COERCE_EXPLICIT_CALL);
-	always->nulltesttype = IS_NOT_NULL;
-	branch->expr = (Expr *) always;
-	branch->result = (Expr *) name;
-	choice->casetype = TEXTOID;
-	choice->casecollid = DEFAULT_COLLATION_OID;
-	choice->args = list_make1(branch);
-	choice->defresult = (Expr *) name;
-	read = makeFuncExpr(CURRENT_SETTING, TEXTOID, list_make1(choice), DEFAULT_COLLATION_OID, DEFAULT_COLLATION_OID, COERCE_EXPLICIT_CALL);
-	return coerce_to_target_type(NULL, (Node *) read, TEXTOID, INT8OID, -1, COERCION_EXPLICIT, COERCE_EXPLICIT_CAST, -1);
+	assign_expr_collations(state, read);
+	return read;
 }
 
 static Node *
@@ -169,12 +157,9 @@ replace_calls(Node *node, void *context)
 }
 
 Query *
-with_carried_lastval(Query *query, int *options)
+with_carried_lastval(Query *query)
 {
-	if (!calls_lastval((Node *) query, NULL))
-		return query;
-	*options &= ~CURSOR_OPT_PARALLEL_OK;
-	return (Query *) replace_calls((Node *) query, NULL);
+	return calls_lastval((Node *) query, NULL) ? (Query *) replace_calls((Node *) query, NULL) : query;
 }
 
 void

@@ -93,7 +93,7 @@ static PlannedStmt *
 plan_pooled(Query *query, const char *source, int options, ParamListInfo params)
 {
 	bool		was_planning = is_planning;
-	Query	   *planned = with_carried_lastval(query, &options);
+	Query	   *planned = with_carried_lastval(query);
 	PlannedStmt *plan;
 
 	is_planning = true;

@@ -172,7 +172,7 @@ extern void forget_lastval(void);
 extern const char *changed_lastval(void);
 extern void lastval_before_function(Oid function);
 extern void lastval_at_end(bool is_commit);
-extern Query *with_carried_lastval(Query *query, int *options);
+extern Query *with_carried_lastval(Query *query);
 extern void define_lastval(void);
 
 /* ---------- plans.c ---------- */

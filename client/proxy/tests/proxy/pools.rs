@@ -44,6 +44,8 @@ async fn nothing_passes_to_the_next_client() {
         (1, "VACUUM missing", "42P01 ZI"),
         (0, "DISCARD ALL", "DISCARD ZI"),
         (0, "SELECT lastval()", "55000 ZI"),
+        (0, "SELECT count(*) > 0 FROM pg_settings", "=t SELECT ZI"),
+        (1, "SELECT setval('s', 50); SELECT lastval()", "=50 SELECT 55000 ZI"),
     ] {
         assert_eq!(clients[client].sql(sql).await, expected, "{sql}");
     }
@@ -79,6 +81,7 @@ async fn nothing_passes_to_the_next_client() {
         "CREATE TEMP TABLE a ()",
         "SELECT setseed(0)",
         "SET seed = 0",
+        "DECLARE c NO SCROLL CURSOR WITH HOLD FOR SELECT; COMMIT; FETCH c; FETCH PRIOR c",
         "DO 'BEGIN DEALLOCATE ALL; END'",
         "BEGIN",
     ] {

@@ -11,6 +11,8 @@ use tokio::process::Command;
 async fn the_regression_suite_differs_only_as_the_manual_says() {
     let source = std::env::var("REGENT_TEST_REGRESSION").unwrap();
     let mut lab = Lab::start(&[]).await;
+    // One test expects that no rule has an error, as that for TLS has here.
+    std::fs::write(lab.servers[0].dir.path().join("data/pg_hba.conf"), "local all all trust\n").unwrap();
     lab.proxy = Proxy::start(config("pool_size = 8", "hold = '5m'")).unwrap();
     lab.introduce(&lab.proxy).await;
     let library = Command::new(pg_bin("pg_config")).arg("--pkglibdir").output().await.unwrap().stdout;
