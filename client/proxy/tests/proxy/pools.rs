@@ -81,7 +81,7 @@ async fn nothing_passes_to_the_next_client() {
         "CREATE TEMP TABLE a ()",
         "SELECT setseed(0)",
         "SET seed = 0",
-        "DECLARE c NO SCROLL CURSOR WITH HOLD FOR SELECT; COMMIT; FETCH c; FETCH PRIOR c",
+        "DECLARE c NO SCROLL CURSOR WITH HOLD FOR SELECT 1; COMMIT; FETCH c; FETCH PRIOR c",
         "DO 'BEGIN DEALLOCATE ALL; END'",
         "BEGIN",
     ] {
