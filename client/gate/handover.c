@@ -53,7 +53,7 @@ static List *cursors = NIL;
 const char *
 join_pool(void)
 {
-	static char text[32];
+	static char text[40];
 
 	is_pooled = is_offered && allows_pooling;
 #if PG_VERSION_NUM >= 170000
@@ -64,7 +64,7 @@ join_pool(void)
 	watch_plans();
 	/* Otherwise one connection would accept any setting with this prefix, and the next refuse it. */
 	load_file("$libdir/plpgsql", false);
-	snprintf(text, sizeof(text), "%u/%u", GetSessionUserId(), MyDatabaseId);
+	snprintf(text, sizeof(text), "%u/%u/%u", GetSessionUserId(), GetOuterUserId(), MyDatabaseId);
 	return text;
 }
 

@@ -8,6 +8,7 @@
 
 #include "access/xact.h"
 #include "commands/sequence.h"
+#include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
 #include "parser/parse_collate.h"
 #include "parser/parse_expr.h"
@@ -71,9 +72,11 @@ try_own_value(void)
 	ResourceOwner outer = CurrentResourceOwner;
 	ResourceOwner own = ResourceOwnerCreate(outer, "regent lastval");
 	int			lock_timeout = LockTimeout;
+	bool		exits_on_error = ExitOnAnyError;
 
 	CurrentResourceOwner = own;
 	LockTimeout = 1;
+	ExitOnAnyError = false;
 	PG_TRY();
 	{
 		error_context_stack = NULL;
@@ -82,6 +85,7 @@ try_own_value(void)
 	PG_CATCH();
 	{
 		LockTimeout = lock_timeout;
+		ExitOnAnyError = exits_on_error;
 		if (geterrcode() == ERRCODE_INSUFFICIENT_PRIVILEGE)
 			forget_lastval();
 		else if (geterrcode() != ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE && geterrcode() != ERRCODE_LOCK_NOT_AVAILABLE)
@@ -91,6 +95,7 @@ try_own_value(void)
 	}
 	PG_END_TRY();
 	LockTimeout = lock_timeout;
+	ExitOnAnyError = exits_on_error;
 	for (int phase = RESOURCE_RELEASE_BEFORE_LOCKS; phase <= RESOURCE_RELEASE_AFTER_LOCKS; phase++)
 		ResourceOwnerRelease(own, phase, false, false);
 	CurrentResourceOwner = outer;

@@ -274,8 +274,8 @@ impl Login {
             .ok_or_else(|| io::Error::other("the server connection is gone"))?;
         let tier = Tier::ALL.into_iter().find(|tier| tier.name() == link.welcome.parameter("regent.tier"));
         router.account.tier.get_or_init(|| tier.unwrap_or(self.port).name());
-        let scope = self.seat.is_none().then(|| self.group.name.as_str());
-        let admitted = Arc::new(classes.admit(scope, &router.account, link, standing));
+        let scope = self.seat.as_ref().map_or(self.group.name.as_str(), Seat::union_name);
+        let admitted = Arc::new(classes.admit(scope, self.seat.is_some(), &router.account, link, standing));
         if let Some(mut last) = record {
             *last = Some(admitted.clone());
         }
@@ -403,7 +403,7 @@ impl Login {
                 () = self.group.until(|topology| verifier_source(topology, &avoided) != source) => continue,
             };
             match reply.map(Standing::read) {
-                Some(Ok(standing)) => return standing,
+                Some(Ok(standing)) => return Standing { source: instance.name.clone(), ..standing },
                 Some(Err(error)) => {
                     warn_rarely(format!(
                         "instance {} cannot check passwords: {}",

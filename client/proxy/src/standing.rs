@@ -5,6 +5,7 @@ use regent_proto::scram::Verifier;
 use regent_proxy_core::Tier;
 use regent_proxy_core::notice::Notice;
 use regent_proxy_core::startup::Startup;
+use regent_proxy_core::topology::Name;
 
 #[derive(Default)]
 pub(crate) struct Standing {
@@ -15,6 +16,8 @@ pub(crate) struct Standing {
     pub is_doubtful: bool,
     /// It changes with whatever else decides a login, or what a new session starts with.
     pub stamp: Option<String>,
+    /// The server that has answered.
+    pub source: Name,
 }
 
 impl Standing {
@@ -65,6 +68,7 @@ impl Standing {
             is_expired,
             is_doubtful: is_expired || rows.get(2).is_none_or(|row| row != "t"),
             stamp: rows.get(3).cloned(),
+            source: Name::default(),
         })
     }
 }

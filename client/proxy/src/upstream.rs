@@ -110,9 +110,11 @@ impl Link {
             (None, None) => Proof::None,
         };
         let welcome = match log_in(&mut wire, startup, proof).await {
-            // The caller tries again after such a failure. Only this message is about the whole server.
+            // The caller tries again after such a failure. The limit of a role or database is not about other pools.
             Err(Failure::Refused(error))
-                if error.code == "53300" && !error.message.contains('"') && instance.pools.make_room() =>
+                if error.code == "53300"
+                    && !error.message.starts_with("too many connections for")
+                    && instance.pools.make_room() =>
             {
                 return Err(io::Error::other(error.message).into());
             }

@@ -15,6 +15,8 @@ use std::time::Duration;
 
 /// After this time PostgreSQL checks a login again, for whatever the stamp does not cover.
 const MEMORY: Duration = Duration::from_secs(300);
+/// If another server than the stamp's has admitted it. A standby may lag, and has its own `pg_hba.conf`.
+const SHORT_MEMORY: Duration = Duration::from_secs(1);
 const MOST_REMEMBERED: usize = 10_000;
 
 /// Sessions whose connections differ in nothing that a handover leaves as it is.
@@ -23,7 +25,7 @@ pub(crate) struct Class {
     pub(super) owner: Owner,
     /// Of a new pool, until the next look at the configuration.
     pub(super) size: usize,
-    /// The gate's report of the role's and the database's OID. `None` in a union, whose regions have their own.
+    /// The gate's report of the OIDs of the roles and the database. `None` in a union, whose regions have their own.
     pub(super) oids: Option<String>,
     /// That of the last login, whose password is the most likely to work.
     pub(super) account: Mutex<Arc<Account>>,
@@ -32,7 +34,7 @@ pub(crate) struct Class {
 /// A login that PostgreSQL has admitted.
 pub(crate) struct Admitted {
     stamp: Option<String>,
-    at: Time,
+    until: Time,
     /// `None` if such sessions are not pooled.
     pub class: Option<Arc<Class>>,
     pub welcome: Vec<(u8, Vec<u8>)>,
@@ -60,7 +62,7 @@ impl Class {
 
 impl Admitted {
     pub fn covers(&self, standing: &Standing) -> bool {
-        !standing.is_doubtful && self.stamp.is_some() && self.stamp == standing.stamp
+        now() < self.until && !standing.is_doubtful && self.stamp.is_some() && self.stamp == standing.stamp
     }
 }
 
@@ -74,11 +76,12 @@ impl Classes {
         logins.entry(key).or_default().clone()
     }
 
-    /// Gives the connection of a finished login to its class, if it has a place in a pool. `scope` names the group, and
-    /// is `None` in a union.
+    /// Gives the connection of a finished login to its class, if it has a place in a pool. `scope` names the group or
+    /// the union.
     pub fn admit(
         &self,
-        scope: Option<&str>,
+        scope: &str,
+        is_in_union: bool,
         account: &Arc<Account>,
         link: &mut Link,
         standing: &Standing,
@@ -86,12 +89,8 @@ impl Classes {
         let class = link.place.as_mut().map(|place| {
             let reports =
                 ["regent.pool", "regent.defaults", "regent.tier"].map(|name| link.welcome.parameter(name));
-            let key = [
-                scope.unwrap_or_default().as_bytes(),
-                reports.join(" ").as_bytes(),
-                &traits(account, scope.is_none()),
-            ]
-            .join(&0);
+            let key =
+                [scope.as_bytes(), reports.join(" ").as_bytes(), &traits(account, is_in_union)].join(&0);
             let mut classes = self.by_traits.locked();
             let queue = &mut place.pool.0.locked().queue;
             let class = classes.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
@@ -99,7 +98,7 @@ impl Classes {
                     id: self.count.fetch_add(1, Ordering::Relaxed) + 1,
                     owner: owner(&account.startup),
                     size: queue.size,
-                    oids: scope.map(|_| reports[0].to_owned()),
+                    oids: (!is_in_union).then(|| reports[0].to_owned()),
                     account: Mutex::new(account.clone()),
                 })
             });
@@ -108,13 +107,14 @@ impl Classes {
             place.key = class.key(link.side);
             class
         });
-        Admitted { stamp: standing.stamp.clone(), at: now(), class, welcome: link.welcome.messages.clone() }
+        let until = now() + if standing.source == link.instance.name { MEMORY } else { SHORT_MEMORY };
+        Admitted { stamp: standing.stamp.clone(), until, class, welcome: link.welcome.messages.clone() }
     }
 
     /// Forgets old logins, and returns the classes that are in use.
     pub(super) fn sweep(&self) -> Vec<Arc<Class>> {
         self.logins.locked().retain(|_, record| {
-            record.try_lock().map_or(true, |last| last.as_ref().is_some_and(|last| now() < last.at + MEMORY))
+            record.try_lock().map_or(true, |last| last.as_ref().is_some_and(|last| now() < last.until))
         });
         let mut classes = self.by_traits.locked();
         classes.retain(|_, class| class.strong_count() > 0);

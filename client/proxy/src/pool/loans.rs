@@ -12,13 +12,16 @@ use regent_proxy_core::Side;
 use regent_proxy_core::notice::Notice;
 use regent_proxy_core::pool::Need;
 use regent_runtime::lock::Lock;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 /// How long sessions make do with the connections that they have, after the server has refused another.
 const RESPITE: Duration = Duration::from_secs(1);
+const LOGIN_PATIENCE: Duration = Duration::from_secs(30);
 
 impl Router {
     /// At the end of a login. The session's password is the newest of its class now.
@@ -34,7 +37,7 @@ impl Router {
     /// Behind a gate that cannot pool, the connection has no place, and is the session's own.
     pub async fn borrow(
         &mut self,
-        class: &Class,
+        class: &Arc<Class>,
         instance: Arc<Instance>,
         side: Side,
     ) -> Result<Link, Failure> {
@@ -43,7 +46,7 @@ impl Router {
         let is_in_use = || pool.0.locked().queue.places().contains_key(&key);
         loop {
             self.is_queued = true;
-            let is_full = now() < pool.0.locked().is_full_until;
+            let is_full = pool.0.locked().respites.get(&key).is_some_and(|until| now() < *until);
             let (place, link) = if is_full && is_in_use() {
                 let Ok(taken) = Box::pin(timeout(RESPITE, pool.take(key, Need::Existing))).await else {
                     continue;
@@ -60,17 +63,47 @@ impl Router {
                 link.place = Some(place);
                 return Ok(link);
             }
-            match Box::pin(class.open(&self.group, instance.clone(), &self.account, side, place)).await {
-                Err(Failure::Refused(error)) if is_in_use() => {
+            match self
+                .open_pooled(class.clone(), instance.clone(), side, place)
+                .await
+                .map_err(io::Error::other)?
+            {
+                // Class 57 is a server that starts or stops.
+                Err(Failure::Refused(error)) if is_in_use() && !error.code.starts_with("57") => {
                     warn_rarely(format!(
                         "instance {} refuses a further pooled connection: {error}",
                         instance.name
                     ));
-                    pool.0.locked().is_full_until = now() + RESPITE;
+                    pool.0.locked().respites.insert(key, now() + RESPITE);
                 }
                 opened => return opened,
             }
         }
+    }
+
+    /// The login outlives a session that gives up. In a long queue, the first waiter has too little time left for it.
+    fn open_pooled(
+        &self,
+        class: Arc<Class>,
+        instance: Arc<Instance>,
+        side: Side,
+        place: Place,
+    ) -> oneshot::Receiver<Result<Link, Failure>> {
+        let (sender, opened) = oneshot::channel();
+        let group = self.group.clone();
+        let account = self.account.clone();
+        let began = now();
+        tokio::spawn(self.group.shared.end.clone().run_until_cancelled_owned(async move {
+            let opening = Box::pin(class.open(&group, instance.clone(), &account, side, place));
+            let opened = tokio::select! {
+                opened = timeout(LOGIN_PATIENCE, opening) => opened.unwrap_or_else(|elapsed| Err(elapsed.into())),
+                () = group.until(|topology| !topology.is_current(&instance.name, began)) => return,
+            };
+            if let Err(Ok(link)) = sender.send(opened) {
+                link.release(Default::default());
+            }
+        }));
+        opened
     }
 
     /// Waits for room for a login that the server has to check. `None` without pooling.
@@ -130,7 +163,7 @@ impl Class {
         {
             link.close();
             return Err(Notice::cannot_move(
-                "Its role or database was replaced by another of the same name.",
+                "Its role or database was replaced, or its default role was revoked.",
             )
             .into());
         }

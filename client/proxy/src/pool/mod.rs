@@ -22,6 +22,8 @@ use tokio::sync::oneshot;
 
 /// The key of a connection whose login has not finished.
 const UNKNOWN: Key = 0;
+/// Up to twice this. The caches of a backend only grow.
+const LIFETIME: Duration = Duration::from_secs(3600);
 
 /// Role and database.
 type Owner = [Vec<u8>; 2];
@@ -35,8 +37,8 @@ pub(crate) struct Pool(Mutex<State>);
 
 struct State {
     queue: pool::Pool<Parked, Answer>,
-    /// The server has refused a further connection.
-    is_full_until: Time,
+    /// Until when no connection with a key is opened, because the server has refused one.
+    respites: BTreeMap<Key, Time>,
     waits: u64,
     waited: Duration,
 }
@@ -76,7 +78,7 @@ impl Pools {
         pools.get(owner).cloned().unwrap_or_else(|| {
             let state = State {
                 queue: pool::Pool::new(size),
-                is_full_until: Time::ZERO,
+                respites: BTreeMap::new(),
                 waits: 0,
                 waited: Duration::ZERO,
             };
@@ -109,6 +111,7 @@ impl Pools {
     fn tidy(&self, size: Option<usize>, mut is_stale: impl FnMut(&mut Idle<Parked>) -> bool) {
         for pool in self.all() {
             let mut state = pool.0.locked();
+            state.respites.retain(|_, until| now() < *until);
             let queue = &mut state.queue;
             queue.size = size.unwrap_or(queue.size);
             queue.forget_waiters(Answer::is_closed);
@@ -221,6 +224,10 @@ impl Link {
     /// Returns it to its pool.
     pub fn release(mut self, remains: Remains) {
         self.welcome.messages = Vec::new();
+        // Connections that were opened together do not end together.
+        if now() > self.opened + LIFETIME + Duration::from_secs(self.id % LIFETIME.as_secs()) {
+            return self.close();
+        }
         match self.place.take() {
             Some(mut place) => drop(place.returned.replace(Box::new((self, remains)))),
             None => self.close(),

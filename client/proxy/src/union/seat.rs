@@ -31,6 +31,10 @@ impl Seat {
         Seat { union, port, region: Name::default(), commit: None, reserved: Time::ZERO }
     }
 
+    pub fn union_name(&self) -> &str {
+        self.union.name.as_str()
+    }
+
     pub fn hold(&self) -> Duration {
         self.union.config().timeouts().hold
     }

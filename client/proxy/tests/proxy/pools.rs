@@ -63,6 +63,8 @@ async fn nothing_passes_to_the_next_client() {
     }
     assert_eq!(one.ask(&synced(&[execute("s")])).await, "2 =0 SELECT ZI");
     assert_eq!(other.ask(&synced(&[execute("s")])).await, "2 =-32400 SELECT ZI");
+    one.ask(&synced(&[parse("", &format!("SELECT 1{}", " ".repeat(300_000)))])).await;
+    assert_eq!(one.ask(&synced(&[execute("")])).await, "2 =1 SELECT ZI");
     assert_eq!(other.sql(PID).await, backend);
 
     // What is pipelined behind a failed handover does not run as the former client.
@@ -153,15 +155,26 @@ async fn a_warm_pool_admits_only_whom_postgresql_would() {
     for (client, expected) in [(&lab.log_in(STRONG, "").await.unwrap(), "99kB"), (&old, "4MB")] {
         assert_eq!(client.query_one("SHOW work_mem", &[]).await.unwrap().get::<_, &str>(0), expected);
     }
+    for (change, expected) in
+        [("ALTER ROLE raw SET role = tenant", "=tenant"), ("REVOKE tenant FROM raw", "=raw")]
+    {
+        lab.admin(0, change).await;
+        let mut clients = [Raw::open(lab.port(STRONG)).await, Raw::open(lab.port(STRONG)).await];
+        for client in &mut clients {
+            client.ask(&startup(&[])).await;
+            assert_eq!(client.sql("BEGIN; SELECT current_user").await, format!("BEGIN {expected} SELECT ZT"));
+        }
+        futures::future::join_all(clients.iter_mut().map(|client| client.sql("COMMIT"))).await;
+    }
     let rules = lab.servers[0].dir.path().join("data/pg_hba.conf");
     std::fs::write(&rules, format!("local all app reject\n{}", std::fs::read_to_string(&rules).unwrap()))
         .unwrap();
     lab.servers[0].signal(Signal::SIGHUP);
     eventually("the rule applies", async || code(lab.log_in(STRONG, "").await) == "28000").await;
 
-    lab.admin(0, "ALTER ROLE raw SET regent_proxy.pooling = off").await;
+    lab.admin(0, "ALTER ROLE raw RESET role; ALTER ROLE raw SET regent_proxy.pooling = off").await;
     let _apart = [lab.raw(STRONG).await, lab.raw(STRONG).await, lab.raw(STRONG).await];
-    until_connections(&lab, 0, 3).await;
+    until_connections(&lab, 0, 1 + 3).await;
 }
 
 #[tokio::test]
@@ -194,4 +207,17 @@ async fn spares_serve_after_a_failover_and_block_nothing() {
     assert_eq!(clients[0].sql("COMMIT").await, "40001 ZI");
     assert_eq!(clients[1].sql("ROLLBACK; SELECT current_user").await, "ROLLBACK =raw SELECT ZI");
     assert_eq!(lab.admin(1, spares).await, before);
+}
+
+#[tokio::test]
+async fn a_login_for_the_pool_outlives_the_session_that_has_waited_for_it() {
+    let lab = pooled(&[], 1).await;
+    let slow = "-c post_auth_delay=1";
+    Raw::connect_with(lab.port(STRONG), slow).await.sql("BEGIN").await;
+    let mut client = Raw::connect_with(lab.port(STRONG), slow).await;
+    until_connections(&lab, 0, 0).await;
+    client.send(&query("SELECT 1")).await;
+    until_status(&lab.proxy, "/instances/0/pools/0/active", 1).await;
+    drop(client);
+    until_status(&lab.proxy, "/instances/0/pools/0/idle", 1).await;
 }

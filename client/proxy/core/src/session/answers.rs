@@ -277,7 +277,15 @@ impl Session {
         }
         self.hold(frame.bytes);
         self.release(0);
-        if self.flights.pop_front().is_some_and(|exchange| exchange.destroys_unnamed()) {
+        // An unnamed statement that is too large to move would keep a pooled connection after its use.
+        let is_burden = transaction == Transaction::Idle
+            && self.is_pooled()
+            && self.statements.get(b"", None).is_some_and(|(statement, _)| statement.text.is_none());
+        if self
+            .flights
+            .pop_front()
+            .is_some_and(|exchange| exchange.destroys_unnamed() || is_burden && exchange.has_run())
+        {
             self.statements.apply(Step::Close(Vec::new()), self.side);
         }
         if transaction == Transaction::Idle {
