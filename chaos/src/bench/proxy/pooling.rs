@@ -124,7 +124,7 @@ async fn rate(local: &Local, address: SocketAddr, options: &str, seconds: u32) -
 }
 
 async fn short_connections() -> anyhow::Result<Figure> {
-    let distances: RoundTrips = format!("60,{DISTANCE_MS},80").parse().map_err(anyhow::Error::msg)?;
+    let distances = RoundTrips::parse(&format!("60,{DISTANCE_MS},80"))?;
     let (mut cluster, account) = setup::start_with(Options::over_relays(distances)).await?;
     make_logins_cheap(&cluster, &account)?;
     cluster.pool_size = Some(POOL_SIZE);
@@ -135,7 +135,7 @@ async fn short_connections() -> anyhow::Result<Figure> {
         PlainSession::open(proxy.strong, &account).await?.run("SELECT 1").await?;
         times.push(start.elapsed().as_secs_f64() * 1e3);
     }
-    let median = Spread::of(times).median;
+    let median = Spread::of(times.into_iter()).median;
     Ok(Figure {
         name: "round trips to connect, query and disconnect".to_owned(),
         value: median / f64::from(DISTANCE_MS),
