@@ -165,7 +165,7 @@ publish_part(List *recipients, Part *part)
 Datum
 compressed_content(Jsonb *content)
 {
-	Relation	batches = table_open(queue_id("batch"), RowExclusiveLock);
+	Relation	batches = table_open(queue_id("batch"), AccessShareLock);
 	Datum		compressed = toast_compress_datum(JsonbPGetDatum(content), TupleDescAttr(batches->rd_att, BATCH_CONTENT)->attcompression);
 
 	table_close(batches, NoLock);

@@ -362,6 +362,12 @@ receive(PG_FUNCTION_ARGS)
 	return is_stored ? PointerGetDatum(NULL) : call_body(fcinfo);
 }
 
+static Datum
+compressed(PG_FUNCTION_ARGS)
+{
+	return !PG_ARGISNULL(0) && can_move_batches() ? compressed_content(PG_GETARG_JSONB_P(0)) : call_as_caller(fcinfo);
+}
+
 PGFunction
 batch_function(const char *name, int argument_count, Oid result_type)
 {
@@ -375,6 +381,7 @@ batch_function(const char *name, int argument_count, Oid result_type)
 		{"keep_sending", 0, VOIDOID, keep_sending},
 		{"keep_applying", 0, VOIDOID, keep_applying},
 		{"seal", 0, BOOLOID, seal},
+		{"compressed", 1, JSONBOID, compressed},
 		{"receive", 0, TRIGGEROID, receive},
 		{"apply_batches", 1, BOOLOID, apply_batches}
 	};

@@ -39,7 +39,9 @@ begin
     end if;
     peer.arrived_at := clock_timestamp();
     peer.lag := peer.arrived_at - written_at;
-    peer.view := ours - 'again' || jsonb_build_object('floors', beat -> 'floors', 'is_busy', beat -> 'is_busy', 'reads', beat -> 'reads',
+    -- The row is written each second, and only the answer to a gap reads `seen`.
+    if ours -> 'is_whole' = 'true' then ours := ours - 'seen'; end if;
+    peer.view := ours - 'again' - 'run' || jsonb_build_object('floors', beat -> 'floors', 'is_busy', beat -> 'is_busy', 'reads', beat -> 'reads',
         'joined', beat -> 'joined', 'closed', beat -> 'closed');
     update regent.heard set (writer, number, arrived_at, lag, view, accepted, accepted_run, accepted_by, gap_since) = (peer.writer, peer.number,
         peer.arrived_at, peer.lag, peer.view, peer.accepted, peer.accepted_run, peer.accepted_by, peer.gap_since)

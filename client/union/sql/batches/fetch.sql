@@ -1,6 +1,12 @@
 -- How a region gets the batches that it lacks. Any message may be lost: each acknowledgement repeats the open request,
 -- and names the request that was served for as long as that is repeated.
 
+-- The same value. The gate returns it compressed, which PostgreSQL does only for large rows. The SET clause lets it see the call.
+create or replace function regent.compressed(content jsonb) returns jsonb language plpgsql strict set jit = off as $$
+begin
+    return content;
+end $$;
+
 -- For an apply worker, which only stores. It takes no lock that a client or another link could hold.
 create or replace function regent.store(message regent.journal) returns void language plpgsql as $$
 declare
@@ -9,9 +15,13 @@ begin
     perform regent.lock('regent.arrivals', 'share'), case when message.kind = 'batch' then nextval('regent.arrivals') end;
     if exists (select from regent.removed where region = message.sender) then return; end if;
     if message.kind = 'acknowledgement' then
+        -- An upsert would also write a row lock to the WAL.
+        update regent.neighbor set writer = message.writer, arrived_at = clock_timestamp(), acknowledgement = regent.compressed(message.content),
+            pruned = regent.join_vectors(pruned, nullif(message.content -> 'pruned', 'null'))
+        where region = message.sender;
+        if found then return; end if;
         insert into regent.neighbor values (message.sender, message.writer, clock_timestamp(), message.content, nullif(message.content -> 'pruned', 'null'))
-        on conflict (region) do update set writer = excluded.writer, arrived_at = excluded.arrived_at, acknowledgement = excluded.acknowledgement,
-            pruned = regent.join_vectors(neighbor.pruned, excluded.pruned);
+        on conflict do nothing;
     elsif message.kind = 'batch' and not exists (select from regent.applied where writer = message.writer and number >= batch_number) then
         insert into regent.batch (writer, number, via, part, format, seen, table_number, is_copy, content)
         values (message.writer, batch_number, message.sender, (message.content -> 'part')::int, message.format, message.content -> 'seen',
@@ -114,9 +124,9 @@ create or replace function regent.acknowledge(extras jsonb, routes jsonb, heads 
 begin
     if extras = (select jsonb_object_agg(region, jsonb '{}') from regent.sent) then extras := '{"0": {}}'; end if;
     insert into regent.journal (sender, recipient, format, kind, writer, content)
-    select regent.region(), key::smallint, 2, 'acknowledgement', regent.writer(), report || value || jsonb_build_object('routes', routes,
+    select regent.region(), key::smallint, 2, 'acknowledgement', regent.writer(), regent.compressed(report || value || jsonb_build_object('routes', routes,
         'hears', array(select region from regent.neighbor where regent.is_recent(arrived_at)),
-        'stalled', array(select writer from jsonb_to_recordset(heads) as head (writer text, stored_at timestamptz) where not regent.is_recent(stored_at)))
+        'stalled', array(select writer from jsonb_to_recordset(heads) as head (writer text, stored_at timestamptz) where not regent.is_recent(stored_at))))
     from regent.own_report() as report, jsonb_each(extras);
 end $$;
 
@@ -166,8 +176,9 @@ begin
         extras := extras || jsonb_build_object(link.region, jsonb_strip_nulls(jsonb_build_object(
             'request', link.request, 'pruned', pruned, 'relayed', regent.reports_for(peer, chosen),
             'served', case when peer.acknowledgement -> 'request' ? 'id' then link.served end)));
-        insert into regent.told values (link.region, now(), link.request, link.requested_at, link.served, routes_hash)
-        on conflict (region) do update set (told_at, request, requested_at, served, routes) = (now(), link.request, link.requested_at, link.served, routes_hash);
+        insert into regent.told (region) values (link.region) on conflict do nothing;
+        update regent.told set (told_at, request, requested_at, served, routes) = (now(), link.request, link.requested_at, link.served, routes_hash)
+        where region = link.region;
     end loop;
     if extras <> '{}' then perform regent.acknowledge(extras, chosen, heads); end if;
     return is_fetching;

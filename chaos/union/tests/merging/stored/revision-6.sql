@@ -1,4 +1,4 @@
--- The common functions: df018f09c59b7cc60d89f12ebad98efe
+-- The common functions: 5ab90a90a53838a3439ce7aa313cb609
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
