@@ -188,6 +188,7 @@ impl Bench<'_> {
 
     async fn steady(&mut self, case: &str, work: Work) -> anyhow::Result<()> {
         let window = Box::pin(work.run(self.site)).await?;
+        ensure!(!window.is_saturated, "the clients reached only {:.0} a second", window.rate);
         self.note_window(case, &window);
         Ok(())
     }
@@ -198,16 +199,22 @@ impl Bench<'_> {
             let seconds = if trial == Trial::Probe { full.min(PROBE_SECONDS) } else { full };
             let outcome = self.carry(rate, seconds).await;
             let verdict = match &outcome {
-                Ok(window) => format!("p99 lag {:.0} ms", quantile(&window.lags_ms, 0.99)),
+                Ok(window) => {
+                    format!("reached {:.0}, p99 lag {:.0} ms", window.rate, quantile(&window.lags_ms, 0.99))
+                }
                 Err(error) => format!("{error:#}"),
             };
             self.results.say(&format!("{rate} a second for {seconds} s: {verdict}"));
             outcome.ok()
         };
-        let found = peak::find(self.settings.first_rate(self.site.system), self.settings.runs, attempt).await;
-        let (rate, windows) = found.context("even the lowest rate is not carried")?;
-        self.results.note("peak.rate", rate.into());
+        let runs = self.settings.runs as usize;
+        let found = peak::find(self.settings.first_rate(self.site.system), runs, attempt).await;
+        let windows = found.context("even the lowest rate is not carried")?;
+        for _failed in windows.len()..runs {
+            self.results.note("peak.rate", 0.0);
+        }
         for window in &windows {
+            self.results.note("peak.rate", window.rate);
             self.note_window("peak", window);
         }
         Ok(())

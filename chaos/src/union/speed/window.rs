@@ -2,6 +2,7 @@
 
 use super::cpu::{Snapshot, Usage};
 use super::lag::{self, WhenLate};
+use super::peak::Passed;
 use super::site::Site;
 use crate::pgbench::Running;
 use crate::union::stage::ALL;
@@ -27,11 +28,15 @@ pub struct Window {
     pub usage: Usage,
     /// Of all regions.
     pub transactions: f64,
+    /// What the clients of a region have reached, on average.
+    pub rate: f64,
+    /// Whether that is below the offered rate.
+    pub is_saturated: bool,
     pub lags_ms: Vec<f64>,
 }
 
 impl Work {
-    /// Fails if the site does not carry the rate.
+    /// Fails if a client gets an error, or replication falls behind.
     pub async fn run(&self, site: &Site) -> anyhow::Result<Window> {
         site.settle().await?;
         let meters = site.meters().await?;
@@ -59,14 +64,23 @@ impl Work {
         }
         let offered = f64::from(self.rate * self.seconds) * ALL.len() as f64;
         // pgbench's schedule is a Poisson process, whose standard deviation is the root of its mean.
-        ensure!(
-            done > f64::max(0.99 * offered - 4.0 * offered.sqrt(), 0.0),
-            "the clients reached only {:.0} a second",
-            f64::from(self.rate) * done / offered
-        );
+        let is_saturated = done <= f64::max(0.99 * offered - 4.0 * offered.sqrt(), 0.0);
+        let rate = f64::from(self.rate) * done / offered;
         let last_ms = lags_ms.last().copied().unwrap_or(f64::INFINITY);
         ensure!(last_ms < BEHIND_MS, "replication fell {last_ms:.0} ms behind");
-        Ok(Window { transactions: done / f64::from(self.seconds) * usage.seconds, usage, lags_ms })
+        Ok(Window {
+            transactions: done / f64::from(self.seconds) * usage.seconds,
+            rate,
+            is_saturated,
+            usage,
+            lags_ms,
+        })
+    }
+}
+
+impl Passed for Window {
+    fn saturated_at(&self) -> Option<u32> {
+        self.is_saturated.then_some(self.rate as u32)
     }
 }
 
