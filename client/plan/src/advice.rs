@@ -7,7 +7,7 @@ use crate::design::{Damage, Design, Group, Layout, distinct};
 use crate::loss::Setting;
 use crate::network::Network;
 use crate::traffic::{Crossing, streams};
-use crate::union::{APPLIED, Topology, WAL_FACTOR};
+use crate::union::{APPLIED, PEAK_RATE, Topology, WAL_FACTOR};
 use crate::units::{count, list, ms, size, span};
 use regent_config::nearest;
 use regent_core::log::command::Terms;
@@ -142,6 +142,7 @@ lines.push("a union region with one instance has no failover: add a second insta
 let Some(each) = group.writes.map(|rate| rate / regions as f64) else { return lines };
 let effect = if each > APPLIED { ": expect lag and data loss to grow without limit" } else { "" };
 lines.push(format!("a union link applied {}/s of small rows on two CPUs, and each region of {} writes {}/s{effect}", size(APPLIED), group.name, size(each)));
+lines.push(format!("small transactions cost more: three regions that shared two CPUs sustained {PEAK_RATE} a second each"));
 if let Some((rate, length)) = group.burst && group.outruns_links(rate) {
 let lag = (rate / regions as f64 / APPLIED - 1.0) * ms(length);
 lines.push(format!("at that rate, a burst of {} raises the lag and the data at risk to {}", group.name, span(lag))); }

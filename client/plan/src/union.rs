@@ -9,11 +9,16 @@ use regent_core::ids::RegionName;
 use serde::Serialize;
 use std::time::Duration;
 
-/// The WAL of a shared table, as a multiple of that of a plain one. From "Active-active" in `docs/benchmarks.md`.
-pub const WAL_FACTOR: f64 = 4.9;
-/// What one link applied in that benchmark, in bytes of a plain table's WAL a second.
-pub const APPLIED: f64 = 5_000.0 * 278.0;
-/// What decoding and applying added to the network latency there.
+// The next three are figures of `regent-chaos bench union`, as in "Sustained rate" of `docs/benchmarks.md`.
+
+/// The WAL of a shared table, as a multiple of that of a plain one: the ratio of `shop.wal_bytes_per_tx`.
+pub const WAL_FACTOR: f64 = 4.4;
+/// What a link carries at best, in bytes of a plain table's WAL a second: Regent's `update.rows_per_second` times
+/// pglogical's `update.wal_bytes_per_row`.
+pub const APPLIED: f64 = 6_800.0 * 330.0;
+/// Small transactions a second in each region: `peak.rate`.
+pub const PEAK_RATE: u32 = 390;
+/// What decoding and applying add to the network latency.
 const HOP: Duration = Duration::from_millis(5);
 /// A write waits up to this long for its batch to be sealed, and again for it to be applied.
 const POLL: Duration = Duration::from_millis(10);
