@@ -115,8 +115,8 @@ end $$;
 create or replace function regent.settle_after(origin text, batch_number bigint) returns void language plpgsql as $$
 begin
     -- Older misfits mostly wait for home.
-    if exists (select from regent.waiting where reason = 'misfit'
-        and ((writer, batch) = (origin, batch_number) or regent.region_of(origin) = (select home from regent.membership)))
+    if exists (select from regent.waiting where reason = 'misfit' and (writer, batch) = (origin, batch_number))
+        or regent.region_of(origin) = (select home from regent.membership) and exists (select from regent.waiting where reason = 'misfit')
     then
         perform regent.settle_batch(origin, batch_number);
     end if;

@@ -11,29 +11,33 @@ create or replace function regent.needs_answer(change jsonb) returns boolean lan
 $$;
 
 -- The query for a computed column of the row $1. A type that was dropped since is read as text.
-create or replace function regent.computation(change jsonb, name text, failed text[]) returns text language sql stable as $$
-    select case
-        when source ? 'expression' then format('select to_jsonb(%s) from (select %s) as t', case
-                when target = 'text' or to_regtype(target) is null
-                    then regent.printed(format('(%s)', source ->> 'expression'), change #>> array['definition', 'columns', name, 'type'])
-                else regent.printed(format('(%s)::%s', source ->> 'expression', target), target) end, (
-                select string_agg(format('($1 ->> %1$L)::%2$s as %1$I', key, case when to_regtype(type) is null then 'text' else regent.reading(type) end), ', ')
-                from jsonb_each(change -> 'former'), lateral (
-                    select case when source -> 'is_cast' = 'true' and value ->> 'plain' = 'text' then 'text' else value ->> 'type' end) as read (type)
-                where key <> all (failed)))
-        when target like '%[]' then (
-            select format('select to_jsonb(array_replace(($1 ->> %L)::text[], %L, %L)::text)', name, min(key), min(value)) from jsonb_each_text(source -> 'labels'))
-        else format('select coalesce(%1$L::jsonb -> ($1 ->> %2$L), $1 -> %2$L)', source -> 'labels', name) end
-    from jsonb_extract_path(change, 'computed', name) as source, jsonb_extract_path_text(change, 'definition', 'columns', name, 'plain') as target
-$$;
+create or replace function regent.computation(change jsonb, name text, failed text[]) returns text language plpgsql stable as $$
+begin
+    return (
+        select case
+            when source ? 'expression' then format('select to_jsonb(%s) from (select %s) as t', case
+                    when target = 'text' or to_regtype(target) is null
+                        then regent.printed(format('(%s)', source ->> 'expression'), change #>> array['definition', 'columns', name, 'type'])
+                    else regent.printed(format('(%s)::%s', source ->> 'expression', target), target) end, (
+                    select string_agg(format('($1 ->> %1$L)::%2$s as %1$I', key, case when to_regtype(type) is null then 'text' else regent.reading(type) end), ', ')
+                    from jsonb_each(change -> 'former'), lateral (
+                        select case when source -> 'is_cast' = 'true' and value ->> 'plain' = 'text' then 'text' else value ->> 'type' end) as read (type)
+                    where key <> all (failed)))
+            when target like '%[]' then (
+                select format('select to_jsonb(array_replace(($1 ->> %L)::text[], %L, %L)::text)', name, min(key), min(value)) from jsonb_each_text(source -> 'labels'))
+            else format('select coalesce(%1$L::jsonb -> ($1 ->> %2$L), $1 -> %2$L)', source -> 'labels', name) end
+        from jsonb_extract_path(change, 'computed', name) as source, jsonb_extract_path_text(change, 'definition', 'columns', name, 'plain') as target);
+end $$;
 
 -- The query that reads a column of the row $1 as an assignment would. A cast would cut a long string silently.
-create or replace function regent.assignment(name text, definition jsonb) returns text language sql stable as $$
-    select case when definition ->> 'plain' ~ '^(character varying|bpchar|"bit"|bit varying)'
-        then format('select to_jsonb(%s) from jsonb_to_record($1) as t (%I %s)', regent.printed(format('t.%I', name), type), name, type)
-        else format('select to_jsonb(%s)', regent.printed(format('($1 ->> %L)::%s', name, regent.reading(type)), type)) end
-    from jsonb_extract_path_text(definition, 'type') as type
-$$;
+create or replace function regent.assignment(name text, definition jsonb) returns text language plpgsql stable as $$
+begin
+    return (
+        select case when definition ->> 'plain' ~ '^(character varying|bpchar|"bit"|bit varying)'
+            then format('select to_jsonb(%s) from jsonb_to_record($1) as t (%I %s)', regent.printed(format('t.%I', name), type), name, type)
+            else format('select to_jsonb(%s)', regent.printed(format('($1 ->> %L)::%s', name, regent.reading(type)), type)) end
+        from jsonb_extract_path_text(definition, 'type') as type);
+end $$;
 
 -- The value as JSON, or SQL's null if the query fails on this row.
 create or replace function regent.evaluate(relation regclass, query text, texts jsonb, zone text) returns jsonb language plpgsql set timezone = 'UTC'

@@ -170,7 +170,9 @@ begin
     then
         perform regent.settle_misfits();
     elsif regent.lock('regent.waiting', 'try') then
-        perform regent.fit_singly(min(id)) from regent.waiting where reason = 'misfit' and (writer, batch) = (origin, batch_number);
+        perform regent.fit_singly(min(id))
+        from (select id from regent.waiting where reason = 'misfit' and (writer, batch) = (origin, batch_number) offset 0) as new
+        having count(*) > 0;
     end if;
 exception when others then
     -- The retry meets the same error, and reports it.

@@ -125,3 +125,6 @@ drop function if exists regent.replace_template, regent.replace_states;
 
 -- The gate reads it by this name.
 alter index regent.waiting_id_idx1 rename to waiting_misfits;
+
+-- After each batch, the applier looks for its misfits among all that wait for home.
+create index on regent.waiting (writer, batch) where reason = 'misfit';

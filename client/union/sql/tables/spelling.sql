@@ -59,9 +59,11 @@ create or replace function regent.as_text(value text, needs_output boolean) retu
 $$;
 
 -- The same by the name of its type.
-create or replace function regent.printed(value text, type text) returns text language sql stable as $$
-    select regent.as_text(value, needs_output) from regent.spelling(to_regtype(type), -1)
-$$;
+create or replace function regent.printed(value text, type text) returns text language plpgsql stable as $$
+begin
+    return (
+        select regent.as_text(value, needs_output) from regent.spelling(to_regtype(type), -1));
+end $$;
 
 -- Null for a plain cast. That from text to regclass reads neither `-` nor a number, which its output can be.
 create or replace function regent.read_through(type oid, read_as text) returns text language plpgsql stable as $$
@@ -70,9 +72,11 @@ begin
 end $$;
 
 -- What follows `::` to read a text as this type.
-create or replace function regent.reading(type text) returns text language sql stable as $$
-    select concat(regent.read_through(to_regtype(type), read_as) || '::', type) from regent.spelling(to_regtype(type), -1)
-$$;
+create or replace function regent.reading(type text) returns text language plpgsql stable as $$
+begin
+    return (
+        select concat(regent.read_through(to_regtype(type), read_as) || '::', type) from regent.spelling(to_regtype(type), -1));
+end $$;
 
 -- Whether the present schema change was made in format 3. Unlike regent.has_format, all regions agree on it.
 create or replace function regent.has_exact_texts() returns boolean language plpgsql stable as $$

@@ -1,4 +1,4 @@
--- The common functions: 5ab90a90a53838a3439ce7aa313cb609
+-- The common functions: 697f50463c289bde8e9e0820e001fbe4
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
