@@ -18,7 +18,6 @@ pub mod peers;
 mod places;
 mod removal;
 mod repair;
-mod repeats;
 mod restart;
 mod revocations;
 mod serve;

@@ -5,9 +5,7 @@ use super::calls::Call;
 use super::inquiries::Inquiries;
 use super::peer_stream::listen;
 use super::peers::Peers;
-use super::repeats::Repeats;
 use super::{Reply, stopping};
-use crate::clock;
 use crate::node::{AgentQueue, AgentStream, Gone, Handle, Input, Knowledge, WaitingReports};
 use crate::raft::Raft;
 use crate::unions::UnionAgents;
@@ -94,11 +92,6 @@ impl Witness for Service {
                 answer.is_overloaded = node.is_slowed(id);
             }
             answer
-        });
-        let mut repeats = Repeats::default();
-        let answers = answers.filter(move |answer| match answer {
-            Ok(answer) => repeats.must_send(answer, clock::now()),
-            Err(_) => true,
         });
         Ok(Response::new(Box::pin(answers)))
     }
