@@ -4,7 +4,7 @@ use regent_chaos::cluster::{processes, run_dir};
 use serde_json::Value;
 use std::process::Command;
 
-const ARGUMENTS: &str = "bench union --only mesh --cases first,shop,delete --rate 20 --seconds 2 --runs 1 --rows 500 \
+const ARGUMENTS: &str = "bench union --only mesh --cases first,shop,delete --rate 20 --seconds 8 --runs 1 --rows 500 \
     --rtt 2,2,2 --ttl-ms 4000 --json";
 
 pub fn compares_both_systems() {

@@ -20,7 +20,7 @@ pub const APPLIED: f64 = 6_800.0 * 330.0;
 pub const PEAK_RATE: u32 = 390;
 /// What decoding and applying add to the network latency.
 const HOP: Duration = Duration::from_millis(5);
-/// A write waits up to this long for its batch to be sealed, and again for it to be applied.
+/// On average, a write waits this long for its batch to be sealed, and again for it to be applied.
 const POLL: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
