@@ -31,6 +31,15 @@ region_of_stamp(int64 stamp)
 	return (stamp >> 6) & 63;
 }
 
+void
+add_loss(RowJoin *join, Datum texts, int64 winning_stamp)
+{
+	Loss	   *loss = palloc(sizeof(Loss));
+
+	*loss = (Loss) {texts, region_of_stamp(winning_stamp)};
+	join->losses = lappend(join->losses, loss);
+}
+
 static bool
 is_lost(RowJoin *join, const char *slot, int64 stamp, int64 winner)
 {
@@ -63,7 +72,6 @@ judge_stamps(RowJoin *join, int place)
 	int			count = 0;
 	bool		has_value = false;
 	char	   *slot;
-	Loss	   *loss;
 
 	if (region_of_stamp(loser) != join->layout->region)
 		return;
@@ -81,11 +89,8 @@ judge_stamps(RowJoin *join, int place)
 		has_value |= !join->present[index].isnull || !incoming_value(join, index).isnull;
 		texts[count++] = json_pair(column->name, json_text(join->target, index, is_ours ? join->present[index] : incoming_value(join, index)));
 	}
-	if (!has_value)
-		return;
-	loss = palloc(sizeof(Loss));
-	*loss = (Loss) {build_object(texts, count), region_of_stamp(winner)};
-	join->losses = lappend(join->losses, loss);
+	if (has_value)
+		add_loss(join, build_object(texts, count), winner);
 }
 
 static Datum

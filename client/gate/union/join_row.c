@@ -233,8 +233,7 @@ join_extreme(RowJoin *join, int index)
 	return true;
 }
 
-/* Returns false if it needs regent.join_sets.  That gives their record if they have seen all our events. */
-static bool
+static void
 join_recorded(RowJoin *join, int index)
 {
 	Column	   *column = &join->layout->columns[index];
@@ -242,19 +241,14 @@ join_recorded(RowJoin *join, int index)
 	Jsonb	   *theirs = join->theirs.records[column->place];
 
 	if (is_same_json(ours, theirs))
-		return true;
+		return;
 	if (column->merging == COLLECTION)
+		join_collection(join, index);
+	else
 	{
-		if (!is_same_json(join->joined.vector, join->theirs.vector) || is_same_json(join->joined.vector, join->ours.vector) ||
-			(strcmp(column->rule, "map") == 0 && may_hide_entries(theirs)))
-			return false;
-		join->joined.records[column->place] = theirs;
-		join->merged[index] = incoming_value(join, index);
-		return true;
+		join->joined.records[column->place] = join_counters(ours, theirs);
+		join->merged[index] = read_total(join->target, index, counter_total(join->joined.records[column->place]));
 	}
-	join->joined.records[column->place] = join_counters(ours, theirs);
-	join->merged[index] = read_total(join->target, index, counter_total(join->joined.records[column->place]));
-	return true;
 }
 
 static bool
@@ -413,14 +407,13 @@ join_present_row(RowJoin *join)
 	{
 		if (layout->columns[index].merging == STAMPED)
 			join_stamped(join, index, is_judged);
-		else if (layout->columns[index].merging == EXTREME)
-		{
-			if (!join_extreme(join, index))
-				return "equal extremes in two spellings";
-		}
-		else if (!join_recorded(join, index))
-			return "concurrent set, flag or map";
+		else if (layout->columns[index].merging == EXTREME && !join_extreme(join, index))
+			return "equal extremes in two spellings";
 	}
+	/* The losses of maps come after those of stamps. */
+	for (int index = layout->key_count; index < layout->column_count; index++)
+		if (layout->columns[index].merging == COUNTER || layout->columns[index].merging == COLLECTION)
+			join_recorded(join, index);
 	if (is_alive(layout, joined) && !histories_differ(layout, joined, ours) && is_same_json(counted, join->counted) && !values_differ(join))
 		return NULL;
 	return store_join(join);

@@ -139,17 +139,3 @@ counter_total(Jsonb *counter)
 		total = DirectFunctionCall2(numeric_add, total, numeric_of(element_of(&entry, 1)));
 	return DatumGetCString(DirectFunctionCall1(numeric_out, total));
 }
-
-/* A key with the entries of two writers may hide a value of this region. */
-bool
-may_hide_entries(Jsonb *map)
-{
-	JsonbIterator *pairs = pairs_of(map);
-	JsonbValue	key;
-	JsonbValue	entries;
-
-	while (next_pair(&pairs, &key, &entries))
-		if (JsonContainerSize(state_container(&entries, JB_FOBJECT)) != 1)
-			return true;
-	return false;
-}

@@ -4,6 +4,7 @@
  *	join.c	the states of one part: subtransaction, role and fallback
  *	join_row.c	one state, as regent.join_N
  *	join_rules.c	vectors and counters, as rules.sql
+ *	join_sets.c	sets, flags and maps, as rules.sql
  *	join_losses.c	lost writes, as losses.sql
  *	join_values.c	reads texts, and calls the table's functions
  *	join_table.c	finds and writes the table's rows
@@ -88,9 +89,12 @@ extern Jsonb *join_vectors(Jsonb *ours, Jsonb *theirs);
 extern Jsonb *join_overwrites(Jsonb *ours, Jsonb *theirs);
 extern Jsonb *join_counters(Jsonb *ours, Jsonb *theirs);
 extern char *counter_total(Jsonb *counter);
-extern bool may_hide_entries(Jsonb *map);
+
+/* join_sets.c, for a column whose two records differ */
+extern void join_collection(RowJoin *join, int index);
 
 /* join_losses.c */
+extern void add_loss(RowJoin *join, Datum texts, int64 winning_stamp);
 extern void judge_stamps(RowJoin *join, int place);
 extern void note_losses(RowJoin *join);
 

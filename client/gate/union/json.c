@@ -107,7 +107,7 @@ build_array(const JsonbValue *elements, int count)
 	return build_container(JB_FARRAY | count, elements, count);
 }
 
-static int
+int
 compare_keys(const void *one, const void *other)
 {
 	const JsonbValue *key = &((const JsonbPair *) one)->key;

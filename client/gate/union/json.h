@@ -20,6 +20,9 @@ extern Datum build_array(const JsonbValue *elements, int count);
 extern Datum build_object(JsonbPair *pairs, int count);
 extern Datum empty_object(void);
 
+/* The order of two JsonbPairs in a stored object. */
+extern int	compare_keys(const void *one, const void *other);
+
 /* NULL for a missing key. */
 extern JsonbValue *value_at(JsonbContainer *object, const char *key);
 
