@@ -31,10 +31,12 @@ begin
     end;
 end $$;
 
-create or replace function regent.key_of(table_number int, whole_row jsonb) returns jsonb language sql stable as $$
-    select (select coalesce(jsonb_object_agg(part, whole_row -> part), '{}') from unnest(key_columns) as part)
-    from regent.shared where number = table_number
-$$;
+create or replace function regent.key_of(table_number int, whole_row jsonb) returns jsonb language plpgsql stable as $$
+begin
+    return (
+        select (select coalesce(jsonb_object_agg(part, whole_row -> part), '{}') from unnest(key_columns) as part)
+        from regent.shared where number = table_number);
+end $$;
 
 -- For every session that joins states. Values travel as text, which must not depend on settings.
 create or replace function regent.prepare_session() returns void language sql as $$

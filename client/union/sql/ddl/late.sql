@@ -14,12 +14,13 @@ $$;
 
 create or replace function regent.note_unseen(wanted int, seen jsonb) returns void language sql as $$
     insert into regent.late_write (table_number, writer, batch, is_copy, state)
-    select wanted, * from regent.unseen_states(wanted, seen) except select table_number, writer, batch, is_copy, state from regent.late_write
+    select wanted, * from regent.unseen_states(wanted, seen) except select table_number, writer, batch, is_copy, state from regent.late_write where table_number = wanted
 $$;
 
-create or replace function regent.stamp_places(shared regent.shared, columns text[]) returns int[] language sql immutable as $$
-    select array(select place::int - 1 from jsonb_array_elements(shared.stamped_columns) with ordinality as stamp (names, place) where names ?| columns)
-$$;
+create or replace function regent.stamp_places(shared regent.shared, columns text[]) returns int[] language plpgsql immutable as $$
+begin
+    return array(select place::int - 1 from jsonb_array_elements(shared.stamped_columns) with ordinality as stamp (names, place) where names ?| columns);
+end $$;
 
 -- Sends a locked row with slightly higher stamps for these columns, so that home's values replace what others have computed.
 create or replace function regent.restamp(shared regent.shared, key jsonb, columns text[]) returns void language plpgsql set enable_seqscan = off set jit = off as $$
@@ -32,15 +33,17 @@ begin
 end $$;
 
 -- The dropped columns to which a late write has given a value. Null is one too, except in a new row.
-create or replace function regent.dropped_writes(late regent.late_write, lost jsonb) returns text[] language sql stable as $$
-    select array_agg(key) from unnest(regent.changes_since(late.table_number, late.state)) as change, jsonb_each_text(change -> 'dropped'),
-        lateral (select (late.state -> 't' ->> value::int)::bigint) as written (stamp)
-    where (lost -> (key || ' (dropped)') <> 'null' or value is not null and late.known_stamps is distinct from '[]'
-            and late.state -> 'v' <> jsonb_build_object(late.writer, 1))
-        and jsonb_typeof(lost -> (key || ' (dropped)')) is distinct from 'object'
-        and late.state -> 'x' <> late.state -> 'v' and (value is null
-        or regent.region_of_stamp(stamp) = regent.region_of(late.writer) and stamp > coalesce((late.known_stamps ->> value::int)::bigint, 1))
-$$;
+create or replace function regent.dropped_writes(late regent.late_write, lost jsonb) returns text[] language plpgsql stable as $$
+begin
+    return (
+        select array_agg(key) from unnest(regent.changes_since(late.table_number, late.state)) as change, jsonb_each_text(change -> 'dropped'),
+            lateral (select (late.state -> 't' ->> value::int)::bigint) as written (stamp)
+        where (lost -> (key || ' (dropped)') <> 'null' or value is not null and late.known_stamps is distinct from '[]'
+                and late.state -> 'v' <> jsonb_build_object(late.writer, 1))
+            and jsonb_typeof(lost -> (key || ' (dropped)')) is distinct from 'object'
+            and late.state -> 'x' <> late.state -> 'v' and (value is null
+            or regent.region_of_stamp(stamp) = regent.region_of(late.writer) and stamp > coalesce((late.known_stamps ->> value::int)::bigint, 1)));
+end $$;
 
 -- Covers a state whose `failed` columns do not convert. An existing row keeps its values for those, and takes the others.
 -- Returns 'insert' or 'update' if that undoes a write.
@@ -164,20 +167,28 @@ begin
     perform regent.record_late(late, shared.name, shared.key_columns, texts, 'update', array(select unnest(names) || ' (dropped)'),
         format('column %s was dropped meanwhile', array_to_string(names, ', ')))
     from regent.dropped_writes(late, translated.lost) as names where names is not null;
-    perform regent.restamp(shared, key, translated.computed);
+    -- Without a computed value, every region has made the same state of this write.
+    if translated.state -> 'row' ?| translated.computed then perform regent.restamp(shared, key, translated.computed); end if;
     perform regent.answer_detached(single) from regent.single_writes(late) as single where regent.is_delete(single.state);
     return true;
 end $$;
 
 create or replace function regent.answer_late_write(late regent.late_write) returns boolean language plpgsql as $$
+declare
+    translation jsonb;
 begin
     if not exists (select from regent.shared where number = late.table_number) then
         perform regent.answer_ended(late);
         return true;
     end if;
     -- Domains must check the converted values, so the translation comes first.
-    return regent.with_stored_values(format('select regent.answer_translated(%L, %L)',
-        late, to_jsonb(regent.translate_state(late.table_number, late.state))));
+    translation := to_jsonb(regent.translate_state(late.table_number, late.state));
+    -- A domain rarely refuses a stored value, and a direct call spares printing and parsing both states.
+    begin
+        return regent.answer_translated(late, translation);
+    exception when check_violation or not_null_violation then
+        return regent.with_stored_values(format('select regent.answer_translated(%L, %L)', late, translation));
+    end;
 end $$;
 
 -- Takes back the copies that a waiting state adds of a row with a former name in it. The table has no key.

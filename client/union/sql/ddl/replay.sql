@@ -32,7 +32,7 @@ create or replace function regent.lift_rows(shared regent.shared, seen jsonb) re
 begin
     perform regent.lock_table(shared.name);
     perform regent.lift_row(shared.number, key) from (
-        select regent.key_of(shared.number, (regent.translate_state(shared.number, state)).state -> 'row') from regent.unseen_states(shared.number, seen) where seen is not null
+        select regent.translated_key(shared, state) from regent.unseen_states(shared.number, seen) where seen is not null
         union select regent.key_of(shared.number, state -> 'row') from regent.waiting where table_number = shared.number
         union select regent.table_keys(shared.number) where seen is null
     ) as unseen (key);

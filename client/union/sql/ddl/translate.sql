@@ -22,7 +22,8 @@ begin
                     select string_agg(format('($1 ->> %1$L)::%2$s as %1$I', key, case when to_regtype(type) is null then 'text' else regent.reading(type) end), ', ')
                     from jsonb_each(change -> 'former'), lateral (
                         select case when source -> 'is_cast' = 'true' and value ->> 'plain' = 'text' then 'text' else value ->> 'type' end) as read (type)
-                    where key <> all (failed)))
+                    -- Only the columns that the expression may read, by name or as the whole row.
+                    where key <> all (failed) and (strpos(source ->> 'expression', replace(key, '"', '""')) > 0 or source ->> 'expression' ~ '[[:<:]]t[[:>:]]')))
             when target like '%[]' then (
                 select format('select to_jsonb(array_replace(($1 ->> %L)::text[], %L, %L)::text)', name, min(key), min(value)) from jsonb_each_text(source -> 'labels'))
             else format('select coalesce(%1$L::jsonb -> ($1 ->> %2$L), $1 -> %2$L)', source -> 'labels', name) end
@@ -55,6 +56,7 @@ create or replace function regent.translate_row(relation regclass, inout texts j
 language plpgsql as $$
 declare
     change jsonb;
+    columns jsonb;
     former jsonb;
     name text;
     renamed text;
@@ -65,12 +67,17 @@ begin
     lost := '{}';
     foreach change in array changes loop
         former := texts;
-        for name, renamed in select key, value from jsonb_each_text(change -> 'renamed') union all select key, key || ' (dropped)' from jsonb_each(change -> 'dropped') loop
-            texts := texts - name || jsonb_build_object(renamed, former -> name);
-            computed := array_replace(computed, name, renamed);
-            failed := array_replace(failed, name, renamed);
-        end loop;
-        texts := texts || (select coalesce(jsonb_object_agg(key, (value::text[])[1]), '{}') from jsonb_each_text(change -> 'missing'));
+        if change -> 'renamed' <> '{}' or change -> 'dropped' <> '{}' then
+            for name, renamed in select key, value from jsonb_each_text(change -> 'renamed') union all select key, key || ' (dropped)' from jsonb_each(change -> 'dropped') loop
+                texts := texts - name || jsonb_build_object(renamed, former -> name);
+                computed := array_replace(computed, name, renamed);
+                failed := array_replace(failed, name, renamed);
+            end loop;
+        end if;
+        if change -> 'missing' <> '{}' then
+            texts := texts || (select coalesce(jsonb_object_agg(key, (value::text[])[1]), '{}') from jsonb_each_text(change -> 'missing'));
+        end if;
+        continue when change -> 'computed' = '{}';
         for name in select key from jsonb_each(change -> 'computed') where key <> all (failed) loop
             -- An omitted value stays omitted, and an expression that reads one fails.
             result := case when jsonb_typeof(texts -> name) = 'object' then texts -> name else regent.evaluate(relation,
@@ -80,14 +87,16 @@ begin
             texts := texts || jsonb_build_object(name, coalesce(result, texts -> name));
         end loop;
     end loop;
-    for name in select key from jsonb_each(texts) where key = any (computed) or not change -> 'definition' -> 'columns' ? key loop
-        continue when jsonb_typeof(texts -> name) = 'object' and change -> 'definition' -> 'columns' ? name;
-        result := case when change -> 'definition' -> 'columns' ? name and name <> all (failed)
-            then regent.evaluate(relation, regent.assignment(name, change -> 'definition' -> 'columns' -> name), texts, 'UTC') end;
+    if change is null then return; end if;
+    columns := change -> 'definition' -> 'columns';
+    for name in select key from jsonb_object_keys(texts) as key where key = any (computed) or not columns ? key loop
+        continue when jsonb_typeof(texts -> name) = 'object' and columns ? name;
+        result := case when columns ? name and name <> all (failed)
+            then regent.evaluate(relation, regent.assignment(name, columns -> name), texts, 'UTC') end;
         failed := array_remove(failed, name);
         if result is null then lost := lost || jsonb_build_object(name, texts -> name); end if;
         texts := texts - name;
-        continue when not change -> 'definition' -> 'columns' ? name;
+        continue when not columns ? name;
         if result is null then failed := failed || name; end if;
         texts := texts || jsonb_build_object(name, result);
     end loop;
@@ -105,6 +114,19 @@ begin
     if state -> 'x' = state -> 'v' then failed := '{}'; end if;
     if jsonb_typeof(state -> 'to') = 'object' then state := state - 'to'; end if;
     state := state || jsonb_build_object('row', texts, 's', shared.version);
+end $$;
+
+-- The present key of a state. Most changes leave it alone, and then no value has to be converted.
+create or replace function regent.translated_key(shared regent.shared, state jsonb) returns jsonb language plpgsql as $$
+begin
+    if exists (
+        select from unnest(regent.changes_since(shared.number, state)) as change
+        where change -> 'computed' ?| shared.key_columns or change -> 'missing' ?| shared.key_columns
+            or exists (select from jsonb_each_text(change -> 'renamed') where value = any (shared.key_columns)))
+    then
+        state := (regent.translate_state(shared.number, state)).state;
+    end if;
+    return regent.key_of(shared.number, state -> 'row');
 end $$;
 
 -- The stamps that the row of a state has here. A new row has none.

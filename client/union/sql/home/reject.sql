@@ -14,9 +14,10 @@ begin
             where b.number > (select coalesce(max(number), 0) from regent.applied where writer = n.writer) and is_copy);
 end $$;
 
-create or replace function regent.send_copy(table_number int, state jsonb) returns void language sql as $$
-    insert into regent.outgoing (sender, kind, writer, table_number, content, is_copy) values (regent.region(), 'state', regent.writer(), table_number, state, true)
-$$;
+create or replace function regent.send_copy(table_number int, state jsonb) returns void language plpgsql as $$
+begin
+    insert into regent.outgoing (sender, kind, writer, table_number, content, is_copy) values (regent.region(), 'state', regent.writer(), table_number, state, true);
+end $$;
 
 -- Two primaries of home may resolve one case differently. Then it counts as restored, because its rows are back.
 create or replace function regent.keep_rejection(entry jsonb) returns void language sql as $$
@@ -27,9 +28,10 @@ create or replace function regent.keep_rejection(entry jsonb) returns void langu
                 (excluded.rejected_at, excluded.rejected_row, excluded.kept_row, excluded.version) order by 1 desc limit 1)
 $$;
 
-create or replace function regent.send_rejection(rejection regent.rejection) returns void language sql as $$
-    insert into regent.outgoing (sender, kind, writer, content) values (regent.region(), 'rejection', regent.writer(), to_jsonb(rejection))
-$$;
+create or replace function regent.send_rejection(rejection regent.rejection) returns void language plpgsql as $$
+begin
+    insert into regent.outgoing (sender, kind, writer, content) values (regent.region(), 'rejection', regent.writer(), to_jsonb(rejection));
+end $$;
 
 -- `merged` with the values of `present` at these places. They are stamped just high enough, so that any later write wins.
 create or replace function regent.reverted(shared regent.shared, merged jsonb, present jsonb, places int[]) returns jsonb language plpgsql stable as $$

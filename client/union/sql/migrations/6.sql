@@ -128,3 +128,6 @@ alter index regent.waiting_id_idx1 rename to waiting_misfits;
 
 -- After each batch, the applier looks for its misfits among all that wait for home.
 create index on regent.waiting (writer, batch) where reason = 'misfit';
+
+-- After each rejection, home asks whether any row was merged into another.
+create index on regent.rejection (id) where successor is not null;

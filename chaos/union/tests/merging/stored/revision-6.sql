@@ -1,4 +1,4 @@
--- The common functions: 697f50463c289bde8e9e0820e001fbe4
+-- The common functions: e08004692692221a36c351a1d61a739e
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
