@@ -235,7 +235,11 @@ impl Config {
                 "name",
                 "expected letters, digits, hyphens, underscores and dots, like \"proxy-1\"",
             ),
-            (self.pool_size == Some(0), "pool_size", "expected 1 or more. For no pooling, leave it out"),
+            (
+                self.pool_size.is_some_and(|size| !(1..=65_535).contains(&size)),
+                "pool_size",
+                "expected 1 to 65535. For no pooling, leave it out",
+            ),
             (
                 !self.peers.iter().all(|peer| is_address(peer)),
                 "peers",

@@ -471,7 +471,7 @@ impl Login {
         }
         let startup = &router.account.startup;
         warn_rarely(
-            "a role does not exist, has no valid SCRAM password, or is too privileged for the proxy"
+            "a role does not exist, may not log in, has no valid SCRAM password, or is too privileged for the proxy"
                 .to_owned(),
         );
         self.authenticate(client, startup, scram::decoy(startup.user(), &self.group.shared.decoy_seed))

@@ -73,7 +73,7 @@ impl Standing {
     }
 }
 
-fn bytea(bytes: &[u8]) -> String {
+pub(crate) fn bytea(bytes: &[u8]) -> String {
     let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     format!("pg_catalog.decode('{}', 'hex')", hex.concat())
 }

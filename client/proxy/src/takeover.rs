@@ -141,6 +141,7 @@ pub(crate) fn start(
         }
         shared.tenure.begun.cancel();
         while requests.recv().await.is_some() {
+            tracing::info!("SIGUSR2: process {} starts its successor", std::process::id());
             match start_successor(shared, program.as_ref(), &ports).await {
                 Ok(channel) => {
                     overlap(&site, true);

@@ -18,7 +18,9 @@ const EMPTY_COPY: &str = "_init";
 
 pub(super) const DATABASES: &str =
     "select datname::text from pg_database where datallowconn and datconnlimit <> -2 order by datname";
-const TABLES: &str = "select count(*) from pg_class where relpersistence = 'u' and relkind = 'r'";
+/// Those of a union hold nothing that is missed.
+const TABLES: &str = "select count(*) from pg_class
+    where relpersistence = 'u' and relkind = 'r' and relnamespace is distinct from to_regnamespace('regent')";
 
 /// A server may have millions of files. The pause after a search is this many times as long as the search.
 const PAUSE_FACTOR: u32 = 100;

@@ -133,12 +133,14 @@ impl Router {
         let startup = &self.account.startup;
         let [role, database] = [startup.user(), startup.database()].map(String::from_utf8_lossy);
         let hold = humantime::format_duration(self.hold());
-        Notice::error(
+        let error = Notice::error(
             "57P03",
             format!("no pooled connection of role \"{role}\" to database \"{database}\" was free for {hold}"),
             "Nothing was committed. Try again. Long transactions and pinned sessions keep their connections; end \
              them, or raise the proxy's pool_size.",
-        )
+        );
+        warn_rarely(format!("{error}: look for long transactions and pinned sessions, or raise pool_size"));
+        error
     }
 }
 

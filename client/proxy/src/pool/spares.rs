@@ -1,13 +1,15 @@
 //! The upkeep of one server's pools, and the spare connections on the failover candidate.
 
-use super::{Class, Place};
+use super::{Class, Owner, Place};
 use crate::control::{Instance, PATIENCE};
 use crate::group::Group;
 use crate::now;
+use crate::standing::bytea;
 use regent_proxy_core::Side;
 use regent_proxy_core::pool::Need;
 use regent_proxy_core::session::Remains;
 use regent_runtime::lock::Lock;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -50,14 +52,22 @@ pub(crate) async fn keep(group: &Group, instance: &Arc<Instance>) {
         // A failover needs the candidate for itself.
         let primary = group.ready_instance().filter(|primary| primary.name != instance.name);
         let Some(primary) = primary.filter(|_| !classes.is_empty() && !is_draining) else { continue };
-        let room = instance.query(ROOM.to_owned()).await.and_then(|reply| reply.rows.first()?.parse().ok());
-        let room: isize = room.unwrap_or(0);
+        let rows = instance.query(room_query(&classes)).await.unwrap_or_default().rows;
+        let room: isize = rows.first().and_then(|row| row.parse().ok()).unwrap_or(0);
+        let own_room = |owner: &Owner| {
+            let label = label(owner);
+            rows.iter().find_map(|row| row.strip_prefix(&label)?.parse::<isize>().ok())
+        };
+        for class in classes.iter().filter(|class| own_room(&class.owner).is_some_and(isize::is_negative)) {
+            instance.pools.close_one(|idle| idle.key == class.key(Side::Primary));
+        }
         for _ in room..0 {
             instance.pools.close_one(|idle| Class::is_for_writes(idle.key));
         }
         if now() >= resumes && group.topology().successor() == Some(&instance.name) {
             let wanted = classes.iter().flat_map(|class| {
                 std::iter::from_fn(|| place_for_spare(class, &primary, instance))
+                    .take(own_room(&class.owner).map_or(STEP, |room| usize::from(room > 0)))
                     .map(move |place| (class, place))
             });
             let openings: Vec<_> = wanted
@@ -69,6 +79,30 @@ pub(crate) async fn keep(group: &Group, instance: &Arc<Instance>) {
             }
         }
     }
+}
+
+fn label([role, database]: &Owner) -> String {
+    [role, database]
+        .map(|name| name.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + " ")
+        .concat()
+}
+
+/// After [`ROOM`], a row for each pool under a connection limit: its [`label`], and all free places but one. A standby
+/// whose sessions fill such a limit is a worse candidate.
+fn room_query(classes: &[Arc<Class>]) -> String {
+    let owners: BTreeSet<_> = classes.iter().map(|class| &class.owner).collect();
+    let rows: Vec<_> = owners
+        .iter()
+        .map(|owner| format!("('{}', {}, {})", label(owner), bytea(&owner[0]), bytea(&owner[1])))
+        .collect();
+    let sessions = "SELECT pg_catalog.count(*) + 1 FROM pg_catalog.pg_stat_get_activity(NULL)";
+    format!(
+        "{ROOM}; SELECT column1 || least(nullif(rolconnlimit, -1) - ({sessions} WHERE usesysid = r.oid), \
+         nullif(datconnlimit, -1) - ({sessions} WHERE datid = d.oid)) FROM (VALUES {}) AS pool \
+         JOIN pg_catalog.pg_roles r ON pg_catalog.namesend(rolname) = column2 \
+         JOIN pg_catalog.pg_database d ON pg_catalog.namesend(datname) = column3 WHERE rolconnlimit >= 0 OR datconnlimit >= 0",
+        rows.join(", ")
+    )
 }
 
 /// A class gets as many as it has on the primary, but only places that are free.

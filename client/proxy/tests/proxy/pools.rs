@@ -197,6 +197,11 @@ async fn spares_serve_after_a_failover_and_block_nothing() {
     clients[0].sql("BEGIN").await;
     clients[1].sql("BEGIN").await;
     until_connections(&lab, 1, 2).await;
+    // A standby whose sessions fill a limit would be a worse candidate.
+    for (limit, count) in [(2, 1), (3, 2)] {
+        lab.admin(0, &format!("ALTER ROLE raw CONNECTION LIMIT {limit}")).await;
+        until_connections(&lab, 1, count).await;
+    }
     let spares = "SELECT array_agg(pid ORDER BY pid) FROM pg_stat_activity WHERE usename = 'raw' AND backend_xmin IS NULL";
     lab.until(1, &format!("cardinality(({spares})) = 2")).await;
     let before = lab.admin(1, spares).await;
