@@ -76,6 +76,14 @@ impl Group {
         }
     }
 
+    /// That of [`Group::config`], without a copy of the rest.
+    pub fn hold(&self) -> Duration {
+        match self.section {
+            Section::Groups(index) => self.shared.settings().config.groups[index].hold(),
+            Section::Unions(_) => self.config().hold(),
+        }
+    }
+
     /// Closes all its connections, unless it has ports of its own.
     pub fn leave_union(&self) {
         if let Section::Unions(_) = self.section {

@@ -141,13 +141,16 @@ impl Router {
 
     /// How long a transaction waits for a server.
     pub fn hold(&self) -> Duration {
-        self.seat.as_ref().map_or_else(|| self.group.config().hold(), |seat| seat.hold())
+        self.seat.as_ref().map_or_else(|| self.group.hold(), |seat| seat.hold())
     }
 
     pub async fn find_in_group(&mut self, mut want: Want<'_>) -> Result<Side, Notice> {
         let group = self.group.clone();
         self.failure = None;
-        self.check_after(want.demand.after).await?;
+        // A pooled session comes here for each transaction, so the rare waits are boxed.
+        if let Some(after) = want.demand.after {
+            Box::pin(self.check_after(after)).await?;
+        }
         let mut changes = group.changes.subscribe();
         let mut place = None;
         loop {
@@ -260,7 +263,7 @@ impl Router {
     pub async fn choose(&mut self, want: &Want<'_>) -> Result<Option<Choice>, Notice> {
         let Demand { tier, after, .. } = want.demand;
         let is_causal = tier == Tier::Causal;
-        let peers = if is_causal { self.group.peers.ask().await } else { Vec::new() };
+        let peers = if is_causal { Box::pin(self.group.peers.ask()).await } else { Vec::new() };
         let limit = if tier == Tier::Eventual { self.group.config().max_staleness } else { None };
         let topology = self.group.topology();
         let required =
@@ -312,9 +315,9 @@ impl Router {
         let is_ready = match choice.required {
             Some(required) => {
                 let patience = group.topology().causal_patience();
-                self.observe(&choice.server, patience, |topology| {
+                Box::pin(self.observe(&choice.server, patience, |topology| {
                     topology.has_reached(&choice.server, established, required)
-                })
+                }))
                 .await
             }
             None => choice.side == Side::Reader || group.topology().ready() == Some(&choice.server),
@@ -327,13 +330,25 @@ impl Router {
                 place.is_dirty = true;
                 link.wire.send(want.handover).await?;
             }
-            link.query(FAIL_TRANSACTION).await?;
+            Box::pin(link.query(FAIL_TRANSACTION)).await?;
             *slot = Some(link);
         }
         Ok(is_ready)
     }
 
     async fn connect(&mut self, choice: &Choice, settings: Option<&str>) -> Result<(), Failure> {
+        if let (Some(class), [None, None]) = (self.class.clone(), &self.links)
+            && let Some(instance) = self.group.instance(&choice.server)
+        {
+            let link = self.borrow(&class, instance, choice.side).await?;
+            if self.links[choice.side as usize].insert(link).place.is_some() {
+                return Ok(());
+            }
+        }
+        Box::pin(self.keep_or_replace(choice, settings)).await
+    }
+
+    async fn keep_or_replace(&mut self, choice: &Choice, settings: Option<&str>) -> Result<(), Failure> {
         // After a promotion, unused read connections would take the places that the same sessions need to write.
         if choice.side == Side::Primary
             && let Some(reader) =
@@ -406,8 +421,7 @@ impl Router {
     }
 
     /// A position from a cookie may be anything. It never becomes the required position of other sessions.
-    async fn check_after(&self, after: Option<Position>) -> Result<(), Notice> {
-        let Some(after) = after else { return Ok(()) };
+    async fn check_after(&self, after: Position) -> Result<(), Notice> {
         let Some(primary) = self.group.topology().ready().cloned() else { return Ok(()) };
         if self
             .observe(&primary, FLUSH_TIME, |topology| {

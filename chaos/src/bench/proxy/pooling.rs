@@ -86,6 +86,8 @@ async fn compare(local: &Local, script: &str, protocol: &str, args: &Args) -> an
     if protocol == "simple" || crate::cluster::pgbouncer::keeps_prepared_statements() {
         runs.push((pgbouncer, plain, Vec::new()));
     }
+    // The first run would pay for cold buffers.
+    rate(local, proxy.address, &runs[0].1, 1).await?;
     let mut order: Vec<usize> = (0..runs.len()).collect();
     for _ in 0..args.rounds {
         for index in &order {

@@ -116,7 +116,7 @@ impl Relay {
         loop {
             // The rare paths are boxed, so that an idle session does not pay for their state.
             match poll_fn(|cx| self.pump(cx)).await? {
-                Task::Route(demand) => Box::pin(self.route(demand).instrument(span.clone())).await?,
+                Task::Route(demand) => Box::pin(self.route(demand)).await?,
                 Task::Recover(error) => Box::pin(self.recover(error).instrument(span.clone())).await?,
                 Task::Inspect => Box::pin(self.inspect_primary()).await?,
                 Task::End => return Ok(()),
@@ -386,7 +386,7 @@ impl Relay {
             self.changes = WatchStream::new(self.group.changes.subscribe());
         }
         if has_server && let Some(warning) = seat.check_commit() {
-            tracing::warn!("{warning}");
+            tracing::warn!(parent: &self.span, "{warning}");
             self.session.set_warning(warning);
         }
         Ok(())
