@@ -95,6 +95,7 @@ const FUNCTIONS: &[&str] = &[
     include_str!("../sql/ddl/home.sql"),
     include_str!("../sql/ddl/compare.sql"),
     include_str!("../sql/ddl/follow.sql"),
+    include_str!("../sql/ddl/shortcuts.sql"),
     include_str!("../sql/ddl/translate.sql"),
     include_str!("../sql/ddl/former.sql"),
     include_str!("../sql/ddl/carry.sql"),

@@ -47,6 +47,25 @@ const MUTANTS: &[(&str, Mutant, &str)] = &[
         "schema: the writes of a region that is cut off arrive converted",
     ),
     (
+        "home sends no row once its computed column is dropped",
+        [
+            "answer_translated",
+            "translation -> 'has_computed' = 'true'",
+            "translated.state -> 'row' ?| translated.computed",
+        ],
+        "shortcuts: a write reaches a region that could not convert a column that is gone at home",
+    ),
+    (
+        "a column is skipped although another one reads it",
+        ["without_column", "exit when", "exit when false and"],
+        "shortcuts: columns that come and go are skipped unless another one reads them",
+    ),
+    (
+        "home always begins with the same late writes",
+        ["answer_late_writes", "offset passed", "offset 0"],
+        "shortcuts: late writes that have to wait take turns, and do not hold others up",
+    ),
+    (
         "a new primary of home asks nobody",
         ["follow_home", "regent.awaited_regions() = '{}'", "true"],
         "schema: a new primary of home takes over what a region has applied",

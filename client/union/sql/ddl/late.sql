@@ -33,10 +33,12 @@ begin
 end $$;
 
 -- The dropped columns to which a late write has given a value. Null is one too, except in a new row.
-create or replace function regent.dropped_writes(late regent.late_write, lost jsonb) returns text[] language plpgsql stable as $$
+create or replace function regent.dropped_writes(late regent.late_write, lost jsonb) returns text[] language plpgsql
+set plan_cache_mode = force_generic_plan as $$
 begin
+    if lost = '{}' then return null; end if;
     return (
-        select array_agg(key) from unnest(regent.changes_since(late.table_number, late.state)) as change, jsonb_each_text(change -> 'dropped'),
+        select array_agg(key) from unnest(regent.net_changes(late.table_number, late.state)) as change, jsonb_each_text(change -> 'dropped'),
             lateral (select (late.state -> 't' ->> value::int)::bigint) as written (stamp)
         where (lost -> (key || ' (dropped)') <> 'null' or value is not null and late.known_stamps is distinct from '[]'
                 and late.state -> 'v' <> jsonb_build_object(late.writer, 1))
@@ -65,7 +67,7 @@ begin
             and (not state ? 'u' or state -> 't' -> place > coalesce(late.known_stamps -> place, '1')));
     state := regent.reverted(shared, state, present, places);
     insert into regent.waiting (table_number, format, state, reason, writer, batch) values (shared.number, 1, state, 'misfit', late.writer, late.batch) on conflict do nothing;
-    perform regent.send_copy(shared.number, state), regent.settle_misfits();
+    perform regent.send_copy(shared.number, state), regent.settle_batch(late.writer, late.batch);
     return case when is_lost then 'update' end;
 end $$;
 
@@ -167,14 +169,15 @@ begin
     perform regent.record_late(late, shared.name, shared.key_columns, texts, 'update', array(select unnest(names) || ' (dropped)'),
         format('column %s was dropped meanwhile', array_to_string(names, ', ')))
     from regent.dropped_writes(late, translated.lost) as names where names is not null;
-    -- Without a computed value, every region has made the same state of this write.
-    if translated.state -> 'row' ?| translated.computed then perform regent.restamp(shared, key, translated.computed); end if;
+    -- Also if the computed column is gone: a region that could not convert its value has left the whole state to home.
+    if translation -> 'has_computed' = 'true' then perform regent.restamp(shared, key, translated.computed); end if;
     perform regent.answer_detached(single) from regent.single_writes(late) as single where regent.is_delete(single.state);
     return true;
 end $$;
 
 create or replace function regent.answer_late_write(late regent.late_write) returns boolean language plpgsql as $$
 declare
+    changes jsonb[];
     translation jsonb;
 begin
     if not exists (select from regent.shared where number = late.table_number) then
@@ -182,7 +185,9 @@ begin
         return true;
     end if;
     -- Domains must check the converted values, so the translation comes first.
-    translation := to_jsonb(regent.translate_state(late.table_number, late.state));
+    changes := regent.net_changes(late.table_number, late.state);
+    translation := to_jsonb(regent.translate_with(changes, late.table_number, late.state))
+        || jsonb_build_object('has_computed', changes[cardinality(changes)] -> 'has_computed');
     -- A domain rarely refuses a stored value, and a direct call spares printing and parsing both states.
     begin
         return regent.answer_translated(late, translation);
@@ -222,17 +227,27 @@ exception when others then
     null;
 end $$;
 
+-- Writes whose rows have waiting states pile up while home may not reject. They must not take the applier's time, which
+-- is what ends that. So a call tries ten of them, and the next one continues behind those.
 create or replace function regent.answer_late_writes() returns void language plpgsql set lock_timeout = '5ms' as $$
 declare
     late regent.late_write;
     deadline timestamptz := clock_timestamp() + interval '200 ms';
+    passed int := coalesce((select (regent.recall('late') -> 'passed')::int from regent.waiting limit 1), 0);
+    postponed int := 0;
 begin
     perform regent.carry_late_writes();
     if exists (select from regent.waiting where reason = 'error') then perform regent.reject_former_names(); end if;
-    for late in select * from regent.late_write where table_number not in (select number from regent.former_table) order by batch loop
+    for late in
+        select * from regent.late_write where table_number not in (select number from regent.former_table) order by batch offset passed
+    loop
         continue when not regent.lock('regent.applied', 'try share', late.table_number);
         begin
-            if regent.answer_late_write(late) then delete from regent.late_write where id = late.id; end if;
+            if regent.answer_late_write(late) then
+                delete from regent.late_write where id = late.id;
+            else
+                postponed := postponed + 1;
+            end if;
         exception
             when lock_not_available or deadlock_detected then null;
             when others then
@@ -242,8 +257,12 @@ begin
                 from regent.shared where number = late.table_number;
                 delete from regent.late_write where id = late.id;
         end;
-        exit when clock_timestamp() > deadline;
+        if postponed = 10 or clock_timestamp() > deadline then
+            perform regent.remember('late', jsonb_build_object('passed', passed + postponed));
+            return;
+        end if;
     end loop;
+    perform regent.remember('late', '{}');
 end $$;
 
 -- A batch is pruned only long after home has applied it.

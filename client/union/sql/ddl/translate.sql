@@ -22,8 +22,7 @@ begin
                     select string_agg(format('($1 ->> %1$L)::%2$s as %1$I', key, case when to_regtype(type) is null then 'text' else regent.reading(type) end), ', ')
                     from jsonb_each(change -> 'former'), lateral (
                         select case when source -> 'is_cast' = 'true' and value ->> 'plain' = 'text' then 'text' else value ->> 'type' end) as read (type)
-                    -- Only the columns that the expression may read, by name or as the whole row.
-                    where key <> all (failed) and (strpos(source ->> 'expression', replace(key, '"', '""')) > 0 or source ->> 'expression' ~ '[[:<:]]t[[:>:]]')))
+                    where key <> all (failed) and regent.may_read(source ->> 'expression', key)))
             when target like '%[]' then (
                 select format('select to_jsonb(array_replace(($1 ->> %L)::text[], %L, %L)::text)', name, min(key), min(value)) from jsonb_each_text(source -> 'labels'))
             else format('select coalesce(%1$L::jsonb -> ($1 ->> %2$L), $1 -> %2$L)', source -> 'labels', name) end
@@ -103,17 +102,25 @@ begin
 end $$;
 
 -- Stamps and records have permanent places, so only the values change. Those of a tombstone need not convert.
-create or replace function regent.translate_state(table_number int, inout state jsonb, out computed text[], out failed text[], out lost jsonb)
-language plpgsql as $$
+create or replace function regent.translate_with(
+    changes jsonb[], table_number int, inout state jsonb, out computed text[], out failed text[], out lost jsonb
+) language plpgsql as $$
 declare
     shared record;
     texts jsonb;
 begin
     select name, version into shared from regent.shared where number = table_number;
-    select * into texts, computed, failed, lost from regent.translate_row(shared.name::regclass, state -> 'row', regent.changes_since(table_number, state));
+    select * into texts, computed, failed, lost from regent.translate_row(shared.name::regclass, state -> 'row', changes);
     if state -> 'x' = state -> 'v' then failed := '{}'; end if;
     if jsonb_typeof(state -> 'to') = 'object' then state := state - 'to'; end if;
     state := state || jsonb_build_object('row', texts, 's', shared.version);
+end $$;
+
+create or replace function regent.translate_state(table_number int, inout state jsonb, out computed text[], out failed text[], out lost jsonb)
+language plpgsql as $$
+begin
+    select * into state, computed, failed, lost
+    from regent.translate_with(regent.changes_since(table_number, state), table_number, state);
 end $$;
 
 -- The present key of a state. Most changes leave it alone, and then no value has to be converted.
@@ -140,12 +147,21 @@ end $$;
 -- The state to join, or null if only home can deal with it.
 create or replace function regent.receive_late(part regent.batch, state jsonb) returns jsonb language plpgsql as $$
 declare
+    late regent.late_write := row(null, part.table_number, part.writer, part.number, part.is_copy, state, null);
+    changes jsonb[];
+    summary jsonb;
     translated record;
 begin
-    translated := regent.translate_state(part.table_number, state);
-    insert into regent.late_write (table_number, writer, batch, is_copy, state, known_stamps)
-    select part.table_number, part.writer, part.number, part.is_copy, state, regent.known_stamps(part.table_number, translated.state)
-    where exists (select from unnest(regent.changes_since(part.table_number, state)) as change where regent.needs_answer(change));
+    changes := regent.net_changes(part.table_number, state);
+    summary := changes[cardinality(changes)];
+    translated := regent.translate_with(changes, part.table_number, state);
+    -- Without known stamps, regent.dropped_writes finds all that any home could record.
+    if summary -> 'has_computed' = 'true' or summary -> 'has_lost_partition' = 'true'
+        or regent.dropped_writes(late, translated.lost) is not null
+    then
+        insert into regent.late_write (table_number, writer, batch, is_copy, state, known_stamps)
+        values (part.table_number, part.writer, part.number, part.is_copy, state, regent.known_stamps(part.table_number, translated.state));
+    end if;
     return case when translated.failed = '{}' then translated.state end;
 exception when data_exception or integrity_constraint_violation or plpgsql_error then
     -- Home fails on it too, and records it.

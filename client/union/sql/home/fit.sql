@@ -64,14 +64,18 @@ declare
     misfit regent.waiting;
     has_progress boolean := true;
     has_rest boolean;
+    last_fitted bigint;
 begin
     while has_progress loop
         has_progress := false;
         has_rest := false;
         for misfit in select * from regent.waiting where id >= first_id and reason = 'misfit' and table_number in (select number from regent.shared) order by id loop
+            -- The others have failed since the last change.
+            if not has_progress and misfit.id > last_fitted then return true; end if;
             if (regent.try_to_fit(misfit.table_number, misfit.state)).error is null then
                 delete from regent.waiting where id = misfit.id;
                 has_progress := true;
+                last_fitted := misfit.id;
             else
                 has_rest := true;
             end if;

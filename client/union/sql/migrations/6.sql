@@ -131,3 +131,12 @@ create index on regent.waiting (writer, batch) where reason = 'misfit';
 
 -- After each rejection, home asks whether any row was merged into another.
 create index on regent.rejection (id) where successor is not null;
+
+-- The cache of regent.net_changes.
+create table regent.shortcut (
+    table_number int,
+    from_version int,
+    to_version int,
+    changes jsonb[] not null,
+    primary key (table_number, from_version, to_version)
+);

@@ -1,4 +1,4 @@
--- The common functions: e08004692692221a36c351a1d61a739e
+-- The common functions: a4802ebe2f0185363183111936227390
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
