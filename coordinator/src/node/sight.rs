@@ -135,7 +135,18 @@ impl Knowledge {
     pub fn union_status(&self, state: &State, union: &Union, now: Time) -> UnionStatus {
         let mut status =
             UnionStatus { union: union.clone().into(), reports: BTreeMap::new(), problems: Vec::new() };
+        let neighbours = self.neighbours(state, now);
         for group in union.members.keys().filter_map(|name| state.groups.get(name)) {
+            // It comes first, because it explains the silent agent and the links that are down.
+            let mut of_group = self.group_problems(state, &neighbours, group, now).into_iter();
+            if let Some(mut cause) = of_group.find(|problem| problem.kind == ProblemKind::CommitsWait) {
+                cause.text = format!(
+                    "union {}: the links of this region stand still while {}",
+                    union.name, cause.text
+                );
+                cause.group = Some(group.name.clone());
+                status.problems.insert(0, cause);
+            }
             let report = self.union_report(group, now);
             status.problems.extend(union_problems(union, &group.name, report.as_deref()));
             status.reports.extend(report.map(|report| (group.name.clone(), Arc::unwrap_or_clone(report))));
