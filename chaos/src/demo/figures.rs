@@ -76,6 +76,8 @@ pub struct Trial {
     pub accounted_rows: accounted_rows::Report,
     /// S4 and S5 for this fault: the age of the lost rows, compared with the mode's bound.
     pub lost_within: lost_within::Report,
+    /// The commits that only the old primary had, acknowledged or not.
+    pub discarded_commits: usize,
     pub lateness: LatenessReport,
     pub timeline: Vec<Step>,
 }

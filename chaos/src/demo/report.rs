@@ -109,6 +109,7 @@ fn rows(trial: &Trial) {
 fn loss(trial: &Trial) {
     let report = &trial.lost_within;
     let mut words = match report.lost {
+        0 if trial.discarded_commits > 0 => "no acknowledged commit".to_owned(),
         0 => "none".to_owned(),
         lost => format!(
             "{}, committed in the last {:.0} ms",
@@ -122,6 +123,15 @@ fn loss(trial: &Trial) {
         None => words += "; replication is asynchronous, try --mode 'sync 1'",
     }
     line(report.holds(), "data loss (RPO)", &words);
+    if trial.discarded_commits > 0 {
+        println!(
+            "  {:<6} {:<22} {}, as in `regent status`; {} never acknowledged to a client",
+            "",
+            "discarded commits",
+            trial.discarded_commits,
+            trial.discarded_commits.saturating_sub(report.lost)
+        );
+    }
 }
 
 fn lateness(trial: &Trial) {

@@ -111,7 +111,7 @@ impl Trials {
         let how = if fault.kind() == Kind::FreezeRegion { "stopped" } else { "killed" };
         progress.done(format!("{} {how} in {region}", counted(loss.processes, ["process", "processes"])));
         let first = self.history.first_after(old_timeline);
-        self.read_tail(&old_files, old_timeline, first.as_ref())?;
+        let discarded_commits = self.read_tail(&old_files, old_timeline, first.as_ref())?;
         let (rejoin_ms, after) = self.heal(fault, heir).await?;
         let incidents = workload.stop().await?;
         let lost_before = self.lost.clone();
@@ -153,6 +153,7 @@ impl Trials {
             one_writable_primary,
             accounted_rows,
             lost_within,
+            discarded_commits,
             lateness,
             timeline: self.timeline(loss, first.as_ref(), end_ns),
         })
@@ -243,14 +244,16 @@ impl Trials {
         Ok(copy)
     }
 
-    /// Reads the WAL that only the old primary has.
-    fn read_tail(&mut self, old_files: &Path, old: u32, first: Option<&Write>) -> anyhow::Result<()> {
+    /// Reads the WAL that only the old primary has, and returns its number of commits.
+    fn read_tail(&mut self, old_files: &Path, old: u32, first: Option<&Write>) -> anyhow::Result<usize> {
         let Some((first, receipt)) = first.and_then(|first| Some((first, first.receipt()?))) else {
-            return Ok(());
+            return Ok(0);
         };
         let fork = lost_wal::fork(&self.cluster.data_dir(first.instance), receipt.timeline, old)?;
-        self.tails.push(lost_wal::read(self.cluster.postgres_bin(), old_files, old, fork)?);
-        Ok(())
+        let tail = lost_wal::read(self.cluster.postgres_bin(), old_files, old, fork)?;
+        let commits = tail.commits.len();
+        self.tails.push(tail);
+        Ok(commits)
     }
 
     async fn heal(&mut self, fault: Fault, heir: usize) -> anyhow::Result<(f64, View)> {

@@ -36,6 +36,7 @@ pub struct Inner {
     pub groups: Vec<v1::Group>,
     pub changes: Vec<v1::Change>,
     pub explanations: Vec<v1::Explanation>,
+    pub unacknowledged_epochs: Vec<u64>,
     pub calls: Vec<String>,
     /// The `from` of each watch that came.
     pub watched: Vec<BTreeMap<String, u64>>,
@@ -281,6 +282,7 @@ impl Admin for Service {
             changes,
             node: Some(inner.status.node).filter(|id| *id > 0),
             explanations,
+            unacknowledged_epochs: inner.unacknowledged_epochs.clone(),
         }))
     }
 

@@ -3,6 +3,7 @@
 use regent_client::Event;
 use regent_proto::api::{Assignment, Change, FullHistory, Group};
 use regent_status::Terminal;
+use regent_status::explanation::acknowledgement;
 use regent_status::intervention::reason;
 use regent_status::table::{Column, Table, Tone};
 use regent_status::view::{AssignmentView, EventView};
@@ -31,13 +32,15 @@ pub fn history(changes: &[Change], full: &FullHistory, terminal: Terminal) -> St
         ];
         table.row(cells.map(|text| (text, Tone::Plain)));
     }
-    table.render(terminal.width, terminal.colour) + &left_behind(changes)
+    table.render(terminal.width, terminal.colour) + &left_behind(changes, full)
 }
 
 /// The lost WAL of these changes, and where it is kept. Empty if there is none.
-fn left_behind(changes: &[Change]) -> String {
+fn left_behind(changes: &[Change], full: &FullHistory) -> String {
     let mut text = String::new();
-    for tail in changes.iter().flat_map(|change| &change.tails) {
+    for (change, tail) in
+        changes.iter().flat_map(|change| change.tails.iter().map(move |tail| (change, tail)))
+    {
         let (instance, epoch, timeline) = (&tail.instance, tail.epoch, tail.timeline);
         let (size, commits) = (bytes(tail.bytes()), tail.commits);
         text += &format!(
@@ -47,6 +50,10 @@ fn left_behind(changes: &[Change]) -> String {
             tail.to,
             clean(&tail.kept)
         );
+        if commits > 0 {
+            text += acknowledgement(full, change.epoch);
+            text.push('\n');
+        }
     }
     text
 }

@@ -78,6 +78,7 @@ pub(super) fn best(histories: &[FullHistory], epoch: Epoch) -> FullHistory {
     });
     let mut best = witness.cloned().unwrap_or_default();
     best.history.changes = log.map(|log| log.history.changes.clone()).unwrap_or_default();
+    best.unacknowledged_epochs = log.map(|log| log.unacknowledged_epochs.clone()).unwrap_or_default();
     // A node that was upgraded later than the others has recorded fewer.
     best.interventions = histories.iter().chain(log).flat_map(|full| full.interventions.clone()).collect();
     best

@@ -100,6 +100,15 @@ pub fn most_recent(history: &FullHistory) -> Option<Epoch> {
     moved.or(epochs.last()).copied()
 }
 
+/// What is known about the commits in the lost WAL of an epoch.
+pub fn acknowledgement(history: &FullHistory, epoch: Epoch) -> &'static str {
+    if history.unacknowledged_epochs.contains(&epoch) {
+        "No client that waited for a synchronous standby got an acknowledgement."
+    } else {
+        "Whether clients got an acknowledgement is unknown."
+    }
+}
+
 /// One change, as far as it is known.
 struct Facts<'a> {
     epoch: Epoch,
@@ -112,6 +121,7 @@ struct Facts<'a> {
     node: Option<NodeId>,
     intervention: Option<&'a Intervention>,
     is_replacement: bool,
+    acknowledgement: &'static str,
 }
 
 impl ExplanationView {
@@ -174,6 +184,7 @@ impl<'a> Facts<'a> {
             heard,
             node: history.node,
             intervention: full.interventions.get(&epoch),
+            acknowledgement: acknowledgement(full, epoch),
             is_replacement: logged.is_some_and(|change| is_replacement(change, full)),
         })
     }
@@ -365,7 +376,10 @@ impl<'a> Facts<'a> {
                 tail.kept
             )
         });
-        let lines: Vec<String> = tails.collect();
+        let mut lines: Vec<String> = tails.collect();
+        if self.logged.iter().flat_map(|change| &change.tails).any(|tail| tail.commits > 0) {
+            lines.push(self.acknowledgement.to_owned());
+        }
         if self.is_replacement {
             return [loss_of_replacement(self.intervention), lines].concat();
         }

@@ -113,8 +113,9 @@ fn recent(knowledge: &Knowledge, names: &[GroupName], now: Time) -> Vec<(GroupNa
 pub async fn group(node: &Handle, name: GroupName) -> Answer {
     let seen = node.ask(move |knowledge, now| {
         let state = knowledge.state();
-        let changes = state.groups.get(&name).map_or(&[][..], |group| &group.history);
-        let history = FullHistory::new(knowledge.me, changes, knowledge.chronicle.explanations(&name));
+        let history = state.groups.get(&name).map_or_else(FullHistory::default, |group| {
+            FullHistory::new(knowledge.me, group, knowledge.chronicle.explanations(&name))
+        });
         let overview = overview(knowledge, std::slice::from_ref(&name), now);
         let group = overview.status.groups.first().cloned();
         let charts = knowledge.trends.of_group(&name, now);

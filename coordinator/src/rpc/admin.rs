@@ -113,7 +113,7 @@ impl Admin for Service {
     async fn get_history(&self, request: Request<v1::GetHistoryRequest>) -> Reply<v1::GetHistoryResponse> {
         let group = self.group(&name("group", request.into_inner().group)?)?;
         let history = self.node.ask(move |knowledge, _| {
-            api::FullHistory::new(knowledge.me, &group.history, knowledge.chronicle.explanations(&group.name))
+            api::FullHistory::new(knowledge.me, &group, knowledge.chronicle.explanations(&group.name))
         });
         reply(history.await.map_err(stopping)?)
     }

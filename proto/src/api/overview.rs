@@ -3,10 +3,11 @@
 use super::{History, Status};
 use regent_core::explanation::Explanation;
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
-use regent_core::log::state::{Change, Intervention};
+use regent_core::log::state::{Group, Intervention};
 use regent_core::postgres::archive::ArchivedWal;
 use regent_core::postgres::proxy::Proxy;
-use std::collections::BTreeMap;
+use regent_core::status::unacknowledged_epochs;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// All that `regent status` shows. Releases before 1.0.0 tell no version, and pass on neither versions nor proxies.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -63,16 +64,23 @@ impl Overview {
 pub struct FullHistory {
     pub history: History,
     pub interventions: BTreeMap<Epoch, Intervention>,
+    /// No commit in their lost WAL was acknowledged to a client that waited for a standby.
+    pub unacknowledged_epochs: BTreeSet<Epoch>,
 }
 
 impl FullHistory {
-    pub fn new(node: NodeId, changes: &[Change], explanations: &[Explanation]) -> FullHistory {
+    pub fn new(node: NodeId, group: &Group, explanations: &[Explanation]) -> FullHistory {
+        let changes = &group.history;
         let ordered = changes.iter().filter_map(|change| Some((change.epoch, *change.intervention.clone()?)));
         let history = History {
             changes: changes.iter().cloned().map(Into::into).collect(),
             node: Some(node),
             explanations: explanations.iter().cloned().map(Into::into).collect(),
         };
-        FullHistory { history, interventions: ordered.collect() }
+        FullHistory {
+            history,
+            interventions: ordered.collect(),
+            unacknowledged_epochs: unacknowledged_epochs(group).collect(),
+        }
     }
 }

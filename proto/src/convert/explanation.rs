@@ -195,6 +195,7 @@ impl From<History> for v1::GetHistoryResponse {
             changes: history.changes.into_iter().map(Into::into).collect(),
             node: history.node.map(|id| id.0),
             explanations: history.explanations.into_iter().map(Into::into).collect(),
+            unacknowledged_epochs: Vec::new(),
         }
     }
 }

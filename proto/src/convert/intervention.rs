@@ -58,6 +58,7 @@ impl From<FullHistory> for v1::GetHistoryResponse {
         for change in &mut wire.changes {
             change.intervention = full.interventions.remove(&Epoch(change.epoch)).map(Into::into);
         }
+        wire.unacknowledged_epochs = full.unacknowledged_epochs.iter().map(|epoch| epoch.0).collect();
         wire
     }
 }
@@ -71,6 +72,7 @@ impl TryFrom<v1::GetHistoryResponse> for FullHistory {
                 interventions.insert(Epoch(change.epoch), intervention.try_into()?);
             }
         }
-        Ok(FullHistory { history: wire.try_into()?, interventions })
+        let unacknowledged_epochs = wire.unacknowledged_epochs.iter().copied().map(Epoch).collect();
+        Ok(FullHistory { history: wire.try_into()?, interventions, unacknowledged_epochs })
     }
 }

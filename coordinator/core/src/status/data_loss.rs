@@ -15,8 +15,19 @@ const SHOWN_MS: u64 = 24 * 3_600_000;
 
 /// The number of recently lost commits that may have been acknowledged, by the epoch that has recorded them.
 pub fn lost_commits(group: &Group, now_unix_ms: u64) -> impl Iterator<Item = (Epoch, u64)> {
-    let losses = recent_losses(group, now_unix_ms).filter(|loss| !is_synchronous(group, loss.failover));
+    let losses = recent_losses(group, now_unix_ms).filter(|loss| !loss.is_unacknowledged(group));
     losses.map(|loss| (loss.recorded_in, loss.tail.commits))
+}
+
+/// The epochs whose lost WAL has no commit that was acknowledged to a client that waited for a standby.
+///
+/// Only the mode can prove that. Otherwise the primary answers at once, and no server learns whether the answer arrived.
+pub fn unacknowledged_epochs(group: &Group) -> impl Iterator<Item = Epoch> {
+    let proven = group.history.iter().filter(|change| {
+        !change.tails.is_empty()
+            && change.tails.iter().all(|tail| Loss::of(group, tail, change).is_unacknowledged(group))
+    });
+    proven.map(|change| change.epoch)
 }
 
 struct Loss<'a> {
@@ -27,14 +38,27 @@ struct Loss<'a> {
     recorded_in: Epoch,
 }
 
+impl<'a> Loss<'a> {
+    fn of(group: &'a Group, tail: &'a Tail, recorded: &'a Change) -> Loss<'a> {
+        let failover = failover_of(group, tail, recorded).unwrap_or(recorded);
+        Loss { tail, failover, recorded_in: recorded.epoch }
+    }
+
+    /// A forced failover or a restore before the instance came back may have discarded older commits too.
+    fn is_unacknowledged(&self, group: &Group) -> bool {
+        let absence = self.failover.epoch..=self.recorded_in;
+        let mut missed = group.history.iter().filter(|change| absence.contains(&change.epoch));
+        is_synchronous(group, self.failover) && missed.all(|change| is_synchronous(group, change))
+    }
+}
+
 fn recent_losses(group: &Group, now_unix_ms: u64) -> impl Iterator<Item = Loss<'_>> {
     let mut losses: Vec<Loss<'_>> = Vec::new();
     for change in &group.history {
         for tail in
             change.tails.iter().filter(|tail| tail.commits > 0 && is_recent(tail.found_unix_ms, now_unix_ms))
         {
-            let failover = failover_of(group, tail, change).unwrap_or(change);
-            let loss = Loss { tail, failover, recorded_in: change.epoch };
+            let loss = Loss::of(group, tail, change);
             // A standby that was ahead of the new primary has a part of the same commits.
             match losses
                 .iter_mut()
@@ -105,14 +129,17 @@ impl Look<'_> {
             on_wall_clock(loss.failover.at_unix_ms),
             if *commits == 1 { "commit" } else { "commits" }
         );
-        if is_synchronous(self.group, loss.failover) {
+        if loss.is_unacknowledged(self.group) {
             let text =
                 format!("{facts}. No client that waited for a synchronous standby got an acknowledgement");
             return note(ProblemKind::DataLossPossible, text);
         }
         note(
             ProblemKind::CommitsLost,
-            format!("DATA LOSS: {facts}. See `regent history {}`", self.group.name),
+            format!(
+                "DATA LOSS: {facts}. Whether clients got an acknowledgement is unknown. See `regent history {}`",
+                self.group.name
+            ),
         )
     }
 

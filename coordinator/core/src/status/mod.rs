@@ -20,7 +20,7 @@ mod stopped;
 pub use advice::Advice;
 pub use cause::UNREACHABLE;
 pub use certificates::{Expiry, caller_renewal, days, renewal};
-pub use data_loss::lost_commits;
+pub use data_loss::{lost_commits, unacknowledged_epochs};
 pub use first_seen::FirstSeen;
 pub use forced::{
     Contact, FENCED, UNFINISHED, failover_command, lost_regions, unconfirmed_restart, unfinished_failover,

@@ -6,7 +6,7 @@ use regent_core::fitness::Trouble;
 use regent_core::log::state::{Change, Pause};
 use regent_core::log::tail::Tail;
 use regent_core::status::{
-    Degree, Problem, ProblemKind, Sight, group_problems, lost_commits, texts, troubles,
+    Degree, Problem, ProblemKind, Sight, group_problems, lost_commits, texts, troubles, unacknowledged_epochs,
 };
 
 const NOW: Time = Time(600_000_000_000);
@@ -201,6 +201,17 @@ fn after_failover(mode: Mode, reason: Reason, tails: &[(&str, u64)]) -> State {
     state
 }
 
+/// a was replaced in `sync`, and has come back only after a further change.
+fn back_after(reason: Reason) -> State {
+    let mut state = after_failover(Mode::Sync { count: 1 }, Reason::Silent, &[("a", 29)]);
+    let history = &mut state.groups.get_mut(&group()).expect("the group").history;
+    let failover = history.last_mut().expect("the failover");
+    let further = Change { epoch: Epoch(3), since: Epoch(3), reason, ..failover.clone() };
+    failover.tails.clear();
+    history.push(further);
+    state
+}
+
 #[test]
 fn a_failover_that_loses_commits_is_a_note_and_is_counted_for_a_day() {
     use ProblemKind::{CommitsLost, DataLossPossible};
@@ -211,6 +222,9 @@ fn a_failover_that_loses_commits_is_a_note_and_is_counted_for_a_day() {
     let mut sync_just_set = after_failover(sync, Reason::Silent, &[("a", 29)]);
     sync_just_set.groups.get_mut(&group()).expect("the group").mode_since = Revision(49);
     for (case, state, expected, commits) in [
+        ("back after a second failover", back_after(Reason::Silent), Some(DataLossPossible), 0),
+        ("back after a forced failover", back_after(Reason::Forced), Some(CommitsLost), 29),
+        ("back after a restore", back_after(Reason::First), Some(CommitsLost), 29),
         ("lost", after_failover(Mode::Async, Reason::Silent, &[("a", 29)]), Some(CommitsLost), 29),
         (
             "found twice",
@@ -233,6 +247,8 @@ fn a_failover_that_loses_commits_is_a_note_and_is_counted_for_a_day() {
         let counts = [DAY_MS - 1, DAY_MS]
             .map(|now| lost_commits(&state.groups[&group()], now).map(|(_, count)| count).sum::<u64>());
         assert_eq!(counts, [commits, 0], "{case}");
+        let is_proven = found.iter().any(|problem| problem.text.contains("No client that waited"));
+        assert_eq!(unacknowledged_epochs(&state.groups[&group()]).count(), usize::from(is_proven), "{case}");
     }
     let rejoined = Report { followed: Epoch(2), ..report_of("a") };
     let found = problems(&after_failover(Mode::Async, Reason::Silent, &[]), &view(&[rejoined]));
