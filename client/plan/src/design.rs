@@ -76,6 +76,8 @@ pub struct Group {
     pub ttl: Option<Duration>,
     pub suspicion: Option<Duration>,
     pub max_promotion_lag: Option<u64>,
+    /// What the disk adds to a promotion.
+    pub promotion_io: Option<Duration>,
     /// Bytes of WAL a second.
     pub writes: Option<f64>,
     /// A peak rate of WAL, and how long it lasts.
@@ -222,6 +224,7 @@ impl Group {
             ttl: None,
             suspicion: None,
             max_promotion_lag: None,
+            promotion_io: None,
             writes: None,
             cpus: 4,
             disk: 200e9,

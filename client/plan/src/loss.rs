@@ -321,6 +321,15 @@ impl<'a> Setting<'a> {
         Ok((state, Gap { is_manual: true, ..Gap::calculated(time, Origin::Estimate) }))
     }
 
+    pub fn takeover(&self, vote: Duration, first_commit: Duration) -> Takeover {
+        Takeover {
+            vote,
+            unreplayed: 0,
+            promotion_io: self.group.promotion_io.unwrap_or_default(),
+            first_commit,
+        }
+    }
+
     fn longer_suspicion(&self) -> Duration {
         self.terms.suspicion.saturating_sub(Terms::default().suspicion)
     }
@@ -344,7 +353,7 @@ impl<'a> Setting<'a> {
         let gathers = self.must_answer(before) > 1;
         let first_commit =
             self.first_commit(before, &state, followers, gathers).ok_or(Stop::NoConfirmingStandby)?;
-        let time = Takeover { vote, unreplayed: 0, first_commit }.failover(self.terms.suspicion, gathers);
+        let time = self.takeover(vote, first_commit).failover(self.terms.suspicion, gathers);
         let is_usual = before.damage == Damage::default() && state.damage.cuts.is_empty();
         let has_lost_follower = followers.iter().any(|follower| !state.standbys.contains(follower));
         let gap = match place {
@@ -358,7 +367,12 @@ impl<'a> Setting<'a> {
             }
             0 => Gap::calculated(time, Origin::Estimate),
             _ => {
-                let plain = Takeover { vote, unreplayed: 0, first_commit: Duration::ZERO };
+                let plain = Takeover {
+                    vote,
+                    unreplayed: 0,
+                    promotion_io: Duration::ZERO,
+                    first_commit: Duration::ZERO,
+                };
                 let more = time - plain.failover(self.terms.suspicion, false) + self.longer_suspicion();
                 Gap::measured(HEIR_LOST_TOO, more)
             }
@@ -436,11 +450,8 @@ impl<'a> Setting<'a> {
         let vote = of_majority(ways, voters.len())?;
         let after = self.settle(*heir, followers, damage.clone()).ok()?;
         let first_commit = self.first_commit(before, &after, followers, false)?;
-        let time = Takeover { vote, unreplayed: 0, first_commit }.switchover(self.between(
-            before.primary,
-            *heir,
-            damage,
-        )?);
+        let time =
+            self.takeover(vote, first_commit).switchover(self.between(before.primary, *heir, damage)?);
         let is_measured = first_commit.is_zero() || followers.is_empty();
         let origin = if is_measured { Origin::Formula } else { Origin::Estimate };
         Some((*heir, Gap::calculated(time, origin)))

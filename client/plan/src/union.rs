@@ -4,7 +4,6 @@ use crate::design::{Damage, Group, Pair, pair};
 use crate::loss::{Gap, Origin, Setting, State, Stop};
 use crate::network::Network;
 use crate::units::ms;
-use regent_core::budget::Takeover;
 use regent_core::ids::RegionName;
 use serde::Serialize;
 use std::time::Duration;
@@ -132,7 +131,7 @@ impl<'a> Setting<'a> {
             if let Some((heir, vote)) =
                 heirs.find_map(|heir| Some((heir, self.vote(*writer, heir, &damage)?)))
             {
-                let takeover = Takeover { vote, unreplayed: 0, first_commit: Duration::ZERO };
+                let takeover = self.takeover(vote, Duration::ZERO);
                 gap = Gap::calculated(
                     takeover.failover(self.terms.suspicion, false).max(gap.most),
                     Origin::Formula,

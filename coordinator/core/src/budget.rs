@@ -15,7 +15,7 @@ const FLUSH: Duration = Duration::from_millis(5);
 /// How many bytes of WAL an heir replays in a second. This is an assumption: agents do not measure it. One process
 /// replays, faster than this with the data in memory, and slower if it has to read each block from disk.
 const REPLAYED_IN_A_SECOND: u32 = 50_000_000;
-/// From the certificate until PostgreSQL is promoted and its gate is open.
+/// From the certificate until PostgreSQL is promoted and its gate is open, with its files in memory.
 const PROMOTION: Duration = Duration::from_millis(70);
 /// The time a standby needs to disconnect from the old primary and report its position.
 const TURN: Duration = Duration::from_millis(30);
@@ -50,6 +50,8 @@ pub struct Takeover {
     pub vote: Duration,
     /// The WAL that the heir has not replayed, in bytes. A query may hold up the replay until the promotion begins.
     pub unreplayed: u64,
+    /// What the disk adds to the promotion: a WAL segment, a file for each unlogged relation, and small flushes.
+    pub promotion_io: Duration,
     /// See [`first_commit`].
     pub first_commit: Duration,
 }
@@ -70,7 +72,7 @@ impl Takeover {
 
     fn total(self) -> Duration {
         let replay = Duration::from_secs(self.unreplayed) / REPLAYED_IN_A_SECOND;
-        FLUSH + self.vote + replay + PROMOTION + RECONNECT + self.first_commit
+        FLUSH + self.vote + replay + PROMOTION + self.promotion_io + RECONNECT + self.first_commit
     }
 }
 

@@ -39,6 +39,20 @@ pub fn lower(command: &mut Command) {
     }
 }
 
+/// Raises another process to the priority of the calling thread, and returns whether that was permitted. It takes
+/// `CAP_SYS_NICE` or a sufficient `RLIMIT_NICE`.
+pub fn share_with(pid: i32) -> bool {
+    let nice = nice();
+    // SAFETY: takes no pointer.
+    let is_raised = unsafe { libc::setpriority(libc::PRIO_PROCESS, pid.unsigned_abs(), nice) } == 0;
+    // With autogroups the kernel divides the CPU among sessions, and each process of PostgreSQL leads its own.
+    // SAFETY: takes no pointer.
+    if nice < 0 && unsafe { libc::getsid(pid) } == pid {
+        let _ = std::fs::write(format!("/proc/{pid}/autogroup"), nice.to_string()); // not every kernel has them
+    }
+    is_raised
+}
+
 /// Gives up a raised priority for the calling thread, whose load is up to clients.
 pub fn reset_thread() {
     set_nice(nice().max(0));
@@ -63,6 +77,21 @@ fn set_nice(nice: i32) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn another_process_gets_the_priority_of_this_thread() {
+        let mut child = Command::new("cat").stdin(std::process::Stdio::piped()).spawn().unwrap();
+        let pid = child.id();
+        // Only this direction needs no privilege.
+        let sharing = std::thread::spawn(move || {
+            set_nice(19);
+            share_with(pid as i32)
+        });
+        assert!(sharing.join().unwrap());
+        // SAFETY: takes no pointer.
+        assert_eq!(unsafe { libc::getpriority(libc::PRIO_PROCESS, pid) }, 19);
+        child.wait().unwrap();
+    }
 
     #[test]
     fn children_are_lowered_only_as_far_as_the_gap_needs() {

@@ -42,6 +42,7 @@ impl From<Setup> for v1::Setup {
             subscribers: setup.subscribers.into_iter().take(MAX_SUBSCRIBERS).map(Into::into).collect(),
             failover_slots: setup.failover_slots.into_iter().take(MAX_SUBSCRIBERS).map(fitting).collect(),
             last_archived: setup.last_archived.map(Into::into),
+            promotion_io_us: fitting_micros(setup.promotion_io),
         }
     }
 }
@@ -75,6 +76,7 @@ impl TryFrom<v1::Setup> for Setup {
             subscribers: setup.subscribers.into_iter().map(Subscriber::try_from).collect::<Result<_, _>>()?,
             failover_slots: texts("failover_slots", setup.failover_slots, MAX_SUBSCRIBERS)?,
             last_archived: setup.last_archived.map(TryInto::try_into).transpose()?,
+            promotion_io: span("promotion_io_us", setup.promotion_io_us)?,
         })
     }
 }

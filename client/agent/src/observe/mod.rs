@@ -4,6 +4,7 @@ pub(crate) mod copies;
 pub(crate) mod monitor;
 pub(crate) mod nearness;
 pub(crate) mod own_process;
+mod promotion_io;
 pub(crate) mod reach;
 pub(crate) mod supply;
 pub(crate) mod write_probe;

@@ -69,8 +69,17 @@ fn databases_in(data_dir: &Path) -> BTreeSet<u32> {
 }
 
 fn has_empty_copy(directory: &Path) -> bool {
-    entries(directory.to_owned())
-        .any(|file| file.as_os_str().as_encoded_bytes().ends_with(EMPTY_COPY.as_bytes()))
+    entries(directory.to_owned()).any(|file| is_empty_copy(&file))
+}
+
+fn is_empty_copy(file: &Path) -> bool {
+    file.as_os_str().as_encoded_bytes().ends_with(EMPTY_COPY.as_bytes())
+}
+
+/// Includes indexes and TOAST tables. A promotion copies and flushes a file for each.
+pub(crate) fn count_unlogged_relations(data_dir: &Path) -> u32 {
+    let files = directories_of_tablespaces(data_dir).flat_map(entries);
+    files.filter(|file| is_empty_copy(file)).count().try_into().unwrap_or(u32::MAX)
 }
 
 async fn count_by_sql(settings: &Settings) -> Result<i64, PostgresError> {
@@ -110,6 +119,7 @@ mod tests {
             assert!(databases_in(dir.path()).is_empty(), "{file}");
             fs::write(&path, "").unwrap();
             assert_eq!(databases_in(dir.path()), [5].into(), "{file}");
+            assert_eq!(count_unlogged_relations(dir.path()), 1, "{file}");
         }
     }
 

@@ -572,17 +572,22 @@ impl Runner {
 
     async fn promote(&self, onto: Option<u32>, waits: Option<Waits>) -> Result<(), PostgresError> {
         let logged = self.server.logged();
+        let mut promotion = postgres::Promotion::begin();
         match onto {
             Some(timeline) => self.server.promote_onto(timeline).await?,
             None => self.server.promote().await?,
         }
-        if let Some(waits) = waits {
-            let names = postgres::at_places(&waits, self.server.names());
-            // The core orders this itself if it does not see the result, and then reports the error.
-            let _ = self.server.preset_synchronous_names(&names).await;
-        }
+        let promoted = async {
+            if let Some(waits) = waits {
+                let names = postgres::at_places(&waits, self.server.names());
+                // The core orders this itself if it does not see the result, and then reports the error.
+                let _ = self.server.preset_synchronous_names(&names).await;
+            }
+            self.wait_until(|answer| matches!(answer, Ok(false))).await
+        };
         let promoted = tokio::select! {
-            promoted = self.wait_until(|answer| matches!(answer, Ok(false))) => promoted,
+            promoted = promoted => promoted,
+            never = Box::pin(self.server.assist(&mut promotion)) => match never {},
             never = self.explain_slow_promotion(logged) => match never {},
             never = self.server.free_replay() => match never {},
             never = self.server.end_late_receiver() => match never {},
@@ -591,6 +596,7 @@ impl Runner {
             PostgresError::NotRunning(_) => self.server.ended_in_promotion(logged),
             other => other,
         })?;
+        promotion.log_end();
         self.monitor.set_upstream(None);
         *self.preferring.locked() = None;
         // Other instances can be rewound to this one only after a checkpoint on the new timeline.

@@ -332,8 +332,20 @@ async fn a_promotion_ends_a_stopped_receiver_and_sets_the_synchronous_standbys()
     until(async || a.observe().await.streaming_from.is_some()).await;
     let receiver = connect(&a).await.query_one("select pid from pg_stat_wal_receiver", &[]).await.unwrap();
     kill(Pid::from_raw(receiver.try_get(0).unwrap()), Signal::SIGSTOP).unwrap();
+    let recycled = a.settings().data_dir.join("pg_wal/000000010000000100000000");
+    std::fs::File::create(&recycled).unwrap().set_len(16 << 20).unwrap();
     let promote = Task::Promote { timeline: Some(2) };
     fixture.tasks.begin(promote.clone(), Known { first_waits: Some(waits), ..Known::default() });
+    // PostgreSQL may rename the segment, so any open file in its directory counts.
+    until(async || {
+        let mut open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+        open.any(|fd| {
+            fd.path()
+                .read_link()
+                .is_ok_and(|file| file.parent() == recycled.parent() && file.extension().is_none())
+        })
+    })
+    .await;
     assert_eq!(fixture.end_of(promote).await, Ok(()));
     until(async || a.observe().await.synchronous.as_deref() == Some("ANY 1 (\"b\")")).await;
 }

@@ -68,6 +68,7 @@ pub struct GroupKeys {
     pub ttl: Option<String>,
     pub suspicion: Option<String>,
     pub max_promotion_lag: Option<String>,
+    pub promotion_io: Option<String>,
     pub failover: Option<String>,
     pub topology: Option<String>,
     pub hub: Option<String>,

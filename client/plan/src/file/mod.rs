@@ -307,6 +307,7 @@ impl Reader<'_> {
             policy: self.value((path, "policy"), &keys.policy, |text| plain(text).to_lowercase().parse()),
             ttl: self.value((path, "ttl"), &keys.ttl, parse_span),
             suspicion: self.value((path, "suspicion"), &keys.suspicion, parse_span),
+            promotion_io: self.value((path, "promotion_io"), &keys.promotion_io, parse_span),
             max_promotion_lag: self.value((path, "max_promotion_lag"), &keys.max_promotion_lag, |text| {
                 SIZE.parse(text).map(|bytes| bytes as u64)
             }),

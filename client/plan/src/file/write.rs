@@ -49,6 +49,7 @@ pub fn write(design: &Design) -> String {
             ("policy", group.policy.map(quoted)),
             ("ttl", group.ttl.map(span)),
             ("suspicion", group.suspicion.map(span)),
+            ("promotion_io", group.promotion_io.map(span)),
             ("max_promotion_lag", group.max_promotion_lag.map(|bytes| quoted(format!("{bytes}B")))),
             ("cpus", Some(group.cpus.to_string())),
             ("disk", Some(quoted(format!("{}GB", group.disk / 1e9)))),

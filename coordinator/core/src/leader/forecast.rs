@@ -55,7 +55,12 @@ pub fn forecast(
     let gathers = group.configuration.as_ref().is_some_and(Configuration::must_gather);
     let first_commit = after_change(group, view, heir, &region_of, primary_region.as_ref(), gathers, now);
     let unreplayed = report.position.unreplayed();
-    let takeover = Takeover { vote, unreplayed, first_commit: first_commit.unwrap_or_default() };
+    let takeover = Takeover {
+        vote,
+        unreplayed,
+        promotion_io: promotion_io(view, heir),
+        first_commit: first_commit.unwrap_or_default(),
+    };
     Some(Forecast {
         heir: heir.clone(),
         outage: takeover.failover(group.terms.suspicion, gathers),
@@ -63,6 +68,10 @@ pub fn forecast(
         lost_bytes,
         rpo: if group.in_force() { group.terms.mode.rpo() } else { None },
     })
+}
+
+fn promotion_io(view: &GroupView, heir: &InstanceName) -> Duration {
+    view.setup(heir).map_or(Duration::ZERO, |setup| setup.promotion_io)
 }
 
 /// How long the first commit of a new primary waits for standbys. `None` if none remains to confirm it.
@@ -176,7 +185,15 @@ pub fn pause(
         first_commit += budget::start(view.last_report(from)?.0.started_in);
     }
     let (heir, _) = view.last_report(to)?;
-    Some(Takeover { vote, unreplayed: heir.position.unreplayed(), first_commit }.switchover(distance))
+    Some(
+        Takeover {
+            vote,
+            unreplayed: heir.position.unreplayed(),
+            promotion_io: promotion_io(view, to),
+            first_commit,
+        }
+        .switchover(distance),
+    )
 }
 
 /// Whether the commits of a new primary need the old one as a standby, because no other could confirm them.

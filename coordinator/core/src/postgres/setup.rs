@@ -39,6 +39,9 @@ pub struct Setup {
     pub failover_slots: Vec<String>,
     /// Only people are told.
     pub last_archived: Option<ArchivedWal>,
+    /// How long its disk would delay a promotion; zero if it is not known. Only forecasts use it.
+    #[serde(default)]
+    pub promotion_io: Duration,
 }
 
 /// What became of the PostgreSQL parameters of a group on one instance.

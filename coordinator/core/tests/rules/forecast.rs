@@ -57,6 +57,11 @@ fn the_forecast_includes_the_wait_for_a_confirming_standby() {
     let alone = foretold(Mode::Async, Policy::Block, &all);
     // Suspicion, a flush, half a round trip from c, promotion, reconnecting.
     assert_eq!(alone, (400 + 5 + 70 + 70 + 20, false));
+    let on_disk = Setup { promotion_io: Duration::from_millis(45), ..Setup::default() };
+    let slower = foretold_by(Mode::Async, Policy::Block, &all, |report| {
+        report.setup = Some(Box::new(on_disk.clone()))
+    });
+    assert_eq!(slower, (alone.0 + 45, false));
     let sync = Mode::Sync { count: 1 };
     let confirmed = alone.0 + Duration::from_millis(12 * 140).as_millis();
     let table = [

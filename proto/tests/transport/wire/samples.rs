@@ -276,7 +276,8 @@ fn setup() -> impl Strategy<Value = Setup> {
         start_obstacles: vec(".{0,200}", 0..3),
         subscribers: vec(subscriber, 0..3),
         failover_slots: vec("[a-z_]{1,63}", 0..3)
-    } and last_archived: option::of(("[0-9A-F]{24}", any::<u64>()).prop_map(|(file, at)| ArchivedWal::new(file, at))))
+    } and last_archived: option::of(("[0-9A-F]{24}", any::<u64>()).prop_map(|(file, at)| ArchivedWal::new(file, at))),
+        promotion_io: (0..1_000_000u64).prop_map(Duration::from_micros))
     .boxed()
 }
 

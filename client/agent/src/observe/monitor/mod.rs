@@ -130,6 +130,7 @@ struct Facts {
     archive: Option<Archive>,
     /// The free space on the disk, in bytes.
     room: Option<u64>,
+    promotion_io: Duration,
     /// Why the agent's record or the data directory cannot be written, if that is so.
     unwritable: Option<String>,
     /// How the server of that process is set up.
@@ -196,6 +197,10 @@ impl Monitor {
     /// Sets the upstream that PostgreSQL was told to follow, if there is one.
     pub fn set_upstream(&self, followed: Option<Followed>) {
         self.facts.locked().following = followed;
+    }
+
+    pub fn set_promotion_io(&self, time: Duration) {
+        self.facts.locked().promotion_io = time;
     }
 
     pub fn set_connected(&self, to: Vec<InstanceName>) {
@@ -280,6 +285,7 @@ pub(crate) fn start(server: Arc<Server>, state_dir: PathBuf, events: mpsc::Sende
     task::auxiliary("server setup", watch_setup(server.clone(), monitor.clone()));
     task::auxiliary("server inspection", watch_service(server.clone(), monitor.clone()));
     task::auxiliary("file permissions", watch_permissions(server.clone(), monitor.clone()));
+    task::auxiliary("promotion forecast", super::promotion_io::watch(server.clone(), monitor.clone()));
     task::auxiliary("end of WAL", watch_wal_end(server.clone(), monitor.clone()));
     task::essential("observation", observe_regularly(server, monitor.clone(), events));
     monitor
@@ -354,7 +360,8 @@ async fn watch_setup(server: Arc<Server>, monitor: Arc<Monitor>) {
         // Taken first, so that a setup which says that parameters were tried has read the files with them.
         let shared = monitor.facts.locked().shared.clone();
         if let Some((pid, setup)) = server.setup(&mut memory).await {
-            monitor.facts.locked().setup = Some((pid, Box::new(Setup { shared, ..setup })));
+            let promotion_io = monitor.facts.locked().promotion_io;
+            monitor.facts.locked().setup = Some((pid, Box::new(Setup { shared, promotion_io, ..setup })));
         }
         tokio::time::sleep(SETUP_INTERVAL).await;
     }

@@ -16,6 +16,7 @@ pub(super) mod observe;
 pub(super) mod probe;
 pub(super) mod process;
 mod progress;
+pub(super) mod promotion;
 pub(super) mod role;
 pub(super) mod run;
 pub(super) mod session;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use regent_core::postgres::access::{Access, Address, Rule};
 use regent_core::postgres::archive::ArchivedWal;
@@ -105,6 +105,7 @@ impl Server {
         let seen = memory.clients.with(connected, Instant::now());
         let access = memory.rules(&row).map(|rules| access(&rules, seen, &self.settings));
         let setup = Setup {
+            promotion_io: Duration::ZERO,
             capacity,
             next_capacity: next.unwrap_or(capacity),
             replay,

@@ -25,19 +25,28 @@ impl Server {
     /// Keeps the present temporary files open for `duration`. If that fails, a stop and a start only take longer.
     pub async fn hold_temporary_files(&self, duration: Duration) {
         let data_dir = self.data_dir().to_owned();
-        let (opened, are_open) = oneshot::channel::<()>();
-        // Not `off_thread`: neither the next task nor the end of the agent may wait for this.
-        let _ = thread::Builder::new().spawn(move || {
-            let descriptors = getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft);
-            let files = open(temporary_files(&data_dir), descriptors / 2);
-            drop(opened);
-            if !files.is_empty() {
-                thread::sleep(duration);
-                close_slowly(files);
-            }
-        });
+        let are_open = hold_open(move || temporary_files(&data_dir), duration);
         let _ = tokio::time::timeout(SEARCH_LIMIT, are_open).await;
     }
+}
+
+/// Keeps the files that `find` returns open for `duration`. The channel closes when they are open.
+pub(super) fn hold_open(
+    find: impl FnOnce() -> Vec<PathBuf> + Send + 'static,
+    duration: Duration,
+) -> oneshot::Receiver<()> {
+    let (opened, are_open) = oneshot::channel::<()>();
+    // Not `off_thread`: neither the next task nor the end of the agent may wait for this.
+    let _ = thread::Builder::new().spawn(move || {
+        let descriptors = getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft);
+        let files = open(find(), descriptors / 2);
+        drop(opened);
+        if !files.is_empty() {
+            thread::sleep(duration);
+            close_slowly(files);
+        }
+    });
+    are_open
 }
 
 fn temporary_files(data_dir: &Path) -> Vec<PathBuf> {
