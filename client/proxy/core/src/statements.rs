@@ -41,11 +41,15 @@ impl Texts {
     pub(crate) fn keep(&self, bytes: &[u8]) -> Option<Arc<Text>> {
         let hash = hash(bytes);
         // Dropping a text takes the lock, so none may be dropped while it is held.
-        let existing = self.store().by_hash.get(&hash).and_then(Weak::upgrade);
-        if let Some(text) = existing.filter(|text| *text.bytes == *bytes) {
-            return Some(text);
-        }
         let mut store = self.store();
+        if let Some(text) = store.by_hash.get(&hash).and_then(Weak::upgrade) {
+            drop(store);
+            if *text.bytes == *bytes {
+                return Some(text);
+            }
+            drop(text);
+            store = self.store();
+        }
         if store.bytes + bytes.len() > MOST_BYTES {
             return None;
         }
@@ -62,7 +66,10 @@ impl Drop for Text {
     fn drop(&mut self) {
         let mut store = self.texts.store();
         store.bytes -= self.bytes.len();
-        store.by_hash.remove(&self.hash);
+        // Another thread may have stored the same text again already.
+        if store.by_hash.get(&self.hash).is_some_and(|text| text.strong_count() == 0) {
+            store.by_hash.remove(&self.hash);
+        }
     }
 }
 
