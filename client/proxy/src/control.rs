@@ -9,6 +9,7 @@ use crate::union::Reserve;
 use crate::wire::{Failure, Reply, Wire};
 use crate::{ROLE, Settings, now};
 use regent_pgwire::login::{Proof, log_in};
+use regent_proxy_core::logins::EarlyLogins;
 use regent_proxy_core::position::Lineage;
 use regent_proxy_core::startup::Startup;
 use regent_proxy_core::topology::{HEARTBEAT, Name, Observation, Role};
@@ -40,6 +41,9 @@ pub(crate) struct Instance {
     pub name: Name,
     pub address: String,
     pub logins: Semaphore,
+    pub early_logins: Mutex<EarlyLogins>,
+    /// Keeps the order of the logins that wait for its promotion.
+    pub late_logins: tokio::sync::Mutex<()>,
     /// False for the gate of an older release.
     pub has_reports: AtomicBool,
     /// Why the control connection does not work.
@@ -62,6 +66,8 @@ impl Instance {
             name,
             address,
             logins: Semaphore::new(MOST_LOGINS),
+            early_logins: Mutex::default(),
+            late_logins: tokio::sync::Mutex::default(),
             has_reports: AtomicBool::new(true),
             problem: Mutex::default(),
             warnings: Mutex::default(),

@@ -4,6 +4,7 @@ use crate::config::GroupConfig;
 use crate::control::{self, Instance};
 use crate::doubts::Doubts;
 use crate::peers::Peers;
+use crate::pool::Line;
 use crate::statistics::Statistics;
 use crate::{Shared, now};
 use regent_client::GroupName;
@@ -41,6 +42,7 @@ pub(crate) struct Group {
     /// Tells sessions to look at the topology again.
     pub changes: watch::Sender<()>,
     pub doubts: Doubts,
+    pub line: Line,
     pub peers: Peers,
     pub statistics: Statistics,
     pub is_in_union: AtomicBool,
@@ -58,6 +60,7 @@ impl Group {
             shared,
             changes: watch::Sender::new(()),
             doubts: Doubts::default(),
+            line: Line::default(),
             peers: Peers::default(),
             statistics: Statistics::new(),
             is_in_union: AtomicBool::new(false),

@@ -1,8 +1,9 @@
 //! Finds a session the server connection for its next transaction, and waits while there is none.
 
+use crate::control::Instance;
 use crate::group::Group;
 use crate::now;
-use crate::pool::{Class, Place};
+use crate::pool::{Class, Place, Ticket};
 use crate::statistics::Counted;
 use crate::union::Seat;
 use crate::upstream::{Account, Link};
@@ -13,6 +14,7 @@ use regent_proxy_core::reads::Preference;
 use regent_proxy_core::session::Demand;
 use regent_proxy_core::topology::{Name, Phase, Topology};
 use regent_proxy_core::{Side, Tier, Time};
+use regent_runtime::lock::Lock;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -67,6 +69,11 @@ pub(crate) struct Router {
     pub pool_size: Option<usize>,
     /// Whether it was last waiting for a place in a pool.
     pub is_queued: bool,
+    /// When the present transaction was first routed.
+    pub began: Time,
+    /// The last second in which its class has counted it as busy.
+    pub busy_second: Option<u64>,
+    pub ticket: Option<Ticket>,
     /// A login at the likely next primary. It takes several round trips, and survives the promotion.
     advance: Option<(Name, Opening)>,
     seed: u64,
@@ -86,6 +93,9 @@ impl Router {
             class: None,
             pool_size: None,
             is_queued: false,
+            began: Time::ZERO,
+            busy_second: None,
+            ticket: None,
             advance: None,
             seed: rand::random(),
             shuns_standbys_until: Time::ZERO,
@@ -136,6 +146,7 @@ impl Router {
             link.close();
         }
         self.advance = None;
+        self.ticket = None;
         self.group = group;
     }
 
@@ -230,6 +241,7 @@ impl Router {
     /// With the settings of a busy session, logs in at the likely next primary. Gives up a login that is not needed.
     pub fn anticipate(&mut self, settings: Option<&str>) {
         let phase = self.group.topology().phase().clone();
+        self.line_up(settings.is_some(), matches!(phase, Phase::Ready(_)));
         if settings.is_some() && !matches!(phase, Phase::Ready(_)) {
             self.anticipate_move();
         }
@@ -252,7 +264,11 @@ impl Router {
         let instance = group.instance(server).ok_or_else(|| io::Error::other("the instance was removed"));
         let settings = settings.to_owned();
         AbortOnDropHandle::new(tokio::spawn(async move {
-            let mut link = Link::open(&group, instance?, &account, side, None, place).await?;
+            let instance = instance?;
+            if side == Side::Primary {
+                give_way_to_promotion(&group, &instance).await;
+            }
+            let mut link = Link::open(&group, instance, &account, side, None, place).await?;
             if !settings.is_empty() {
                 link.apply(&settings).await?;
             }
@@ -304,10 +320,24 @@ impl Router {
         let group = self.group.clone();
         let began = now();
         if want.pin.is_none() {
+            let entry = self.class.clone().filter(|_| choice.side == Side::Primary).zip(Some(self.began));
+            // It may be queuing or logging in at a server that is lost already.
+            let given_up = async {
+                let is_retired = |topology: &Topology| !topology.is_current(&choice.server, began);
+                group
+                    .until(|topology| is_retired(topology) || topology.ready() != Some(&choice.server))
+                    .await;
+                let ticket = entry.map(|(class, began)| group.line.join(class, began));
+                group.until(is_retired).await;
+                ticket
+            };
             tokio::select! {
                 biased;
                 connected = self.connect(choice, want.settings) => connected?,
-                () = group.until(|topology| !topology.is_current(&choice.server, began)) => return Ok(false),
+                ticket = given_up => {
+                    self.ticket = ticket;
+                    return Ok(false);
+                }
             }
         }
         let Some(link) = &self.links[choice.side as usize] else { return Ok(false) };
@@ -439,6 +469,17 @@ impl Router {
             "Set it to a value of regent.commit from this group, or RESET regent.after.",
         ))
     }
+}
+
+/// Returns when a login for writes may begin at this instance.
+async fn give_way_to_promotion(group: &Group, instance: &Instance) {
+    let is_primary = |topology: &Topology| topology.primary() == Some(&instance.name);
+    let last_ready = group.topology().last_ready();
+    if is_primary(&group.topology()) || instance.early_logins.locked().admit(last_ready, now()) {
+        return;
+    }
+    let _turn = instance.late_logins.lock().await;
+    group.until(is_primary).await;
 }
 
 /// Returns once the server has not been the ready primary for a while. A short silence is usual on a busy machine.

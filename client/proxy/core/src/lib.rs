@@ -4,7 +4,7 @@
 //! - [`session`] follows one client's conversation with PostgreSQL. It knows what is in flight, and so what the client
 //!   must be told when the server is lost.
 //! - [`access`], [`hba`] and [`throttle`] say who may log in, and how soon after a failure.
-//! - [`pool`] says who gets the next pooled connection.
+//! - [`pool`] says who gets the next pooled connection, and [`logins`] how many are opened before a failover.
 //! - [`position`] compares WAL positions across timelines.
 //! - [`union`] chooses among the regions of a union, each of which has a topology.
 //!
@@ -19,6 +19,7 @@ pub mod frame;
 #[doc(hidden)]
 pub mod fuzz;
 pub mod hba;
+pub mod logins;
 mod mutant;
 pub mod notice;
 pub mod pool;

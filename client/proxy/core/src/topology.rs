@@ -199,10 +199,10 @@ impl Topology {
         }
     }
 
-    /// The likely next primary.
-    pub fn successor(&self) -> Option<&Name> {
-        let mut candidates = self.roster.candidates.iter().filter(|name| Some(*name) != self.primary());
-        candidates.find(|name| self.observation(name).is_some())
+    /// The likely next primaries, best first.
+    pub fn successors(&self) -> impl Iterator<Item = &Name> {
+        let candidates = self.roster.candidates.iter().filter(|name| Some(*name) != self.primary());
+        candidates.filter(|name| self.observation(name).is_some())
     }
 
     pub fn last_ready(&self) -> Option<Time> {
@@ -327,7 +327,7 @@ impl Topology {
         }
         let phase = match self.primary() {
             Some(name) if self.is_ready(name, now) => Phase::Ready(name.clone()),
-            _ => Phase::Waiting { candidate: self.successor().cloned() },
+            _ => Phase::Waiting { candidate: self.successors().next().cloned() },
         };
         self.has_changed |= phase != self.phase;
         self.phase = phase;

@@ -4,6 +4,7 @@ use super::{Owner, owner};
 use crate::now;
 use crate::standing::Standing;
 use crate::upstream::{Account, Link};
+use regent_proxy_core::logins::BusySessions;
 use regent_proxy_core::pool::Key;
 use regent_proxy_core::startup::{Greeting, LONGEST_NAME, Startup};
 use regent_proxy_core::{Side, Time};
@@ -29,6 +30,7 @@ pub(crate) struct Class {
     pub(super) oids: Option<String>,
     /// That of the last login, whose password is the most likely to work.
     pub(super) account: Mutex<Arc<Account>>,
+    pub(super) busy: Mutex<BusySessions>,
 }
 
 /// A login that PostgreSQL has admitted.
@@ -100,6 +102,7 @@ impl Classes {
                     size: queue.size,
                     oids: (!is_in_union).then(|| reports[0].to_owned()),
                     account: Mutex::new(account.clone()),
+                    busy: Mutex::default(),
                 })
             });
             classes.insert(key, Arc::downgrade(&class));

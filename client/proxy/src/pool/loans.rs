@@ -44,10 +44,19 @@ impl Router {
         let pool = instance.pools.of(&class.owner, class.size);
         let key = class.key(side);
         let is_in_use = || pool.0.locked().queue.places().contains_key(&key);
+        let second = self.began.as_secs();
+        if side == Side::Primary && self.busy_second.replace(second) != Some(second) {
+            class.busy.locked().add(now());
+        }
+        let mut ticket = self.ticket.take().filter(|_| side == Side::Primary);
         loop {
             self.is_queued = true;
             let is_full = pool.0.locked().respites.get(&key).is_some_and(|until| now() < *until);
-            let (place, link) = if is_full && is_in_use() {
+            let (place, link) = if let Some(ticket) = ticket.take() {
+                self.group.line.queue_at(&instance);
+                let Some(taken) = Box::pin(ticket.redeem(&pool)).await else { continue };
+                taken
+            } else if is_full && is_in_use() {
                 let Ok(taken) = Box::pin(timeout(RESPITE, pool.take(key, Need::Existing))).await else {
                     continue;
                 };
@@ -78,6 +87,16 @@ impl Router {
                 }
                 opened => return opened,
             }
+        }
+    }
+
+    /// While its primary is in question, a busy session keeps its turn for the next one.
+    pub fn line_up(&mut self, is_busy: bool, is_ready: bool) {
+        let Some(class) = &self.class else { return };
+        if is_ready && self.links[Side::Primary as usize].is_some() {
+            self.ticket = None;
+        } else if is_busy && !self.ticket.as_ref().is_some_and(|ticket| is_ready || ticket.is_open()) {
+            self.ticket = Some(self.group.line.join(class.clone(), self.began));
         }
     }
 

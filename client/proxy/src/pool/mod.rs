@@ -1,10 +1,12 @@
 //! The pools of one server, one for each role and database.
 
 mod classes;
+mod line;
 mod loans;
 mod spares;
 
 pub(crate) use classes::{Admitted, Class, Classes, replayed_application};
+pub(crate) use line::{Line, Ticket};
 pub(crate) use spares::keep;
 
 use crate::now;
@@ -162,7 +164,7 @@ impl Pool {
 
     /// Waits for a place. Without a connection, the caller opens one.
     async fn take(self: &Arc<Self>, key: Key, need: Need) -> (Place, Option<Link>) {
-        let (mut place, grant) = loop {
+        let (place, grant) = loop {
             let answer = {
                 let queue = &mut self.0.locked().queue;
                 if let Some(grant) = queue.take(key, need) {
@@ -176,15 +178,7 @@ impl Pool {
                 break granted;
             }
         };
-        match grant {
-            Grant::Use(parked) => {
-                place.remains = Some(parked.1);
-                return (place, Some(parked.0));
-            }
-            Grant::Open(Some(replaced)) => Box::pin(replaced.0.retire()).await,
-            Grant::Open(None) => {}
-        }
-        (place, None)
+        place.accept(grant).await
     }
 
     fn serve<'a>(self: &'a Arc<Self>, mut state: MutexGuard<'a, State>) {
@@ -201,6 +195,18 @@ impl Pool {
 }
 
 impl Place {
+    async fn accept(mut self, grant: Grant<Parked>) -> (Place, Option<Link>) {
+        match grant {
+            Grant::Use(parked) => {
+                self.remains = Some(parked.1);
+                return (self, Some(parked.0));
+            }
+            Grant::Open(Some(replaced)) => Box::pin(replaced.0.retire()).await,
+            Grant::Open(None) => {}
+        }
+        (self, None)
+    }
+
     /// Whether the session has had its turn, and others wait.
     pub fn is_wanted(&self) -> bool {
         now() > self.since + TURN && !self.pool.0.locked().queue.waiters().is_empty()

@@ -1,4 +1,4 @@
-//! The upkeep of one server's pools, and the spare connections on the failover candidate.
+//! The upkeep of one server's pools, and the spare connections on the failover candidates.
 
 use super::{Class, Owner, Place};
 use crate::control::{Instance, PATIENCE};
@@ -6,10 +6,11 @@ use crate::group::Group;
 use crate::now;
 use crate::standing::bytea;
 use regent_proxy_core::Side;
+use regent_proxy_core::logins::spares;
 use regent_proxy_core::pool::Need;
 use regent_proxy_core::session::Remains;
 use regent_runtime::lock::Lock;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -17,7 +18,11 @@ use tokio::time::{sleep, timeout};
 const INTERVAL: Duration = Duration::from_millis(500);
 const LONGEST_IDLE: Duration = Duration::from_secs(600);
 /// The most spares that are opened in one interval.
-const STEP: usize = 4;
+const STEP: usize = 16;
+/// Between the starts of their logins, so that the candidate's replay keeps a CPU.
+const SPACING: Duration = Duration::from_millis(15);
+/// So many candidates get spares. A moment of lag can put the second one first.
+const CANDIDATES: usize = 2;
 /// After the candidate has refused one.
 const RETRY: Duration = Duration::from_secs(10);
 /// The free places beyond a tenth, which is left to readers.
@@ -64,15 +69,25 @@ pub(crate) async fn keep(group: &Group, instance: &Arc<Instance>) {
         for _ in room..0 {
             instance.pools.close_one(|idle| Class::is_for_writes(idle.key));
         }
-        if now() >= resumes && group.topology().successor() == Some(&instance.name) {
+        if now() >= resumes
+            && group.topology().successors().take(CANDIDATES).any(|name| *name == instance.name)
+        {
+            let mut totals = BTreeMap::new();
+            for class in &classes {
+                *totals.entry(&class.owner).or_insert(0) += demand(class, &primary);
+            }
             let wanted = classes.iter().flat_map(|class| {
-                std::iter::from_fn(|| place_for_spare(class, &primary, instance))
+                let own = demand(class, &primary);
+                let total = totals[&class.owner];
+                std::iter::from_fn(move || place_for_spare(class, own, total, instance))
                     .take(own_room(&class.owner).map_or(STEP, |room| usize::from(room > 0)))
                     .map(move |place| (class, place))
             });
+            // Other proxies see the same room.
             let openings: Vec<_> = wanted
-                .take(STEP.min(room.max(0).unsigned_abs()))
-                .map(|(class, place)| open_spare(group, instance, class, place))
+                .take(STEP.min(room.max(0).unsigned_abs().div_ceil(4)))
+                .zip(0_u32..)
+                .map(|((class, place), index)| open_spare(group, instance, class, place, SPACING * index))
                 .collect();
             if futures::future::join_all(openings).await.contains(&false) {
                 resumes = now() + RETRY;
@@ -105,21 +120,40 @@ fn room_query(classes: &[Arc<Class>]) -> String {
     )
 }
 
-/// A class gets as many as it has on the primary, but only places that are free.
-fn place_for_spare(class: &Class, primary: &Instance, candidate: &Instance) -> Option<Place> {
+/// The connections that a class would ask for at once after the loss of this primary.
+fn demand(class: &Class, primary: &Instance) -> usize {
+    let pool = primary.pools.0.locked().get(&class.owner).cloned();
+    let present =
+        pool.and_then(|pool| pool.0.locked().queue.places().get(&class.key(Side::Primary)).copied());
+    present.map_or(0, |present| present.max(class.busy.locked().count(now())))
+}
+
+/// Takes only a place that is free. `own` is the demand of the class, and `total` that of its pool.
+fn place_for_spare(class: &Class, own: usize, total: usize, candidate: &Instance) -> Option<Place> {
+    if own == 0 {
+        return None;
+    }
     let key = class.key(Side::Primary);
-    let model = primary.pools.0.locked().get(&class.owner)?.clone();
-    let wanted = *model.0.locked().queue.places().get(&key)?;
     let pool = candidate.pools.of(&class.owner, class.size);
     let queue = &mut pool.0.locked().queue;
-    if queue.open() >= queue.size || queue.places().get(&key) >= Some(&wanted) {
+    if queue.open() >= queue.size || queue.places().get(&key) >= Some(&spares(own, total, queue.size)) {
         return None;
     }
     queue.take(key, Need::New).map(|_| pool.place(key, now()))
 }
 
-/// Returns whether it has succeeded.
-async fn open_spare(group: &Group, instance: &Arc<Instance>, class: &Class, place: Place) -> bool {
+/// Returns false if the candidate does not give it.
+async fn open_spare(
+    group: &Group,
+    instance: &Arc<Instance>,
+    class: &Class,
+    place: Place,
+    delay: Duration,
+) -> bool {
+    sleep(delay).await;
+    if group.topology().ready().is_none() {
+        return true;
+    }
     let account = class.account.locked().clone();
     let opening = class.open(group, instance.clone(), &account, Side::Primary, place);
     let Ok(Ok(link)) = timeout(PATIENCE, opening).await else { return false };

@@ -151,6 +151,9 @@ impl Relay {
                 _ if was_backlogged && written > 0 => continue,
                 _ => {}
             }
+            if !self.session.has_work_in_flight() {
+                self.router.ticket = None;
+            }
             if let Some(task) = ready!(self.read(cx))? {
                 return Poll::Ready(Ok(task));
             }
@@ -315,8 +318,11 @@ impl Relay {
     }
 
     async fn route(&mut self, mut demand: Demand) -> Result<(), Failure> {
-        self.begin_attempt();
         let began = now();
+        if !self.attempt.is_returned {
+            self.router.began = began;
+        }
+        self.begin_attempt();
         let mut deadline = began + self.router.hold();
         if self.attempt.refusal.is_some() {
             deadline = *self.attempt.deadline.get_or_insert(deadline);

@@ -5,6 +5,7 @@
 
 mod access;
 mod differential;
+mod early_logins;
 mod failover;
 mod lab;
 mod limits;

@@ -226,3 +226,44 @@ async fn a_login_for_the_pool_outlives_the_session_that_has_waited_for_it() {
     drop(client);
     until_status(&lab.proxy, "/instances/0/pools/0/idle", 1).await;
 }
+
+#[tokio::test]
+async fn busy_sessions_have_spares_and_get_them_in_the_order_of_their_age() {
+    const NEXT: &str =
+        "INSERT INTO t SELECT (SELECT count(*) FROM t) FROM pg_advisory_xact_lock(1) RETURNING v";
+    let mut lab = pooled(&[""], 4).await;
+    let mut clients = Vec::new();
+    for _ in 0..7 {
+        clients.push(lab.raw(STRONG).await);
+    }
+    eventually("each busy session has a spare", async || {
+        for client in &mut clients {
+            client.sql("").await;
+        }
+        lab.proxy.status()["groups"][0].pointer("/instances/1/pools/0/idle").is_some_and(|idle| *idle == 4)
+    })
+    .await;
+    lab.proxy.reload(config("pool_size = 1", "hold = '20s'")).unwrap();
+    for server in 0..2 {
+        until_status(&lab.proxy, &format!("/instances/{server}/pools/0/size"), 1).await;
+    }
+
+    // The first is in doubt, the second queues at the lost primary, and the others find no primary.
+    let blocker = lab.servers[0].connect().await;
+    blocker.batch_execute("SELECT pg_advisory_lock(1)").await.unwrap();
+    clients[0].send(&query(NEXT)).await;
+    lab.until_waiting(0, "advisory", 1).await;
+    clients[1].send(&query(NEXT)).await;
+    until_status(&lab.proxy, "/instances/0/pools/0/waiting", 1).await;
+    lab.networks[0].is_frozen.send_replace(true);
+    until_status(&lab.proxy, "/primary", serde_json::Value::Null).await;
+    for (client, count) in clients[2..].iter_mut().zip(1..) {
+        client.send(&query(NEXT)).await;
+        until_status(&lab.proxy, "/waiting_sessions", count).await;
+    }
+    until_status(&lab.proxy, "/instances/1/pools/0/idle", 1).await;
+    lab.promote().await;
+    for (index, client) in clients.iter_mut().enumerate() {
+        assert_eq!(client.answer().await, format!("={index} INSERT ZI"));
+    }
+}

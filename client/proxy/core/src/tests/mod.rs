@@ -1,6 +1,7 @@
 //! The rules without servers. `client/proxy/tests` has the same scenarios with PostgreSQL.
 
 mod causal;
+mod logins;
 mod pools;
 mod sessions;
 mod topology;

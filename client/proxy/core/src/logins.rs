@@ -1,0 +1,55 @@
+//! How many logins a failover candidate gets before it is the primary. Each takes CPU time, which its promotion needs.
+
+use crate::Time;
+use std::time::Duration;
+
+/// Logins that begin this soon after the primary has become suspect precede the promotion.
+const HEAD_START: Duration = Duration::from_millis(50);
+const MOST_WITH_HEAD_START: usize = 64;
+/// So few do not delay a promotion.
+const MOST_AT_ANY_TIME: usize = 16;
+
+/// The logins of unpooled sessions at one candidate during an outage.
+#[derive(Default)]
+pub struct EarlyLogins {
+    last_ready: Option<Time>,
+    count: usize,
+}
+
+impl EarlyLogins {
+    /// Whether one more may begin now. Otherwise it waits until the candidate is the primary.
+    pub fn admit(&mut self, last_ready: Option<Time>, now: Time) -> bool {
+        if self.last_ready != last_ready {
+            *self = EarlyLogins { last_ready, count: 0 };
+        }
+        self.count += 1;
+        let has_head_start = last_ready.is_some_and(|ready| now <= ready + HEAD_START);
+        self.count <= if has_head_start { MOST_WITH_HEAD_START } else { MOST_AT_ANY_TIME }
+    }
+}
+
+/// Counts the sessions that use the primary in one second. After a failover, that many need a connection at once.
+#[derive(Default)]
+pub struct BusySessions {
+    /// An even and an odd second, each with its count.
+    counts: [(u64, usize); 2],
+}
+
+impl BusySessions {
+    /// For a session's first transaction in a second.
+    pub fn add(&mut self, now: Time) {
+        let (second, count) = &mut self.counts[now.as_secs() as usize % 2];
+        *count = if *second == now.as_secs() { *count + 1 } else { 1 };
+        *second = now.as_secs();
+    }
+
+    pub fn count(&self, now: Time) -> usize {
+        let recent = self.counts.iter().filter(|(second, _)| second + 1 >= now.as_secs());
+        recent.map(|(_, count)| *count).max().unwrap_or(0)
+    }
+}
+
+/// The spares of a class that needs `own` connections, if all classes of its pool need `total`.
+pub fn spares(own: usize, total: usize, pool_size: usize) -> usize {
+    own.min((own * pool_size / total.max(1)).max(1))
+}

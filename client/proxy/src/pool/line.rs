@@ -1,0 +1,86 @@
+//! The order in which pooled sessions get connections after an outage: the oldest transaction first.
+//!
+//! The oldest are those in flight at the lost server, and they ask last, because they need their outcome first. So each
+//! session joins a line, and the first to find a primary queues there for all. Until then nobody holds a place that
+//! the candidate's readers could use.
+
+use super::{Class, Parked, Place, Pool};
+use crate::control::Instance;
+use crate::now;
+use crate::upstream::Link;
+use regent_proxy_core::pool::{Grant, Need, Waiter};
+use regent_proxy_core::{Side, Time};
+use regent_runtime::lock::Lock;
+use std::sync::{Arc, Mutex};
+use tokio::sync::oneshot;
+
+#[derive(Default)]
+pub(crate) struct Line(Mutex<Vec<Entry>>);
+
+struct Entry {
+    began: Time,
+    class: Arc<Class>,
+    session: oneshot::Sender<Reservation>,
+}
+
+/// A session is in the line until it drops this.
+pub(crate) struct Ticket(oneshot::Receiver<Reservation>);
+
+struct Reservation {
+    pool: Arc<Pool>,
+    granted: oneshot::Receiver<(Place, Grant<Parked>)>,
+}
+
+impl Line {
+    pub fn join(&self, class: Arc<Class>, began: Time) -> Ticket {
+        let (session, ticket) = oneshot::channel();
+        let mut entries = self.0.locked();
+        if entries.len() == entries.capacity() {
+            entries.retain(|entry| !entry.session.is_closed());
+        }
+        entries.push(Entry { began, class, session });
+        Ticket(ticket)
+    }
+
+    /// When this returns, every ticket has its reservation.
+    pub(super) fn queue_at(&self, primary: &Instance) {
+        let mut entries = self.0.locked();
+        entries.sort_by_key(|entry| entry.began);
+        for Entry { class, session, .. } in entries.drain(..).filter(|entry| !entry.session.is_closed()) {
+            let pool = primary.pools.of(&class.owner, class.size);
+            let (answer, granted) = oneshot::channel();
+            let key = class.key(Side::Primary);
+            let mut state = pool.0.locked();
+            state.queue.wait(Waiter { key, need: Need::Any, since: now(), session: answer });
+            pool.serve(state);
+            drop(session.send(Reservation { pool, granted }));
+        }
+    }
+}
+
+impl Ticket {
+    /// Whether it is tied to no server yet.
+    pub fn is_open(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Like [`Pool::take`]. `None` if the reservation is for another pool.
+    pub(super) async fn redeem(mut self, pool: &Arc<Pool>) -> Option<(Place, Option<Link>)> {
+        let mut reservation =
+            self.0.try_recv().ok().filter(|reservation| Arc::ptr_eq(&reservation.pool, pool))?;
+        let (place, grant) = (&mut reservation.granted).await.ok()?;
+        Some(place.accept(grant).await)
+    }
+}
+
+impl Drop for Reservation {
+    /// An unused connection stays in its pool.
+    fn drop(&mut self) {
+        self.granted.close();
+        match self.granted.try_recv() {
+            Ok((mut place, Grant::Use(parked))) => drop(place.returned.replace(parked)),
+            Ok((_, Grant::Open(Some(replaced)))) => replaced.0.close(),
+            _ => {}
+        }
+    }
+}
