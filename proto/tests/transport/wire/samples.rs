@@ -39,8 +39,9 @@ macro_rules! sample {
     ($($type:ident)::+ { $($field:ident: $strategy:expr),+ $(,)? }) => {
         ($($strategy,)+).prop_map(|($($field,)+)| $($type)::+ { $($field),+ })
     };
-    ($type:ident { $($field:ident: $strategy:expr),+ } and $last:ident: $last_strategy:expr) => {
-        (($($strategy,)+), $last_strategy).prop_map(|(($($field,)+), $last)| $type { $($field,)+ $last })
+    ($type:ident { $($field:ident: $strategy:expr),+ } and $($last:ident: $last_strategy:expr),+) => {
+        (($($strategy,)+), $($last_strategy),+)
+            .prop_map(|(($($field,)+), $($last),+)| $type { $($field,)+ $($last),+ })
     };
 }
 
