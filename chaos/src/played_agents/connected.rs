@@ -64,6 +64,7 @@ impl ConnectedAgents {
                 self.tell_all(&Event::Unlinked(node));
             }
             News::Load { node, is_overloaded } => self.tell_all(&Event::Load { node, is_overloaded }),
+            News::Capacity(node, interval) => self.tell_all(&Event::Capacity { node, interval }),
             News::Heard(node, message) => {
                 if let Some(agent) = self.agents.get_mut(message.group()) {
                     agent.step(Event::Heard(node, message), now(), &self.outboxes);

@@ -32,6 +32,7 @@ pub enum News {
         node: NodeId,
         is_overloaded: bool,
     },
+    Capacity(NodeId, Duration),
 }
 
 /// Takes messages for a node.
@@ -77,11 +78,16 @@ async fn attend(node: NodeId, witness: &Target, news: &mpsc::Sender<News>) -> an
     let mut answers = tokio::time::timeout(PATIENCE, client.attend(requests)).await??.into_inner();
     news.send(News::Opened(node, Outbox(wire))).await?;
     let mut is_overloaded = false;
+    let mut interval_ms = 0;
     while let Some(answer) = answers.message().await? {
         understood.heard(&answer);
         if answer.is_overloaded != is_overloaded {
             is_overloaded = answer.is_overloaded;
             news.send(News::Load { node, is_overloaded }).await?;
+        }
+        if answer.shortest_interval_ms != interval_ms {
+            interval_ms = answer.shortest_interval_ms;
+            news.send(News::Capacity(node, Duration::from_millis(interval_ms.into()))).await?;
         }
         news.send(News::Heard(node, answer.try_into()?)).await?;
     }

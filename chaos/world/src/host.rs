@@ -14,6 +14,7 @@ use regent_core::agent::{
 use regent_core::ids::{Epoch, InstanceName, Life, Lsn, NodeId};
 use regent_core::majority::vote::Reason;
 use regent_core::message::{Role, ToWitness};
+use regent_core::process::overload::SHORTEST_INTERVAL_MS;
 use regent_core::time::Time;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -421,6 +422,8 @@ impl World {
         let id = self.nodes[at].id;
         self.mail_host(who, Event::Unlinked(id));
         self.mail_host(who, Event::Linked(id));
+        let interval = Duration::from_millis(SHORTEST_INTERVAL_MS.into());
+        self.mail_host(who, Event::Capacity { node: id, interval });
         self.deliver(Proc::Node(at), Mail::Attach(who));
     }
 

@@ -119,6 +119,10 @@ impl World {
                 let changes: u64 = self.tally.changes.iter().sum();
                 (changes == number(many), changes.to_string())
             }
+            ["lapses", many] => {
+                let lapses: u64 = self.tally.lapses.iter().sum();
+                (lapses == number(many), lapses.to_string())
+            }
             ["log", epoch] => {
                 let now = self.raft.state.groups.values().map(|group| group.epoch).max().unwrap_or_default();
                 (now == Epoch(number(epoch)), now.to_string())

@@ -177,6 +177,7 @@ async fn attend(
     }
     let (mut linked, mut next) = (false, None);
     let mut is_overloaded = false;
+    let mut interval_ms = 0;
     loop {
         tokio::select! {
             message = outbox.recv() => {
@@ -210,6 +211,11 @@ async fn attend(
                     if answer.is_overloaded != is_overloaded {
                         is_overloaded = answer.is_overloaded;
                         drop(events.send(Event::Load { node, is_overloaded }).await);
+                    }
+                    if answer.shortest_interval_ms != interval_ms {
+                        interval_ms = answer.shortest_interval_ms;
+                        let interval = Duration::from_millis(interval_ms.into());
+                        drop(events.send(Event::Capacity { node, interval }).await);
                     }
                     if stream.pass_to_union(node, &mut answer, &receivers.union) {
                         continue;

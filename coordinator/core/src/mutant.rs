@@ -108,6 +108,8 @@ mutants! {
     OneDriftMargin: "The margin for clock drift covers one clock instead of two.",
     CountedFromReceipt: "A primary counts a promise from the arrival of the answer instead of the sending of its report.",
     OldIncarnationCounts: "An agent counts promises that answer reports from before its restart.",
+    ThinMarginIgnored: "A primary renews its lease no more often when only a distant majority is left.",
+    FirstLeaseThin: "An heir with only a distant majority reports more often only after it has taken over.",
     OverloadIgnored: "An agent reports as often as ever to a node that says it is overloaded.",
     LapsedLeaseCompetes: "Under overload, a primary that has lost its lease reports as often as those that hold theirs.",
     BacklogIsSilence: "A witness votes against a primary whose reports may be waiting in its own queue.",

@@ -76,15 +76,25 @@ pub struct Handle {
     /// Apart from the others: clients may ask any number of questions.
     questions: mpsc::Sender<Question>,
     slowed_cohorts: Arc<AtomicU32>,
+    shortest_interval_ms: Arc<AtomicU32>,
 }
 
 impl Handle {
     pub(super) fn new(inputs: mpsc::Sender<(Time, Input)>, questions: mpsc::Sender<Question>) -> Handle {
-        Handle { inputs, questions, slowed_cohorts: Arc::default() }
+        Handle { inputs, questions, slowed_cohorts: Arc::default(), shortest_interval_ms: Arc::default() }
     }
 
     pub(super) fn slow_down(&self, cohorts: u32) {
         self.slowed_cohorts.store(cohorts, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_shortest_interval_ms(&self, millis: u32) {
+        self.shortest_interval_ms.store(millis, Ordering::Relaxed);
+    }
+
+    /// How often an agent with a thin lease margin may report.
+    pub(crate) fn shortest_interval_ms(&self) -> u32 {
+        self.shortest_interval_ms.load(Ordering::Relaxed)
     }
 
     /// Whether the agent on the stream with this id is asked to report less often.

@@ -31,6 +31,7 @@ impl Node {
         let was_overloaded = self.overload.is_active();
         self.overload.sample(now.since(waiting_since), self.agents.count(), now);
         self.handle.slow_down(self.overload.slowed_cohorts());
+        self.handle.set_shortest_interval_ms(self.overload.shortest_interval_ms(self.agents.count()));
         match (was_overloaded, self.overload.is_active()) {
             (false, true) => tracing::warn!("this node is {}", warning().detail),
             (true, false) => tracing::info!("this node is no longer overloaded"),

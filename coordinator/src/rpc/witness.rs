@@ -90,6 +90,7 @@ impl Witness for Service {
         let answers = answers(queue, about_union, failed).map(move |mut answer| {
             if let Ok(answer) = &mut answer {
                 answer.is_overloaded = node.is_slowed(id);
+                answer.shortest_interval_ms = node.shortest_interval_ms();
             }
             answer
         });

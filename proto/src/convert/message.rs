@@ -325,7 +325,7 @@ impl From<ToAgent> for v1::WitnessMessage {
                 Answered::TailRecorded(v1::TailRecorded { group: group.into(), timeline, from: from.0 })
             }
         };
-        v1::WitnessMessage { message: Some(answered), takes_short_reports: true, is_overloaded: false }
+        v1::WitnessMessage { message: Some(answered), takes_short_reports: true, ..Default::default() }
     }
 }
 

@@ -36,7 +36,7 @@ impl From<ToUnionAgent> for v1::WitnessMessage {
         };
         let message = v1::ToUnionAgent { number, database, message: Some(message) };
         let message = v1::witness_message::Message::Union(Box::new(message));
-        v1::WitnessMessage { message: Some(message), takes_short_reports: true, is_overloaded: false }
+        v1::WitnessMessage { message: Some(message), takes_short_reports: true, ..Default::default() }
     }
 }
 

@@ -41,6 +41,12 @@ pub enum Event {
         node: NodeId,
         is_overloaded: bool,
     },
+    /// That node accepts a report in each such interval while a lease margin is thin. Zero, as on a new stream, allows
+    /// no additional reports.
+    Capacity {
+        node: NodeId,
+        interval: Duration,
+    },
     Observed(Observation),
     /// The postmaster is gone.
     Exited,

@@ -70,6 +70,7 @@ impl Links {
     pub fn disconnect(&mut self, node: NodeId) {
         self.connected.remove(&node);
         self.pace.set_overloaded(node, false);
+        self.pace.set_shortest_interval(node, Duration::ZERO);
     }
 
     pub fn dismissed(&mut self, node: NodeId) {
@@ -161,7 +162,7 @@ impl Links {
     pub fn answered(&mut self, node: NodeId, seq: Seq, now: Time) -> Option<Time> {
         let sent = self.sent_at(seq)?;
         self.round_trips.insert(node, now.since(sent));
-        self.pace.answered(node, now.since(sent));
+        self.pace.answered(node, now.since(sent), now);
         self.open_claims.remove(&node);
         Some(if mutant::on(Mutant::CountedFromReceipt) { now } else { sent })
     }

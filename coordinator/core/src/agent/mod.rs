@@ -44,6 +44,7 @@ mod hindrance;
 mod interface;
 mod lease;
 mod links;
+mod margin;
 mod pace;
 mod planned_stop;
 mod postgres;
@@ -196,6 +197,7 @@ impl Agent {
             Event::Heard(node, message) => self.hear(node, message, now, &mut out),
             Event::Dismissed(node) => self.dismissed(node, &mut out),
             Event::Load { node, is_overloaded } => self.links.pace.set_overloaded(node, is_overloaded),
+            Event::Capacity { node, interval } => self.links.pace.set_shortest_interval(node, interval),
             Event::Observed(observation) => self.observed(observation, now, &mut out),
             Event::Exited => self.exited(now, &mut out),
             Event::WalEnded(end) => self.wal_ended(end, now, &mut out),

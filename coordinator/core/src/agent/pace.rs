@@ -1,4 +1,4 @@
-//! How often an agent reports to overloaded witnesses. The others get every report.
+//! How often an agent reports to overloaded witnesses, and which witnesses get the additional reports of `margin`.
 //! Rules "An overloaded node slows its agents down" and "Running leases come first" in
 //! `docs/internals/protocol/availability.md`.
 
@@ -20,22 +20,29 @@ const PROBATION: Duration = Duration::from_secs(10);
 const SLOTS: u32 = 16;
 /// By how much the idle round trip may grow with each answer, so that it follows a change of route.
 const ROUTE_DRIFT: Duration = Duration::from_micros(100);
+/// A witness is silent after this time without an answer: two reports of an heir at rest.
+const SILENT: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pace {
     overloaded: BTreeSet<NodeId>,
     /// The round trip to each witness without queueing.
     idle_round_trips: BTreeMap<NodeId, Duration>,
+    answered_at: BTreeMap<NodeId, Time>,
+    /// See [`Event::Capacity`](super::Event::Capacity).
+    shortest_intervals: BTreeMap<NodeId, Duration>,
     /// When all witnesses were last sent a report, and the end of the WAL on disk in it.
     reported: Time,
     flushed: Lsn,
     probation_ends: Time,
 }
 
-/// The measurements decide nothing without overload, so they must not multiply the states of the model checker.
+/// The measurements decide nothing until a node reports its load or capacity, so they must not multiply the states of
+/// the model checker.
 impl Hash for Pace {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        if !self.overloaded.is_empty() {
+        if !self.overloaded.is_empty() || !self.shortest_intervals.is_empty() {
+            (&self.answered_at, &self.shortest_intervals).hash(hasher);
             (&self.overloaded, &self.idle_round_trips, self.reported, self.flushed, self.probation_ends)
                 .hash(hasher);
         }
@@ -55,7 +62,33 @@ impl Pace {
         self.overloaded.contains(&node)
     }
 
-    pub fn answered(&mut self, node: NodeId, round_trip: Duration) {
+    pub fn set_shortest_interval(&mut self, node: NodeId, interval: Duration) {
+        if interval.is_zero() {
+            self.shortest_intervals.remove(&node);
+        } else {
+            self.shortest_intervals.insert(node, interval);
+        }
+    }
+
+    pub fn shortest_interval(&self, node: NodeId) -> Duration {
+        self.shortest_intervals.get(&node).copied().unwrap_or(REPORT_INTERVAL)
+    }
+
+    pub fn idle_round_trip(&self, node: NodeId) -> Option<Duration> {
+        self.idle_round_trips.get(&node).copied()
+    }
+
+    /// The time since the last answer of that witness.
+    pub fn silence(&self, node: NodeId, now: Time) -> Duration {
+        self.answered_at.get(&node).map_or(Duration::MAX, |at| now.since(*at))
+    }
+
+    pub fn is_silent(&self, node: NodeId, now: Time) -> bool {
+        self.silence(node, now) >= SILENT
+    }
+
+    pub fn answered(&mut self, node: NodeId, round_trip: Duration, now: Time) {
+        self.answered_at.insert(node, now);
         let drift = if self.is_overloaded(node) { Duration::ZERO } else { ROUTE_DRIFT };
         let idle = self.idle_round_trips.entry(node).or_insert(round_trip);
         *idle = round_trip.min(*idle + drift);
@@ -67,6 +100,8 @@ impl Pace {
 pub(super) enum Audience {
     All,
     NotOverloaded,
+    /// Additional reports would pile up before a silent witness, and [`super::Unanswered`] would count them.
+    NotSilent,
 }
 
 impl Agent {
@@ -87,22 +122,32 @@ impl Agent {
         if all_at.is_some() {
             self.schedule_report(now);
         }
-        Some(if is_for_all { Audience::All } else { Audience::NotOverloaded })
+        Some(match is_for_all {
+            true => Audience::All,
+            false if self.links.pace.overloaded.is_empty() => Audience::NotSilent,
+            false => Audience::NotOverloaded,
+        })
     }
 
     pub(super) fn audience(&self, audience: Audience, now: Time) -> impl Iterator<Item = NodeId> + '_ {
         self.links.connected().filter(move |node| {
-            let is_due = audience == Audience::All || !self.links.pace.is_overloaded(*node);
+            let is_due = match audience {
+                Audience::All => true,
+                Audience::NotOverloaded => !self.links.pace.is_overloaded(*node),
+                Audience::NotSilent => !self.links.pace.is_silent(*node, now),
+            };
             is_due && !self.withholds_claim(*node, now)
         })
     }
 
-    /// Returns when overloaded witnesses get their next report, if there are any.
+    /// Returns when all witnesses get their next report, if some of them get fewer than others.
     fn schedule_report(&mut self, now: Time) -> Option<Time> {
         let pace = &self.links.pace;
         let (Some(group), false) = (self.group(), pace.overloaded.is_empty()) else {
-            self.links.set_interval(self.report_interval());
-            return None;
+            let usual = self.report_interval();
+            let fast = self.fast_interval(now);
+            self.links.set_interval(fast.unwrap_or(usual));
+            return fast.map(|_| self.links.pace.reported + usual);
         };
         let all_at = self.slow_report_at(group, now);
         let mut interval = self.links.reported().until(all_at);

@@ -10,6 +10,8 @@ pub const STRETCH: u32 = 4;
 pub const MANY_AGENTS: usize = 32;
 /// Agents are divided into this many cohorts, which return to full speed one at a time.
 pub const COHORTS: u32 = 16;
+/// The shortest time between two reports that a node with few agents accepts.
+pub const SHORTEST_INTERVAL_MS: u32 = 10;
 
 /// A node is late while messages wait longer than this. It is overloaded if it was late for half of a window.
 const LATE: Duration = Duration::from_millis(15);
@@ -74,6 +76,15 @@ impl Overload {
 
     pub fn slowed_cohorts(&self) -> u32 {
         self.slowed_cohorts
+    }
+
+    /// How often an agent with a thin lease margin may report; 0 for no more than usual. The loss of a region hits all
+    /// groups at once, so they share a fixed rate. The steps are coarse, because each is an event for every agent.
+    pub fn shortest_interval_ms(&self, agents: usize) -> u32 {
+        match u32::try_from(agents / MANY_AGENTS) {
+            Ok(steps @ 0..4) if !self.is_active() => SHORTEST_INTERVAL_MS * (steps + 1),
+            _ => 0,
+        }
     }
 
     /// Whether any agent may still report slowly.

@@ -27,6 +27,8 @@ struct Renewals {
     agent: Agent,
     now: Time,
     answers: Vec<(Time, NodeId, Seq)>,
+    /// This witness does not answer.
+    lost: Option<NodeId>,
 }
 
 impl Renewals {
@@ -40,7 +42,7 @@ impl Renewals {
         for node in 1..=3 {
             agent.step(agent::Event::Linked(NodeId(node)), Time::ZERO);
         }
-        Renewals { agent, now: Time::ZERO, answers: Vec::new() }
+        Renewals { agent, now: Time::ZERO, answers: Vec::new(), lost: None }
     }
 
     fn overload(&mut self, nodes: &[u64]) {
@@ -65,7 +67,9 @@ impl Renewals {
             self.now = now;
             let mut effects = self.agent.step(agent::Event::Wake, now);
             for (_, node, seq) in self.answers.extract_if(.., |(due, ..)| *due <= now) {
-                effects.extend(self.agent.step(promised(node, 1, seq), now));
+                if self.lost != Some(node) {
+                    effects.extend(self.agent.step(promised(node, 1, seq), now));
+                }
             }
             for effect in effects {
                 if let agent::Effect::Send(node, ToWitness::Report(report)) = effect {
@@ -88,6 +92,29 @@ fn only_overloaded_witnesses_get_fewer_reports() {
         assert_eq!(renewals.count(60), [slowed; 3], "{name}");
         renewals.overload(&[]);
         assert_eq!(renewals.count(60), [80; 3], "{name}");
+    }
+}
+
+#[test]
+fn a_thin_margin_gets_more_reports_only_after_a_loss_and_as_the_nodes_allow() {
+    for (what, is_lost, round_trip_ms, agents, overloaded, expected) in [
+        ("a distant majority is left", true, 140, 3, vec![], [80, 400, 400]),
+        ("a near majority is left", true, 80, 3, vec![], [80; 3]),
+        ("all witnesses answer", false, 140, 3, vec![], [80; 3]),
+        ("many agents", true, 140, 3 * MANY_AGENTS, vec![], [50, 100, 100]),
+        ("too many agents", true, 140, 4 * MANY_AGENTS, vec![], [80; 3]),
+        ("an overloaded node", true, 180, 3, vec![3], [80; 3]),
+        ("answers are too late", true, 260, 3, vec![], [20; 3]),
+    ] {
+        let mut renewals = Renewals::of("a", primary());
+        let interval = Duration::from_millis(Overload::default().shortest_interval_ms(agents).into());
+        for node in ids(&[1, 2, 3]) {
+            renewals.agent.step(agent::Event::Capacity { node, interval }, Time::ZERO);
+        }
+        renewals.run(1_000, round_trip_ms);
+        renewals.lost = is_lost.then_some(NodeId(1));
+        renewals.overload(&overloaded);
+        assert_eq!(renewals.count(round_trip_ms), expected, "{what}");
     }
 }
 

@@ -183,6 +183,7 @@ fn what_a_witness_may_not_say() {
         })),
         takes_short_reports: true,
         is_overloaded: false,
+        shortest_interval_ms: 0,
     };
     let young = v1::Refusal { kind: 4, floor: 0, instance: String::new() };
     let bad = |damage: v1::Refusal, words: &str| {

@@ -33,7 +33,7 @@ proptest! {
     fn what_an_agent_repeats(reports in prop::collection::vec(samples::report(), 1..4), short in any::<bool>()) {
         let to = Addressee { cluster: "prod".into(), node: NodeId(2) };
         let understood = Understood::default();
-        understood.heard(&v1::WitnessMessage { message: None, takes_short_reports: short, is_overloaded: false });
+        understood.heard(&v1::WitnessMessage { message: None, takes_short_reports: short, ..Default::default() });
         let (mut writer, mut reader) = (AgentWriter::new(to, understood), AgentReader::default());
         for (number, report) in (1..).zip(reports.iter().flat_map(|report| [report; 3])) {
             let mut report = report.clone();
