@@ -127,6 +127,11 @@ impl World {
                 let now = self.raft.state.groups.values().map(|group| group.epoch).max().unwrap_or_default();
                 (now == Epoch(number(epoch)), now.to_string())
             }
+            ["heir", who] => {
+                let heir = self.raft.state.groups.values().find_map(|group| group.succession.first());
+                let is = heir.map_or("none", InstanceName::as_str);
+                (is.eq_ignore_ascii_case(who), is.to_owned())
+            }
             ["recorded"] => {
                 (all.into_iter().all(|group| self.recorded(group)), "the log says otherwise".to_owned())
             }

@@ -1,4 +1,4 @@
-//! For how long a standby has been without a stream, or too far behind. Only the status goes by this.
+//! For how long a standby has been without a stream, or too far behind.
 
 use crate::ids::Lsn;
 use crate::message::Report;

@@ -1,5 +1,6 @@
 //! What a node makes of the reports that it hears, and what the Raft leader proposes then. Safety rests on none of it.
 
+mod distance;
 pub mod forecast;
 pub mod lapse;
 pub mod life;

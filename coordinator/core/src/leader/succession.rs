@@ -23,6 +23,9 @@ pub const FORGET_AFTER: Duration = Duration::from_secs(2);
 /// Otherwise an heir that comes and goes would change the succession each time.
 pub const CALM: Duration = Duration::from_secs(3);
 
+/// For how long after a lag a standby may move ahead of more distant ones.
+const LAG_REMEMBERED: Duration = Duration::from_secs(60);
+
 /// Whether an instance has turned to the primary of epoch `since`: it has received from that primary, and its
 /// last reported timeline is not older. An instance that has not may hold lost WAL and lack everything in
 /// that primary's history.
@@ -66,7 +69,8 @@ pub fn lag_bytes(group: &Group, view: &GroupView, report: &Report) -> Option<u64
 
 /// The succession as it should be now. Members keep their places while they may stay, and new ones come after
 /// them, by name. Standbys with a higher priority come before those with a lower one. But a standby moves
-/// ahead only after it has been fit for [`CALM`] without a break.
+/// ahead only after it has been fit for [`CALM`] without a break. A standby that has recovered from a lag
+/// moves ahead of equal ones that are farther from the primary.
 ///
 /// A member that has just stopped streaming stays. When the primary fails, every standby stops streaming,
 /// moments before the witnesses look for an heir. A standby that has all WAL needs no stream at all: an instance
@@ -117,7 +121,35 @@ fn able(group: &Group, view: &GroupView, now: Time) -> Vec<InstanceName> {
     }
     let mut placed = by_priority(group, view, able.into_iter(), now);
     placed.sort_by_key(|name| ranks.get(name));
+    for equals in placed.chunk_by_mut(|one, other| {
+        ranks.get(one) == ranks.get(other) && priority(group, one) == priority(group, other)
+    }) {
+        advance_recovered(group, view, equals, now);
+    }
     placed.into_iter().chain(turning).cloned().collect()
+}
+
+/// Rule "A burst of lag costs no place for good" in `docs/internals/protocol/availability.md`.
+fn advance_recovered(group: &Group, view: &GroupView, equals: &mut [&InstanceName], now: Time) {
+    let Some(primary) = view.current(group).1 else { return };
+    let home = group.instances.get(primary).map(|place| &place.region);
+    for index in 1..equals.len() {
+        let name = equals[index];
+        // It is the nearest, but would be lost with the primary's region.
+        let is_beside = group.instances.get(name).map(|place| &place.region) == home;
+        if is_beside || !has_recovered(view, name, now) || mutant::on(Mutant::LagCostsPlace) {
+            continue;
+        }
+        let ahead = equals[..index].iter().rev();
+        let farther = ahead.take_while(|other| view.distances().is_nearer(primary, name, other)).count();
+        equals[index - farther..=index].rotate_right(1);
+    }
+}
+
+fn has_recovered(view: &GroupView, name: &InstanceName, now: Time) -> bool {
+    let (Some(lagged), Some(fit)) = (view.lagged_at(name), view.fit_since(name)) else { return false };
+    let is_calm = now >= lagged.max(fit) + CALM || mutant::on(Mutant::RecoveredAtOnce);
+    is_calm && now < lagged + LAG_REMEMBERED
 }
 
 fn has_turned_to_primary(group: &Group, view: &GroupView, name: &InstanceName) -> bool {

@@ -3,6 +3,7 @@
 //! with it, and every node shows it.
 
 use crate::ids::{Epoch, GroupName, InstanceName, Life, Lsn, NodeId, Revision};
+use crate::leader::distance::Distances;
 use crate::leader::lapse::Lapse;
 use crate::leader::life::STAYS_COPY;
 use crate::leader::plan::HAND_OVER_PATIENCE;
@@ -69,6 +70,9 @@ pub struct GroupView {
     streamed: BTreeMap<InstanceName, Time>,
     flows: BTreeMap<InstanceName, Flow>,
     lapses: BTreeMap<InstanceName, Lapse>,
+    /// When each standby was last stalled, or too far behind to join the succession.
+    lagged: BTreeMap<InstanceName, Time>,
+    distances: Distances,
     /// The term of the group, as last applied.
     max_promotion_lag: Option<u64>,
     /// Since when each instance has reported without a break that it streams and is ready.
@@ -179,6 +183,7 @@ impl View {
         if view.greeted(&instance).is_none_or(|(known, _)| known != life) {
             view.greeted.insert(instance.clone(), (life, now));
         }
+        view.distances.forget(&instance);
         view.hellos.insert(instance, at);
     }
 
@@ -246,7 +251,9 @@ impl View {
 
     /// A witness, possibly this node's own, has sent its state.
     pub fn standing(&mut self, standing: &Standing, now: Time) {
-        let standings = &mut self.group_mut(&standing.group, now).standings;
+        let view = self.group_mut(&standing.group, now);
+        view.distances.note(standing);
+        let standings = &mut view.standings;
         match standings.get_mut(&standing.witness) {
             Some((before, at)) if standing.repeats(before) => {
                 before.hears.clone_from(&standing.hears); // with the present round trips
@@ -465,6 +472,17 @@ impl GroupView {
         if let Some(lapse) = self.lapses.get_mut(&report.instance) {
             lapse.note(report, primary, self.max_promotion_lag.unwrap_or(u64::MAX), now);
         }
+        if self.lapse(&report.instance).behind_since.is_some() || self.stall(&report.instance).is_some() {
+            self.lagged.insert(report.instance.clone(), now);
+        }
+    }
+
+    pub(super) fn lagged_at(&self, instance: &InstanceName) -> Option<Time> {
+        self.lagged.get(instance).copied()
+    }
+
+    pub(super) fn distances(&self) -> &Distances {
+        &self.distances
     }
 
     pub fn lapse(&self, instance: &InstanceName) -> Lapse {
