@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use regent_chaos::bench::{
-    fleet, half_dead, haproxy, http, idle, modes, proxy, reads, report, stopped_clock, tls, watch,
+    busy, fleet, half_dead, haproxy, http, idle, modes, proxy, reads, report, stopped_clock, tls, watch,
 };
+use regent_chaos::cluster::emulated_network::EmulatedNetwork;
 use regent_chaos::demo::{self, fault::Fault};
 use regent_chaos::half_dead::Kind;
 use regent_chaos::live::{self, list};
@@ -69,6 +70,16 @@ pub enum Bench {
         policy: Option<Policy>,
         #[command(flatten)]
         common: Common,
+    },
+    /// How long sessions wait, and what is lost, when the primary's region fails under load. Needs root, and TMPDIR
+    /// on a disk. Exit code 1: a trial failed, or a session got a wrong answer
+    Busy {
+        #[command(flatten)]
+        args: busy::Args,
+        #[command(flatten)]
+        distances: Distances,
+        #[command(flatten)]
+        output: Output,
     },
     /// The speed of active-active beside pglogical and plain tables, and how soon links work again after a failover
     Union(union::bench::Args),
@@ -234,6 +245,12 @@ impl Bench {
             Bench::Failover { fault, policy, common } => {
                 let faults = if fault.is_empty() { Fault::value_variants().to_vec() } else { fault };
                 return Box::pin(demo::run(demo::Plan { policy, ..common.plan(faults, false) })).await;
+            }
+            Bench::Busy { args, distances, output } => {
+                let network = EmulatedNetwork::start(distances.rtt, 0)?;
+                let json = output.json.as_deref();
+                return network
+                    .run(async || until_told_to_stop(false, busy::run(&args, &network, json)).await)?;
             }
             Bench::Union(args) => return Box::pin(union::bench::run(args)).await,
             Bench::Reads { distances, output } => {

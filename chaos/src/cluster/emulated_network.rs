@@ -114,7 +114,7 @@ impl EmulatedNetwork {
         self.wan.heal(&self.which(ways))
     }
 
-    pub(super) fn change(&self, ways: &Ways, change: Change) -> Result<(), NoRegion> {
+    pub(crate) fn change(&self, ways: &Ways, change: Change) -> Result<(), NoRegion> {
         self.wan.change(&self.which(ways), change)
     }
 

@@ -85,6 +85,7 @@ pub struct Cluster {
     further_nodes: Vec<nodes::Node>,
     max_round_trip_ms: u64,
     max_connections: Option<u32>,
+    parameters: &'static str,
     /// Ports that were handed out. Their servers may not listen yet, or be down.
     ports: Mutex<BTreeSet<u16>>,
     wrong_build: Option<&'static WrongBuild>,
@@ -155,6 +156,8 @@ pub struct Options {
     pub http: bool,
     /// Of each PostgreSQL, if not the default.
     pub max_connections: Option<u32>,
+    /// Further lines of each agent's `[postgres.parameters]`.
+    pub parameters: &'static str,
 }
 
 pub enum ChosenNetwork {
@@ -184,6 +187,7 @@ impl Options {
             has_logical_wal: false,
             http: true,
             max_connections: None,
+            parameters: "",
         }
     }
 
@@ -284,6 +288,7 @@ impl Cluster {
             // With less, Raft elects a new leader whenever the load takes both processors.
             max_round_trip_ms: round_trips.longest_ms().max(140),
             max_connections: options.max_connections,
+            parameters: options.parameters,
             ports: Mutex::new(taken),
             services: Vec::new(),
             pool_size: None,

@@ -1,5 +1,6 @@
 //! Load without a fault: pgbench, over a server's own socket.
 
+pub mod paced;
 mod running;
 
 use std::path::PathBuf;

@@ -7,6 +7,8 @@
 
 pub mod application;
 mod connection;
+#[cfg(feature = "harness")]
+pub mod irregular;
 mod open;
 mod plain;
 mod psql;

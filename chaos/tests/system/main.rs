@@ -8,6 +8,7 @@
 mod adopted;
 mod alerts;
 mod bench;
+mod busy;
 mod commands;
 mod debian;
 mod fleet;

@@ -21,6 +21,7 @@ use super::report;
 use crate::cluster::emulated_network::EmulatedNetwork;
 use crate::cluster::topology::RoundTrips;
 use crate::live::open_files;
+pub(super) use local::make_logins_cheap;
 
 /// The parameters that `docs/clients.md` recommends for a host list.
 const HOST_LIST: &str = "target_session_attrs=read-write&connect_timeout=2&keepalives_idle=2\

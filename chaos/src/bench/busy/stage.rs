@@ -1,0 +1,135 @@
+//! The cluster and its proxies, and how they get ready for the next trial.
+
+use std::net::SocketAddr;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Error};
+use regent_daemon::http::{HttpClient, Trust, Url};
+
+use super::{Args, Case, PARAMETERS};
+use crate::bench::proxy::make_logins_cheap;
+use crate::cluster::emulated_network::EmulatedNetwork;
+use crate::cluster::proxy::Proxy;
+use crate::cluster::ways::Ways;
+use crate::cluster::{Cluster, Options, processes};
+use crate::demo::fault::{HOME, bring_home};
+use crate::demo::setup;
+use crate::pgbench::Server;
+use crate::wait::Wait;
+use crate::wan::terms::{Change, Span};
+use crate::workload::Account;
+use crate::workload::irregular::CREATE_TABLE;
+
+pub const SURVIVORS: [usize; 2] = [1, 2];
+pub const PATIENCE: Duration = Duration::from_secs(90);
+/// The share of their latency that links have during copies and rewinds, which are not what is measured.
+const SHORTENED: f64 = 0.05;
+
+pub(super) struct Stage {
+    pub cluster: Cluster,
+    pub account: Account,
+    pub proxies: Vec<Proxy>,
+    pub network: Arc<EmulatedNetwork>,
+    trust: Trust,
+}
+
+impl Stage {
+    pub async fn start(args: &Args, network: &Arc<EmulatedNetwork>) -> anyhow::Result<Stage> {
+        network.heal(&Ways::All)?;
+        reset_links(network, SHORTENED)?;
+        let max_connections = Some(args.sessions.max(2 * args.pool_size) + 60);
+        let options = Options { max_connections, parameters: PARAMETERS, ..Options::over_network(network) };
+        let (cluster, account) = setup::start_with(options).await?;
+        let trust =
+            Trust::load(Some(&cluster.certificates().directory().join("ca.pem"))).map_err(Error::msg)?;
+        let mut stage = Stage { cluster, account, proxies: Vec::new(), network: network.clone(), trust };
+        if args.keep {
+            stage.keep_files();
+        }
+        let filled = stage.fill(args.scale);
+        stage.cluster.keeping_logs(filled)?;
+        Ok(stage)
+    }
+
+    fn fill(&self, scale: u32) -> anyhow::Result<()> {
+        make_logins_cheap(&self.cluster, &self.account)?;
+        let primary = Server::of(&self.cluster, HOME);
+        primary.ask(&format!("SET ROLE {}; {CREATE_TABLE}", self.account.user))?;
+        primary.prepare(scale)?;
+        settle(&primary)
+    }
+
+    pub fn keep_files(&mut self) {
+        self.cluster.keep_files();
+        println!("logs are kept in {}", self.cluster.run_dir().path().display());
+    }
+
+    /// Brings the lost region back and the primary to it, and empties the tables that a trial checks.
+    pub async fn prepare(&mut self, args: &Args, case: Case) -> anyhow::Result<()> {
+        reset_links(&self.network, SHORTENED)?;
+        if !self.cluster.living().contains(&HOME) {
+            self.cluster.restore_region(HOME)?;
+        }
+        let is_pooled = !matches!(case, Case::Unpooled | Case::Update);
+        Box::pin(self.set_pool_size(is_pooled.then_some(args.pool_size))).await?;
+        let view = self.cluster.until_whole("all standbys stream", PATIENCE).await?;
+        let primary = Server::of(&self.cluster, view.primary.context("the group has no primary")?);
+        primary.ask("TRUNCATE orders, pgbench_history")?;
+        if case == Case::Update {
+            primary.ask("VACUUM pgbench_accounts")?;
+        }
+        settle(&primary)?;
+        reset_links(&self.network, 1.0)?;
+        Box::pin(bring_home(&self.cluster, HOME, PATIENCE)).await?;
+        Box::pin(setup::set_mode(&self.cluster, case.mode())).await?;
+        settle(&Server::of(&self.cluster, HOME))
+    }
+
+    async fn set_pool_size(&mut self, size: Option<u32>) -> anyhow::Result<()> {
+        if self.proxies.is_empty() || self.cluster.pool_size != size {
+            self.cluster.pool_size = size;
+            for proxy in self.proxies.drain(..) {
+                self.cluster.remove_service(proxy.service);
+            }
+            for region in SURVIVORS {
+                self.proxies.push(self.cluster.add_proxy(region).await?);
+            }
+        }
+        Ok(())
+    }
+
+    /// The sum of a counter's series whose labels contain `label`.
+    pub async fn counter(&self, address: SocketAddr, name: &str, label: &str) -> anyhow::Result<u64> {
+        let url = Url::try_from(format!("https://{address}/metrics")).map_err(Error::msg)?;
+        let headers = [("authorization", format!("Bearer {}", self.cluster.certificates().token()))];
+        let mut client = HttpClient::new(url, self.trust.clone(), PATIENCE);
+        let response = client.send("GET", &headers, String::new()).await.map_err(Error::msg);
+        let response = response.with_context(|| format!("cannot read {name} at {address}"))?;
+        let text = String::from_utf8_lossy(response.body());
+        let series = text.lines().filter(|line| line.starts_with(name) && line.contains(label));
+        let values = series.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok());
+        let sum = values.reduce(|sum, value| sum + value);
+        Ok(sum.with_context(|| format!("{address} answers {} without {name}", response.status()))? as u64)
+    }
+}
+
+/// Gives every link a share of its latency, without jitter or loss.
+pub fn reset_links(network: &EmulatedNetwork, share: f64) -> anyhow::Result<()> {
+    let round_trips = network.round_trips();
+    let clean = Change::parse(&["jitter", "0ms", "loss", "0%"])?;
+    for (from, to) in Ways::All.among(round_trips.regions()) {
+        let delay = Some(Span(round_trips.between(from, to).mul_f64(share / 2.0)));
+        network.change(&Ways::OneWay(from, to), Change { delay, ..clean })?;
+    }
+    Ok(())
+}
+
+/// Leaves the standbys and the disk no earlier work. After the checkpoint, most updates log a full page.
+pub fn settle(primary: &Server) -> anyhow::Result<()> {
+    let end = primary.ask("CHECKPOINT; SELECT pg_current_wal_flush_lsn()")?;
+    let question = format!("SELECT count(*) >= 2 FROM pg_stat_replication WHERE flush_lsn >= '{end}'");
+    Wait::up_to(PATIENCE).block_until("both standbys catch up", || Ok(primary.ask(&question)? == "t"))?;
+    processes::output(Command::new("sync").arg("-f").arg(&primary.socket_dir), "sync").map(drop)
+}
