@@ -155,7 +155,7 @@ pub fn limits(design: &Design, courses: &[&Course]) -> Vec<String> {
     for course in courses {
         lines.extend(course.safer_ttl().map(|ttl| {
             let (name, ms) = (&course.setting.group.name, ttl.as_millis());
-            format!("after a loss, the lease of {name} has gaps or ends: ttl = \"{ms}ms\" keeps it")
+            format!("after a loss, the lease of {name} can have gaps or end: ttl = \"{ms}ms\" keeps it")
         }));
     }
     let with_standby = design.groups.iter().filter(|group| group.instances.len() > 1);

@@ -71,7 +71,7 @@ pub fn drawbacks(course: &Course, state: &State) -> Vec<Drawback> {
     let round_trip = setting.to_majority(state.primary, &state.damage).unwrap_or_default();
     if let Some(ttl) = longer_ttl(terms.ttl, round_trip) {
         let text = format!(
-            "the lease has gaps: a majority of the nodes is {} away, which needs a ttl of {} ms",
+            "the lease can have gaps: a majority of the nodes is {} away, which needs a ttl of {} ms",
             span(ms(round_trip)),
             ttl.as_millis()
         );

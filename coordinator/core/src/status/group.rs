@@ -286,7 +286,7 @@ fn warned(report: &Report) -> Vec<Problem> {
 pub fn ttl_too_short(group: &Group, primary: &InstanceName, far: TooFar) -> String {
     let (name, enough) = (&group.name, far.enough.as_millis());
     format!(
-        "a ttl of {} ms is too short, and the lease has gaps: round trips from {primary} to a majority of \
+        "a ttl of {} ms is too short, and the lease can have gaps: round trips from {primary} to a majority of \
          the nodes take {:.1} ms, which needs a ttl of {enough} ms. Set it with `regent group set {name} \
          --ttl-ms {enough} --suspicion-ms {}`, or move the primary nearer to the nodes with `regent \
          switchover {name} --to INSTANCE`, or choose nearer nodes with `regent electorate {name} NODE,...`",
