@@ -290,6 +290,7 @@ mod tests {
     use regent_core::log::replication::{Configuration, Mode, Policy};
     use regent_core::message::{Report, Role};
     use regent_core::status::{NO_LEADER, ttl_too_short};
+    use regent_core::union::{Member, Union};
     use regent_core::witness::LINKING;
     use regent_proto::v1;
 
@@ -312,6 +313,35 @@ mod tests {
             ..Default::default()
         };
         report.try_into().unwrap()
+    }
+
+    #[test]
+    fn a_union_names_waiting_commits_first() {
+        let mut state = begun();
+        let union = Union {
+            name: "shop".parse().unwrap(),
+            id: 1,
+            revision: Revision(1),
+            database: "shop".to_owned(),
+            members: [(group(), Member { number: 1, region: "r".parse().unwrap() })].into(),
+            tables: [].into(),
+            last_table: 0,
+            layout: Default::default(),
+            is_deleted: false,
+        };
+        for (mode, is_waiting) in [(Mode::Async, false), (Mode::Sync { count: 1 }, true)] {
+            let terms = &mut state.groups.get_mut(&group()).unwrap().terms;
+            terms.mode = mode;
+            terms.policy = Policy::Block;
+            let mut knowledge = Knowledge::of(state.clone());
+            knowledge.view.look(&state, Time::ZERO);
+            knowledge.view.report(&report("a"), Time::ZERO);
+            let problems = knowledge.union_status(&state, &union, Time::ZERO).problems;
+            let place = problems
+                .iter()
+                .position(|problem| problem.kind == regent_core::status::ProblemKind::CommitsWait);
+            assert_eq!(place, is_waiting.then_some(0), "{problems:?}");
+        }
     }
 
     /// The troubles of the group, when agents have had time to connect and these reports have just come.

@@ -320,6 +320,11 @@ async fn history_and_groups() {
     let node = node_with(healthy()).await;
     golden("history.txt", &regent(&node, &["history", "orders"]).await.out);
     golden("history.yaml", &regent(&node, &["history", "orders", "-o", "yaml"]).await.out);
+    node.inner.lock().unwrap().unacknowledged_epochs = vec![7];
+    for command in ["history", "explain"] {
+        let shown = regent(&node, &[command, "orders"]).await.out;
+        assert!(shown.contains("No client that waited") && !shown.contains("Whether clients"), "{shown}");
+    }
     golden("groups.txt", &regent(&node, &["group", "list"]).await.out);
     golden("groups.json", &regent(&node, &["group", "list", "-o", "json"]).await.out);
 }
