@@ -104,23 +104,28 @@ pub fn library(build: Build) -> &'static Path {
     })
 }
 
+/// A directory of the server's user that lasts until the test program ends.
+pub fn lasting_dir() -> PathBuf {
+    let dir = server_dir(&std::env::temp_dir()).keep();
+    // Statics are not dropped. So a shell removes the directory when the pipe to this process breaks.
+    let reaper = Command::new("sh")
+        .args(["-c", "read _; rm -rf \"$1\"", "sh"])
+        .arg(&dir)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .process_group(0)
+        .spawn()
+        .unwrap();
+    std::mem::forget(reaper);
+    dir
+}
+
 /// A data directory to copy, because `initdb` takes longer than most tests.
 pub fn template() -> &'static Path {
     static TEMPLATE: OnceLock<PathBuf> = OnceLock::new();
     TEMPLATE.get_or_init(|| {
-        let dir = server_dir(&std::env::temp_dir()).keep();
-        // Statics are not dropped. So a shell removes the directory when the pipe to this process breaks.
-        let reaper = Command::new("sh")
-            .args(["-c", "read _; rm -rf \"$1\"", "sh"])
-            .arg(&dir)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .process_group(0)
-            .spawn()
-            .unwrap();
-        std::mem::forget(reaper);
-        let data = dir.join("data");
+        let data = lasting_dir().join("data");
         let options = ["-U", "postgres", "-A", "trust", "--no-sync", "--locale=C", "-E", "UTF8"];
         run(as_server_user(pg_bin("initdb")).arg("-D").arg(&data).args(options));
         data

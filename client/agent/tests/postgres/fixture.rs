@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use regent_agent::postgres::*;
+use regent_test_support::server::{lasting_dir, run};
+use tokio::sync::OnceCell;
 use tokio_postgres::types::FromSqlOwned;
 
 mod support;
@@ -138,9 +140,23 @@ pub async fn new_standby(settings: Settings, upstream: &Server) -> Server {
 
 /// The primary `a`. It ends with the bench.
 pub async fn lone_primary() -> (Bench, Server) {
+    // `initdb` takes longer than most tests, so all these primaries are copies with one system identifier.
+    static TEMPLATE: OnceCell<PathBuf> = OnceCell::const_new();
     let bench = Bench::new();
-    let a = bench.primary("a").await;
+    let template = TEMPLATE.get_or_init(initialise_template).await;
+    run(Command::new("cp").arg("-a").arg(template).arg(bench.path("a")));
+    let a = bench.server("a");
+    start_primary(&a).await;
+    sql(&a, "create table t (x int)").await;
     (bench, a)
+}
+
+async fn initialise_template() -> PathBuf {
+    let bench = Bench::new();
+    bench.initialised("a").await;
+    let template = lasting_dir().join("data");
+    std::fs::rename(bench.path("a"), &template).unwrap();
+    template
 }
 
 /// The primary `a` and its standby `b`. They end with the bench.
