@@ -56,6 +56,11 @@ const MUTANTS: &[(&str, Mutant, &str)] = &[
         "shortcuts: a write reaches a region that could not convert a column that is gone at home",
     ),
     (
+        "home does not join what it has left out",
+        ["join_left_out", "jsonb_build_array(state)", "'[]'"],
+        "shortcuts: a write that converts only after a further change is joined at home",
+    ),
+    (
         "a column is skipped although another one reads it",
         ["without_column", "exit when", "exit when false and"],
         "shortcuts: columns that come and go are skipped unless another one reads them",

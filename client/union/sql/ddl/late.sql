@@ -142,6 +142,23 @@ begin
             then '. Compare it with the table: an earlier primary of home may have applied it' else '' end);
 end $$;
 
+-- A state that did not convert was left out. A change before its answer can make it convert, and then the regions that
+-- get it afterwards join it. So home joins it too, unless the row may have been deleted and swept since.
+create or replace function regent.join_left_out(late regent.late_write, state jsonb) returns boolean language plpgsql as $$
+declare
+    present jsonb := regent.row_state(late.table_number, state -> 'row');
+    part regent.batch;
+begin
+    if present -> 'g' > state -> 'g' or present -> 'g' = state -> 'g' and regent.covers(present -> 'v', state -> 'v')
+        or late.batch <= regent.number_in((select gone from regent.retention), late.writer)
+    then
+        return false;
+    end if;
+    select late.table_number, late.writer, late.batch into part.table_number, part.writer, part.number;
+    perform regent.apply_in_sql(part, jsonb_build_array(state)), regent.settle_after(late.writer, late.batch);
+    return true;
+end $$;
+
 -- Returns false while a state of the row waits, which may bring values that this region has computed.
 create or replace function regent.answer_translated(late regent.late_write, translation jsonb) returns boolean language plpgsql as $$
 declare
@@ -165,6 +182,12 @@ begin
             case operation when 'update' then translated.failed end, format('the value of column %s does not convert to its new type', array_to_string(translated.failed, ', ')))
         from regent.undo_conversion(shared, late, translated.state, translated.failed) as operation;
         if exists (select from regent.waiting where table_number = shared.number and state -> 'row' @> key) then return false; end if;
+    -- The rows of a lost partition leave no tombstones.
+    elsif translation @> '{"has_computed": true, "has_lost_partition": false}' then
+        -- A partial state can be given up, and must not be joined again then.
+        if regent.join_left_out(late, translated.state) and not translated.state ? 'u' then
+            if exists (select from regent.waiting where table_number = shared.number and state -> 'row' @> key) then return false; end if;
+        end if;
     end if;
     perform regent.record_late(late, shared.name, shared.key_columns, texts, 'update', array(select unnest(names) || ' (dropped)'),
         format('column %s was dropped meanwhile', array_to_string(names, ', ')))
@@ -187,7 +210,8 @@ begin
     -- Domains must check the converted values, so the translation comes first.
     changes := regent.net_changes(late.table_number, late.state);
     translation := to_jsonb(regent.translate_with(changes, late.table_number, late.state))
-        || jsonb_build_object('has_computed', changes[cardinality(changes)] -> 'has_computed');
+        || jsonb_build_object('has_computed', changes[cardinality(changes)] -> 'has_computed',
+            'has_lost_partition', changes[cardinality(changes)] @> '{"has_lost_partition": true}');
     -- A domain rarely refuses a stored value, and a direct call spares printing and parsing both states.
     begin
         return regent.answer_translated(late, translation);
