@@ -24,8 +24,6 @@ use crate::workload::irregular::CREATE_TABLE;
 
 pub const SURVIVORS: [usize; 2] = [1, 2];
 pub const PATIENCE: Duration = Duration::from_secs(90);
-/// The share of their latency that links have during copies and rewinds, which are not what is measured.
-const SHORTENED: f64 = 0.05;
 
 pub(super) struct Stage {
     pub cluster: Cluster,
@@ -38,7 +36,7 @@ pub(super) struct Stage {
 impl Stage {
     pub async fn start(args: &Args, network: &Arc<EmulatedNetwork>) -> anyhow::Result<Stage> {
         network.heal(&Ways::All)?;
-        reset_links(network, SHORTENED)?;
+        shorten_links(network)?;
         let max_connections = Some(args.sessions.max(2 * args.pool_size) + 60);
         let options = Options { max_connections, parameters: PARAMETERS, ..Options::over_network(network) };
         let (cluster, account) = setup::start_with(options).await?;
@@ -68,7 +66,7 @@ impl Stage {
 
     /// Brings the lost region back and the primary to it, and empties the tables that a trial checks.
     pub async fn prepare(&mut self, args: &Args, case: Case) -> anyhow::Result<()> {
-        reset_links(&self.network, SHORTENED)?;
+        shorten_links(&self.network)?;
         if !self.cluster.living().contains(&HOME) {
             self.cluster.restore_region(HOME)?;
         }
@@ -81,7 +79,7 @@ impl Stage {
             primary.ask("VACUUM pgbench_accounts")?;
         }
         settle(&primary)?;
-        reset_links(&self.network, 1.0)?;
+        reset_links(&self.network)?;
         Box::pin(bring_home(&self.cluster, HOME, PATIENCE)).await?;
         Box::pin(setup::set_mode(&self.cluster, case.mode())).await?;
         settle(&Server::of(&self.cluster, HOME))
@@ -115,12 +113,23 @@ impl Stage {
     }
 }
 
-/// Gives every link a share of its latency, without jitter or loss.
-pub fn reset_links(network: &EmulatedNetwork, share: f64) -> anyhow::Result<()> {
+/// Gives every link its latency, without jitter or loss.
+pub fn reset_links(network: &EmulatedNetwork) -> anyhow::Result<()> {
+    set_links(network, Ways::All, Duration::ZERO)
+}
+
+/// Speeds up copies and rewinds, which are not what is measured. Regent remembers the shortest round trips, so the
+/// link between the survivors stays, and so does the difference between their distances from home.
+fn shorten_links(network: &EmulatedNetwork) -> anyhow::Result<()> {
+    let [first, second] = SURVIVORS.map(|region| network.round_trips().between(HOME, region));
+    set_links(network, Ways::Around(HOME), first.min(second) * 9 / 10)
+}
+
+fn set_links(network: &EmulatedNetwork, ways: Ways, saving: Duration) -> anyhow::Result<()> {
     let round_trips = network.round_trips();
     let clean = Change::parse(&["jitter", "0ms", "loss", "0%"])?;
-    for (from, to) in Ways::All.among(round_trips.regions()) {
-        let delay = Some(Span(round_trips.between(from, to).mul_f64(share / 2.0)));
+    for (from, to) in ways.among(round_trips.regions()) {
+        let delay = Some(Span((round_trips.between(from, to) - saving) / 2));
         network.change(&Ways::OneWay(from, to), Change { delay, ..clean })?;
     }
     Ok(())

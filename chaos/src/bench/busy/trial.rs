@@ -217,7 +217,7 @@ impl Stage {
             self.cluster.change(&Ways::All, Change::parse(&terms)?)?;
             sleep(Duration::from_secs(seconds)).await;
         }
-        reset_links(&self.network, 1.0)?;
+        reset_links(&self.network)?;
         trial.pgbench_tps = Some(pgbench.finish()?.count() as f64 / start.elapsed().as_secs_f64());
         trial.lease_lapses = Some(self.counter(agent, LAPSES, "").await? - earlier_lapses);
         let failovers = self.primary().await?.1.saturating_sub(epoch);
