@@ -8,6 +8,7 @@ use regent_core::postgres::archive::ArchivedWal;
 use regent_core::postgres::proxy::Proxy;
 use regent_core::status::unacknowledged_epochs;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// All that `regent status` shows. Releases before 1.0.0 tell no version, and pass on neither versions nor proxies.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,6 +32,8 @@ pub struct Processes {
     pub postgres_versions: BTreeMap<InstanceName, String>,
     /// What the primary has archived last.
     pub last_archived: Option<ArchivedWal>,
+    /// How long its disk would delay the promotion of the first standby in the succession; zero if it is not known.
+    pub promotion_io: Duration,
 }
 
 impl From<Status> for Overview {
@@ -47,6 +50,7 @@ impl Overview {
             proxies: Vec::new(),
             postgres_versions: BTreeMap::new(),
             last_archived: None,
+            promotion_io: Duration::ZERO,
         };
         self.processes.get(group).unwrap_or(&NONE)
     }

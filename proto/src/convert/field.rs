@@ -177,6 +177,11 @@ pub(super) fn fitting_micros(span: Duration) -> u64 {
     micros(span).clamp(1, MAX_SPAN_US)
 }
 
+/// An estimated time span in microseconds, which is zero from an earlier release. No message is refused because of it.
+pub(super) fn estimate(us: u64) -> Duration {
+    Duration::from_micros(us.min(MAX_SPAN_US))
+}
+
 /// A text for people, of limited length.
 pub(super) fn text(field: &str, text: String) -> Result<String, ConvertError> {
     if text.len() <= MAX_TEXT {

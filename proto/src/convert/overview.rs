@@ -1,6 +1,6 @@
 //! Conversion of versions and proxies. On the wire they are part of the status.
 
-use super::field::{ConvertError, all, fitting, nested, text};
+use super::field::{ConvertError, all, estimate, fitting, micros, nested, text};
 use crate::api::{Overview, Processes, Status};
 use crate::v1;
 use regent_core::postgres::archive::ArchivedWal;
@@ -18,6 +18,7 @@ impl From<Overview> for v1::Status {
             let processes = overview.processes_of(&status.group.name);
             to.proxies = processes.proxies.iter().cloned().map(Into::into).collect();
             to.last_archived = processes.last_archived.clone().map(Into::into);
+            to.promotion_io_us = micros(processes.promotion_io);
             for (to, instance) in to.instances.iter_mut().zip(&status.instances) {
                 to.version = processes.agent_versions.get(&instance.name).cloned().unwrap_or_default();
                 to.postgres_version =
@@ -40,6 +41,7 @@ impl TryFrom<v1::Status> for Overview {
             let rest = Processes {
                 proxies: all("groups.proxies", take(&mut group.proxies))?,
                 last_archived: nested("groups.last_archived", group.last_archived.take())?,
+                promotion_io: estimate(group.promotion_io_us),
                 ..Processes::default()
             };
             of_groups.push((versions, of_postgres, rest));

@@ -1,6 +1,8 @@
 //! Conversion of what agents report of the setup of their PostgreSQL.
 
-use super::field::{ConvertError, all, at_most, fitting, fitting_micros, revision, span, text, texts};
+use super::field::{
+    ConvertError, all, at_most, estimate, fitting, fitting_micros, micros, revision, span, text, texts,
+};
 use crate::v1;
 use regent_core::ids::Lsn;
 use regent_core::postgres::access::{Access, Rule};
@@ -42,7 +44,7 @@ impl From<Setup> for v1::Setup {
             subscribers: setup.subscribers.into_iter().take(MAX_SUBSCRIBERS).map(Into::into).collect(),
             failover_slots: setup.failover_slots.into_iter().take(MAX_SUBSCRIBERS).map(fitting).collect(),
             last_archived: setup.last_archived.map(Into::into),
-            promotion_io_us: fitting_micros(setup.promotion_io),
+            promotion_io_us: micros(setup.promotion_io),
         }
     }
 }
@@ -76,7 +78,7 @@ impl TryFrom<v1::Setup> for Setup {
             subscribers: setup.subscribers.into_iter().map(Subscriber::try_from).collect::<Result<_, _>>()?,
             failover_slots: texts("failover_slots", setup.failover_slots, MAX_SUBSCRIBERS)?,
             last_archived: setup.last_archived.map(TryInto::try_into).transpose()?,
-            promotion_io: span("promotion_io_us", setup.promotion_io_us)?,
+            promotion_io: estimate(setup.promotion_io_us),
         })
     }
 }

@@ -16,10 +16,11 @@ pub async fn design(client: &Client, session: &mut Session<'_>) -> Result<Design
     let (earlier, begun) = (client.status(&[]).await?, Instant::now());
     check(&earlier)?;
     sleep(SAMPLE).await;
-    let (status, elapsed) = (client.status(&[]).await?, begun.elapsed());
-    check(&status)?;
+    let (overview, elapsed) = (client.overview(&[]).await?, begun.elapsed());
+    let status = &overview.status;
+    check(status)?;
     let mut design = Design { name: status.cluster.clone(), ..Design::default() };
-    design.nodes = status.nodes.iter().filter_map(|node| witness(&status, node.id)).collect();
+    design.nodes = status.nodes.iter().filter_map(|node| witness(status, node.id)).collect();
     for (ends, micros) in status.round_trips().into_iter().filter(|((one, other), _)| one != other) {
         let rtt = Some(Duration::from_micros(micros.into()));
         design.links.insert(ends, Link { rtt, is_measured: true, ..Link::default() });
@@ -38,9 +39,11 @@ pub async fn design(client: &Client, session: &mut Session<'_>) -> Result<Design
         }));
         let before = earlier.groups.iter().find(|before| before.group.name == seen.group.name);
         let written = before.and_then(|before| written(before, seen));
+        let promotion_io = overview.processes_of(&seen.group.name).promotion_io;
         design.groups.push(Group {
+            promotion_io: (!promotion_io.is_zero()).then_some(promotion_io),
             writes: written.map(|bytes| bytes as f64 / elapsed.as_secs_f64()),
-            ..group(&status, seen)
+            ..group(status, seen)
         });
     }
     Ok(design)

@@ -87,6 +87,17 @@ fn a_wrong_file_is_refused_with_its_line() {
 }
 
 #[test]
+fn the_disk_lengthens_a_failover() {
+    let [in_memory, on_disk] = ["0ms", "45ms"].map(|time| {
+        let text = format!("{SHOP}promotion_io = '{time}'\n");
+        let design = file::read("shop.toml", text.as_bytes(), &frozen()).unwrap();
+        let answer = serde_json::to_value(plan(&design, &frozen(), TODAY)).unwrap();
+        answer["groups"][0]["losses"][0]["gap_most_ms"].as_f64().unwrap()
+    });
+    assert!((on_disk - in_memory - 45.0).abs() < 1.0, "{in_memory} and {on_disk} ms");
+}
+
+#[test]
 fn a_wrong_question_is_refused() {
     let table: [(&[&str], &str); 7] = [
         (&["lose"], "expected 'lose REGION"),
