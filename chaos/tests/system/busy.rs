@@ -29,5 +29,7 @@ fn a_failover_under_load_is_measured() {
     for figure in ["first_commit_ms", "median_session_ms", "slowest_session_ms"] {
         assert!(trial[figure].as_f64().unwrap() > 250.0, "{figure}: {text}");
     }
+    assert!(trial["behind_bytes"].as_u64().unwrap() > 0, "{text}");
+    assert_eq!(trial["discarded_commits"], 0, "{text}");
     assert!(trial["in_doubt"].as_u64().unwrap() > 0, "{text}");
 }

@@ -63,13 +63,17 @@ impl Stage {
         Box::pin(self.prepare(args, case)).await?;
         let mut trial = Trial::default();
         let load = self.start_sessions(if case == Case::Update { 10 } else { args.sessions });
-        if matches!(case, Case::CalmJitter | Case::CalmLoss) {
+        let is_calm = matches!(case, Case::CalmJitter | Case::CalmLoss);
+        let holders: &[usize] = if is_calm { &[HOME] } else { &SURVIVORS };
+        let earlier_lapses = self.lease_lapses(holders).await?;
+        if is_calm {
             load.until_all_write().await?;
-            Box::pin(self.watch_lease(args, case, &mut trial)).await?;
+            Box::pin(self.sustain_load(args, case, &mut trial)).await?;
             Box::pin(self.check_rows(load, 0, &mut trial)).await?;
         } else {
             Box::pin(self.fail_over(args, case, load, &mut trial)).await?;
         }
+        trial.lease_lapses = Some(self.lease_lapses(holders).await? - earlier_lapses);
         Ok(trial)
     }
 
@@ -123,11 +127,12 @@ impl Stage {
             Some(acknowledgements.count() as f64 * 1e3 / ms_between(start_ns, silence.since_ns));
         let (lost, lost_ms) = acknowledgements.lost_at(&Server::of(&self.cluster, primary))?;
         trial.lost_ms = Some(lost_ms);
-        if case == Case::Sync && lost > 0 {
-            trial.problems.push(format!("{lost} acknowledged transactions of pgbench are lost"));
+        let mode = case.mode();
+        if mode.waits_for_standbys() && lost > 0 && lost_ms >= mode.slack().as_secs_f64() * 1e3 {
+            trial.problems.push(format!("{lost} transactions of pgbench are lost, more than {mode} allows"));
         }
         if case == Case::Steady {
-            Box::pin(self.watch_lease(args, case, trial)).await?;
+            Box::pin(self.sustain_load(args, case, trial)).await?;
         }
         let durable_since_ns = if case == Case::Sync { 0 } else { decided_ns };
         let regions = Box::pin(self.check_rows(load, durable_since_ns, trial)).await?;
@@ -200,17 +205,14 @@ impl Stage {
         Ok(())
     }
 
-    /// Counts lapses of the lease and failovers under load, while nothing fails.
-    async fn watch_lease(&self, args: &Args, case: Case, trial: &mut Trial) -> anyhow::Result<()> {
-        const LAPSES: &str = "regent_agent_lease_lapses_total";
+    /// Counts failovers under load, while nothing fails.
+    async fn sustain_load(&self, args: &Args, case: Case, trial: &mut Trial) -> anyhow::Result<()> {
         let phases = match case {
             Case::CalmJitter => vec![(["jitter", "50ms"], 30)],
             Case::CalmLoss => vec![(["loss", "1%"], 10), (["loss", "2%"], 10), (["loss", "5%"], 10)],
             _ => vec![(["loss", "0%"], args.seconds)],
         };
         let (primary, epoch) = self.primary().await?;
-        let agent = self.cluster.http(primary, Process::Agent);
-        let earlier_lapses = self.counter(agent, LAPSES, "").await?;
         let start = Instant::now();
         let pgbench = self.start_pgbench(args, primary)?;
         for (terms, seconds) in phases {
@@ -219,7 +221,6 @@ impl Stage {
         }
         reset_links(&self.network)?;
         trial.pgbench_tps = Some(pgbench.finish()?.count() as f64 / start.elapsed().as_secs_f64());
-        trial.lease_lapses = Some(self.counter(agent, LAPSES, "").await? - earlier_lapses);
         let failovers = self.primary().await?.1.saturating_sub(epoch);
         trial.needless_failovers = Some(failovers);
         if failovers > 0 {
@@ -274,6 +275,15 @@ impl Stage {
     fn timeline(&self, primary: usize) -> anyhow::Result<u32> {
         let question = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)";
         Ok(u32::from_str_radix(&Server::of(&self.cluster, primary).ask(question)?, 16)?)
+    }
+
+    async fn lease_lapses(&self, regions: &[usize]) -> anyhow::Result<u64> {
+        let mut sum = 0;
+        for region in regions {
+            let agent = self.cluster.http(*region, Process::Agent);
+            sum += self.counter(agent, "regent_agent_lease_lapses_total", "").await?;
+        }
+        Ok(sum)
     }
 
     async fn commits_in_doubt(&self, outcome: &str) -> anyhow::Result<u64> {
