@@ -90,6 +90,7 @@ before_commit(void)
 	if (TransactionIdIsValid(GetTopTransactionIdIfAny()) && commits_are_gated())
 	{
 		refuse_if_read_only("commit a write");
+		send_answer_early();
 		require_lease("commit");
 		commit_begins();
 		mark_commit();
@@ -272,6 +273,7 @@ gate_ProcessUtility(PlannedStmt *pstmt, const char *queryString,
 
 	if (is_tracked)
 		pins_after_utility(tag);
+	answer_after_utility(pstmt, qc);
 	if (commit_prepared)
 		wake_sealer();
 	/* PostgreSQL answers the COMMIT of a failed transaction without an error. */
@@ -319,6 +321,7 @@ gate_ExecutorRun(QueryDesc *queryDesc, ScanDirection direction, uint64 count
 #endif
 		);
 	note_read();
+	answer_after_run(queryDesc->plannedstmt, queryDesc->estate->es_processed);
 	if (has_unsent_refusal())
 		repeat_refusal();
 	if (reads_are_gated())

@@ -45,6 +45,12 @@ forget_lastval(void)
 }
 
 const char *
+present_lastval(void)
+{
+	return carried;
+}
+
+const char *
 changed_lastval(void)
 {
 	return strcmp(carried, reported) == 0 ? NULL : strcpy(reported, carried);

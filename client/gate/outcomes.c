@@ -29,7 +29,11 @@
 #include "proxy.h"
 
 #define MARKER_PREFIX "regent.marker"
+
+/* Gates of 1.0 overlook a longer marker.  They read up to a zero byte, so a receipt (answers.c) follows one. */
 #define MARKER_SIZE 48
+#define RECEIPT_SIZE (MARKER_SIZE - SESSION_DIGITS)
+#define RECEIPT_CHARACTERS "IUDM0123456789,-"
 
 /* Ends the marker of a commit after which the proxy could not continue the session. */
 #define INCOMPLETE "?"
@@ -61,6 +65,7 @@ typedef struct Trace
 	uint64		recent;			/* bit N: committed_count - N has committed */
 	XLogRecPtr	committed_end;
 	uint64		unknown_count;
+	char		receipts[64][RECEIPT_SIZE]; /* of the recent commits, by count modulo 64 */
 } Trace;
 
 typedef struct Marker
@@ -69,6 +74,7 @@ typedef struct Marker
 	Trace	   *trace;
 	uint64		count;
 	bool		is_complete;
+	char		receipt[RECEIPT_SIZE];
 } Marker;
 
 typedef struct Search
@@ -81,6 +87,7 @@ static char *ask = NULL;
 
 /* Proxies of 1.0 accept nothing behind the position of a commit. */
 static bool is_itemized = false;
+static bool shows_receipts = false;
 
 /* For the SHOW that is running. */
 static char *answer = NULL;
@@ -92,10 +99,14 @@ log_marker(bool is_transactional, bool is_complete)
 {
 	char		text[MARKER_SIZE];
 	int			length;
+	int			receipt_length;
 
 	if (!serves_proxy() || session_id[0] == '\0' || RecoveryInProgress())
 		return;
 	length = snprintf(text, sizeof(text), "%s/" UINT64_FORMAT "%s", session_id, ready_count, is_complete ? "" : INCOMPLETE);
+	receipt_length = is_complete ? write_receipt(text + length + 1, sizeof(text) - length - 1) : 0;
+	if (receipt_length > 0)
+		length += 1 + receipt_length;
 	LogLogicalMessage(MARKER_PREFIX, text, length, is_transactional
 #if PG_VERSION_NUM >= 170000
 					  ,false
@@ -141,6 +152,7 @@ visit_message(Search *search, xl_logical_message *message, TransactionId xid)
 	uint64		session;
 	uint64		count;
 	Trace	   *trace;
+	Marker	   *marker;
 
 	if (strcmp(message->message, MARKER_PREFIX) != 0 || message->message_size >= sizeof(text))
 		return;
@@ -150,10 +162,15 @@ visit_message(Search *search, xl_logical_message *message, TransactionId xid)
 	trace = hash_search(search->traces, &session, HASH_FIND, NULL);
 	if (trace == NULL)
 		return;
-	if (message->transactional)
-		*(Marker *) hash_search(search->markers, &xid, HASH_ENTER, NULL) = (Marker) {xid, trace, count, *rest == '\0'};
-	else
+	if (!message->transactional)
+	{
 		trace->unknown_count = count;
+		return;
+	}
+	marker = hash_search(search->markers, &xid, HASH_ENTER, NULL);
+	*marker = (Marker) {xid, trace, count, *rest == '\0', ""};
+	if (rest < text + message->message_size && strspn(rest + 1, RECEIPT_CHARACTERS) == strlen(rest + 1))
+		strlcpy(marker->receipt, rest + 1, RECEIPT_SIZE);
 }
 
 static void
@@ -168,6 +185,7 @@ visit_commit(Search *search, TransactionId xid, XLogRecPtr end)
 	marker->trace->recent = 1 | (distance < 64 ? marker->trace->recent << distance : 0);
 	marker->trace->committed_count = marker->count;
 	marker->trace->committed_end = end;
+	strcpy(marker->trace->receipts[marker->count % 64], marker->receipt);
 	if (!marker->is_complete)
 		marker->trace->unknown_count = marker->count;
 	hash_search(search->markers, &xid, HASH_REMOVE, NULL);
@@ -286,6 +304,7 @@ outcome_word(const Question *question, HTAB *traces, List *history, XLogRecPtr c
 	Trace	   *trace = hash_search(traces, &question->session, HASH_FIND, NULL);
 	Position	commit;
 	char		items[64 + 1] = "";
+	StringInfoData word;
 
 	if (question->outcome == OUTCOME_PENDING)
 		return "pending";
@@ -299,7 +318,11 @@ outcome_word(const Question *question, HTAB *traces, List *history, XLogRecPtr c
 	if (is_itemized && trace->committed_count - question->count < 64)
 		for (int i = 0, last = trace->committed_count - question->count; i <= last; i++)
 			items[i] = (trace->recent >> (last - i)) & 1 ? '+' : '-';
-	return psprintf("committed@" POSITION_FORMAT "%s", POSITION_ARGS(commit), items);
+	initStringInfo(&word);
+	appendStringInfo(&word, "committed@" POSITION_FORMAT "%s", POSITION_ARGS(commit), items);
+	for (int i = 0; shows_receipts && items[i] != '\0'; i++)
+		appendStringInfo(&word, ";%s", items[i] == '+' ? trace->receipts[(question->count + i) % 64] : "");
+	return word.data;
 }
 
 /* In the order of a commit's second check: first the standbys, then the lease. */
@@ -371,6 +394,8 @@ define_outcomes(void)
 
 	DefineCustomBoolVariable("regent_proxy.itemize", "Outcomes say which exchanges of a pipeline have committed.",
 							 NULL, &is_itemized, false, PGC_USERSET, UNLISTED, NULL, NULL, NULL);
+	DefineCustomBoolVariable("regent_proxy.receipts", "Itemized outcomes have the row counts of the commits.",
+							 NULL, &shows_receipts, false, PGC_USERSET, UNLISTED, NULL, NULL, NULL);
 	DefineCustomStringVariable("regent.ask", "The commits whose outcomes regent-proxy wants to know.",
 							   NULL, &ask, "", PGC_USERSET, UNLISTED, NULL, NULL, NULL);
 	DefineCustomStringVariable("regent.outcomes", "The outcomes of the commits in regent.ask.",

@@ -19,6 +19,7 @@
  *	plans.c			cached plans hold no constant of a former client
  *	sessions.c		the proxied sessions of this server, in shared memory
  *	outcomes.c		commit markers, and whether a commit in flight took effect
+ *	answers.c		the answer to such a commit
  *	wal_scan.c		reads this server's WAL across timelines
  */
 #ifndef REGENT_PROXY_H
@@ -26,6 +27,7 @@
 
 #include "access/xlogreader.h"
 #include "nodes/parsenodes.h"
+#include "tcop/cmdtag.h"
 #include "utils/guc.h"
 
 /* Not in pg_settings: reading it would run the show hooks, and agents compare it between servers. */
@@ -65,6 +67,7 @@ extern bool is_proxied(void);
 extern bool serves_proxy(void);
 extern void note_read(void);
 extern void note_commit(XLogRecPtr end);
+extern void report_answer(const char *value);
 
 /* ---------- tiers.c ---------- */
 
@@ -169,6 +172,7 @@ extern void define_handover(void);
 
 extern void take_lastval(const char *value, bool is_other_client);
 extern void forget_lastval(void);
+extern const char *present_lastval(void);
 extern const char *changed_lastval(void);
 extern void lastval_before_function(Oid function);
 extern void lastval_at_end(bool is_commit);
@@ -207,6 +211,17 @@ extern void mark_commit(void);
 extern void mark_two_phase(void);
 extern void find_outcomes(void);
 extern void define_outcomes(void);
+
+/* ---------- answers.c ---------- */
+
+struct PlannedStmt;
+
+extern void answer_before_message(char type, const char *body, size_t length);
+extern void answer_after_run(const struct PlannedStmt *statement, uint64 row_count);
+extern void answer_after_utility(const struct PlannedStmt *statement, const QueryCompletion *completion);
+extern void send_answer_early(void);
+extern int	write_receipt(char *text, int size);
+extern void define_answers(void);
 
 /* ---------- wal_scan.c ---------- */
 

@@ -181,6 +181,7 @@ _PG_init(void)
 	define_handover();
 	define_sessions();
 	define_outcomes();
+	define_answers();
 	define_fallbacks();
 	union_hooks();
 	numbers_hooks();

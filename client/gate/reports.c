@@ -73,6 +73,12 @@ report(const char *name, const char *value)
 	(void) socket_methods->putmessage('S', body, end - body);
 }
 
+void
+report_answer(const char *value)
+{
+	report("regent.answer", value);
+}
+
 static void
 report_position(const char *name, Position at)
 {
@@ -182,6 +188,7 @@ put_message(char type, const char *body, size_t length)
 	if ((type == 'D' || type == 'd') && has_unsent_refusal())
 		return 0;
 	check_description(type, body, length);
+	answer_before_message(type, body, length);
 	if (has_committed)
 		report_position("regent.commit", last_commit);
 	if (is_news && (session_tier() == TIER_STRONG || session_tier() == TIER_CAUSAL))

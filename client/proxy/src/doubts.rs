@@ -17,6 +17,8 @@ const SHORT_SCAN: u64 = 8 << 20;
 pub(crate) struct Verdict {
     /// `None` if the gate cannot tell.
     pub outcome: Option<Outcome>,
+    /// The row counts of the commits. Older gates send none.
+    pub receipts: String,
     /// The verdict holds in every history that has this timeline.
     pub timeline: u32,
 }
@@ -51,7 +53,8 @@ pub(crate) fn question(items: &[Item]) -> String {
         .map(|item| format!("{}/{:016x}/{}", item.since, item.connection, item.answers))
         .collect();
     format!(
-        "SET regent_proxy.itemize = on; SET regent.ask = '{}'; SHOW regent.outcomes; SHOW regent.lineage",
+        "SET regent_proxy.itemize = on; SET regent_proxy.receipts = on; \
+         SET regent.ask = '{}'; SHOW regent.outcomes; SHOW regent.lineage",
         items.join(" ")
     )
 }
@@ -87,9 +90,10 @@ impl Doubts {
             if word == "pending" {
                 continue;
             }
+            let (word, receipts) = word.split_once(';').unwrap_or((word, ""));
             let outcome = Outcome::parse(word);
             if let Some(entry) = entries.remove(item) {
-                let _ = entry.verdict.send(Verdict { outcome, timeline });
+                let _ = entry.verdict.send(Verdict { outcome, receipts: receipts.to_owned(), timeline });
             }
         }
     }

@@ -92,6 +92,9 @@ impl Link {
             if place.is_some() {
                 startup.set("regent_proxy.offer", "on");
             }
+            if !group.is_in_union.load(Relaxed) {
+                startup.set("regent_proxy.answers", "on");
+            }
             if let Some(tier) = account.tier.get() {
                 startup.set("regent.consistency", tier);
             }

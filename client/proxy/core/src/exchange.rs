@@ -6,6 +6,7 @@ use crate::buffer::Buffer;
 use crate::frame::{Frame, message, split_string, two_strings};
 use crate::mutant::{self, Mutant};
 use crate::position::Position;
+use crate::session::Evidence;
 use crate::sql::{self, Kind};
 use crate::statements::{self, Statement, Statements, Step, key};
 use std::collections::VecDeque;
@@ -63,6 +64,7 @@ pub(crate) struct Exchange {
     /// How it had ended when the client finished its `COPY` data.
     pub copy_end: Option<Ending>,
     pub has_reported_commit: bool,
+    pub evidence: Evidence,
     /// Whether the client has been sent an error for it.
     pub has_failed: bool,
     /// Whether the first statement that it executes rolls the whole transaction back.

@@ -45,6 +45,7 @@ fn play(session: &mut Session, line: &[u8], id: u64) -> Result<(), Notice> {
             } else {
                 Outcome::Absent
             };
+            session.take_receipts(&String::from_utf8_lossy(line));
             session.recover(outcome, None)?;
         }
     }

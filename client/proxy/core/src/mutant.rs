@@ -14,6 +14,10 @@ pub(crate) enum Mutant {
     LossReportedOnce,
     /// Behind an older gate, a statement runs although its result type has changed.
     DescriptionIgnored,
+    /// A committed statement is answered with as many rows as have arrived.
+    PartialAnswerUsed,
+    /// A receipt answers an exchange whose parameter types were lost.
+    TypesInvented,
     /// A standby on an abandoned timeline counts if its LSN is high enough.
     LsnComparedAlone,
     /// A lost position with a higher LSN displaces the required position.

@@ -101,7 +101,7 @@ impl Relay {
             },
         };
         let outcomes = &self.group.statistics.outcomes;
-        let Some(Verdict { outcome: Some(outcome), timeline }) = verdict else {
+        let Some(Verdict { outcome: Some(outcome), ref receipts, timeline }) = verdict else {
             count(outcomes, "unknown");
             return Err(Failure::Refused(Notice::unknown_outcome(match verdict {
                 Some(_) => {
@@ -117,6 +117,7 @@ impl Relay {
         self.check_verdict()?;
         // Of a pipeline, what follows the last commit runs again.
         self.attempt.absent_on = Some(timeline);
+        self.session.take_receipts(receipts);
         Ok(outcome)
     }
 

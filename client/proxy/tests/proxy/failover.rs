@@ -105,7 +105,7 @@ async fn commits_in_flight_get_their_true_outcome_and_nothing_of_a_frozen_primar
     lab.networks[0].is_frozen.send_replace(false);
 
     let answers = futures::future::join_all(surviving.iter_mut().map(Raw::answer)).await;
-    assert_eq!(answers, ["COMMIT ZI", "2 COMMIT ZI", "RG002 ZI", "08007 closed", "08007 closed"]);
+    assert_eq!(answers, ["COMMIT ZI", "2 COMMIT ZI", "INSERT ZI", "08007 closed", "08007 closed"]);
     let answers = futures::future::join_all(lost.iter_mut().map(Raw::answer)).await;
     assert_eq!(answers, ["40001 ZI", "40001 ZI", "INSERT ZI", "DO ZI", "08007 closed"]);
     assert_eq!(lab.rows(1).await, "11 12 13 14 23 24");

@@ -154,7 +154,7 @@ async fn each_statement_of_a_pipeline_gets_its_own_outcome() {
     blocker.batch_execute("SELECT pg_advisory_unlock(1)").await.unwrap();
     lab.until(1, "count(*) = 2 FROM t").await;
     lab.promote().await;
-    for expected in ["RG002 ZI", "40001 ZI", "RG002 ZI", "40001 ZI"] {
+    for expected in ["INSERT ZI", "40001 ZI", "INSERT ZI", "40001 ZI"] {
         assert_eq!(session.answer().await, expected);
     }
     assert_eq!(lab.rows(1).await, "1 3");

@@ -10,7 +10,7 @@ use crate::sql::Kind;
 use crate::statements::Step;
 use crate::{Side, Tier};
 
-/// Longer answers are passed on before they are complete.
+/// Longer answers are passed on before they are complete. The gate's `answers.c` relies on this number.
 const LONGEST_HELD: usize = 16 << 10;
 
 /// Why a server did not run an exchange that another server may run.

@@ -56,7 +56,7 @@ impl Session {
     /// The current connection is gone. Call [`Session::recover`] next: with the gate's answer if there is a doubt,
     /// and with [`Outcome::Absent`] otherwise. An error is fatal.
     pub fn lose(&mut self) -> Result<Option<Doubt>, Notice> {
-        self.drop_held();
+        self.set_held_aside();
         self.to_server.clear();
         self.from_server.clear();
         self.input.is_rest_discarded = true;
@@ -95,8 +95,13 @@ impl Session {
     pub fn recover(&mut self, outcome: Outcome, veto: Option<Notice>) -> Result<(), Notice> {
         match (outcome, self.obstacle()) {
             (Outcome::Absent, Some(pins)) => return Err(Notice::pinned(pins)),
-            (Outcome::Committed(..), Some(pins)) if self.commits_atomically() => {
-                let detail = Notice::pinned(pins).detail;
+            (Outcome::Committed(position, _), Some(pins)) if self.commits_atomically() => {
+                let error = Notice::pinned(pins);
+                self.note_commit(position);
+                if self.answer_sole_survivor()? {
+                    return Err(error);
+                }
+                let detail = error.detail;
                 let hint = "Do not run it again. Reconnect, and set up the session again.".to_owned();
                 return Err(Notice { detail, hint, ..Notice::result_lost().fatal() });
             }
@@ -107,10 +112,11 @@ impl Session {
                 self.note_commit(position);
                 for index in 0..=survivors.ilog2() {
                     let has_survived = survivors.get() >> index & 1 == 1;
-                    self.fail_flights(
-                        1,
-                        &if has_survived { Notice::result_lost() } else { Notice::rolled_back() },
-                    );
+                    if !has_survived {
+                        self.fail_flights(1, &Notice::rolled_back());
+                    } else if !self.answer_survivor()? {
+                        self.fail_flights(1, &Notice::result_lost());
+                    }
                 }
                 // A query without a commit may have set what the rest depends on, such as a tenant.
                 let has_gap = survivors.count_ones().get() <= survivors.ilog2();
@@ -184,6 +190,9 @@ impl Session {
         if self.flights.front().is_some_and(Exchange::is_paused) {
             self.flights.clear();
             self.transaction = Transaction::Idle;
+            return Ok(());
+        }
+        if self.answer_sole_survivor()? {
             return Ok(());
         }
         self.transaction = Transaction::Committed { is_in_block: self.transaction.is_in_block() };
@@ -312,8 +321,16 @@ impl Session {
 
     /// Replies as PostgreSQL would to an exchange that does nothing but end the transaction with this command tag.
     pub(super) fn imitate(&mut self, exchange: Exchange, length: usize, tag: &str) -> Result<(), Notice> {
+        let messages = self.from_client[..length].to_vec();
+        self.acknowledge(&messages, tag)?;
+        self.conclude(exchange);
+        self.discard(length);
+        Ok(())
+    }
+
+    /// The replies to messages that succeed, for a statement without rows.
+    pub(super) fn acknowledge(&mut self, mut messages: &[u8], tag: &str) -> Result<(), Notice> {
         self.warn();
-        let mut messages = &self.from_client[..length];
         while let Some(frame) = Frame::of_client(messages)? {
             let reply = match frame.tag {
                 b'P' => message(b'1', &[]),
@@ -332,12 +349,15 @@ impl Session {
             self.to_client.push(&reply);
             messages = &messages[frame.bytes.len() + frame.rest..];
         }
+        Ok(())
+    }
+
+    /// Ends an exchange that has succeeded, and whose statements no server has.
+    pub(super) fn conclude(&mut self, exchange: Exchange) {
         if exchange.is_complete() {
             self.say_ready();
         }
         let unnamed = (exchange.ending == Ending::Query).then(|| Step::Close(Vec::new()));
         exchange.steps.into_iter().chain(unnamed).for_each(|step| self.statements.apply(step, None));
-        self.discard(length);
-        Ok(())
     }
 }

@@ -10,11 +10,13 @@ mod loss;
 mod parameters;
 mod prepared;
 mod requests;
+mod results;
 
 pub use answers::{Event, Refusal};
 pub use handover::Remains;
 pub use loss::{Doubt, Outcome};
 pub use requests::{Admission, Demand, Next};
+pub(crate) use results::Evidence;
 
 use crate::buffer::Buffer;
 use crate::exchange::Exchange;

@@ -53,6 +53,11 @@ impl Session {
                 }
                 return self.shows_commits;
             }
+            b"regent.answer" => {
+                if let Some(exchange) = self.flights.front_mut() {
+                    exchange.evidence.take_report(value);
+                }
+            }
             b"regent.seen" => self.position = self.position.max(Position::parse(value)),
             b"regent.learned" => self.learned = self.learned.max(Position::parse(value)),
             b"regent.held" => self.handover.is_held = value == "on",

@@ -60,6 +60,7 @@ impl Session {
 
     pub(super) fn complete_command(&mut self, tag: &[u8]) {
         let Some(exchange) = self.flights.front_mut() else { return };
+        exchange.evidence.take_tag();
         match (tag, exchange.steps.get(exchange.completed)) {
             (b"DEALLOCATE", Some(Step::Deallocate(_)))
             | (b"DEALLOCATE ALL" | b"DISCARD ALL", Some(Step::DeallocateAll)) => {}

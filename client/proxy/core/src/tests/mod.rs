@@ -11,10 +11,12 @@ use crate::mutant::{ACTIVE, Mutant};
 
 #[test]
 fn each_mutant_is_caught() {
-    let tests: [(Mutant, fn()); 17] = [
+    let tests: [(Mutant, fn()); 19] = [
         (Mutant::CountStartsAgain, pools::a_doubt_covers_no_commit_of_a_former_client),
         (Mutant::PinnedConnectionReturned, pools::a_connection_with_state_stays),
         (Mutant::ForeignStatementKept, pools::only_an_equal_statement_is_shared),
+        (Mutant::PartialAnswerUsed, sessions::an_early_answer_counts_only_if_it_is_whole_and_has_committed),
+        (Mutant::TypesInvented, sessions::a_receipt_stands_only_for_a_row_count),
         (Mutant::LossReportedOnce, sessions::a_lost_transaction_fails_until_it_ends),
         (
             Mutant::DescriptionIgnored,

@@ -133,6 +133,73 @@ fn the_client_is_told_what_the_gate_has_found() {
     }
 }
 
+fn insert(name: &[u8], between: &[u8]) -> Vec<u8> {
+    let parse = message(b'P', &[name, b"\0INSERT\0\0\0"]);
+    let bind = message(b'B', &[b"\0", name, &[0; 7]]);
+    [parse, between.to_vec(), bind, message(b'E', &[&[0; 5]]), message(b'S', &[])].concat()
+}
+
+fn settle(session: &mut Session, outcome: &str, receipts: &str) -> String {
+    session.lose().unwrap();
+    session.take_receipts(receipts);
+    assert_eq!(output(session), "");
+    match session.recover(Outcome::parse(outcome).unwrap(), None) {
+        Ok(()) => send(session, &[]),
+        Err(error) => session.end(&error),
+    }
+    output(session)
+}
+
+#[test]
+pub fn an_early_answer_counts_only_if_it_is_whole_and_has_committed() {
+    let tag = (b'C', "INSERT 0 2\0");
+    let row = (b'D', "");
+    let simple = [(b'T', "\0\0"), row, row, (b'S', "regent.answer\0,INSERT 0 2\0"), tag];
+    let extended = [(b'1', ""), (b't', "\0\0"), (b'T', "\0\0"), (b'2', ""), row, row, tag];
+    for (bytes, messages, needed, whole) in [
+        (query("INSERT"), &simple[..], 4, "T D D C ZI"),
+        (insert(b"i", &[]), &extended[..], 7, "1 2 D D C ZI"),
+    ] {
+        for count in 0..=messages.len() {
+            let committed = if count < needed { "RG002 ZI" } else { whole };
+            for (outcome, expected) in [("committed@1:0/1", committed), ("absent", "")] {
+                let mut session = session(false);
+                send(&mut session, &bytes);
+                answer(&mut session, &messages[..count]);
+                assert_eq!(settle(&mut session, outcome, ""), expected, "{count} messages");
+            }
+        }
+    }
+}
+
+#[test]
+pub fn a_receipt_stands_only_for_a_row_count() {
+    let close = [message(b'C', &[b"Sx\0"]), message(b'S', &[])].concat();
+    for (bytes, signs, receipts, expected) in [
+        (query("INSERT"), "+", "I1,", "C ZI"),
+        (query("INSERT"), "+", "I,", "RG002 ZI"),
+        (query("INSERT; INSERT"), "+", "I1,", "08007"),
+        (insert(b"", &[]), "+", "I1,7", "1 2 C ZI"),
+        (insert(b"i", &[]), "+", "I1,", "RG002 ZI"),
+        (insert(b"", &message(b'D', &[b"S\0"])), "+", "I1,", "RG002 ZI"),
+        ([close, query("INSERT")].concat(), "-+", ";I1,", "3 ZI C ZI"),
+        (query("INSERT").repeat(4), "+-++", "I1,;;;I2,", "C ZI 40001 ZI RG002 ZI C ZI"),
+    ] {
+        let mut session = session(false);
+        send(&mut session, &bytes);
+        let outcome = format!("committed@1:0/1{signs}");
+        assert_eq!(settle(&mut session, &outcome, receipts), expected, "{}", bytes.escape_ascii());
+    }
+}
+
+#[test]
+fn a_pinned_session_gets_its_answer_before_it_ends() {
+    let mut session = session(false);
+    session.pin("a test");
+    send(&mut session, &query("INSERT"));
+    assert_eq!(settle(&mut session, "committed@1:0/1+", "I1,"), "C ZI 57P01");
+}
+
 #[test]
 fn a_statement_whose_rows_have_reached_the_client_does_not_run_again() {
     let mut session = session(false);

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 /// Only the startup packet of a session has this.
 const SESSION: &[u8] = b"regent.session";
+pub const READY: &[u8] = b"Z\0\0\0\x05";
 
 #[derive(Clone, Copy, Debug)]
 pub struct Cut {
@@ -18,12 +19,28 @@ pub struct Cut {
 #[derive(Clone, Default)]
 pub struct Cutter {
     planned: Arc<Mutex<Option<Cut>>>,
+    first_lost: Arc<Mutex<Option<&'static [u8]>>>,
     cuts: watch::Sender<()>,
+}
+
+async fn answer_before(server: &mut TcpStream, first_lost: &[u8]) -> std::io::Result<Vec<u8>> {
+    let mut answer = Vec::new();
+    while !answer.windows(READY.len()).any(|window| window == READY) {
+        assert!(server.read_buf(&mut answer).await? > 0);
+    }
+    let end = (0..answer.len()).find(|start| answer[*start..].starts_with(first_lost));
+    answer.truncate(end.unwrap_or(0));
+    Ok(answer)
 }
 
 impl Cutter {
     pub fn cut_now(&self) {
         self.cuts.send_replace(());
+    }
+
+    /// The server finishes the next request, and its answer arrives only up to these bytes.
+    pub fn cut_answer_before(&self, bytes: &'static [u8]) {
+        *self.first_lost.lock().unwrap() = Some(bytes);
     }
 
     /// Returns the earlier plan, unless it was carried out.
@@ -58,6 +75,12 @@ impl Cutter {
                 count = client.read(&mut request) => (false, &request[..count?]),
                 count = server.read(&mut answer) => (true, &answer[..count?]),
             };
+            let is_request = is_session && !is_answer && !bytes.is_empty() && !bytes.starts_with(b"X");
+            let first_lost = self.first_lost.lock().unwrap().take_if(|_| is_request);
+            if let Some(first_lost) = first_lost {
+                server.write_all(bytes).await?;
+                return client.write_all(&answer_before(&mut server, first_lost).await?).await;
+            }
             is_session |= bytes.windows(SESSION.len()).any(|window| window == SESSION);
             let count = if is_session { self.allowance(is_answer, bytes.len()) } else { bytes.len() };
             let receiver = if is_answer { &mut client } else { &mut server };

@@ -4,6 +4,7 @@
 
 mod client;
 mod cuts;
+mod results;
 mod script;
 mod tenants;
 
@@ -82,6 +83,7 @@ async fn play(seeds: impl Iterator<Item = u64>, is_pooled: bool) {
         assert_eq!(admin.sql("DROP SCHEMA public").await, "DROP ZI");
     }
     let cutter = lab.with_cutter(if is_pooled { "pool_size = 3" } else { "" }).await;
+    Box::pin(results::play(&lab, &reference, &cutter, is_pooled)).await;
     let mut failures = Vec::new();
     for seed in seeds {
         if is_pooled && seed % SEEDS < 2 {
@@ -93,7 +95,7 @@ async fn play(seeds: impl Iterator<Item = u64>, is_pooled: bool) {
         lab.catch_up().await;
         let port = lab.port([STRONG, CAUSAL][seed as usize % 2]);
         let mut pair = Pair {
-            proxied: Client::connect(port, "played").await,
+            proxied: Client::log_in(port, &[("database", "played"), ("regent.report", "on")]).await,
             neighbor: if is_pooled { Some(Client::connect(port, "played").await) } else { None },
             direct: Client::connect(reference.networks[0].address, "played").await,
             block: Block::None,
@@ -221,17 +223,23 @@ impl Pair {
             cutter.plan(is_planned.then_some(cut));
             self.proxied.send(&pipeline).await;
             let mut answers = Vec::new();
+            let mut last_survivor = None;
             for request in &pipeline {
-                answers.push(self.proxied.receive(request).await);
+                let answer = self.proxied.receive(request).await;
+                // The proxy reports one position for all the commits that it has recovered, ahead of their answers.
+                let has_position = self.proxied.parameters.remove("regent.commit").is_some();
+                if answer.code == "RG002" || has_committed_rows(&answer) && !has_position {
+                    last_survivor = Some(answers.len());
+                }
+                answers.push(answer);
             }
             let is_cut_in_flight = cutter.plan(None).is_none() && is_planned;
             let excuses = Excuses {
                 is_cut_in_flight,
-                cannot_repeat: was_cut || answers.iter().any(|answer| answer.code == "RG002"),
+                cannot_repeat: was_cut || last_survivor.is_some(),
                 has_complex_commit: has_text(&pipeline, SCRIPTS) || pipeline.len() > 1,
             };
             self.log.push(if is_cut_in_flight { format!("-- {cut:?}") } else { "--".to_owned() });
-            let last_survivor = answers.iter().rposition(|answer| answer.code == "RG002");
             for (index, (request, answer)) in pipeline.iter().zip(&answers).enumerate() {
                 self.log.push(format!("{request:?} -> {:.300}", answer.messages.join(", ")));
                 if Some(index) <= last_survivor && self.has_lost_answer(answer) {
@@ -382,6 +390,13 @@ impl Pair {
         messages.push(Message::Sync);
         self.direct.ask(&messages).await;
     }
+}
+
+fn has_committed_rows(answer: &Answer) -> bool {
+    let [.., tag, _] = &answer.messages[..] else { return false };
+    answer.status == Some('I')
+        && ["C INSERT", "C UPDATE", "C DELETE"].iter().any(|command| tag.starts_with(command))
+        && !tag.ends_with(r" 0\x00")
 }
 
 fn has_text(pipeline: &[Request], beginnings: &[&str]) -> bool {

@@ -1,0 +1,154 @@
+/*
+ * answers.c - the answer to a statement outlives the server that commits it.
+ *
+ * PostgreSQL keeps an answer in its send buffer until after the commit.  The gate
+ * sends it before, followed by the report regent.answer, "LASTVAL,TAG".  TAG is the
+ * CommandComplete that PostgreSQL will send after the commit, if any.  The proxy
+ * holds all this back until it knows the outcome.
+ *
+ * The WAL can still arrive where the answer does not.  So if the whole answer is a
+ * row count, the marker also has it as a receipt, such as "U3,LASTVAL" for UPDATE 3.
+ */
+#include "postgres.h"
+
+#include "gate_port.h"
+
+#include "libpq/libpq.h"
+#include "tcop/pquery.h"
+#include "utils/builtins.h"
+
+#include "proxy.h"
+
+/* The proxy passes on a longer answer at once, except for a CommandComplete at its end. */
+#define LONGEST_HELD (16 * 1024)
+#define HEADER_SIZE 5
+
+/* What was sent since the last ReadyForQuery. */
+typedef struct Answer
+{
+	uint64		bytes;
+	uint64		tag_count;
+	char		last_type;
+	bool		has_content;	/* anything that a receipt cannot stand for */
+	char		last_tag[COMPLETION_TAG_BUFSIZE];
+	QueryCompletion owed;		/* of a statement that has run, until its tag is sent */
+} Answer;
+
+static Answer answer;
+
+/* Proxies of 1.0 have no use for either, and neither has a union. */
+static bool is_wanted = false;
+
+void
+answer_before_message(char type, const char *body, size_t length)
+{
+	if (!is_wanted)
+		return;
+	if (type == 'Z')
+	{
+		answer = (Answer) {0};
+		return;
+	}
+	answer.bytes += HEADER_SIZE + length;
+	answer.last_type = type;
+	answer.has_content |= strchr("123tnCS", type) == NULL;
+	if (type == 'C')
+	{
+		answer.tag_count++;
+		strlcpy(answer.last_tag, body, sizeof(answer.last_tag));
+	}
+	if (type == 'C' || type == 's' || type == 'E')
+		InitializeQueryCompletion(&answer.owed);
+}
+
+/* Functions, triggers and cursors have other plans or named portals.  A rule may add statements. */
+static bool
+is_whole_request(const PlannedStmt *statement)
+{
+	return is_wanted && ActivePortal != NULL && ActivePortal->name[0] == '\0' &&
+		list_length(ActivePortal->stmts) == 1 && linitial(ActivePortal->stmts) == statement && statement->canSetTag;
+}
+
+void
+answer_after_run(const PlannedStmt *statement, uint64 row_count)
+{
+	if (is_whole_request(statement))
+		SetQueryCompletion(&answer.owed, ActivePortal->commandTag, row_count);
+}
+
+/* As PortalRunMulti() chooses the tag.  A utility statement with rows is counted only later. */
+void
+answer_after_utility(const PlannedStmt *statement, const QueryCompletion *completion)
+{
+	if (completion != NULL && is_whole_request(statement) && ActivePortal->strategy == PORTAL_MULTI_QUERY)
+		answer.owed = completion->commandTag == CMDTAG_UNKNOWN ? ActivePortal->qc : *completion;
+}
+
+static bool
+owes_tag(void)
+{
+	return answer.owed.commandTag != CMDTAG_UNKNOWN;
+}
+
+static const char *
+owed_tag(void)
+{
+	static char text[COMPLETION_TAG_BUFSIZE];
+	CommandTag	tag = answer.owed.commandTag;
+
+	if (!command_tag_display_rowcount(tag))
+		return GetCommandTagName(tag);
+	snprintf(text, sizeof(text), "%s %s" UINT64_FORMAT, GetCommandTagName(tag), tag == CMDTAG_INSERT ? "0 " : "", answer.owed.nprocessed);
+	return text;
+}
+
+/* A procedure commits while it runs.  The proxy knows the answer to a lone COMMIT. */
+static bool
+has_answer(void)
+{
+	return is_wanted && serves_proxy() && ActivePortal == NULL && !(is_in_block && answer.tag_count == 0);
+}
+
+/* After the deferred triggers, and before the commit record.  What the socket does not take now follows the commit. */
+void
+send_answer_early(void)
+{
+	char		text[MAXINT8LEN + 1 + COMPLETION_TAG_BUFSIZE];
+
+	if (!has_answer() || (answer.bytes > LONGEST_HELD && !owes_tag() && answer.last_type != 'C'))
+		return;
+	snprintf(text, sizeof(text), "%s,%s", present_lastval(), owes_tag() ? owed_tag() : "");
+	report_answer(text);
+	(void) pq_flush_if_writable();
+}
+
+/* Returns the length of the receipt, or 0 if there is none that fits.  lastval() is left out first. */
+int
+write_receipt(char *text, int size)
+{
+	static const char *const commands[] = {"INSERT 0 ", "UPDATE ", "DELETE ", "MERGE "};
+	const char *tag;
+
+	if (!has_answer() || answer.has_content || answer.tag_count + owes_tag() != 1)
+		return 0;
+	tag = owes_tag() ? owed_tag() : answer.last_tag;
+	for (int i = 0; i < lengthof(commands); i++)
+	{
+		int			length;
+
+		if (strncmp(tag, commands[i], strlen(commands[i])) != 0)
+			continue;
+		length = snprintf(text, size, "%c%s,", tag[0], tag + strlen(commands[i]));
+		if (length + strlen(present_lastval()) < size)
+			return strlcat(text, present_lastval(), size);
+		return length < size ? length : 0;
+	}
+	return 0;
+}
+
+void
+define_answers(void)
+{
+	DefineCustomBoolVariable("regent_proxy.answers", "regent-proxy wants the answer to a statement before its commit.",
+							 NULL, &is_wanted, false, PGC_BACKEND, UNLISTED, NULL, NULL, NULL);
+}

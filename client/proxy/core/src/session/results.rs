@@ -1,0 +1,163 @@
+//! The true answer to an exchange that has committed on a lost server.
+//!
+//! Either the server has sent it ahead of the commit, or the next primary has found a receipt in the WAL.
+//! `docs/internals/proxy.md` has the argument.
+
+use super::{Session, Transaction};
+use crate::exchange::{Ending, Exchange};
+use crate::frame::{Frame, message};
+use crate::mutant::{self, Mutant};
+use crate::notice::Notice;
+use crate::sql::Kind;
+use crate::statements::Step;
+
+/// What the server has yet to send before `ReadyForQuery`, according to its gate.
+#[derive(Default)]
+enum Rest {
+    #[default]
+    Unknown,
+    Tag(String),
+    Nothing,
+}
+
+/// What is known of an answer that the client may get only if the exchange has committed.
+#[derive(Default)]
+pub(crate) struct Evidence {
+    /// The messages that were held back when the server was lost.
+    held: Vec<u8>,
+    rest: Rest,
+    /// The command tag from the WAL, if that is the whole answer.
+    receipt: Option<String>,
+    /// `lastval()` after the commit; empty if it is not known.
+    last_value: String,
+}
+
+impl Evidence {
+    /// The value of `regent.answer`, like `17,INSERT 0 1`.
+    pub(super) fn take_report(&mut self, value: &str) {
+        let Some((last_value, tag)) = value.split_once(',') else { return };
+        last_value.clone_into(&mut self.last_value);
+        self.rest = if tag.is_empty() { Rest::Unknown } else { Rest::Tag(tag.to_owned()) };
+    }
+
+    /// A `CommandComplete` has arrived.
+    pub(super) fn take_tag(&mut self) {
+        if matches!(self.rest, Rest::Tag(_)) {
+            self.rest = Rest::Nothing;
+        }
+    }
+}
+
+/// The command tag and `lastval()` of a receipt like `I1,17`.
+fn parse_receipt(text: &str) -> Option<(String, &str)> {
+    let (tag, last_value) = text.split_once(',')?;
+    let (initial, count) = tag.split_at_checked(1)?;
+    let command =
+        ["INSERT 0", "UPDATE", "DELETE", "MERGE"].into_iter().find(|name| name.starts_with(initial))?;
+    Some((format!("{command} {}", count.parse::<u64>().ok()?), last_value))
+}
+
+fn describes_statement(mut messages: &[u8]) -> bool {
+    while let Ok(Some(frame)) = Frame::of_client(messages) {
+        if frame.tag == b'D' && frame.body().starts_with(b"S") {
+            return true;
+        }
+        messages = &messages[frame.bytes.len()..];
+    }
+    false
+}
+
+impl Exchange {
+    fn has_whole_answer(&self) -> bool {
+        let is_whole = match (self.ending, &self.evidence.rest) {
+            (Ending::Sync, Rest::Tag(_)) => self.unanswered == 1,
+            (Ending::Sync, _) => self.unanswered == 0,
+            (Ending::Query, Rest::Tag(_) | Rest::Nothing) => self.kinds.len() == 1,
+            _ => false,
+        };
+        is_whole && self.completed == self.steps.len() || mutant::on(Mutant::PartialAnswerUsed)
+    }
+
+    /// A receipt has no parameter types, which a `Describe` asks for and a named statement must keep.
+    fn has_sufficient_receipt(&self) -> bool {
+        let Some(copy) = &self.copy else { return false };
+        let lacks_types = describes_statement(copy)
+            || self.steps.iter().any(|step| {
+                matches!(step, Step::Parse(name, new) if !name.is_empty() && new.description.get().is_none())
+            });
+        self.evidence.receipt.is_some()
+            && self.is_complete()
+            && matches!(self.kinds[..], [Kind::Query | Kind::Write])
+            && (!lacks_types || mutant::on(Mutant::TypesInvented))
+    }
+}
+
+impl Session {
+    /// Between [`Session::lose`] and [`Session::recover`]: one for each exchange in flight, like `I1,17;;U3,17`.
+    pub fn take_receipts(&mut self, receipts: &str) {
+        for (exchange, receipt) in self.flights.iter_mut().zip(receipts.split(';')) {
+            if let Some((tag, last_value)) = parse_receipt(receipt) {
+                exchange.evidence.receipt = Some(tag);
+                last_value.clone_into(&mut exchange.evidence.last_value);
+            }
+        }
+    }
+
+    pub(super) fn set_held_aside(&mut self) {
+        let start = self.output().len();
+        if let Some(exchange) = self.flights.front_mut() {
+            exchange.evidence.held = self.to_client[start..].to_vec();
+        }
+        self.drop_held();
+    }
+
+    /// The first exchange that does anything has committed as a whole. Returns whether it could be answered.
+    pub(super) fn answer_sole_survivor(&mut self) -> Result<bool, Notice> {
+        let count = self
+            .flights
+            .iter()
+            .take_while(|exchange| exchange.is_trivial() && exchange.copy.is_some())
+            .count();
+        if count > 0 && !self.flights.get(count).is_some_and(Exchange::has_sufficient_receipt) {
+            return Ok(false);
+        }
+        for _ in 0..count {
+            self.answer_from_copy()?;
+        }
+        self.answer_survivor()
+    }
+
+    /// The same for the very first exchange.
+    pub(super) fn answer_survivor(&mut self) -> Result<bool, Notice> {
+        let Some(exchange) = self.flights.front() else { return Ok(false) };
+        self.handover.last_value.clone_from(&exchange.evidence.last_value);
+        if exchange.has_whole_answer() {
+            self.answer_from_held();
+        } else if exchange.has_sufficient_receipt() {
+            self.answer_from_copy()?;
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    fn answer_from_held(&mut self) {
+        let Some(exchange) = self.flights.pop_front() else { return };
+        self.to_client.push(&exchange.evidence.held);
+        // The held messages may report a setting that has ended with the transaction.
+        self.warn();
+        if let Rest::Tag(tag) = &exchange.evidence.rest {
+            self.to_client.push(&message(b'C', &[tag.as_bytes(), b"\0"]));
+        }
+        self.transaction = Transaction::Idle;
+        self.conclude(exchange);
+    }
+
+    fn answer_from_copy(&mut self) -> Result<(), Notice> {
+        let Some(exchange) = self.flights.pop_front() else { return Ok(()) };
+        let tag = exchange.evidence.receipt.as_deref().unwrap_or_default();
+        self.acknowledge(exchange.copy.as_deref().unwrap_or_default(), tag)?;
+        self.conclude(exchange);
+        Ok(())
+    }
+}
