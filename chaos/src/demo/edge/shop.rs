@@ -1,5 +1,5 @@
 //! An example web application for an edge site. It knows two ports of its local proxy, and tags its responses for the
-//! cache. It has no code for failover or invalidation.
+//! cache. It has no code for invalidation, and for a failover it only takes RG002 as a success.
 //!
 //! | Request | Response |
 //! |---|---|
@@ -19,6 +19,8 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Config, NoTls, Row};
+
+use crate::workload::application::RESULT_LOST;
 
 pub const SCHEMA: &str = "CREATE TABLE products (id int PRIMARY KEY, name text NOT NULL, price int NOT NULL);
     INSERT INTO products SELECT id, 'Product ' || id, 1000 FROM generate_series(1, 10000) id";
@@ -61,14 +63,22 @@ impl Shop {
         match (method.as_str(), parts.as_slice()) {
             ("GET", ["products", id]) => self.show(PRODUCT, id.parse()?).await,
             ("GET", ["products", id, "report"]) => self.show(REPORT, id.parse()?).await,
-            ("PUT", ["products", id, "price", price]) => {
-                Ok(match self.writes.query(SET_PRICE, &[id.parse()?, price.parse()?]).await? {
-                    Some(_) => plain(StatusCode::OK, "saved"),
-                    None => plain(StatusCode::NOT_FOUND, "no such product"),
-                })
-            }
+            ("PUT", ["products", id, "price", price]) => self.set_price(id.parse()?, price.parse()?).await,
             _ => Ok(plain(StatusCode::NOT_FOUND, "try /products/7")),
         }
+    }
+
+    async fn set_price(&self, id: i32, price: i32) -> anyhow::Result<Response<String>> {
+        let is_saved = match self.writes.query(SET_PRICE, &[id, price]).await {
+            // An update that finds no row has nothing to commit.
+            Err(error) if has_committed(&error) => true,
+            row => row?.is_some(),
+        };
+        Ok(if is_saved {
+            plain(StatusCode::OK, "saved")
+        } else {
+            plain(StatusCode::NOT_FOUND, "no such product")
+        })
     }
 
     /// A missing product has its tag too, so that an insert purges the 404.
@@ -81,6 +91,11 @@ impl Shop {
             .header("Surrogate-Key", format!("products:{id}"))
             .body(format!("{}\n", row.as_ref().map_or("null", |row| row.get(0))))?)
     }
+}
+
+/// The network can lose the rows of a statement and still deliver its commit.
+fn has_committed(error: &anyhow::Error) -> bool {
+    error.downcast_ref().and_then(tokio_postgres::Error::code).is_some_and(|code| code.code() == RESULT_LOST)
 }
 
 fn plain(status: StatusCode, text: &str) -> Response<String> {
