@@ -166,6 +166,7 @@ mutants! {
     RestartLeavesTail: "A primary that restarts slowly hands over to an heir that has not confirmed all WAL.",
     RestartKeepsOffice: "A primary that restarts slowly does not step down, although the heir has all WAL.",
     RestartEmptiesSuccession: "Standbys leave the succession because their primary restarts.",
+    ShortStreamMissed: "The leader overlooks a stream that began and ended between two reports.",
     CompleteHeirDropped: "A standby that has all WAL leaves the succession because its primary is going away.",
     StandbysOutgrown: "A primary restarts with a higher parameter than its standbys can replay with.",
     RewoundUnkept: "A rewind begins before the lost WAL has been saved.",

@@ -226,7 +226,10 @@ impl View {
 
     pub fn report(&mut self, report: &Report, now: Time) {
         let view = self.group_mut(&report.group, now);
-        if report.streaming {
+        // Only a stream raises `followed`, and it may have begun and ended between two reports.
+        let has_streamed =
+            view.last_report(&report.instance).is_some_and(|(last, _)| last.followed < report.followed);
+        if report.streaming || (has_streamed && !mutant::on(Mutant::ShortStreamMissed)) {
             view.streamed.insert(report.instance.clone(), now);
         }
         view.note_fit(report, now);

@@ -358,3 +358,16 @@ fn a_paused_standby_takes_over_only_if_there_is_no_other() {
         ));
     }
 }
+
+#[test]
+fn a_stream_between_two_reports_keeps_an_heir_through_a_short_interruption() {
+    let state = begun();
+    let mut ahead = report_of("a");
+    ahead.position.received = Lsn(100);
+    let interrupted = Report { streaming: false, ..report_of("b") };
+    for (followed, expected) in [(Epoch(0), names(&["b"])), (Epoch(1), names(&[]))] {
+        let reports = [ahead.clone(), Report { followed, ..interrupted.clone() }, interrupted.clone()];
+        let view = view_since(&state, Time::ZERO, &reports);
+        assert_eq!(desired(&state.groups[&group()], view.group(&group()), NOW), Some((expected, None)));
+    }
+}
