@@ -100,6 +100,7 @@ impl Host {
 impl World {
     /// An agent handles one message.
     pub(crate) fn host_steps(&mut self, who: HostId, mail: Mail) -> Vec<Effect> {
+        self.buffer_wal(who, &mail);
         let host = &mut self.hosts[who];
         let now = host.clock.read(self.now);
         let event = match mail {

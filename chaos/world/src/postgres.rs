@@ -62,6 +62,8 @@ pub struct Postgres {
     pub streaming: bool,
     /// WAL on its way to it.
     pub shipped: Option<Shipped>,
+    /// WAL of other standbys that its agent has requested, with the timeline.
+    pub buffered: Vec<(u32, Shipped)>,
     /// The newest timeline of which it has fetched the history since its start.
     pub knows: u32,
     /// When it will have the histories that it fetches.
@@ -139,6 +141,7 @@ impl Postgres {
             following: None,
             streaming: false,
             shipped: None,
+            buffered: Vec::new(),
             knows: 0,
             fetches: None,
             history: Vec::new(),

@@ -114,6 +114,7 @@ impl World {
             }
             ["clock", who, ppm, offset] => self.set_clock(who, ppm, span(offset)),
             ["wal", "takes", "time"] => self.settings.wal_takes_time = true,
+            ["standbys", "buffer", "wal"] => self.settings.buffers_wal = true,
             ["lives"] => self.settings.lives = true,
             ["clone", who] => self.clone_greets(self.host(who)),
             ["settle"] => self.settle(),

@@ -25,6 +25,9 @@ const SUBSCRIBER_AWAITED: u64 = 5_000 * MS;
 
 impl World {
     pub(crate) fn start_task(&mut self, who: HostId, task: Task) {
+        if matches!(task, Task::Promote { .. }) {
+            self.append_buffered(who);
+        }
         self.tasks += 1;
         let run = self.tasks;
         let postgres = &mut self.hosts[who].postgres;

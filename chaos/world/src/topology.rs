@@ -155,6 +155,7 @@ fn settings(chance: &mut Chance, profile: &Profile) -> Settings {
             (800 * MS, 2_000 * MS)
         },
         wal_takes_time: true,
+        buffers_wal: true,
         unsynced: profile.plan == Plan::Swarm,
         snapshots: if profile.plan == Plan::Swarm { chance.of(&[0, 100_000, 500_000]) } else { 0 },
         lives: true,

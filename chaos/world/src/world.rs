@@ -101,6 +101,8 @@ pub struct Settings {
     pub election: (u64, u64),
     /// WAL takes as long as any message. Otherwise it arrives at the next look.
     pub wal_takes_time: bool,
+    /// Standbys are connected to each other, and buffer WAL while the primary is late.
+    pub buffers_wal: bool,
     /// After a kill, the last flush may have reached the disk or not. A lost leader's proposals may be
     /// committed or not.
     pub unsynced: bool,
@@ -121,6 +123,7 @@ impl Default for Settings {
             plan_every: 10 * MS,
             election: (1_500 * MS, 1_500 * MS),
             wal_takes_time: false,
+            buffers_wal: false,
             unsynced: false,
             snapshots: 0,
             as_text: true,

@@ -438,6 +438,7 @@ impl Shell {
             match event {
                 Event::Unlinked(node) => self.readings.unlinked(node),
                 Event::Observed(ref seen) => self.readings.observed(seen),
+                Event::Heard(_, ToAgent::Heard { is_primary_late: true, .. }) => self.tasks.request_wal(),
                 Event::Leaving(why) => self.restarts = why == Leaving::Restart,
                 _ => {}
             }
@@ -447,6 +448,7 @@ impl Shell {
             // Most events are answers to reports, which change neither the group nor PostgreSQL.
             let is_answer =
                 matches!(event, Event::Heard(_, ToAgent::Promised { .. } | ToAgent::Heard { .. }));
+            self.agent.set_buffered(self.tasks.buffered());
             let effects = self.agent.step(event, now());
             // Before the effects, which may wait for the disk: an instance that has stepped down passes no check.
             self.readings.set_health(|gate_until| self.agent.health(gate_until, now()));
@@ -459,6 +461,7 @@ impl Shell {
             if !is_answer {
                 self.repairer.follow(&self.agent);
                 self.tasks.keep_connections(self.agent.spares());
+                self.tasks.prepare_buffer(self.agent.buffer_sources(), self.agent.buffer_base());
                 self.describe_certificate();
             }
             if let Some(fence) = &mut self.fence {

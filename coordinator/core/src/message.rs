@@ -366,6 +366,9 @@ pub enum ToAgent {
         /// The end of the primary's WAL, as last reported to the witness; 0 if the witness hears no primary.
         #[serde(default)]
         ahead: Lsn,
+        /// The witness has missed a report of the primary, and may vote soon. No decision rests on this.
+        #[serde(default)]
+        is_primary_late: bool,
     },
     Vote(Vote),
     /// A decision that the witness knows.

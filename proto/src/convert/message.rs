@@ -296,13 +296,16 @@ impl From<ToAgent> for v1::WitnessMessage {
                 ttl_us: micros(ttl),
                 revision: revision.0,
             }),
-            ToAgent::Heard { group, seq, refused, promoted, ahead } => Answered::Heard(v1::Heard {
-                group: group.into(),
-                seq: Some(seq.into()),
-                refused: refused.map(Into::into),
-                promoted: promoted.0,
-                ahead: ahead.0,
-            }),
+            ToAgent::Heard { group, seq, refused, promoted, ahead, is_primary_late } => {
+                Answered::Heard(v1::Heard {
+                    group: group.into(),
+                    seq: Some(seq.into()),
+                    refused: refused.map(Into::into),
+                    promoted: promoted.0,
+                    ahead: ahead.0,
+                    is_primary_late,
+                })
+            }
             ToAgent::Vote(vote) => Answered::Vote(vote.into()),
             ToAgent::Decided(certificate) => Answered::Decided(certificate.into()),
             ToAgent::Decline { group, up_to } => {
@@ -368,6 +371,7 @@ fn answer(heard: v1::Heard) -> Result<ToAgent, ConvertError> {
         refused: nested("refused", heard.refused)?,
         promoted: epoch("promoted", heard.promoted)?,
         ahead: Lsn(heard.ahead),
+        is_primary_late: heard.is_primary_late,
     })
 }
 

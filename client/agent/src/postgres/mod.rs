@@ -99,6 +99,7 @@ pub(crate) use unlogged::count_unlogged_relations;
 pub use upstream::UpstreamFacts;
 pub(crate) use upstream::hostaddr;
 pub(crate) use user::run_as;
+pub use wal::buffer::{BufferedWal, WalPiece, WalPieces, WalRange};
 pub use wal::stock::Stock;
 
 use binaries::Binaries;

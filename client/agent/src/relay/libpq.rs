@@ -12,6 +12,7 @@ const NAME: &str = "libpq.so.5";
 const CONNECTION_OK: c_int = 0;
 const COMMAND_OK: c_int = 1;
 const TUPLES_OK: c_int = 2;
+const COPY_OUT: c_int = 3;
 const COPY_BOTH: c_int = 8;
 
 macro_rules! functions {
@@ -46,6 +47,7 @@ functions! {
     finish = c"PQfinish": fn(*mut c_void);
     socket = c"PQsocket": fn(*const c_void) -> c_int;
     execute = c"PQexec": fn(*mut c_void, *const c_char) -> *mut c_void;
+    next_result = c"PQgetResult": fn(*mut c_void) -> *mut c_void;
     result_status = c"PQresultStatus": fn(*const c_void) -> c_int;
     result_error = c"PQresultErrorMessage": fn(*const c_void) -> *const c_char;
     fields = c"PQnfields": fn(*const c_void) -> c_int;
@@ -90,7 +92,7 @@ pub(super) enum Answer {
     Stream,
 }
 
-/// A replication connection.
+/// A connection for replication, or for SQL.
 pub(super) struct Connection {
     library: Library,
     inner: *mut c_void,
@@ -103,8 +105,11 @@ impl Connection {
     /// Connects, within the time limits of the connection string.
     pub(super) fn open(library: &Library, conninfo: &str) -> Result<Connection, String> {
         // As PostgreSQL's WAL receiver does. The last value of a parameter counts.
-        let conninfo = CString::new(format!("{conninfo} replication=true dbname=replication"))
-            .map_err(|error| error.to_string())?;
+        Connection::open_for_sql(library, &format!("{conninfo} replication=true dbname=replication"))
+    }
+
+    pub(super) fn open_for_sql(library: &Library, conninfo: &str) -> Result<Connection, String> {
+        let conninfo = CString::new(conninfo).map_err(|error| error.to_string())?;
         // SAFETY: the text ends with a zero.
         let inner = unsafe { (library.0.connect)(conninfo.as_ptr()) };
         let connection = Connection { library: library.clone(), inner };
@@ -146,7 +151,7 @@ impl Connection {
             let functions = &self.library.0;
             let result = (functions.execute)(self.inner, command.as_ptr());
             let answer = match (functions.result_status)(result) {
-                COPY_BOTH => Ok(Answer::Stream),
+                COPY_BOTH | COPY_OUT => Ok(Answer::Stream),
                 COMMAND_OK => Ok(Answer::Row(Vec::new())),
                 TUPLES_OK if (functions.rows)(result) == 1 => {
                     let value = |column| {
@@ -161,6 +166,24 @@ impl Connection {
             };
             (functions.clear)(result);
             answer
+        }
+    }
+
+    /// Runs a `COPY ... TO STDOUT`, and passes on each row as it arrives.
+    pub(super) fn copy_out(&mut self, statement: &str, mut each: impl FnMut(&[u8])) -> Result<(), String> {
+        self.run(statement)?;
+        let functions = &self.library.0;
+        let mut row: *mut c_char = null_mut();
+        // SAFETY: libpq sets the row if it returns its length. Rows and the result are freed after their last use.
+        unsafe {
+            while let Ok(length @ 1..) = usize::try_from((functions.get_copy)(self.inner, &raw mut row, 0)) {
+                each(std::slice::from_raw_parts(row.cast::<u8>(), length));
+                (functions.free)(row.cast());
+            }
+            let result = (functions.next_result)(self.inner);
+            let status = (functions.result_status)(result);
+            (functions.clear)(result);
+            if status == COMMAND_OK { Ok(()) } else { Err(self.error()) }
         }
     }
 

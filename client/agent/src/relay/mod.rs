@@ -12,6 +12,8 @@
 //! - Only PostgreSQL's user can open the socket. It takes one connection, and is removed then.
 //! - Each connection string also has the primary's own address. Without a socket, PostgreSQL streams directly.
 //!
+//! It also reads the WAL that only other standbys have, for a standby that may be promoted (`readers`).
+//!
 //! The relay is a process of its own (`process`), so that a stream does not end with the agent. When the agent
 //! ends, the relay closes the connections that wait, and ends after its last stream.
 
@@ -19,14 +21,18 @@ mod first_segment;
 mod keeper;
 mod libpq;
 mod process;
+mod readers;
 mod receiver;
 pub(crate) mod stream;
 
 pub use process::run;
 
-use crate::postgres::{Observation, RunAs, Settings, Upstream, hostaddr, make_directory, run_as};
+use crate::postgres::{
+    Observation, RunAs, Settings, Upstream, WalPiece, WalRange, hostaddr, make_directory, run_as,
+};
 use crate::{LogFormat, with_causes};
 use regent_core::ids::InstanceName;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{Error, ErrorKind, Result};
@@ -51,6 +57,16 @@ enum Request {
     /// Prepare a stream from one of them, over connections that were made by this connection string, with any
     /// addresses of its host.
     Prepare { from: InstanceName, conninfo: String, stream: Wanted },
+    /// Stay connected to these standbys and no others, and begin to read this WAL. The answer has what has arrived.
+    Read { from: BTreeMap<InstanceName, String>, range: Option<WalRange> },
+}
+
+/// The agent knows from its request which of these it gets.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Reply {
+    Instances(Vec<InstanceName>),
+    Wal(Vec<WalPiece>),
 }
 
 /// The stream that a standby needs from a new primary.
@@ -127,8 +143,8 @@ struct Process {
     answers: Lines<BufReader<ChildStdout>>,
 }
 
-/// What the relay answers: instances, or why it refuses the request.
-type Answer = std::result::Result<Vec<InstanceName>, String>;
+/// What the relay answers, or why it refuses the request.
+type Answer<T> = std::result::Result<T, String>;
 
 impl Relay {
     /// The relay of a server. Nothing is started yet.
@@ -165,6 +181,25 @@ impl Relay {
     /// Returns those that are connected, or `None` if the relay does not work. To be called regularly: it also
     /// restarts the relay.
     pub async fn keep(&self, to: BTreeMap<InstanceName, String>, pairs: usize) -> Option<Vec<InstanceName>> {
+        self.ask_about(to, |to| Request::Keep { to, pairs }).await
+    }
+
+    /// Stays connected to these standbys, and begins to read this range of their WAL. Returns what has arrived since the
+    /// last call, or `None` if the relay does not work. It waits for no standby.
+    pub async fn read(
+        &self,
+        from: BTreeMap<InstanceName, String>,
+        range: Option<WalRange>,
+    ) -> Option<Vec<WalPiece>> {
+        self.ask_about(from, |from| Request::Read { from, range }).await
+    }
+
+    /// Makes a request about connections, and starts the relay if any are wanted.
+    async fn ask_about<T: DeserializeOwned>(
+        &self,
+        to: BTreeMap<InstanceName, String>,
+        request: impl FnOnce(BTreeMap<InstanceName, String>) -> Request,
+    ) -> Option<Vec<T>> {
         let mut process = self.process.lock().await;
         if !process.as_mut().is_some_and(|process| matches!(process.child.try_wait(), Ok(None))) {
             *process = None;
@@ -175,7 +210,7 @@ impl Relay {
             process.as_ref()?;
         }
         let to = to.into_iter().map(|(name, conninfo)| (name, hostaddr::add(&conninfo))).collect();
-        let kept = self.ask(&mut process, &Request::Keep { to, pairs }).await;
+        let kept = self.ask(&mut process, &request(to)).await;
         match &kept {
             Ok(_) => self.failed.store(false, Ordering::Relaxed),
             Err(why) => self.fails(why),
@@ -186,14 +221,14 @@ impl Relay {
     /// Prepares a stream from that instance. Returns whether its socket is there.
     async fn prepare(&self, from: &InstanceName, conninfo: String, stream: Wanted) -> bool {
         let request = Request::Prepare { from: from.clone(), conninfo, stream };
-        let prepared = self.ask(&mut *self.process.lock().await, &request).await;
+        let prepared = self.ask::<Vec<InstanceName>>(&mut *self.process.lock().await, &request).await;
         if let Err(why) = &prepared {
             tracing::info!("this standby connects to {from} without the relay: {why}");
         }
         prepared.is_ok()
     }
 
-    async fn ask(&self, process: &mut Option<Process>, request: &Request) -> Answer {
+    async fn ask<T: DeserializeOwned>(&self, process: &mut Option<Process>, request: &Request) -> Answer<T> {
         let Some(running) = process else { return Err("it does not run".to_owned()) };
         // systemd may have removed this directory together with the lease file: see `lease_place`.
         make_directory(&self.directory, self.run_as).map_err(|error| with_causes(&error))?;
@@ -209,7 +244,8 @@ impl Relay {
         if !self.failed.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 "the relay of this instance does not work: {why}. Its PostgreSQL streams without it, and needs \
-                 about a second longer after a failover until it confirms commits"
+                 about a second longer after a failover until it confirms commits. Its promotion may discard commits \
+                 that another standby has"
             );
         }
     }
@@ -241,7 +277,7 @@ impl Relay {
 }
 
 impl Process {
-    async fn ask(&mut self, request: &Request) -> Result<Answer> {
+    async fn ask<T: DeserializeOwned>(&mut self, request: &Request) -> Result<Answer<T>> {
         let mut line = serde_json::to_vec(request)?;
         line.push(b'\n');
         let asked = async {

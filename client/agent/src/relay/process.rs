@@ -3,7 +3,8 @@
 
 use super::keeper::Keeper;
 use super::libpq::Library;
-use super::{Answer, Request, Wanted, stream};
+use super::readers::Readers;
+use super::{Answer, Reply, Request, Wanted, stream};
 use crate::postgres::hostaddr;
 use regent_core::ids::InstanceName;
 use std::collections::BTreeMap;
@@ -17,8 +18,12 @@ use std::sync::{Arc, PoisonError, RwLock};
 /// Serves the agent until that ends, and then the streams that are left. `libraries` is PostgreSQL's directory
 /// for extensions.
 pub fn run(libraries: Option<&Path>) {
-    let mut relay =
-        Process { library: Library::find(libraries), keepers: BTreeMap::new(), streams: Arc::default() };
+    let mut relay = Process {
+        library: Library::find(libraries),
+        keepers: BTreeMap::new(),
+        readers: None,
+        streams: Arc::default(),
+    };
     for line in stdin().lock().lines().map_while(Result::ok) {
         let request = serde_json::from_str(&line);
         let answer = request.map_err(|error| error.to_string()).and_then(|request| relay.answer(request));
@@ -36,12 +41,13 @@ pub fn run(libraries: Option<&Path>) {
 struct Process {
     library: Result<Library, String>,
     keepers: BTreeMap<InstanceName, Keeper>,
+    readers: Option<Readers>,
     /// Held by each stream while it lasts.
     streams: Arc<RwLock<()>>,
 }
 
 impl Process {
-    fn answer(&mut self, request: Request) -> Answer {
+    fn answer(&mut self, request: Request) -> Answer<Reply> {
         let library = self.library.clone()?;
         match request {
             Request::Keep { to, pairs } => {
@@ -52,13 +58,17 @@ impl Process {
                     self.keepers.entry(name).or_insert_with(start);
                 }
                 let ready = self.keepers.iter().filter(|(_, keeper)| keeper.is_ready());
-                Ok(ready.map(|(name, _)| name.clone()).collect())
+                Ok(Reply::Instances(ready.map(|(name, _)| name.clone()).collect()))
             }
             Request::Prepare { from, conninfo, stream } => {
                 let keeper =
                     self.keepers.get(&from).filter(|keeper| hostaddr::remove(&keeper.conninfo) == conninfo);
                 prepare(keeper, stream, &self.streams)?;
-                Ok(vec![from])
+                Ok(Reply::Instances(vec![from]))
+            }
+            Request::Read { from, range } => {
+                self.readers.take_if(|readers| readers.sources != from);
+                Ok(Reply::Wal(self.readers.get_or_insert_with(|| Readers::start(&library, from)).read(range)))
             }
         }
     }

@@ -5,6 +5,7 @@
 //! cannot be ended: a file operation on a frozen disk, or a process that waits for one. The next task on the
 //! directory waits for such work, but a stop never does.
 
+mod buffering;
 mod cancel;
 pub(crate) mod divergence;
 pub(crate) mod program;
@@ -116,6 +117,7 @@ struct Runner {
     /// that this one can become consistent.
     copied_from: Mutex<Option<postgres::Upstream>>,
     relay: Option<Relay>,
+    buffering: buffering::Buffering,
     /// The task that fetches the timeline histories of the upstream.
     fetching: Mutex<Option<AbortOnDropHandle<()>>>,
     /// The task that ends sessions which keep this standby from following a new primary.
@@ -159,6 +161,7 @@ impl Tasks {
         let runner = Runner {
             server,
             relay,
+            buffering: buffering::Buffering::new(),
             instance: config.instance.clone(),
             lost: config.state_dir.join("lost"),
             options: Replaceable::new(Options::of(config, hooks)),
@@ -304,7 +307,10 @@ impl Runner {
                 let followed = of.as_ref().map(|of| self.followed(of)).transpose()?;
                 self.start_standby(followed).await
             }
-            Task::Promote { timeline } => self.promote(*timeline, known.first_waits).await,
+            Task::Promote { timeline } => {
+                Box::pin(self.append_buffered()).await?;
+                self.promote(*timeline, known.first_waits).await
+            }
             Task::Synchronise(waits) => {
                 let names = postgres::at_places(waits, self.server.names());
                 self.server.set_synchronous_names(&names).await

@@ -8,6 +8,7 @@
 
 mod agent_slots;
 mod archive;
+mod buffer;
 mod by_command;
 mod certificates;
 mod closed_archive;

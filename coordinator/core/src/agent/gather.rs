@@ -7,7 +7,7 @@
 //! of the furthest if possible.
 //!
 //! In `sync` and `bounded` an heir waits for no position. It fetches WAL only if a witness has told it of a standby
-//! that is ahead, and only for a short time.
+//! that is ahead of its buffer (`buffering`), and only for a short time.
 
 use super::decisions::Decisions;
 use super::hindrance::Hindrance;
@@ -43,6 +43,8 @@ pub(super) struct Gathering {
     noted: Option<Hindrance>,
     /// The epoch below which this instance last said that it receives from no primary.
     detached: Epoch,
+    /// The end of the WAL that a promotion would append. It never counts as an answer in `quorum`.
+    buffered: Lsn,
 }
 
 /// Orders positions by timeline, then by place. The timeline of a later epoch has the higher number.
@@ -85,6 +87,10 @@ fn fetch_limit(from: &Upstream, seen: &Observation, round_trip: Duration) -> Dur
 }
 
 impl Gathering {
+    pub fn set_buffered(&mut self, end: Lsn) {
+        self.buffered = end;
+    }
+
     /// Notes another instance's position, unless a position for a later epoch is known.
     pub fn heard_position(&mut self, instance: InstanceName, epoch: Epoch, position: Position) {
         let last_epoch = self.heard.get(&instance).map_or(Epoch(0), |(last_epoch, _)| *last_epoch);
@@ -153,7 +159,8 @@ impl Gathering {
     /// Rule "An heir catches up with its standbys" in `docs/internals/protocol.md`.
     fn furthest_on_timeline(&self, decisions: &Decisions, seen: &Observation) -> Option<Upstream> {
         let ahead = self.heard.iter().filter(|(_, (_, position))| {
-            position.timeline == seen.position.timeline && position.flushed > seen.position.flushed
+            position.timeline == seen.position.timeline
+                && position.flushed > seen.position.flushed.max(self.buffered)
         });
         let (name, _) = ahead.max_by_key(|(_, (_, position))| position.flushed)?;
         decisions.locate(name)

@@ -309,6 +309,7 @@ impl GroupWitness {
             refused,
             promoted: self.promoted(),
             ahead: primary.map_or(Lsn(0), |owner_report| owner_report.position.received),
+            is_primary_late: self.is_primary_late(now),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::Effect;
 use super::group::GroupWitness;
+use crate::agent::REPORT_INTERVAL;
 use crate::budget::{needs_standby, proceeds_alone};
 use crate::ids::Epoch;
 use crate::log::replication::Configuration;
@@ -19,6 +20,15 @@ impl GroupWitness {
         if self.heir_gathers() && !promoted && report.detached >= self.floor() {
             out.push(Effect::Tell(heir.clone(), position_of(report)));
         }
+    }
+
+    /// Whether standbys should buffer each other's WAL. This ends with the suspicion time, so a witness that is cut off
+    /// from the primary causes no lasting traffic.
+    /// Rule "An heir buffers what its standbys have" in `docs/internals/protocol/availability.md`.
+    pub fn is_primary_late(&self, now: Time) -> bool {
+        let Some(heard) = self.owner().and_then(|owner| self.heard.get(owner)) else { return false };
+        let late = (self.suspicion() / 5).max(REPORT_INTERVAL * 3 / 2);
+        heard.report.role == Role::Primary && (late..self.suspicion()).contains(&now.since(heard.at))
     }
 
     /// Tells the heir of this vote about standbys that have more WAL, if its first commits will wait for them.

@@ -17,7 +17,10 @@ fn known(node: NodeId) -> Event {
 fn answer(incarnation: u64) -> Event {
     let seq = Seq { incarnation, number: 1 };
     let (refused, promoted, ahead) = (None, Epoch(0), Lsn(0));
-    Event::Heard(NODE, ToAgent::Heard { group: group(), seq, refused, promoted, ahead })
+    Event::Heard(
+        NODE,
+        ToAgent::Heard { group: group(), seq, refused, promoted, ahead, is_primary_late: false },
+    )
 }
 
 /// Reports to the same node for that long.

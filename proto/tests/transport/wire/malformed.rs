@@ -180,6 +180,7 @@ fn what_a_witness_may_not_say() {
             refused: Some(refused),
             promoted: 0,
             ahead: 0,
+            is_primary_late: false,
         })),
         takes_short_reports: true,
         is_overloaded: false,

@@ -499,8 +499,10 @@ pub fn to_agent() -> impl Strategy<Value = ToAgent> {
         (group_name(), epoch(), seq(), span(), revision()).prop_map(|(group, epoch, seq, ttl, revision)| {
             ToAgent::Promised { group, epoch, seq, ttl, revision }
         }),
-        (group_name(), seq(), option::of(refusal()), any_epoch(), lsn()).prop_map(
-            |(group, seq, refused, promoted, ahead)| ToAgent::Heard { group, seq, refused, promoted, ahead }
+        (group_name(), seq(), option::of(refusal()), any_epoch(), lsn(), any::<bool>()).prop_map(
+            |(group, seq, refused, promoted, ahead, is_primary_late)| {
+                ToAgent::Heard { group, seq, refused, promoted, ahead, is_primary_late }
+            }
         ),
         (group_name(), instance_name(), epoch(), position()).prop_map(
             |(group, instance, epoch, position)| ToAgent::Detached { group, instance, epoch, position }

@@ -134,6 +134,21 @@ pub(crate) fn of_copy(settings: &Settings, upstream: &Upstream, database: Option
     text
 }
 
+/// The connection string of the relay for reading WAL from a server of this major version. Defaults of that server must
+/// not end the session or make it fail, and a lost reader must not keep its place there.
+pub(crate) fn of_reader(settings: &Settings, source: &Upstream, version: u32) -> String {
+    const OPTIONS: &str = "-c default_transaction_isolation=read\\ committed -c jit=off -c statement_timeout=5s \
+        -c max_parallel_workers_per_gather=0 -c tcp_keepalives_idle=10 -c tcp_keepalives_interval=2 \
+        -c tcp_user_timeout=15s";
+    let stays = if version >= 14 { " -c idle_session_timeout=0" } else { "" };
+    let mut text = of_program(settings, source, Some("postgres"));
+    options(&mut text, settings, &format!("{OPTIONS}{stays}"));
+    if let Some(password) = &settings.replication_password {
+        pair(&mut text, "password", &password.0);
+    }
+    text
+}
+
 /// Adds options for the server. The last value counts, so this one has the operator's as well.
 fn options(text: &mut String, settings: &Settings, options: &str) {
     let own = settings.upstream_parameters.0.get("options").map_or("", String::as_str);

@@ -3,6 +3,7 @@
 pub(super) mod archive;
 mod archiver;
 mod branch;
+pub(super) mod buffer;
 mod damaged;
 mod end;
 pub(super) mod failover_slots;

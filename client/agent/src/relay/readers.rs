@@ -1,0 +1,147 @@
+//! Reads the end of other standbys' WAL, over SQL connections that are opened in advance.
+//!
+//! A statement needs one round trip and no WAL sender, and confirms nothing. But an idle TCP connection starts slowly,
+//! with about 14 kB in its first round trip. So several connections, the *lanes*, take the pages in turns.
+
+use super::libpq::{Connection, Library};
+use crate::postgres::{WalPiece, WalRange};
+use regent_core::ids::InstanceName;
+use std::collections::BTreeMap;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
+use std::time::Duration;
+
+/// For all sources together. Each counts for the `max_connections` of its source.
+const LANES: usize = 4;
+const PAGE: u64 = 8192;
+/// The pages in one answer to the agent, and those that may wait for it.
+const PAGES_PER_ANSWER: usize = 32;
+const PAGES_WAITING: usize = 256;
+/// The time between two checks of an idle connection.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const AFTER_READ: Duration = Duration::from_millis(20);
+const AFTER_FAILURE: Duration = Duration::from_secs(5);
+/// What precedes the first row of a binary COPY: a signature, no flags and no extension.
+const COPY_HEADER: &[u8] = b"PGCOPY\n\xFF\r\n\0\0\0\0\0\0\0\0\0";
+
+/// A thread for each lane. They end soon after this is dropped.
+pub(super) struct Readers {
+    pub(super) sources: BTreeMap<InstanceName, String>,
+    lanes: Vec<SyncSender<WalRange>>,
+    pieces: Receiver<WalPiece>,
+}
+
+impl Readers {
+    pub(super) fn start(library: &Library, sources: BTreeMap<InstanceName, String>) -> Readers {
+        let (sender, pieces) = sync_channel(PAGES_WAITING);
+        let count = LANES.div_ceil(sources.len().max(1)) as u64;
+        let mut lanes = Vec::new();
+        for (source, conninfo) in &sources {
+            for number in 0..count {
+                let (requests, ranges) = sync_channel(0);
+                let lane = Lane { source: source.clone(), number, count, ranges, pieces: sender.clone() };
+                let (library, conninfo) = (library.clone(), conninfo.clone());
+                std::thread::spawn(move || lane.run(&library, &conninfo));
+                lanes.push(requests);
+            }
+        }
+        Readers { sources, lanes, pieces }
+    }
+
+    /// Has the idle lanes read this range, and returns what has arrived. It never waits.
+    pub(super) fn read(&self, range: Option<WalRange>) -> Vec<WalPiece> {
+        if let Some(range) = range {
+            for lane in &self.lanes {
+                let _ = lane.try_send(range); // a busy lane takes a later request
+            }
+        }
+        self.pieces.try_iter().take(PAGES_PER_ANSWER).collect()
+    }
+}
+
+struct Lane {
+    source: InstanceName,
+    /// It reads the pages whose number leaves this remainder when divided by `count`.
+    number: u64,
+    count: u64,
+    ranges: Receiver<WalRange>,
+    pieces: SyncSender<WalPiece>,
+}
+
+impl Lane {
+    fn run(&self, library: &Library, conninfo: &str) {
+        let mut is_quiet = self.number > 0;
+        while let Err(why) = self.serve(library, conninfo) {
+            if !std::mem::replace(&mut is_quiet, true) {
+                tracing::info!("the relay cannot read the WAL of {}, and keeps trying: {why}", self.source);
+            }
+            std::thread::sleep(AFTER_FAILURE);
+            if self.ranges.try_recv() == Err(TryRecvError::Disconnected) {
+                return;
+            }
+        }
+    }
+
+    /// Serves requests over one connection, until that fails or the lane is not needed any more.
+    fn serve(&self, library: &Library, conninfo: &str) -> Result<(), String> {
+        let mut connection = Connection::open_for_sql(library, conninfo)?;
+        // An empty read fills the caches of the session, and shows missing privileges before a failover does.
+        let mut rest = WalRange { segment: PAGE, ..WalRange::default() };
+        connection.copy_out(&self.statement(&rest), |_| {})?;
+        loop {
+            let range = match self.ranges.recv_timeout(CHECK_INTERVAL) {
+                Ok(range) => range,
+                Err(RecvTimeoutError::Disconnected) => return Ok(()),
+                Err(RecvTimeoutError::Timeout) if connection.is_open() => continue,
+                Err(RecvTimeoutError::Timeout) => return Err("it has closed the connection".to_owned()),
+            };
+            let from = if range.round == rest.round { range.from.max(rest.from) } else { range.from };
+            rest = WalRange { from, ..range };
+            connection.copy_out(&self.statement(&rest), |row| {
+                let Some((start, bytes)) = parse_row(row) else { return };
+                rest.from = start.saturating_add(bytes.len() as u64);
+                let piece = WalPiece {
+                    source: self.source.clone(),
+                    round: range.round,
+                    start,
+                    bytes: bytes.to_vec(),
+                };
+                let _ = self.pieces.send(piece); // this fails only when the lane is about to end
+            })?;
+            std::thread::sleep(AFTER_READ);
+        }
+    }
+
+    /// Returns this lane's pages of flushed WAL, each behind its position, if the server is a standby of the same
+    /// system. A standby's position is on its newest timeline, so files of a later one are looked for after reading it.
+    fn statement(&self, range: &WalRange) -> String {
+        let WalRange { system_id, timeline, segment, from, to, .. } = *range;
+        let Lane { number, count, .. } = *self;
+        let system_id = system_id.cast_signed();
+        format!(
+            "copy (with own as materialized (
+               select least(greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(), '0/0') - pg_lsn '0/0',
+                 {to})::int8 as flushed
+               from pg_control_system() where system_identifier = {system_id} and pg_is_in_recovery()
+             ), ahead as materialized (
+               select flushed from own where flushed > {from} and not exists(
+                 select from pg_ls_dir('pg_wal', true, false) as file
+                 where flushed > 0 and file collate \"C\" ~ '^[0-9A-F]{{24}}$'
+                   and left(file, 8) collate \"C\" > '{timeline:08X}' offset 0)
+             )
+             select int8send(start) || pg_read_binary_file('pg_wal/{timeline:08X}' || upper(
+                 lpad(to_hex(start >> 32), 8, '0') || lpad(to_hex((start & 4294967295) / {segment}), 8, '0')),
+               start % {segment}, least((page + 1) * {PAGE}, flushed) - start, true)
+             from ahead, generate_series({from} / {PAGE}, (flushed - 1) / {PAGE}) as page,
+               greatest(page * {PAGE}, {from}) as start
+             where page % {count} = {number}) to stdout (format binary)"
+        )
+    }
+}
+
+/// The position and the WAL in a row. `None` for the end of the COPY, and for the null of a missing file.
+fn parse_row(row: &[u8]) -> Option<(u64, &[u8])> {
+    // The number of columns and the length of the value come first.
+    let value = row.strip_prefix(COPY_HEADER).unwrap_or(row).get(6..)?;
+    let (start, bytes) = value.split_first_chunk::<8>()?;
+    Some((u64::from_be_bytes(*start), bytes))
+}

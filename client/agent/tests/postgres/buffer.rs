@@ -1,0 +1,74 @@
+//! A standby reads the WAL that only another one has, and is promoted with it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use regent_agent::postgres::*;
+use regent_agent::relay::Relay;
+use regent_core::agent::BufferBase;
+use regent_core::ids::{self, InstanceName};
+
+use super::fixture::*;
+
+/// Waits until the standby has all WAL of the primary, and returns its end.
+async fn catches_up(standby: &Server, primary: &Server) -> u64 {
+    let end = primary.observe().await.flushed;
+    until("it has all WAL", || async { standby.observe().await.flushed >= end }).await;
+    end.unwrap().0
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_is_promoted_with_the_wal_of_another_and_with_no_foreign_wal() {
+    let (bench, a, b) = primary_and_standby().await;
+    let c = bench.standby("c", &a).await;
+    // The missing WAL reaches into a file that the candidate does not have.
+    let fill = "select pg_logical_emit_message(true, '', \
+        repeat('x', 16500000 - ((pg_current_wal_insert_lsn() - pg_lsn '0/0') % 16777216)::int))";
+    sql(&a, fill).await;
+    catches_up(&b, &a).await;
+    // The receiver of the candidate stays connected, as when a region is lost.
+    let sender = value(&a, "select pid from pg_stat_replication where application_name = 'b'").await;
+    send_signal(sender, nix::sys::signal::Signal::SIGSTOP);
+    sql(&a, "select pg_logical_emit_message(true, '', repeat('y', 500000)); insert into t values (1)").await;
+    catches_up(&c, &a).await;
+    c.detach().await.unwrap();
+    let end = c.observe().await.flushed.unwrap().0;
+
+    let seen = b.observe().await;
+    let flushed = ids::Lsn(seen.flushed.unwrap().0);
+    assert_ne!(flushed.0 >> 24, end >> 24);
+    let base =
+        BufferBase { system_id: seen.system_id.unwrap(), timeline: 1, flushed, segment: seen.wal_segment };
+    let range = WalRange::after(base, 1).unwrap();
+    let relay = Relay::new(bench.path("relay"), b.settings().run_as, b.settings().library_dir.clone())
+        .with_program(env!("CARGO_BIN_EXE_regent-agent"));
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent_at = Upstream { host: "127.0.0.1".to_owned(), port: silent.local_addr().unwrap().port() };
+    let sources = BTreeMap::from(
+        [("a", at(&a)), ("c", at(&c)), ("silent", silent_at)]
+            .map(|(name, at)| (InstanceName::new(name).unwrap(), b.reader_conninfo(&at))),
+    );
+    let mut pieces = WalPieces::default();
+    let wal = until_some("the WAL is buffered", async || {
+        let arrived = relay.read(sources.clone(), Some(range)).await.unwrap();
+        assert!(arrived.iter().all(|piece| piece.source.as_str() == "c"), "only a standby answers");
+        b.choose_buffer(pieces.join(range, arrived)).await.filter(|wal| wal.end() == end)
+    })
+    .await;
+
+    let [mut other_system, mut other_timeline, mut other_history] = [(); 3].map(|()| wal.clone());
+    other_system.range.system_id += 1;
+    other_timeline.range.timeline += 1;
+    other_history.bytes[0] ^= 1;
+    for foreign in [other_system, other_timeline, other_history] {
+        assert_eq!(b.append_wal(Arc::new(foreign)).await.unwrap(), 0);
+    }
+    assert_eq!(count(&b).await, 0);
+
+    assert_eq!(b.append_wal(Arc::new(wal)).await.unwrap(), end - flushed.0);
+    promote(&b).await;
+    assert_eq!(count(&b).await, 1);
+    c.follow(&at(&b)).await.unwrap();
+    sql(&b, "insert into t values (2)").await;
+    shows_rows(&c, 2).await;
+}
