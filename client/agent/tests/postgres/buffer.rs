@@ -66,6 +66,8 @@ async fn a_standby_is_promoted_with_the_wal_of_another_and_with_no_foreign_wal()
     assert_eq!(count(&b).await, 0);
 
     assert_eq!(b.append_wal(Arc::new(wal)).await.unwrap(), end - flushed.0);
+    let mark = format!("pg_wal/archive_status/0000000100000000{:08X}.done", flushed.0 >> 24);
+    assert!(b.settings().data_dir.join(mark).exists());
     promote(&b).await;
     assert_eq!(count(&b).await, 1);
     c.follow(&at(&b)).await.unwrap();

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::PostgresError;
 use super::lsn::Lsn;
-use super::settings::Upstream;
+use super::settings::{RunAs, Upstream};
 use super::{Server, conninfo, files, lineage};
 
 /// How many bytes of the standby's own WAL are read again. They differ if the source has another history.
@@ -130,7 +130,14 @@ impl BufferedWal {
             })
     }
 
-    fn append(&self, pg_wal: &Path, flushed: u64) -> Result<u64, PostgresError> {
+    /// A file that this completes gets `status` for the archiver.
+    fn append(
+        &self,
+        pg_wal: &Path,
+        flushed: u64,
+        status: &str,
+        owner: Option<RunAs>,
+    ) -> Result<u64, PostgresError> {
         let mut appended = 0;
         for (path, offset, bytes) in self.parts(pg_wal, flushed, self.end()) {
             let file = match open_segment(pg_wal, &path, self.range.segment) {
@@ -149,6 +156,10 @@ impl BufferedWal {
             written.map_err(PostgresError::file("write", &path))?;
             if offset == 0 {
                 files::sync_parent(&path)?;
+            }
+            if offset + bytes.len() as u64 == self.range.segment {
+                let mark = pg_wal.join("archive_status").join(path.file_name().unwrap_or_default());
+                files::open_owned(&mark.with_extension(status), owner)?;
             }
             appended += bytes.len() as u64;
         }
@@ -200,10 +211,16 @@ impl Server {
             seen.system_id == Some(wal.range.system_id) && seen.timeline == Some(wal.range.timeline);
         // Without `whole`, it may have confirmed WAL beyond that position.
         let (Some(Lsn(flushed)), true) = (seen.flushed, is_same && seen.whole) else { return Ok(0) };
+        // As the WAL receiver does. An unmarked file would be archived again, which many archives refuse for ever.
+        let completes_file = flushed / wal.range.segment < wal.end() / wal.range.segment;
+        let is_archived_here =
+            completes_file && self.shown("archive_mode").await.is_ok_and(|(mode, _)| mode == "always");
+        let status = if is_archived_here { "ready" } else { "done" };
+        let owner = self.settings.run_as;
         let pg_wal = self.pg_wal();
-        files::off_thread(
-            move || if wal.continues(&pg_wal, flushed) { wal.append(&pg_wal, flushed) } else { Ok(0) },
-        )
+        files::off_thread(move || {
+            if wal.continues(&pg_wal, flushed) { wal.append(&pg_wal, flushed, status, owner) } else { Ok(0) }
+        })
         .await
     }
 }
