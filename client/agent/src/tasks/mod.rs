@@ -592,8 +592,9 @@ impl Runner {
             self.wait_until(|answer| matches!(answer, Ok(false))).await
         };
         let promoted = tokio::select! {
-            promoted = promoted => promoted,
+            biased;
             never = Box::pin(self.server.assist(&mut promotion)) => match never {},
+            promoted = promoted => promoted,
             never = self.explain_slow_promotion(logged) => match never {},
             never = self.server.free_replay() => match never {},
             never = self.server.end_late_receiver() => match never {},
