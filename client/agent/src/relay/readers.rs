@@ -14,11 +14,11 @@ use std::time::Duration;
 const LANES: usize = 4;
 const PAGE: u64 = 8192;
 /// The pages in one answer to the agent, and those that may wait for it.
-const PAGES_PER_ANSWER: usize = 32;
+const PAGES_PER_ANSWER: usize = 8;
 const PAGES_WAITING: usize = 256;
 /// The time between two checks of an idle connection.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const AFTER_READ: Duration = Duration::from_millis(20);
+const AFTER_READ: Duration = Duration::from_millis(50);
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
 /// What precedes the first row of a binary COPY: a signature, no flags and no extension.
 const COPY_HEADER: &[u8] = b"PGCOPY\n\xFF\r\n\0\0\0\0\0\0\0\0\0";
@@ -114,7 +114,7 @@ impl Lane {
     /// Returns this lane's pages of flushed WAL, each behind its position, if the server is a standby of the same
     /// system. A standby's position is on its newest timeline, so files of a later one are looked for after reading it.
     fn statement(&self, range: &WalRange) -> String {
-        let WalRange { system_id, timeline, segment, from, to, .. } = *range;
+        let WalRange { system_id, timeline, segment, from, flushed, to, .. } = *range;
         let Lane { number, count, .. } = *self;
         let system_id = system_id.cast_signed();
         format!(
@@ -123,7 +123,7 @@ impl Lane {
                  {to})::int8 as flushed
                from pg_control_system() where system_identifier = {system_id} and pg_is_in_recovery()
              ), ahead as materialized (
-               select flushed from own where flushed > {from} and not exists(
+               select flushed from own where flushed > {flushed} and flushed > {from} and not exists(
                  select from pg_ls_dir('pg_wal', true, false) as file
                  where flushed > 0 and file collate \"C\" ~ '^[0-9A-F]{{24}}$'
                    and left(file, 8) collate \"C\" > '{timeline:08X}' offset 0)

@@ -70,8 +70,10 @@ impl Tasks {
     /// A witness says that the primary is late.
     pub fn request_wal(&self) {
         let buffering = &self.runner.buffering;
-        buffering.state.locked().late_at = Some(Instant::now());
-        buffering.changed.notify_one();
+        let before = buffering.state.locked().late_at.replace(Instant::now());
+        if before.is_none_or(|at| at.elapsed() >= REQUEST_FOR) {
+            buffering.changed.notify_one();
+        }
     }
 
     /// The end of the WAL that a promotion would append, or 0.
@@ -115,7 +117,14 @@ impl Runner {
         let began = Instant::now();
         let bytes = self.server.append_wal(wal.clone()).await?;
         let total_ms = began.elapsed().as_millis() as u64;
-        tracing::info!(bytes, total_ms, "appended the WAL that only {} had", wal.source);
+        if bytes > 0 {
+            tracing::info!(bytes, total_ms, "appended the WAL that only {} had", wal.source);
+        } else {
+            tracing::warn!(
+                "the buffered WAL of {} was not appended: if this instance lacks it, that standby is rewound",
+                wal.source
+            );
+        }
         Ok(())
     }
 }

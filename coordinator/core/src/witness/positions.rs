@@ -28,7 +28,10 @@ impl GroupWitness {
     pub fn is_primary_late(&self, now: Time) -> bool {
         let Some(heard) = self.owner().and_then(|owner| self.heard.get(owner)) else { return false };
         let late = (self.suspicion() / 5).max(REPORT_INTERVAL * 3 / 2);
-        heard.report.role == Role::Primary && (late..self.suspicion()).contains(&now.since(heard.at))
+        // An overloaded witness has asked for long pauses between reports.
+        !self.load.is_overloaded
+            && heard.report.role == Role::Primary
+            && (late..self.suspicion()).contains(&now.since(heard.at))
     }
 
     /// Tells the heir of this vote about standbys that have more WAL, if its first commits will wait for them.

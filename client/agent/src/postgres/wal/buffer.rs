@@ -143,6 +143,7 @@ impl BufferedWal {
             let file = match open_segment(pg_wal, &path, self.range.segment) {
                 Ok(file) => file,
                 Err(error) => {
+                    let _ = fs::remove_file(pg_wal.join(NEW_SEGMENT)); // the promotion may need its space
                     tracing::warn!(
                         "cannot open {}, so this instance is promoted without the last WAL of {}: {error}",
                         path.display(),
