@@ -39,12 +39,15 @@ pub fn lower(command: &mut Command) {
     }
 }
 
-/// Raises another process to the priority of the calling thread, and returns whether that was permitted. It takes
+/// Raises another process to the priority of the calling thread, and returns whether it rose. It takes
 /// `CAP_SYS_NICE` or a sufficient `RLIMIT_NICE`.
 pub fn share_with(pid: i32) -> bool {
     let nice = nice();
     // SAFETY: takes no pointer.
-    let is_raised = unsafe { libc::setpriority(libc::PRIO_PROCESS, pid.unsigned_abs(), nice) } == 0;
+    let is_raised = unsafe {
+        libc::getpriority(libc::PRIO_PROCESS, pid.unsigned_abs()) > nice
+            && libc::setpriority(libc::PRIO_PROCESS, pid.unsigned_abs(), nice) == 0
+    };
     // With autogroups the kernel divides the CPU among sessions, and each process of PostgreSQL leads its own.
     // SAFETY: takes no pointer.
     if nice < 0 && unsafe { libc::getsid(pid) } == pid {
@@ -79,17 +82,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_process_gets_the_priority_of_this_thread() {
+    fn another_process_is_raised_if_permitted_and_never_lowered() {
+        let own = nice();
         let mut child = Command::new("cat").stdin(std::process::Stdio::piped()).spawn().unwrap();
         let pid = child.id();
-        // Only this direction needs no privilege.
-        let sharing = std::thread::spawn(move || {
+        let lowered = std::thread::spawn(move || {
             set_nice(19);
-            share_with(pid as i32)
+            assert!(!share_with(pid as i32));
+            set_nice(own);
+            nice()
         });
-        assert!(sharing.join().unwrap());
-        // SAFETY: takes no pointer.
-        assert_eq!(unsafe { libc::getpriority(libc::PRIO_PROCESS, pid) }, 19);
+        let permitted = lowered.join().unwrap();
+        // SAFETY: neither call takes a pointer.
+        unsafe {
+            libc::setpriority(libc::PRIO_PROCESS, pid, 19);
+            assert_eq!(share_with(pid as i32), permitted < 19);
+            assert_eq!(libc::getpriority(libc::PRIO_PROCESS, pid), permitted);
+        }
         child.wait().unwrap();
     }
 
