@@ -7,7 +7,7 @@
  * holds all this back until it knows the outcome.
  *
  * The WAL can still arrive where the answer does not.  So if the whole answer is a
- * row count, the marker also has it as a receipt, such as "U3,LASTVAL" for UPDATE 3.
+ * row count, the WAL also has it as a receipt, such as "U3,LASTVAL" for UPDATE 3.
  */
 #include "postgres.h"
 
@@ -122,28 +122,20 @@ send_answer_early(void)
 	(void) pq_flush_if_writable();
 }
 
-/* Returns the length of the receipt, or 0 if there is none that fits.  lastval() is left out first. */
-int
+/* Returns whether this answer has one. */
+bool
 write_receipt(char *text, int size)
 {
 	static const char *const commands[] = {"INSERT 0 ", "UPDATE ", "DELETE ", "MERGE "};
 	const char *tag;
 
 	if (!has_answer() || answer.has_content || answer.tag_count + owes_tag() != 1)
-		return 0;
+		return false;
 	tag = owes_tag() ? owed_tag() : answer.last_tag;
 	for (int i = 0; i < lengthof(commands); i++)
-	{
-		int			length;
-
-		if (strncmp(tag, commands[i], strlen(commands[i])) != 0)
-			continue;
-		length = snprintf(text, size, "%c%s,", tag[0], tag + strlen(commands[i]));
-		if (length + strlen(present_lastval()) < size)
-			return strlcat(text, present_lastval(), size);
-		return length < size ? length : 0;
-	}
-	return 0;
+		if (strncmp(tag, commands[i], strlen(commands[i])) == 0)
+			return snprintf(text, size, "%c%s,%s", tag[0], tag + strlen(commands[i]), present_lastval()) < size;
+	return false;
 }
 
 void

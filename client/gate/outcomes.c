@@ -29,10 +29,9 @@
 #include "proxy.h"
 
 #define MARKER_PREFIX "regent.marker"
-
-/* Gates of 1.0 overlook a longer marker.  They read up to a zero byte, so a receipt (answers.c) follows one. */
 #define MARKER_SIZE 48
-#define RECEIPT_SIZE (MARKER_SIZE - SESSION_DIGITS)
+
+/* A receipt (answers.c) follows its marker under the same prefix.  Gates of 1.0 skip what is no marker. */
 #define RECEIPT_CHARACTERS "IUDM0123456789,-"
 
 /* Ends the marker of a commit after which the proxy could not continue the session. */
@@ -65,7 +64,7 @@ typedef struct Trace
 	uint64		recent;			/* bit N: committed_count - N has committed */
 	XLogRecPtr	committed_end;
 	uint64		unknown_count;
-	char		receipts[64][RECEIPT_SIZE]; /* of the recent commits, by count modulo 64 */
+	char		receipts[64][MARKER_SIZE];	/* of the recent commits, by count modulo 64 */
 } Trace;
 
 typedef struct Marker
@@ -74,7 +73,7 @@ typedef struct Marker
 	Trace	   *trace;
 	uint64		count;
 	bool		is_complete;
-	char		receipt[RECEIPT_SIZE];
+	char		receipt[MARKER_SIZE];
 } Marker;
 
 typedef struct Search
@@ -95,23 +94,26 @@ static char *answer = NULL;
 /* ---------- writing markers ---------- */
 
 static void
-log_marker(bool is_transactional, bool is_complete)
+log_text(const char *text, bool is_transactional)
 {
-	char		text[MARKER_SIZE];
-	int			length;
-	int			receipt_length;
-
-	if (!serves_proxy() || session_id[0] == '\0' || RecoveryInProgress())
-		return;
-	length = snprintf(text, sizeof(text), "%s/" UINT64_FORMAT "%s", session_id, ready_count, is_complete ? "" : INCOMPLETE);
-	receipt_length = is_complete ? write_receipt(text + length + 1, sizeof(text) - length - 1) : 0;
-	if (receipt_length > 0)
-		length += 1 + receipt_length;
-	LogLogicalMessage(MARKER_PREFIX, text, length, is_transactional
+	LogLogicalMessage(MARKER_PREFIX, text, strlen(text), is_transactional
 #if PG_VERSION_NUM >= 170000
 					  ,false
 #endif
 		);
+}
+
+static void
+log_marker(bool is_transactional, bool is_complete)
+{
+	char		text[MARKER_SIZE];
+
+	if (!serves_proxy() || session_id[0] == '\0' || RecoveryInProgress())
+		return;
+	snprintf(text, sizeof(text), "%s/" UINT64_FORMAT "%s", session_id, ready_count, is_complete ? "" : INCOMPLETE);
+	log_text(text, is_transactional);
+	if (is_complete && write_receipt(text, sizeof(text)))
+		log_text(text, true);
 }
 
 /*
@@ -157,20 +159,18 @@ visit_message(Search *search, xl_logical_message *message, TransactionId xid)
 	if (strcmp(message->message, MARKER_PREFIX) != 0 || message->message_size >= sizeof(text))
 		return;
 	memcpy(text, message->message + message->prefix_size, message->message_size);
+	marker = hash_search(search->markers, &xid, HASH_FIND, NULL);
+	if (marker != NULL && strspn(text, RECEIPT_CHARACTERS) == strlen(text))
+		strcpy(marker->receipt, text);
 	if (!parse_marker(&rest, &session, &count))
 		return;
 	trace = hash_search(search->traces, &session, HASH_FIND, NULL);
 	if (trace == NULL)
 		return;
-	if (!message->transactional)
-	{
+	if (message->transactional)
+		*(Marker *) hash_search(search->markers, &xid, HASH_ENTER, NULL) = (Marker) {xid, trace, count, *rest == '\0', ""};
+	else
 		trace->unknown_count = count;
-		return;
-	}
-	marker = hash_search(search->markers, &xid, HASH_ENTER, NULL);
-	*marker = (Marker) {xid, trace, count, *rest == '\0', ""};
-	if (rest < text + message->message_size && strspn(rest + 1, RECEIPT_CHARACTERS) == strlen(rest + 1))
-		strlcpy(marker->receipt, rest + 1, RECEIPT_SIZE);
 }
 
 static void

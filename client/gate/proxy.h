@@ -220,7 +220,7 @@ extern void answer_before_message(char type, const char *body, size_t length);
 extern void answer_after_run(const struct PlannedStmt *statement, uint64 row_count);
 extern void answer_after_utility(const struct PlannedStmt *statement, const QueryCompletion *completion);
 extern void send_answer_early(void);
-extern int	write_receipt(char *text, int size);
+extern bool write_receipt(char *text, int size);
 extern void define_answers(void);
 
 /* ---------- wal_scan.c ---------- */

@@ -156,9 +156,11 @@ pub fn an_early_answer_counts_only_if_it_is_whole_and_has_committed() {
     let row = (b'D', "");
     let simple = [(b'T', "\0\0"), row, row, (b'S', "regent.answer\0,INSERT 0 2\0"), tag];
     let extended = [(b'1', ""), (b't', "\0\0"), (b'T', "\0\0"), (b'2', ""), row, row, tag];
+    let suspended = [&extended[..5], &[(b's', "")]].concat();
     for (bytes, messages, needed, whole) in [
         (query("INSERT"), &simple[..], 4, "T D D C ZI"),
         (insert(b"i", &[]), &extended[..], 7, "1 2 D D C ZI"),
+        (insert(b"i", &[]), &suspended[..], 6, "1 2 D s ZI"),
     ] {
         for count in 0..=messages.len() {
             let committed = if count < needed { "RG002 ZI" } else { whole };
