@@ -25,7 +25,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
-/// The interval while there is no primary.
+/// The interval while there is no primary, or it owes an outcome.
 const URGENT: Duration = Duration::from_millis(20);
 /// The interval for standbys in other regions, and between attempts to connect.
 const RELAXED: Duration = Duration::from_millis(250);
@@ -226,6 +226,7 @@ impl Control<'_> {
         let is_local = topology.roster().members.get(name).is_some_and(|member| member.is_local);
         match topology.ready() {
             None => URGENT,
+            Some(primary) if primary == name && !self.group.doubts.is_empty() => URGENT,
             Some(primary) if primary == name || is_local => HEARTBEAT,
             Some(_) => RELAXED,
         }

@@ -66,6 +66,10 @@ impl Doubts {
         receiver
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.locked().is_empty()
+    }
+
     pub fn for_server(&self, name: &Name, topology: &Topology, is_asking: bool) -> Vec<Item> {
         let is_candidate = matches!(topology.phase(), Phase::Waiting { candidate: Some(one) } if one == name);
         if !is_candidate && topology.primary() != Some(name) {

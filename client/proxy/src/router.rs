@@ -321,20 +321,10 @@ impl Router {
         let began = now();
         if want.pin.is_none() {
             let entry = self.class.clone().filter(|_| choice.side == Side::Primary).zip(Some(self.began));
-            // It may be queuing or logging in at a server that is lost already.
-            let given_up = async {
-                let is_retired = |topology: &Topology| !topology.is_current(&choice.server, began);
-                group
-                    .until(|topology| is_retired(topology) || topology.ready() != Some(&choice.server))
-                    .await;
-                let ticket = entry.map(|(class, began)| group.line.join(class, began));
-                group.until(is_retired).await;
-                ticket
-            };
             tokio::select! {
                 biased;
                 connected = self.connect(choice, want.settings) => connected?,
-                ticket = given_up => {
+                ticket = until_retired(&group, &choice.server, began, entry) => {
                     self.ticket = ticket;
                     return Ok(false);
                 }
@@ -468,6 +458,25 @@ impl Router {
             message,
             "Set it to a value of regent.commit from this group, or RESET regent.after.",
         ))
+    }
+}
+
+/// A session may be queuing or logging in at a server that is lost already. With `entry`, its class and age, it is in
+/// the line for as long as that server is suspect.
+async fn until_retired(
+    group: &Group,
+    server: &Name,
+    since: Time,
+    entry: Option<(Arc<Class>, Time)>,
+) -> Option<Ticket> {
+    let is_retired = |topology: &Topology| !topology.is_current(server, since);
+    loop {
+        group.until(|topology| is_retired(topology) || topology.ready() != Some(server)).await;
+        let ticket = entry.clone().map(|(class, began)| group.line.join(class, began));
+        group.until(|topology| is_retired(topology) || topology.ready() == Some(server)).await;
+        if is_retired(&group.topology()) {
+            return ticket;
+        }
     }
 }
 

@@ -6,13 +6,19 @@
 
 use super::{Class, Parked, Place, Pool};
 use crate::control::Instance;
+use crate::group::Group;
 use crate::now;
 use crate::upstream::Link;
 use regent_proxy_core::pool::{Grant, Need, Waiter};
 use regent_proxy_core::{Side, Time};
 use regent_runtime::lock::Lock;
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::sync::oneshot;
+
+/// How long a place is kept for a session whose outcome is pending. Reads could use it meanwhile.
+const LONGEST_UNUSED: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct Line(Mutex<Vec<Entry>>);
@@ -62,6 +68,14 @@ impl Ticket {
     /// Whether it is tied to no server yet.
     pub fn is_open(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Runs while the session waits for its outcome.
+    pub async fn expire(ticket: &mut Option<Ticket>, group: &Group) -> Infallible {
+        group.until(|topology| topology.ready().is_some()).await;
+        tokio::time::sleep(LONGEST_UNUSED).await;
+        *ticket = None;
+        std::future::pending().await
     }
 
     /// Like [`Pool::take`]. `None` if the reservation is for another pool.

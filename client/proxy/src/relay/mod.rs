@@ -145,7 +145,10 @@ impl Relay {
             let written = self.client.write_some(cx, self.session.output())?;
             self.session.wrote(written);
             match next {
-                Next::Route(_) if !self.session.can_read_server() => return Poll::Pending,
+                Next::Route(_) if !self.session.can_read_server() => {
+                    self.router.ticket = None;
+                    return Poll::Pending;
+                }
                 Next::Route(demand) => return Poll::Ready(Ok(Task::Route(demand))),
                 Next::Terminate if self.session.to_server.is_empty() => return Poll::Ready(Ok(Task::End)),
                 _ if was_backlogged && written > 0 => continue,

@@ -5,6 +5,7 @@ use crate::control::Instance;
 use crate::doubts::{Item, Verdict};
 use crate::group::Group;
 use crate::now;
+use crate::pool::Ticket;
 use crate::statistics::count;
 use crate::wire::Failure;
 use regent_proxy_core::Side;
@@ -97,6 +98,7 @@ impl Relay {
                 verdict = timeout(self.group.config().hold(), self.group.doubts.add(item, None)) => {
                     verdict.ok().and_then(Result::ok)
                 }
+                never = Ticket::expire(&mut self.router.ticket, &self.group) => match never {},
                 error = until_gone(&mut self.client) => return Err(error.into()),
             },
         };
