@@ -30,7 +30,14 @@ impl Agent {
             return seldom.max(REPORT_INTERVAL);
         }
         if decisions.own_epoch().is_some() {
-            return REPORT_INTERVAL;
+            // Without a standby only the lease needs its reports, and a long one needs few.
+            let spare = group.terms.ttl.saturating_sub(self.links.longest_round_trip());
+            let is_alone = group.instances.len() == 1;
+            return if is_alone {
+                (spare / 4).min(group.terms.ttl / 5).min(seldom).max(REPORT_INTERVAL)
+            } else {
+                REPORT_INTERVAL
+            };
         }
         if is_edge(group, decisions.me()) && !group.counts_on(decisions.me()) {
             // No vote names it, so its distance is no reason to keep the nodes busy.

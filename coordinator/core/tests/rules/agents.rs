@@ -183,38 +183,57 @@ fn a_standby_keeps_its_connections_to_a_new_primary_until_it_follows() {
     assert_eq!(agent.spares().to, []);
 }
 
+fn reports_in_a_second(
+    round_trip: Duration,
+    change: impl FnOnce(&mut regent_core::log::state::Group),
+) -> u32 {
+    let second = Duration::from_secs(1);
+    let (mut agent, _) = in_office(primary());
+    let mut known = begun().groups[&group()].clone();
+    known.revision = known.revision.next();
+    change(&mut known);
+    agent.step(knows(&known), Time::ZERO);
+    let (mut now, mut answers, mut sent) = (Time::ZERO, VecDeque::new(), 0);
+    let link = |node| agent.step(agent::Event::Linked(NodeId(node)), Time::ZERO);
+    let mut effects: Vec<_> = (1..=3).flat_map(link).collect();
+    while now < Time::ZERO + second * 3 {
+        for effect in effects.drain(..) {
+            if let agent::Effect::Send(node, ToWitness::Report(report)) = effect {
+                sent += u32::from(node == NodeId(1) && now >= Time::ZERO + second * 2);
+                answers.push_back((now + round_trip, node, report.seq));
+            }
+        }
+        now = now + Duration::from_millis(10);
+        while answers.front().is_some_and(|(at, ..)| *at <= now) {
+            let Some((_, node, seq)) = answers.pop_front() else { break };
+            effects.extend(agent.step(promised(node, 1, seq), now));
+        }
+        effects.extend(agent.step(agent::Event::Wake, now));
+    }
+    sent
+}
+
+#[test]
+fn a_primary_without_a_standby_renews_a_long_lease_less_often() {
+    for (round_trip, ttl, is_alone, expected) in
+        [(100, 1000, true, 5), (100, 1000, false, 20), (800, 1000, true, 20), (10, 250, true, 20)]
+    {
+        let sent = reports_in_a_second(Duration::from_millis(round_trip), |known| {
+            known.terms.ttl = Duration::from_millis(ttl);
+            known.terms.suspicion = known.terms.ttl * 2;
+            known.instances.retain(|name, _| !is_alone || known.primary.as_ref() == Some(name));
+        });
+        assert_eq!(sent, expected, "{round_trip} ms, ttl {ttl} ms");
+    }
+}
+
 /// More reports would only make the answers later. Then no lease could begin again on busy nodes.
 #[test]
 fn an_agent_whose_answers_come_too_late_for_a_lease_reports_less_often() {
-    let second = Duration::from_secs(1);
-    let reports_in_a_second = |round_trip: Duration, suspicion: Duration| {
-        let (mut agent, _) = in_office(primary());
-        let mut known = begun().groups[&group()].clone();
-        (known.terms.suspicion, known.revision) = (suspicion, known.revision.next());
-        agent.step(knows(&known), Time::ZERO);
-        let (mut now, mut answers, mut sent) = (Time::ZERO, VecDeque::new(), 0);
-        let link = |node| agent.step(agent::Event::Linked(NodeId(node)), Time::ZERO);
-        let mut effects: Vec<_> = (1..=3).flat_map(link).collect();
-        while now < Time::ZERO + second * 3 {
-            for effect in effects.drain(..) {
-                if let agent::Effect::Send(node, ToWitness::Report(report)) = effect {
-                    sent += u32::from(node == NodeId(1) && now >= Time::ZERO + second * 2);
-                    answers.push_back((now + round_trip, node, report.seq));
-                }
-            }
-            now = now + Duration::from_millis(10);
-            while answers.front().is_some_and(|(at, ..)| *at <= now) {
-                let Some((_, node, seq)) = answers.pop_front() else { break };
-                effects.extend(agent.step(promised(node, 1, seq), now));
-            }
-            effects.extend(agent.step(agent::Event::Wake, now));
-        }
-        sent
-    };
     for (round_trip, suspicion, expected) in [(100, 400, 20), (240, 400, 20), (260, 400, 5), (260, 200, 10)] {
         let [there, silence] = [round_trip, suspicion].map(Duration::from_millis);
         assert_eq!(
-            reports_in_a_second(there, silence),
+            reports_in_a_second(there, |known| known.terms.suspicion = silence),
             expected,
             "{round_trip} ms, suspicion {suspicion} ms"
         );
