@@ -59,6 +59,7 @@ pub async fn run(args: Args) -> anyhow::Result<bool> {
 }
 
 async fn play(stage: &mut Stage, args: &Args) -> anyhow::Result<String> {
+    stage.cluster.set_link_tick(super::speed::LINK_TICK)?;
     let mut load = Load::new(stage, Mix::Ordinary, args.seed.into(), args.rate)?;
     stage.create_shop(&mut load, "").await?;
     let mut storage = Storage::new(stage, args.retention).await?;

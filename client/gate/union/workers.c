@@ -21,6 +21,7 @@
 #include "utils/snapmgr.h"
 
 #include "batches.h"
+#include "ddl.h"
 #include "fallbacks.h"
 #include "union.h"
 
@@ -33,6 +34,7 @@
 
 /* From one commit with batches to the next.  Larger batches cost less for each row. */
 #define PACE_MS 20
+#define SLOWEST_PACE_MS 200
 
 /* As in regent.is_recent and regent.exchange. */
 #define RECENT_MS 1500
@@ -47,6 +49,7 @@ typedef struct Loop
 	bool		has_more;		/* the next turn needs no ring */
 	int64		tick_at;
 	int64		pause_until;
+	int			pace;			/* of the sealer, from its first batch on */
 } Loop;
 
 /* ---------- whether the SQL has work ---------- */
@@ -122,15 +125,22 @@ is_behind_neighbor(List *arrived)
 	return is_behind;
 }
 
-/* Whether the writer's next batch is missing, or waits for one that is. */
-static bool
-has_gap(const char *writer, List *progress, List *arrived)
+static Reader
+read_batch_after(const char *writer, List *progress)
 {
 	ScanKeyData keys[] = {
 		condition_on(1, BTEqualStrategyNumber, F_TEXTEQ, CStringGetTextDatum(writer)),
 		condition_on(2, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(number_in(progress, writer) + 1))
 	};
-	Reader		next = begin_reading("batch", lengthof(keys), keys);
+
+	return begin_reading("batch", lengthof(keys), keys);
+}
+
+/* Whether the writer's next batch is missing, or waits for one that is. */
+static bool
+has_gap(const char *writer, List *progress, List *arrived)
+{
+	Reader		next = read_batch_after(writer, progress);
 	bool		is_missing = !read_next(&next) || !progress_covers(arrived, &DatumGetJsonbP(read_column(&next, "seen"))->root);
 
 	end_reading(&next);
@@ -162,6 +172,30 @@ may_lack_batches(void)
 
 /* ---------- the loops ---------- */
 
+/* A region that is behind with applying seals less often, which leaves more time to its own applier and to the others'. */
+static int
+sealing_pace(void)
+{
+	List	   *progress = highest_numbers("applied");
+	long		delay = 0;
+	ListCell   *cell;
+
+	foreach(cell, progress)
+	{
+		Position   *applied = lfirst(cell);
+		Reader		next = read_batch_after(applied->writer, progress);
+
+		if (read_next(&next) && progress_covers(progress, &DatumGetJsonbP(read_column(&next, "seen"))->root))
+		{
+			long		age = TimestampDifferenceMilliseconds(DatumGetTimestampTz(read_column(&next, "stored_at")), GetCurrentTimestamp());
+
+			delay = Max(delay, age);
+		}
+		end_reading(&next);
+	}
+	return Min(Max(delay / 10, PACE_MS), SLOWEST_PACE_MS);
+}
+
 static void
 begin_step(void)
 {
@@ -184,7 +218,11 @@ send_turn(Loop *loop)
 
 	commit_silently();
 	if (loop->has_rung && DatumGetBool(call_sql("seal", 0, NULL)))
-		loop->pause_until = began + PACE_MS;
+	{
+		if (loop->pace == 0)
+			loop->pace = sealing_pace();
+		loop->pause_until = began + loop->pace;
+	}
 	if (!loop->is_tick || !(neighbors_have_news() || owes_acknowledgement() || may_lack_batches()))
 		return;
 	commit_step();
@@ -380,6 +418,7 @@ batch_function(const char *name, int argument_count, Oid result_type)
 	}			replaced[] = {
 		{"keep_sending", 0, VOIDOID, keep_sending},
 		{"keep_applying", 0, VOIDOID, keep_applying},
+		{"count_settings", 0, INT4OID, count_settings},
 		{"seal", 0, BOOLOID, seal},
 		{"compressed", 1, JSONBOID, compressed},
 		{"receive", 0, TRIGGEROID, receive},
