@@ -37,6 +37,11 @@ begin
     ) as steps (name, since, span) where span > '2 s';
 end $$;
 
+create or replace function regent.is_applying_late() returns boolean language plpgsql stable as $$
+begin
+    return exists (select from regent.delays(regent.progress()) where step = 'apply');
+end $$;
+
 -- Whether regent.overload_problems has something to watch, or to forget.
 create or replace function regent.may_be_behind(progress jsonb) returns boolean language plpgsql as $$
 begin

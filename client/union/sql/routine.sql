@@ -26,7 +26,9 @@ begin
         case when not has_third_format or exists (select from regent.pending_number) or exists (select from regent.sequence_floor)
             then 'pass_floors' end,
         case when not has_third_format or exists (select from regent.audit_inbox) or exists (select from regent.suspect)
-            or regent.is_probe_due() then 'audit' end,
+            or regent.is_probe_due()
+            -- The rows of a region that is behind differ anyway, and its applier needs the time.
+            then case when not regent.is_applying_late() then 'audit' end end,
         case when is_waiting then 'retry' end], null);
 end $$;
 

@@ -114,9 +114,12 @@ end $$;
 
 create or replace function regent.settle_after(origin text, batch_number bigint) returns void language plpgsql as $$
 begin
-    -- Older misfits mostly wait for home.
+    -- Older misfits mostly wait for home. The retry finds those that an ordinary write to another table has freed.
     if exists (select from regent.waiting where reason = 'misfit' and (writer, batch) = (origin, batch_number))
-        or regent.region_of(origin) = (select home from regent.membership) and exists (select from regent.waiting where reason = 'misfit')
+        or regent.region_of(origin) = (select home from regent.membership) and exists (
+            select from regent.batch b where (writer, number) = (origin, batch_number) and exists (
+                select from regent.waiting w where reason = 'misfit'
+                    and (w.table_number = b.table_number or b.is_copy or b.table_number is null) offset 0))
     then
         perform regent.settle_batch(origin, batch_number);
     end if;

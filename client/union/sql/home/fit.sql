@@ -137,6 +137,7 @@ end $$;
 -- Writes the misfits that fit only together: cycles of foreign keys, exchanged values, and several states of one row.
 create or replace function regent.fit_together() returns void language plpgsql as $$
 begin
+    if not exists (select from regent.waiting where reason = 'misfit' offset 1) then return; end if;
     -- An existing row has the first claim to a value.
     perform regent.fit_rows(array(
         select jsonb_build_array(table_number, key, regent.merged_state(table_number, key, states), former)
@@ -192,7 +193,7 @@ exception when lock_not_available or deadlock_detected then
     return false;
 end $$;
 
--- For the agent's retry. While home is away, many misfits get at most a tenth of its time.
+-- For the agent's retry. While home is away, many misfits get at most a tenth of its time, and less while batches queue.
 create or replace function regent.retry_misfits() returns void language plpgsql set regent_union.is_retry = 'on' as $$
 declare
     began bigint := regent.clock();
@@ -204,5 +205,6 @@ begin
         return;
     end if;
     perform regent.settle_misfits();
-    perform set_config('regent_union.misfits_due', (began + 10 * (regent.clock() - began))::text, false);
+    perform set_config('regent_union.misfits_due',
+        (began + case when regent.is_applying_late() then 50 else 10 end * (regent.clock() - began))::text, false);
 end $$;
