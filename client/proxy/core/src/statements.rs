@@ -108,11 +108,7 @@ impl Statement {
     fn is_like(&self, other: &Statement) -> bool {
         let [one, two] = [self, other].map(|statement| {
             let description = statement.description.get().filter(|_| statement.oid_limit == u32::MAX)?;
-            // Equal texts are stored once.
-            Some((
-                Arc::as_ptr(statement.text.as_ref().filter(|text| text.is_plain)?),
-                description.hash(u32::MAX),
-            ))
+            Some((&statement.text.as_ref().filter(|text| text.is_plain)?.bytes, description.hash(u32::MAX)))
         });
         Arc::ptr_eq(&self.description, &other.description) || one.is_some() && one == two
     }
