@@ -1,4 +1,4 @@
--- The common functions: a4802ebe2f0185363183111936227390
+-- The common functions: 306d13c76f74e12fdc1458d039c13b11
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
