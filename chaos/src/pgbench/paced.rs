@@ -70,6 +70,16 @@ impl Drop for Paced {
     }
 }
 
+/// For each client, how many transactions of [`SIMPLE_UPDATE`] a server has.
+pub fn history(server: &Server) -> anyhow::Result<BTreeMap<u64, usize>> {
+    let counts = server.ask("SELECT tid, count(*) FROM pgbench_history GROUP BY tid")?;
+    let mut stored = BTreeMap::new();
+    for (client, count) in counts.lines().filter_map(|line| line.split_once('|')) {
+        stored.insert(client.parse()?, count.parse()?);
+    }
+    Ok(stored)
+}
+
 impl Acknowledgements {
     fn parse(log: &str) -> anyhow::Result<Acknowledgements> {
         let mut clients: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
@@ -87,18 +97,9 @@ impl Acknowledgements {
         self.0.values().map(Vec::len).sum()
     }
 
-    /// How many transactions of [`SIMPLE_UPDATE`] a server lacks, and the milliseconds from the first of them to the
+    /// How many transactions a [`history`] lacks, and the milliseconds from the first of them to the
     /// last acknowledgement. The history must have been empty at the start.
-    pub fn lost_at(&self, server: &Server) -> anyhow::Result<(usize, f64)> {
-        let counts = server.ask("SELECT tid, count(*) FROM pgbench_history GROUP BY tid")?;
-        let mut stored = BTreeMap::new();
-        for (client, count) in counts.lines().filter_map(|line| line.split_once('|')) {
-            stored.insert(client.parse()?, count.parse()?);
-        }
-        Ok(self.lost(&stored))
-    }
-
-    fn lost(&self, stored: &BTreeMap<u64, usize>) -> (usize, f64) {
+    pub fn lost(&self, stored: &BTreeMap<u64, usize>) -> (usize, f64) {
         let mut lost: Vec<u64> = Vec::new();
         for (client, times) in &self.0 {
             lost.extend(times.iter().skip(stored.get(client).copied().unwrap_or(0)));

@@ -14,7 +14,7 @@ use crate::workload::application::Incidents;
 #[derive(Default, Serialize)]
 pub struct Trial {
     pub new_primary: Option<&'static str>,
-    /// The longest time in which no session of a region committed.
+    /// From the loss until each region has committed a write that began after it.
     pub first_commit_ms: Option<f64>,
     /// Of each session, its longest write counts, with all retries.
     pub median_session_ms: Option<f64>,

@@ -82,7 +82,7 @@ pub struct Args {
     #[arg(long, default_value_t = crate::pgbench::SCALE, value_parser = value_parser!(u32).range(1..=100))]
     scale: u32,
     /// Seconds of full load before the fault
-    #[arg(long, default_value_t = 6, value_parser = value_parser!(u64).range(1..=3600))]
+    #[arg(long, default_value_t = 8, value_parser = value_parser!(u64).range(1..=3600))]
     warm_up: u64,
     /// Seconds of load after the failover in the case steady
     #[arg(long, default_value_t = 600, value_parser = value_parser!(u64).range(1..=3600))]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use nix::sys::signal::Signal;
 use regent_proto::lock::Lock;
 use tokio::time::{sleep, timeout};
 
@@ -18,11 +19,11 @@ use crate::clock::{ms_between, now_ns};
 use crate::cluster::admin::{Admin, View};
 use crate::cluster::topology::REGIONS;
 use crate::cluster::ways::Ways;
-use crate::cluster::{Process, lost_wal, superuser};
+use crate::cluster::{Process, lost_wal, processes, superuser};
 use crate::demo::fault::{HOME, bring_home};
 use crate::demo::figures::Spread;
 use crate::pgbench::Server;
-use crate::pgbench::paced::{Paced, RATE, SIMPLE_UPDATE};
+use crate::pgbench::paced::{self, Paced, RATE, SIMPLE_UPDATE};
 use crate::timeline;
 use crate::wan::terms::{Change, Span};
 use crate::workload::PlainSession;
@@ -63,17 +64,15 @@ impl Stage {
         Box::pin(self.prepare(args, case)).await?;
         let mut trial = Trial::default();
         let load = self.start_sessions(if case == Case::Update { 10 } else { args.sessions });
-        let is_calm = matches!(case, Case::CalmJitter | Case::CalmLoss);
-        let holders: &[usize] = if is_calm { &[HOME] } else { &SURVIVORS };
-        let earlier_lapses = self.lease_lapses(holders).await?;
-        if is_calm {
+        if matches!(case, Case::CalmJitter | Case::CalmLoss) {
             load.until_all_write().await?;
+            let earlier_lapses = self.lease_lapses(&[HOME]).await?;
             Box::pin(self.sustain_load(args, case, &mut trial)).await?;
+            trial.lease_lapses = Some(self.lease_lapses(&[HOME]).await? - earlier_lapses);
             Box::pin(self.check_rows(load, 0, &mut trial)).await?;
         } else {
             Box::pin(self.fail_over(args, case, load, &mut trial)).await?;
         }
-        trial.lease_lapses = Some(self.lease_lapses(holders).await? - earlier_lapses);
         Ok(trial)
     }
 
@@ -100,6 +99,7 @@ impl Stage {
         trial: &mut Trial,
     ) -> anyhow::Result<()> {
         let (_, first_epoch) = self.primary().await?;
+        let earlier_lapses = self.lease_lapses(&SURVIVORS).await?;
         let earlier_doubts = self.commits_in_doubt("").await?;
         let earlier_commits = self.commits_in_doubt("committed").await?;
         let start_ns = now_ns();
@@ -121,22 +121,26 @@ impl Stage {
         trial.in_doubt = Some(self.commits_in_doubt("").await? - earlier_doubts);
         trial.committed_in_doubt = Some(self.commits_in_doubt("committed").await? - earlier_commits);
         let decided_ns = self.trace(silence.since_ns, primary, trial)?;
-        self.count_discarded(&silence, primary, trial)?;
-        let acknowledgements = pgbench.finish()?;
-        trial.pgbench_tps =
-            Some(acknowledgements.count() as f64 * 1e3 / ms_between(start_ns, silence.since_ns));
-        let (lost, lost_ms) = acknowledgements.lost_at(&Server::of(&self.cluster, primary))?;
-        trial.lost_ms = Some(lost_ms);
-        let mode = case.mode();
-        if mode.waits_for_standbys() && lost > 0 && lost_ms >= mode.slack().as_secs_f64() * 1e3 {
-            trial.problems.push(format!("{lost} transactions of pgbench are lost, more than {mode} allows"));
-        }
+        let history = paced::history(&Server::of(&self.cluster, primary))?;
         if case == Case::Steady {
             Box::pin(self.sustain_load(args, case, trial)).await?;
         }
         let durable_since_ns = if case == Case::Sync { 0 } else { decided_ns };
         let regions = Box::pin(self.check_rows(load, durable_since_ns, trial)).await?;
         add_waits(&regions, &(silence.since_ns..end_ns), trial);
+        trial.lease_lapses = Some(self.lease_lapses(&SURVIVORS).await? - earlier_lapses);
+
+        self.cluster.kill_region(HOME)?;
+        self.count_discarded(&silence, primary, trial)?;
+        let acknowledgements = pgbench.finish()?;
+        trial.pgbench_tps =
+            Some(acknowledgements.count() as f64 * 1e3 / ms_between(start_ns, silence.since_ns));
+        let (lost, lost_ms) = acknowledgements.lost(&history);
+        trial.lost_ms = Some(lost_ms);
+        let mode = case.mode();
+        if mode.waits_for_standbys() && lost > 0 && lost_ms >= mode.slack().as_secs_f64() * 1e3 {
+            trial.problems.push(format!("{lost} transactions of pgbench are lost, more than {mode} allows"));
+        }
         Ok(())
     }
 
@@ -163,11 +167,10 @@ impl Stage {
             ensure!(self.primary().await?.1 == view.epoch, "the large UPDATE alone caused a failover");
             trial.was_updating = Some(status.is_none());
         }
-        let flushed = sleep(FLUSHING);
-        let since_ns = self.cluster.kill_region(HOME)?.at_ns;
+        let since_ns = self.stop_home()?;
         trial.critical_path = CriticalPath::since(since_ns);
-        trial.critical_path.add("killed", now_ns());
-        flushed.await;
+        trial.critical_path.add("stopped", now_ns());
+        sleep(FLUSHING).await;
         let mut positions = BTreeMap::new();
         for (region, session) in standbys {
             let position =
@@ -175,6 +178,17 @@ impl Stage {
             positions.insert(region, position.parse()?);
         }
         Ok(Silence { since_ns, timeline, positions })
+    }
+
+    /// Returns the time of the cut. The processes are killed only after the measurement: their exits take CPU time,
+    /// which a lost region would not take from the others.
+    fn stop_home(&self) -> anyhow::Result<u64> {
+        let dir = self.cluster.run_dir().region(HOME);
+        let pids = processes::under(&dir)?;
+        let cut_ns = now_ns();
+        self.cluster.cut(&Ways::Around(HOME))?;
+        processes::signal(pids, Signal::SIGSTOP);
+        Ok(cut_ns)
     }
 
     /// Returns when the failover was decided.
@@ -268,7 +282,7 @@ impl Stage {
 
     /// Its region and its epoch.
     async fn primary(&self) -> anyhow::Result<(usize, u64)> {
-        let view = Box::pin(Admin::of(&self.cluster)?.view()).await?;
+        let view = Box::pin(Admin::at(&self.cluster, &SURVIVORS)?.view()).await?;
         Ok((view.primary.context("the group has no primary")?, view.epoch))
     }
 
@@ -303,6 +317,8 @@ fn add_waits(regions: &[Observations], window: &std::ops::Range<u64>, trial: &mu
         let writes = observations.sessions.iter().flatten().filter(|write| window.contains(&write.sent_ns));
         if let Some(first_ns) = writes.map(|write| write.answered_ns).min() {
             trial.critical_path.add(&format!("first commit {name}"), first_ns);
+            let first_ms = ms_between(window.start, first_ns);
+            trial.first_commit_ms = Some(first_ms.max(trial.first_commit_ms.unwrap_or(0.0)));
         }
         let longest = observations.sessions.iter().filter_map(|writes| {
             let writes =
@@ -315,7 +331,6 @@ fn add_waits(regions: &[Observations], window: &std::ops::Range<u64>, trial: &mu
         waits.extend(longest.map(|(wait_ns, _)| ms_between(0, wait_ns)));
     }
     let waits = Spread::of(waits.into_iter());
-    trial.first_commit_ms = regions.iter().map(|region| region.gap_ms(window)).reduce(f64::max);
     trial.median_session_ms = Some(waits.median);
     trial.slowest_session_ms = Some(waits.worst);
 }
