@@ -8,18 +8,21 @@ use crate::postgres::{WalPiece, WalRange};
 use regent_core::ids::InstanceName;
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 /// For all sources together. Each counts for the `max_connections` of its source.
-const LANES: usize = 4;
+const MOST_LANES: usize = 8;
+/// A source gets one lane, and another for each of these in its round trip, or a part of it.
+const DISTANCE_PER_LANE: Duration = Duration::from_millis(20);
 const PAGE: u64 = 8192;
 /// The pages in one answer to the agent, and those that may wait for it.
 const PAGES_PER_ANSWER: usize = 8;
 const PAGES_WAITING: usize = 256;
 /// The time between two checks of an idle connection.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const AFTER_READ: Duration = Duration::from_millis(50);
-const AFTER_FAILURE: Duration = Duration::from_secs(5);
+const AFTER_EMPTY_READ: Duration = Duration::from_millis(20);
+const AFTER_FAILURE: Duration = Duration::from_secs(2);
 /// What precedes the first row of a binary COPY: a signature, no flags and no extension.
 const COPY_HEADER: &[u8] = b"PGCOPY\n\xFF\r\n\0\0\0\0\0\0\0\0\0";
 
@@ -33,12 +36,20 @@ pub(super) struct Readers {
 impl Readers {
     pub(super) fn start(library: &Library, sources: BTreeMap<InstanceName, String>) -> Readers {
         let (sender, pieces) = sync_channel(PAGES_WAITING);
-        let count = LANES.div_ceil(sources.len().max(1)) as u64;
+        let most = MOST_LANES.div_ceil(sources.len().max(1)) as u64;
         let mut lanes = Vec::new();
         for (source, conninfo) in &sources {
-            for number in 0..count {
+            let count: Arc<OnceLock<u64>> = Arc::default();
+            for number in 0..most {
                 let (requests, ranges) = sync_channel(0);
-                let lane = Lane { source: source.clone(), number, count, ranges, pieces: sender.clone() };
+                let lane = Lane {
+                    source: source.clone(),
+                    number,
+                    most,
+                    count: count.clone(),
+                    ranges,
+                    pieces: sender.clone(),
+                };
                 let (library, conninfo) = (library.clone(), conninfo.clone());
                 std::thread::spawn(move || lane.run(&library, &conninfo));
                 lanes.push(requests);
@@ -62,15 +73,25 @@ struct Lane {
     source: InstanceName,
     /// It reads the pages whose number leaves this remainder when divided by `count`.
     number: u64,
-    count: u64,
+    most: u64,
+    /// The first lane of the source sets this, when it knows the distance.
+    count: Arc<OnceLock<u64>>,
     ranges: Receiver<WalRange>,
     pieces: SyncSender<WalPiece>,
 }
 
 impl Lane {
     fn run(&self, library: &Library, conninfo: &str) {
+        while self.number > 0 && self.count.get().is_none() {
+            if self.ranges.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Disconnected) {
+                return;
+            }
+        }
+        if self.count.get().is_some_and(|count| self.number >= *count) {
+            return;
+        }
         let mut is_quiet = self.number > 0;
-        while let Err(why) = self.serve(library, conninfo) {
+        while let Err(why) = self.read_ranges(library, conninfo) {
             if !std::mem::replace(&mut is_quiet, true) {
                 tracing::info!("the relay cannot read the WAL of {}, and keeps trying: {why}", self.source);
             }
@@ -82,11 +103,15 @@ impl Lane {
     }
 
     /// Serves requests over one connection, until that fails or the lane is not needed any more.
-    fn serve(&self, library: &Library, conninfo: &str) -> Result<(), String> {
+    fn read_ranges(&self, library: &Library, conninfo: &str) -> Result<(), String> {
         let mut connection = Connection::open_for_sql(library, conninfo)?;
+        let asked = Instant::now();
+        connection.run("select 1")?;
+        let wanted = 1 + asked.elapsed().as_nanos().div_ceil(DISTANCE_PER_LANE.as_nanos()) as u64;
+        let count = *self.count.get_or_init(|| wanted.min(self.most));
         // An empty read fills the caches of the session, and shows missing privileges before a failover does.
         let mut rest = WalRange { segment: PAGE, ..WalRange::default() };
-        connection.copy_out(&self.statement(&rest), |_| {})?;
+        connection.copy_out(&self.statement(&rest, count), |_| {})?;
         loop {
             let range = match self.ranges.recv_timeout(CHECK_INTERVAL) {
                 Ok(range) => range,
@@ -96,7 +121,7 @@ impl Lane {
             };
             let from = if range.round == rest.round { range.from.max(rest.from) } else { range.from };
             rest = WalRange { from, ..range };
-            connection.copy_out(&self.statement(&rest), |row| {
+            connection.copy_out(&self.statement(&rest, count), |row| {
                 let Some((start, bytes)) = parse_row(row) else { return };
                 rest.from = start.saturating_add(bytes.len() as u64);
                 let piece = WalPiece {
@@ -107,15 +132,17 @@ impl Lane {
                 };
                 let _ = self.pieces.send(piece); // this fails only when the lane is about to end
             })?;
-            std::thread::sleep(AFTER_READ);
+            if rest.from == from {
+                std::thread::sleep(AFTER_EMPTY_READ);
+            }
         }
     }
 
     /// Returns this lane's pages of flushed WAL, each behind its position, if the server is a standby of the same
     /// system. A standby's position is on its newest timeline, so files of a later one are looked for after reading it.
-    fn statement(&self, range: &WalRange) -> String {
+    fn statement(&self, range: &WalRange, count: u64) -> String {
         let WalRange { system_id, timeline, segment, from, flushed, to, .. } = *range;
-        let Lane { number, count, .. } = *self;
+        let number = self.number;
         let system_id = system_id.cast_signed();
         format!(
             "copy (with own as materialized (

@@ -42,6 +42,8 @@ struct State {
     round: u64,
     range: Option<WalRange>,
     late_at: Option<Instant>,
+    /// When the last WAL arrived, usable or not.
+    arrived_at: Option<Instant>,
     wal: Option<Arc<BufferedWal>>,
 }
 
@@ -101,7 +103,9 @@ impl Runner {
             match (relay.read(conninfos, request).await, range) {
                 (Some(arrived), Some(range)) if !arrived.is_empty() => {
                     let wal = self.server.choose_buffer(pieces.join(range, arrived)).await;
-                    self.buffering.state.locked().wal = wal.map(Arc::new);
+                    let mut state = self.buffering.state.locked();
+                    state.wal = wal.map(Arc::new);
+                    state.arrived_at = Some(Instant::now());
                 }
                 (Some(_), _) => {
                     let _ = tokio::time::timeout(pause, self.buffering.changed.notified()).await;
@@ -113,7 +117,14 @@ impl Runner {
 
     /// The first step of a promotion.
     pub(super) async fn append_buffered(&self) -> Result<(), PostgresError> {
-        let Some(wal) = self.buffering.wal() else { return Ok(()) };
+        let Some(wal) = self.buffering.wal() else {
+            let State { late_at, arrived_at, .. } = *self.buffering.state.locked();
+            if late_at.is_some_and(|at| at.elapsed() < COLLECT_FOR) {
+                let last_arrival_ms = arrived_at.map(|at| at.elapsed().as_millis() as u64);
+                tracing::info!(last_arrival_ms, "no other standby has sent WAL that this instance lacks");
+            }
+            return Ok(());
+        };
         let began = Instant::now();
         let bytes = self.server.append_wal(wal.clone()).await?;
         let total_ms = began.elapsed().as_millis() as u64;
