@@ -13,6 +13,10 @@ use regent_core::message::{ToAgent, ToNode};
 use regent_core::witness::Durable;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Long enough to use up most of a thin lease margin.
+const SLOW_FLUSH: Duration = Duration::from_millis(75);
 
 #[derive(Default)]
 pub(super) struct Turn {
@@ -56,7 +60,12 @@ impl Node {
                 let name = format!("{RECORDS}{}", durable.group.name);
                 Ok(Record { level: durable.level(), name, value })
             });
+            let began = Instant::now();
             self.store.put_all(records.collect::<Result<_, NodeError>>()?).await?;
+            if began.elapsed() >= SLOW_FLUSH {
+                let flush_ms = began.elapsed().as_millis() as u64;
+                tracing::info!(flush_ms, "lease renewals waited for a flush: check the disk of data_dir");
+            }
         }
         for output in outputs.drain(..) {
             match output {

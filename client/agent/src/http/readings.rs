@@ -26,6 +26,8 @@ pub(super) struct Values {
     /// The epoch for which this run has opened the gate, while it has not closed it.
     opened: Option<Epoch>,
     pub lapses: u64,
+    /// A ttl that is too short lapses at every renewal, which must not flood the log.
+    lapse_logged: Time,
     /// The last one to each witness with an open stream, once it has answered.
     pub round_trips: BTreeMap<NodeId, Duration>,
     pub archive: Option<Archive>,
@@ -52,6 +54,7 @@ impl Readings {
             health,
             opened: None,
             lapses: 0,
+            lapse_logged: Time::ZERO,
             round_trips: BTreeMap::new(),
             archive: None,
             status: None,
@@ -86,6 +89,11 @@ impl Readings {
                 if values.opened.replace(*epoch) == Some(*epoch) {
                     self.margins.observe(&[], now.until(gate_until));
                     values.lapses += u64::from(gate_until <= now);
+                    if gate_until <= now && now.since(values.lapse_logged) >= Duration::from_secs(1) {
+                        values.lapse_logged = now;
+                        let late_ms = now.since(gate_until).as_millis() as u64;
+                        tracing::info!(late_ms, total = values.lapses, "the lease was renewed too late");
+                    }
                 }
                 values.health.gate_until = *deadline;
             }
