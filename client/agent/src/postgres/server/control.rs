@@ -8,7 +8,7 @@ use regent_proto::transport::Host;
 
 use super::command_line::CommandLine;
 use super::error::PostgresError;
-use super::process::end_receiver;
+use super::process::{end_receiver, end_receiver_among};
 use super::settings::{Settings, Upstream};
 use super::synchronous::Synchronous;
 use super::{Server, config, conninfo, files, hostaddr, login, session};
@@ -39,10 +39,22 @@ impl Server {
     /// During a promotion: ends a WAL receiver that is still there. PostgreSQL would wait forever for a stopped one.
     pub async fn end_late_receiver(&self) -> Infallible {
         tokio::time::sleep(RECEIVER_PATIENCE).await;
-        if let Err(error) = end_receiver(&self.settings).await {
+        if let Err(error) = self.stop_receiving(true).await {
             tracing::warn!("the promotion waits for the WAL receiver to end: {}", crate::with_causes(&error));
         }
         std::future::pending().await
+    }
+
+    /// Ends the WAL receiver. PostgreSQL lists it from before it connects until after its last write.
+    async fn stop_receiving(&self, is_answering: bool) -> Result<(), PostgresError> {
+        const RECEIVERS: &str =
+            "select array(select pid from pg_stat_get_activity(null) where backend_type = 'walreceiver')";
+        let asking =
+            self.query(|session| async move { Ok(session.row(RECEIVERS, &[]).await?.column::<Vec<i32>>(0)) });
+        if is_answering && let Ok(pids) = Box::pin(asking).await {
+            return end_receiver_among(&self.settings, &pids).await;
+        }
+        end_receiver(&self.settings).await
     }
 
     /// Makes a running standby stream from another upstream, without a restart, as soon as it has replayed
@@ -106,6 +118,7 @@ impl Server {
         relay: Option<(Shortcut<'_>, String)>,
     ) -> Result<Option<Upstream>, PostgresError> {
         let shown = self.shown(CONNINFO).await.map(|(shown, _)| shown);
+        let is_answering = shown.is_ok();
         let former = shown.as_ref().ok().map(|shown| conninfo::direct(&hostaddr::remove(shown)));
         let mut told = former.as_ref().is_some_and(|(direct, _)| *direct == conninfo);
         if told
@@ -126,14 +139,14 @@ impl Server {
                 conninfo = conninfo::relayed(&conninfo, &socket);
             }
             self.hold_histories().await?;
-            end_receiver(&self.settings).await?;
+            self.stop_receiving(is_answering).await?;
             conninfo = hostaddr::add(&conninfo);
         }
         // Not earlier: another process may reload the configuration at any time.
         self.write_conninfo(&conninfo).await?;
         if !told {
             // If all WAL was replayed, PostgreSQL may have started another receiver meanwhile.
-            end_receiver(&self.settings).await?;
+            self.stop_receiving(is_answering).await?;
         }
         self.reload(CONNINFO, &conninfo).await?;
         // A server that answers is consistent. The reload does not wait for that.

@@ -214,6 +214,15 @@ pub(crate) async fn end_receiver(settings: &Settings) -> Result<(), PostgresErro
         .map(drop)
 }
 
+/// The same among these processes. A search of all takes tens of milliseconds beside hundreds of sessions.
+pub(crate) async fn end_receiver_among(settings: &Settings, pids: &[i32]) -> Result<(), PostgresError> {
+    let ended = end_found(Signal::SIGTERM, || {
+        let held = pids.iter().filter_map(|pid| process_in(*pid, &settings.data_dir));
+        held.filter(|(pid, _)| is_receiver(&title_of(*pid), &settings.instance)).collect()
+    });
+    ended.await.map(drop)
+}
+
 /// The title is `postgres: INSTANCE: walreceiver streaming 0/3000000`, perhaps with a life behind the name. The
 /// session of a role with the name `walreceiver` has a database there: `walreceiver shop [local] idle`.
 fn is_receiver(title: &str, instance: &str) -> bool {
@@ -253,11 +262,15 @@ fn sender(pid: i32) -> Option<Sender> {
 
 /// Signals the selected processes in the directory until they are gone, and returns their number.
 async fn end(data_dir: &Path, signal: Signal, which: impl Fn(i32) -> bool) -> Result<usize, PostgresError> {
+    end_found(signal, move || processes_in(data_dir).into_iter().filter(|(pid, _)| which(*pid)).collect())
+        .await
+}
+
+async fn end_found(signal: Signal, find: impl Fn() -> Vec<(i32, OwnedFd)>) -> Result<usize, PostgresError> {
     let deadline = Instant::now() + Duration::from_secs(5);
     let mut ended = std::collections::BTreeSet::new();
     loop {
-        let mut left = processes_in(data_dir);
-        left.retain(|(pid, _)| which(*pid));
+        let left = find();
         if left.is_empty() {
             return Ok(ended.len());
         }
@@ -277,15 +290,16 @@ fn processes_in(data_dir: &Path) -> Vec<(i32, OwnedFd)> {
     let Ok(processes) = fs::read_dir("/proc") else { return Vec::new() };
     processes
         .flatten()
-        .filter_map(|entry| {
-            let pid: i32 = entry.file_name().to_str()?.parse().ok()?;
-            // Checked, held, and checked again: so a number that is reused in between does not pass.
-            works_in(pid, data_dir).ok().filter(|works| *works)?;
-            let fd = open(pid).ok()?;
-            works_in(pid, data_dir).ok().filter(|works| *works)?;
-            Some((pid, fd))
-        })
+        .filter_map(|entry| process_in(entry.file_name().to_str()?.parse().ok()?, data_dir))
         .collect()
+}
+
+fn process_in(pid: i32, data_dir: &Path) -> Option<(i32, OwnedFd)> {
+    // Checked, held, and checked again: so a number that is reused in between does not pass.
+    works_in(pid, data_dir).ok().filter(|works| *works)?;
+    let fd = open(pid).ok()?;
+    works_in(pid, data_dir).ok().filter(|works| *works)?;
+    Some((pid, fd))
 }
 
 #[cfg(test)]
