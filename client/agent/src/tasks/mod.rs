@@ -608,8 +608,12 @@ impl Runner {
         *self.preferring.locked() = None;
         // Other instances can be rewound to this one only after a checkpoint on the new timeline.
         let server = self.server.clone();
+        let monitor = self.monitor.clone();
         tokio::spawn(async move {
+            let resuming = monitor.resuming.lock().await;
             tokio::time::sleep(FIRST_COMMITS).await;
+            server.let_sessions_resume().await;
+            drop(resuming);
             warn_if_other_timeline(onto, server.observe().await.timeline);
             if let Err(error) = server.checkpoint().await {
                 tracing::warn!(

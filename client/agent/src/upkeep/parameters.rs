@@ -68,6 +68,7 @@ impl ParameterKeeper {
                 () = tokio::time::sleep(pause) => {}
             }
             pause = INTERVAL;
+            drop(self.monitor.resuming.lock().await);
             if self.group.borrow().paused {
                 continue; // what has changed reaches PostgreSQL after that
             }

@@ -113,6 +113,8 @@ pub(crate) struct Monitor {
     facts: Mutex<Facts>,
     /// Whether PostgreSQL was primary in the last observation.
     primary: watch::Sender<bool>,
+    /// Held while sessions resume after a promotion. A reload would make each of them read the configuration.
+    pub resuming: tokio::sync::Mutex<()>,
 }
 
 /// The end of a stopped server's WAL, with the facts of the control file that it was found for.

@@ -24,6 +24,10 @@ const STARTUP: &str = "select (select pid from pg_stat_get_activity(null) where 
 const POLL: Duration = Duration::from_millis(4);
 /// Removed segments are freed after the first commits.
 const HOLD_SEGMENTS: Duration = Duration::from_secs(3);
+/// Each session beyond these delays the upkeep after a promotion, up to a limit.
+const FEW_SESSIONS: i32 = 25;
+const PER_SESSION: Duration = Duration::from_millis(20);
+const LONGEST_RESUMPTION: Duration = Duration::from_millis(1500);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Phase {
@@ -110,6 +114,16 @@ impl Server {
             }
             tokio::time::sleep(POLL).await;
         }
+    }
+
+    /// Many sessions need longer for their first commits, and a checkpoint would take their CPU time and disk.
+    pub(crate) async fn let_sessions_resume(&self) {
+        const SESSIONS: &str =
+            "select count(*)::int from pg_stat_get_activity(null) where backend_type = 'client backend'";
+        let count =
+            self.query(|session| async move { Ok(session.row(SESSIONS, &[]).await?.column::<i32>(0)) });
+        let further = u32::try_from(count.await.unwrap_or(0) - FEW_SESSIONS).unwrap_or(0);
+        tokio::time::sleep((PER_SESSION * further).min(LONGEST_RESUMPTION)).await;
     }
 
     /// Its pid, and the name of the segment that it replays, without the timeline.
