@@ -85,6 +85,7 @@ pub struct Cluster {
     further_nodes: Vec<nodes::Node>,
     max_round_trip_ms: u64,
     max_connections: Option<u32>,
+    has_priority: bool,
     parameters: &'static str,
     /// Ports that were handed out. Their servers may not listen yet, or be down.
     ports: Mutex<BTreeSet<u16>>,
@@ -156,6 +157,8 @@ pub struct Options {
     pub http: bool,
     /// Of each PostgreSQL, if not the default.
     pub max_connections: Option<u32>,
+    /// Agents may raise CPU priorities, as their systemd unit allows. This needs root and `setpriv`.
+    pub has_priority: bool,
     /// Further lines of each agent's `[postgres.parameters]`.
     pub parameters: &'static str,
 }
@@ -187,6 +190,7 @@ impl Options {
             has_logical_wal: false,
             http: true,
             max_connections: None,
+            has_priority: false,
             parameters: "",
         }
     }
@@ -288,6 +292,7 @@ impl Cluster {
             // With less, Raft elects a new leader whenever the load takes both processors.
             max_round_trip_ms: round_trips.longest_ms().max(140),
             max_connections: options.max_connections,
+            has_priority: options.has_priority,
             parameters: options.parameters,
             ports: Mutex::new(taken),
             services: Vec::new(),

@@ -112,7 +112,17 @@ impl Cluster {
 
     /// A program with the network, the `systemctl` and the shim of a region.
     pub(super) fn region_command(&self, region: usize, program: &Path) -> anyhow::Result<Command> {
-        let mut command = self.network.command(region, program, self.run.user())?;
+        let mut command = match self.run.user() {
+            Some(user) if self.has_priority && program.ends_with("regent-agent") => {
+                let mut command = self.network.command(region, Path::new("setpriv"), None)?;
+                command.args(["--reuid", &user.uid.to_string(), "--regid", &user.gid.to_string()]);
+                command
+                    .args(["--clear-groups", "--inh-caps=+sys_nice", "--ambient-caps=+sys_nice"])
+                    .arg(program);
+                command
+            }
+            user => self.network.command(region, program, user)?,
+        };
         let path = std::env::var_os("PATH").unwrap_or_default();
         let path = [self.run.systemd(region)].into_iter().chain(std::env::split_paths(&path));
         command.env("PATH", std::env::join_paths(path)?);

@@ -87,6 +87,9 @@ pub struct Args {
     /// Seconds of load after the failover in the case steady
     #[arg(long, default_value_t = 600, value_parser = value_parser!(u64).range(1..=3600))]
     seconds: u64,
+    /// Let agents raise the CPU priority of a promotion, as the packages do
+    #[arg(long)]
+    priority: bool,
     /// Keep the logs and data directories, as after a failure
     #[arg(long)]
     keep: bool,
