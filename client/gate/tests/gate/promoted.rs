@@ -3,6 +3,7 @@
 
 use super::bound::{passes, standby_of};
 use super::*;
+use std::os::unix::fs::MetadataExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
@@ -152,6 +153,28 @@ async fn a_report_from_before_the_promotion_confirms_no_new_commit() {
     standby.receive_up_to(end).await;
     standby.report(end, end).await;
     passes(commit).await;
+}
+
+#[tokio::test]
+async fn a_promotion_does_not_fill_the_next_segment_with_zeros() {
+    let primary = Server::start_with(Build::Real, "wal_keep_size = 64MB").await;
+    let server = standby_of(&primary);
+    let (writer, watcher) = (primary.connect().await, server.connect().await);
+    let fill = "SELECT (pg_logical_emit_message(false, '', repeat('x', \
+        (31000000 - (pg_current_wal_insert_lsn() - '0/0') % 16777216)::int % 16777216)) - '0/0')::bigint";
+    let end = number(&writer, fill).await as u64;
+    sql(&writer, "CHECKPOINT").await.unwrap();
+    eventually("the standby replays", async || position(&watcher, "pg_last_wal_replay_lsn").await >= end)
+        .await;
+
+    sql(&watcher, "SELECT pg_promote()").await.unwrap();
+
+    let next = "SELECT current_setting('data_directory') || '/pg_wal/' || pg_walfile_name(pg_current_wal_lsn() + 16777216)";
+    let path: String = watcher.query_one(next, &[]).await.unwrap().get(0);
+    let file = std::fs::metadata(path).unwrap();
+    assert_eq!(file.len(), 16 << 20);
+    assert!(file.blocks() * 512 < file.len() / 2, "{} blocks", file.blocks());
+    assert_eq!(number(&watcher, "SELECT current_setting('wal_init_zero')::bool::int::bigint").await, 1);
 }
 
 #[tokio::test]
