@@ -3,13 +3,13 @@
 use crate::config::SslMode;
 use crate::doubts::{self, Item};
 use crate::group::Group;
+use crate::moves::Moves;
 use crate::pool::{self, Pools};
 use crate::scram::Secret;
 use crate::union::Reserve;
 use crate::wire::{Failure, Reply, Wire};
 use crate::{ROLE, Settings, now};
 use regent_pgwire::login::{Proof, log_in};
-use regent_proxy_core::logins::EarlyLogins;
 use regent_proxy_core::position::Lineage;
 use regent_proxy_core::startup::Startup;
 use regent_proxy_core::topology::{HEARTBEAT, Name, Observation, Role};
@@ -41,9 +41,7 @@ pub(crate) struct Instance {
     pub name: Name,
     pub address: String,
     pub logins: Semaphore,
-    pub early_logins: Mutex<EarlyLogins>,
-    /// Keeps the order of the logins that wait for its promotion.
-    pub late_logins: tokio::sync::Mutex<()>,
+    pub moves: Moves,
     /// False for the gate of an older release.
     pub has_reports: AtomicBool,
     /// Why the control connection does not work.
@@ -66,8 +64,7 @@ impl Instance {
             name,
             address,
             logins: Semaphore::new(MOST_LOGINS),
-            early_logins: Mutex::default(),
-            late_logins: tokio::sync::Mutex::default(),
+            moves: Moves::default(),
             has_reports: AtomicBool::new(true),
             problem: Mutex::default(),
             warnings: Mutex::default(),

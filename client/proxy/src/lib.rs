@@ -15,6 +15,7 @@ mod group;
 mod hba;
 mod http;
 mod login;
+mod moves;
 mod peers;
 mod places;
 mod pool;

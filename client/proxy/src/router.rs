@@ -1,7 +1,7 @@
 //! Finds a session the server connection for its next transaction, and waits while there is none.
 
-use crate::control::Instance;
 use crate::group::Group;
+use crate::moves::pace;
 use crate::now;
 use crate::pool::{Class, Place, Ticket};
 use crate::statistics::Counted;
@@ -14,7 +14,6 @@ use regent_proxy_core::reads::Preference;
 use regent_proxy_core::session::Demand;
 use regent_proxy_core::topology::{Name, Phase, Topology};
 use regent_proxy_core::{Side, Tier, Time};
-use regent_runtime::lock::Lock;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -69,7 +68,7 @@ pub(crate) struct Router {
     pub pool_size: Option<usize>,
     /// Whether it was last waiting for a place in a pool.
     pub is_queued: bool,
-    /// When the present transaction was first routed.
+    /// When the present transaction began. Zero during the login.
     pub began: Time,
     /// The last second in which its class has counted it as busy.
     pub busy_second: Option<u64>,
@@ -263,12 +262,14 @@ impl Router {
         let account = self.account.clone();
         let instance = group.instance(server).ok_or_else(|| io::Error::other("the instance was removed"));
         let settings = settings.to_owned();
+        let began = self.began;
         AbortOnDropHandle::new(tokio::spawn(async move {
             let instance = instance?;
-            if side == Side::Primary {
-                give_way_to_promotion(&group, &instance).await;
-            }
-            let mut link = Link::open(&group, instance, &account, side, None, place).await?;
+            let login = Box::pin(Link::open(&group, instance.clone(), &account, side, None, place));
+            let mut link = match side {
+                Side::Primary => pace(&group, &instance, began, login).await?,
+                Side::Reader => login.await?,
+            };
             if !settings.is_empty() {
                 link.apply(&settings).await?;
             }
@@ -478,17 +479,6 @@ async fn until_retired(
             return ticket;
         }
     }
-}
-
-/// Returns when a login for writes may begin at this instance.
-async fn give_way_to_promotion(group: &Group, instance: &Instance) {
-    let is_primary = |topology: &Topology| topology.primary() == Some(&instance.name);
-    let last_ready = group.topology().last_ready();
-    if is_primary(&group.topology()) || instance.early_logins.locked().admit(last_ready, now()) {
-        return;
-    }
-    let _turn = instance.late_logins.lock().await;
-    group.until(is_primary).await;
 }
 
 /// Returns once the server has not been the ready primary for a while. A short silence is usual on a busy machine.

@@ -28,6 +28,11 @@ impl EarlyLogins {
     }
 }
 
+/// How many sessions log in at a new primary at a time. A distant login spends most of its time on the network.
+pub fn concurrent_moves(round_trip: Duration) -> usize {
+    4 + round_trip.as_millis() as usize / 3
+}
+
 /// Counts the sessions that use the primary in one second. After a failover, that many need a connection at once.
 #[derive(Default)]
 pub struct BusySessions {

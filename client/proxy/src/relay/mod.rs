@@ -311,6 +311,7 @@ impl Relay {
     fn begin_attempt(&mut self) {
         if !std::mem::take(&mut self.attempt.is_returned) {
             self.attempt = Attempt::default();
+            self.router.began = now();
             self.cancel.take();
         }
     }
@@ -322,9 +323,6 @@ impl Relay {
 
     async fn route(&mut self, mut demand: Demand) -> Result<(), Failure> {
         let began = now();
-        if !self.attempt.is_returned {
-            self.router.began = began;
-        }
         self.begin_attempt();
         let mut deadline = began + self.router.hold();
         if self.attempt.refusal.is_some() {
