@@ -88,6 +88,9 @@ static char *ask = NULL;
 static bool is_itemized = false;
 static bool shows_receipts = false;
 
+/* The proxy has use for an outcome that another failover could still overturn. */
+static bool is_tentative = false;
+
 /* For the SHOW that is running. */
 static char *answer = NULL;
 
@@ -325,6 +328,14 @@ outcome_word(const Question *question, HTAB *traces, List *history, XLogRecPtr c
 	return word.data;
 }
 
+static const char *
+tentative_word(const Question *question, const char *word)
+{
+	if (question->outcome == OUTCOME_PENDING)
+		return "pending";
+	return strcmp(word, "absent") == 0 ? "lacking" : "unconfirmed";
+}
+
 /* In the order of a commit's second check: first the standbys, then the lease. */
 static bool
 is_history_final(List *history, XLogRecPtr *confirmed)
@@ -339,13 +350,14 @@ answer_questions(List *questions)
 	List	   *history;
 	HTAB	   *traces;
 	XLogRecPtr	confirmed;
+	bool		is_final;
 	StringInfoData words;
 	ListCell   *cell;
 
 	if (!is_leased_primary())
 		return "pending";
 	history = readTimeLineHistory(primary_timeline());
-	if (!is_history_final(history, &confirmed))
+	if (!is_tentative && !is_history_final(history, &confirmed))
 		return "pending";
 	foreach(cell, questions)
 	{
@@ -354,11 +366,16 @@ answer_questions(List *questions)
 		question->outcome = terminate_session(question->session) ? OUTCOME_PENDING : outcome_by_history(question->since, history);
 	}
 	traces = search_wal(questions, history);
-	if (!is_history_final(history, &confirmed))
+	is_final = is_history_final(history, &confirmed);
+	if (!is_final && !is_tentative)
 		return "pending";
 	initStringInfo(&words);
 	foreach(cell, questions)
-		appendStringInfo(&words, "%s%s", words.len == 0 ? "" : " ", outcome_word(lfirst(cell), traces, history, confirmed));
+	{
+		const char *word = outcome_word(lfirst(cell), traces, history, confirmed);
+
+		appendStringInfo(&words, "%s%s", words.len == 0 ? "" : " ", is_final ? word : tentative_word(lfirst(cell), word));
+	}
 	return words.data;
 }
 
@@ -396,6 +413,8 @@ define_outcomes(void)
 							 NULL, &is_itemized, false, PGC_USERSET, UNLISTED, NULL, NULL, NULL);
 	DefineCustomBoolVariable("regent_proxy.receipts", "Itemized outcomes have the row counts of the commits.",
 							 NULL, &shows_receipts, false, PGC_USERSET, UNLISTED, NULL, NULL, NULL);
+	DefineCustomBoolVariable("regent_proxy.tentative", "Outcomes say which commits an unconfirmed history lacks.",
+							 NULL, &is_tentative, false, PGC_USERSET, UNLISTED, NULL, NULL, NULL);
 	DefineCustomStringVariable("regent.ask", "The commits whose outcomes regent-proxy wants to know.",
 							   NULL, &ask, "", PGC_USERSET, UNLISTED, NULL, NULL, NULL);
 	DefineCustomStringVariable("regent.outcomes", "The outcomes of the commits in regent.ask.",

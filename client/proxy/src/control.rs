@@ -249,7 +249,8 @@ impl Control<'_> {
         let is_asking = self.questions.iter().any(|(question, _)| matches!(question, Question::Outcomes(_)));
         let items = self.group.doubts.for_server(&self.instance.name, &self.group.topology(), is_asking);
         if self.has_reports && !items.is_empty() {
-            self.ask(&doubts::question(&items), Question::Outcomes(items)).await?;
+            let sql = doubts::question(&items, self.group.doubts.wants_tentative());
+            self.ask(&sql, Question::Outcomes(items)).await?;
         }
         if self.announced.is_none_or(|announced| self.polled > announced + ANNOUNCE_INTERVAL) {
             self.announced = Some(self.polled);

@@ -21,11 +21,14 @@ pub(crate) struct Verdict {
     pub receipts: String,
     /// The verdict holds in every history that has this timeline.
     pub timeline: u32,
+    /// The standbys have not confirmed that timeline yet. Such an outcome is always `Absent`.
+    pub is_tentative: bool,
 }
 
 struct Entry {
     /// A server that must not be asked, because its gate would end a connection that may still work.
     spared: Option<Name>,
+    takes_tentative: bool,
     verdict: oneshot::Sender<Verdict>,
 }
 
@@ -47,13 +50,13 @@ impl Item {
 }
 
 /// The lineage comes last: it must be that of the primary that has answered, not of the standby that it was.
-pub(crate) fn question(items: &[Item]) -> String {
+pub(crate) fn question(items: &[Item], is_tentative: bool) -> String {
     let items: Vec<_> = items
         .iter()
         .map(|item| format!("{}/{:016x}/{}", item.since, item.connection, item.answers))
         .collect();
     format!(
-        "SET regent_proxy.itemize = on; SET regent_proxy.receipts = on; \
+        "SET regent_proxy.itemize = on; SET regent_proxy.receipts = on; SET regent_proxy.tentative = {is_tentative}; \
          SET regent.ask = '{}'; SHOW regent.outcomes; SHOW regent.lineage",
         items.join(" ")
     )
@@ -62,8 +65,20 @@ pub(crate) fn question(items: &[Item]) -> String {
 impl Doubts {
     pub fn add(&self, item: Item, spared: Option<Name>) -> oneshot::Receiver<Verdict> {
         let (verdict, receiver) = oneshot::channel();
-        self.0.locked().insert(item, Entry { spared, verdict });
+        self.0.locked().insert(item, Entry { spared, takes_tentative: true, verdict });
         receiver
+    }
+
+    /// After a tentative verdict.
+    pub fn add_for_final(&self, item: Item) -> oneshot::Receiver<Verdict> {
+        let (verdict, receiver) = oneshot::channel();
+        self.0.locked().insert(item, Entry { spared: None, takes_tentative: false, verdict });
+        receiver
+    }
+
+    /// Otherwise the gate need not read its WAL until the standbys have confirmed it.
+    pub fn wants_tentative(&self) -> bool {
+        self.0.locked().values().any(|entry| entry.takes_tentative)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -91,13 +106,21 @@ impl Doubts {
         let Some(Lineage { timeline, .. }) = lineage else { return };
         let mut entries = self.0.locked();
         for (item, word) in items.iter().zip(answer.split(' ')) {
-            if word == "pending" {
+            let Some(entry) = entries.get_mut(item) else { continue };
+            entry.takes_tentative &= word != "unconfirmed";
+            let is_tentative = word == "lacking" && entry.takes_tentative;
+            if !is_tentative && matches!(word, "pending" | "unconfirmed" | "lacking") {
                 continue;
             }
             let (word, receipts) = word.split_once(';').unwrap_or((word, ""));
-            let outcome = Outcome::parse(word);
+            let outcome = if is_tentative { Some(Outcome::Absent) } else { Outcome::parse(word) };
             if let Some(entry) = entries.remove(item) {
-                let _ = entry.verdict.send(Verdict { outcome, receipts: receipts.to_owned(), timeline });
+                let _ = entry.verdict.send(Verdict {
+                    outcome,
+                    receipts: receipts.to_owned(),
+                    timeline,
+                    is_tentative,
+                });
             }
         }
     }

@@ -52,6 +52,7 @@ enum Task {
     Recover(Option<Box<Notice>>),
     /// The primary ends the connection that a session keeps while it reads elsewhere.
     Inspect,
+    Confirm,
     End,
 }
 
@@ -67,6 +68,8 @@ pub(crate) struct Relay {
     may_repeat: bool,
     /// A question that was put to the likely next primary before the connection was given up.
     early_question: Option<(Item, oneshot::Receiver<Verdict>)>,
+    /// The final verdict on a commit that the session already treats as absent. The client gets nothing until then.
+    unconfirmed: Option<oneshot::Receiver<Verdict>>,
     /// Names the session in the log. Only the rare paths enter it, because that takes locks.
     span: Span,
 }
@@ -87,12 +90,14 @@ impl Relay {
             attempt,
             may_repeat: false,
             early_question: None,
+            unconfirmed: None,
             span: Span::current(),
         }
     }
 
     pub async fn run(&mut self) {
-        match self.serve().await {
+        let served = self.serve().await;
+        match Box::pin(self.confirm_absence()).await.and(served) {
             Ok(()) => {}
             Err(Failure::Io(error)) => tracing::debug!(parent: &self.span, "the client has left: {error}"),
             Err(Failure::Refused(error)) => {
@@ -119,6 +124,7 @@ impl Relay {
                 Task::Route(demand) => Box::pin(self.route(demand)).await?,
                 Task::Recover(error) => Box::pin(self.recover(error).instrument(span.clone())).await?,
                 Task::Inspect => Box::pin(self.inspect_primary()).await?,
+                Task::Confirm => Box::pin(self.confirm_absence()).await?,
                 Task::End => return Ok(()),
             }
         }
@@ -133,12 +139,18 @@ impl Relay {
                 }
             }
             self.give_back();
+            if self.needs_confirmation() {
+                return Poll::Ready(Ok(Task::Confirm));
+            }
             let next = self.forward()?;
             if let Some(link) = self.router.link(self.session.side()) {
                 // After a failed write the server's last words can still be read, and then its end.
                 let written =
                     link.wire.write_some(cx, &self.session.to_server).unwrap_or(self.session.to_server.len());
                 self.session.to_server.consume(written);
+            }
+            if self.needs_confirmation() {
+                continue;
             }
             let was_backlogged = !self.session.can_read_server();
             self.publish();
@@ -161,6 +173,10 @@ impl Relay {
                 return Poll::Ready(Ok(task));
             }
         }
+    }
+
+    fn needs_confirmation(&self) -> bool {
+        self.unconfirmed.is_some() && !self.session.output().is_empty()
     }
 
     /// Returns a pooled connection after its transaction.

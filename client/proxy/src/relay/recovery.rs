@@ -14,6 +14,7 @@ use regent_proxy_core::session::Outcome;
 use regent_proxy_core::topology::Role;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 /// A postmaster that shuts down signals all of its backends within this time.
@@ -41,6 +42,7 @@ impl Relay {
 
     /// `error` is what the server said last.
     pub(super) async fn recover(&mut self, error: Option<Box<Notice>>) -> Result<(), Failure> {
+        self.confirm_absence().await?;
         let Some(side) = self.session.side() else { return Ok(()) };
         let Some(link) = self.router.links[side as usize].take() else { return Ok(()) };
         self.cancel.aim_at(None);
@@ -92,18 +94,21 @@ impl Relay {
             return Err(Notice::unknown_outcome(why).into());
         }
         let early = self.early_question.take().filter(|(earlier, _)| *earlier == item);
-        let verdict = match early.and_then(|(_, mut verdict)| verdict.try_recv().ok()) {
+        let mut verdict = match early.and_then(|(_, mut verdict)| verdict.try_recv().ok()) {
             Some(verdict) => Some(verdict),
-            None => tokio::select! {
-                verdict = timeout(self.group.config().hold(), self.group.doubts.add(item, None)) => {
-                    verdict.ok().and_then(Result::ok)
-                }
-                never = Ticket::expire(&mut self.router.ticket, &self.group) => match never {},
-                error = until_gone(&mut self.client) => return Err(error.into()),
-            },
+            None => self.await_verdict(self.group.doubts.add(item, None)).await?,
         };
+        if verdict.as_ref().is_some_and(|verdict| verdict.is_tentative) {
+            let question = self.group.doubts.add_for_final(item);
+            // All output may have to be dropped, so none of it may be older.
+            if self.session.output().is_empty() {
+                self.unconfirmed = Some(question);
+            } else {
+                verdict = self.await_verdict(question).await?;
+            }
+        }
         let outcomes = &self.group.statistics.outcomes;
-        let Some(Verdict { outcome: Some(outcome), ref receipts, timeline }) = verdict else {
+        let Some(Verdict { outcome: Some(outcome), ref receipts, timeline, .. }) = verdict else {
             count(outcomes, "unknown");
             return Err(Failure::Refused(Notice::unknown_outcome(match verdict {
                 Some(_) => {
@@ -112,7 +117,9 @@ impl Relay {
                 None => "No primary could confirm it in time.",
             })));
         };
-        count(outcomes, if outcome == Outcome::Absent { "rolled_back" } else { "committed" });
+        if self.unconfirmed.is_none() {
+            count(outcomes, if outcome == Outcome::Absent { "rolled_back" } else { "committed" });
+        }
         let _ =
             timeout(SURVIVAL_PATIENCE, self.group.until(|topology| topology.lineage().timeline >= timeline))
                 .await;
@@ -121,6 +128,36 @@ impl Relay {
         self.attempt.absent_on = Some(timeline);
         self.session.take_receipts(receipts);
         Ok(outcome)
+    }
+
+    async fn await_verdict(
+        &mut self,
+        question: oneshot::Receiver<Verdict>,
+    ) -> Result<Option<Verdict>, Failure> {
+        tokio::select! {
+            biased;
+            verdict = timeout(self.group.hold(), question) => Ok(verdict.ok().and_then(Result::ok)),
+            never = Ticket::expire(&mut self.router.ticket, &self.group) => match never {},
+            error = until_gone(&mut self.client) => Err(error.into()),
+        }
+    }
+
+    /// After a tentative verdict, this precedes any byte to the client and any further recovery.
+    pub(super) async fn confirm_absence(&mut self) -> Result<(), Failure> {
+        let Some(question) = self.unconfirmed.take() else { return Ok(()) };
+        let verdict = self.await_verdict(question).await;
+        if let Ok(Some(Verdict { outcome: Some(Outcome::Absent), timeline, .. })) = verdict {
+            count(&self.group.statistics.outcomes, "rolled_back");
+            self.attempt.absent_on = Some(timeline);
+            return Ok(());
+        }
+        self.session.drop_output();
+        verdict?;
+        count(&self.group.statistics.outcomes, "unknown");
+        Err(Notice::unknown_outcome(
+            "The next primary lacked the commit, but its standbys did not confirm that.",
+        )
+        .into())
     }
 
     /// In `async`, a second failover can promote a standby that has the first run of a statement after all.

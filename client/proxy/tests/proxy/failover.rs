@@ -268,3 +268,35 @@ async fn a_waiting_session_logs_in_at_a_new_failover_candidate() {
     lab.proxy.set_roster("g", roster);
     lab.until(2, IS_LOGGED_IN).await;
 }
+
+#[tokio::test]
+async fn a_statement_runs_again_before_its_absence_is_final_and_is_answered_after() {
+    let lab = Lab::start(&[""]).await;
+    let hasty = Proxy::start(config("", "hold = '1s'")).unwrap();
+    lab.introduce(&hasty).await;
+    let blocker = lab.servers[0].connect().await;
+    blocker
+        .batch_execute("CREATE SEQUENCE runs; GRANT ALL ON runs TO raw; SELECT pg_advisory_lock(1)")
+        .await
+        .unwrap();
+    lab.catch_up().await;
+    let mut sessions = [lab.raw(STRONG).await, Raw::connect(hasty.addresses()[STRONG]).await];
+    for session in &mut sessions {
+        // An error waits for no standby, and would tell the client that nothing has committed.
+        session.send(&query("INSERT INTO t SELECT nextval('runs') / 0 FROM pg_advisory_xact_lock(1)")).await;
+    }
+    lab.until_waiting(0, "advisory", 2).await;
+    lab.servers[0].lease().close();
+    lab.admin(1, "SELECT pg_promote()").await;
+    let lease = lab.servers[1].lease();
+    lease.name_places(["c"]);
+    let nobody = lease.read().confirm;
+    let mut missing = nobody;
+    missing.0[0] = 1;
+    lease.set_confirm(missing);
+    lease.open_until(2, until(LONG));
+    lab.until(1, "last_value = 2 FROM runs").await;
+    assert_eq!(sessions[1].answer().await, "08007 closed");
+    lease.set_confirm(nobody);
+    assert_eq!(sessions[0].answer().await, "22012 ZI");
+}

@@ -248,6 +248,13 @@ impl Session {
         }
     }
 
+    /// Before [`Session::end`]. The client must not have a part of a message.
+    pub fn drop_output(&mut self) {
+        self.drop_held();
+        self.to_client.clear();
+        self.server_rest = 0;
+    }
+
     pub fn can_read_client(&self) -> bool {
         // Without a server the proxy answers, so a client that does not read must not be read either.
         let is_answering = self.side.is_none() && !self.can_read_server();
