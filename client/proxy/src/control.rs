@@ -208,7 +208,9 @@ impl Control<'_> {
             tokio::select! {
                 reply = control.wire.reply(&mut partial) => control.take(reply?)?,
                 Some((sql, sender)) = requests.recv(), if control.questions.len() < MOST_LOGINS => {
-                    control.ask(&sql, Question::Other(sender)).await?;
+                    if !sender.is_closed() {
+                        control.ask(&sql, Question::Other(sender)).await?;
+                    }
                 }
                 () = instance.wanted.notified(), if control.questions.is_empty() => control.poll().await?,
                 () = sleep(pause) => control.poll().await?,
@@ -266,7 +268,11 @@ impl Control<'_> {
         let first = reply.rows.first().map_or("", String::as_str);
         let lineage = reply.rows.get(1).and_then(|text| Lineage::parse(text));
         match question {
-            Question::Other(sender) => drop(sender.send(reply)),
+            Question::Other(sender) => {
+                // Heartbeats queue behind a burst of logins. If that counted as silence, all would ask elsewhere, and back.
+                self.group.topology().hear(&self.instance.name, now());
+                drop(sender.send(reply));
+            }
             _ if reply.error.is_some() => return reply.error.map_or(Ok(()), |error| Err(error.into())),
             Question::Announcement => self.instance.offers_tls.store(first == "on", Relaxed),
             Question::Outcomes(items) => self.group.doubts.settle(&items, first, lineage),
