@@ -5,7 +5,7 @@ use crate::control::Instance;
 use crate::group::Group;
 use crate::now;
 use regent_proxy_core::Time;
-use regent_proxy_core::logins::{EarlyLogins, concurrent_moves};
+use regent_proxy_core::logins::{EarlyLogins, concurrent_moves, next_moves};
 use regent_proxy_core::topology::Topology;
 use regent_runtime::lock::Lock;
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ impl Moves {
     }
 
     fn start_oldest(&self, width: usize) {
-        for sender in self.queue.locked().values_mut().take(width).filter_map(Option::take) {
+        for sender in next_moves(&mut self.queue.locked(), width) {
             let _ = sender.send(());
         }
     }
@@ -89,23 +89,4 @@ fn may_be_early(group: &Group, candidate: &Instance) -> bool {
     let primary = name.and_then(|name| group.instance(&name));
     primary.is_none_or(|primary| primary.moves.queue.locked().is_empty())
         && candidate.moves.early.locked().admit(last_ready, now())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use futures::FutureExt;
-
-    #[test]
-    fn the_oldest_transaction_logs_in_next() {
-        let moves = Moves::default();
-        let [first, mut young, mut old] =
-            [1, 3, 2].map(|second| Box::pin(moves.turn(Time::from_secs(second), 1)));
-        let first = first.now_or_never().expect("nobody is ahead");
-        assert!(young.as_mut().now_or_never().is_none() && old.as_mut().now_or_never().is_none());
-        drop(first);
-        assert!(young.as_mut().now_or_never().is_none());
-        assert!(old.now_or_never().is_some());
-        assert!(young.now_or_never().is_some());
-    }
 }

@@ -1,6 +1,7 @@
 //! How many logins a failover candidate gets before it is the primary. Each takes CPU time, which its promotion needs.
 
 use crate::Time;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Logins that begin this soon after the primary has become suspect precede the promotion.
@@ -31,6 +32,11 @@ impl EarlyLogins {
 /// How many sessions log in at a new primary at a time. A distant login spends most of its time on the network.
 pub fn concurrent_moves(round_trip: Duration) -> usize {
     4 + round_trip.as_millis() as usize / 3
+}
+
+/// Takes the waiters among the first `width` logins. One that runs stays in the queue as `None`.
+pub fn next_moves<R, W>(queue: &mut BTreeMap<R, Option<W>>, width: usize) -> Vec<W> {
+    queue.values_mut().take(width).filter_map(Option::take).collect()
 }
 
 /// Counts the sessions that use the primary in one second. After a failover, that many need a connection at once.

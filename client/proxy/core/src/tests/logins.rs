@@ -1,5 +1,6 @@
 use crate::Time;
-use crate::logins::{BusySessions, EarlyLogins, spares};
+use crate::logins::{BusySessions, EarlyLogins, next_moves, spares};
+use std::collections::BTreeMap;
 
 #[test]
 fn many_logins_begin_only_at_the_start_of_an_outage() {
@@ -19,4 +20,14 @@ fn spares_follow_the_busy_sessions_and_share_the_pool() {
     assert_eq!([3, 4, 5].map(|second| busy.count(Time::from_secs(second))), [3, 1, 0]);
     assert_eq!([150, 49, 1, 0].map(|own| spares(own, 200, 64)), [48, 15, 1, 0]);
     assert_eq!(spares(5, 9, 64), 5);
+}
+
+#[test]
+fn the_oldest_transaction_logs_in_next() {
+    let mut queue = BTreeMap::from([(1, None), (3, Some("young")), (2, Some("old"))]);
+    assert!(next_moves(&mut queue, 1).is_empty());
+    queue.remove(&1);
+    assert_eq!(next_moves(&mut queue, 1), ["old"]);
+    queue.insert(0, Some("in doubt"));
+    assert_eq!(next_moves(&mut queue, 1), ["in doubt"]);
 }
