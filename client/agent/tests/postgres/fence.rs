@@ -93,6 +93,8 @@ fn answers(stream: &mut TcpStream) -> bool {
     match stream.read(&mut heard) {
         Ok(size) => size > 0,
         Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => false,
+        // The SIGCHLD of another test ends a read that has a timeout.
+        Err(error) if error.kind() == ErrorKind::Interrupted => answers(stream),
         Err(error) => panic!("{error}"),
     }
 }
