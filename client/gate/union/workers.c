@@ -34,7 +34,11 @@
 
 /* From one commit with batches to the next.  Larger batches cost less for each row. */
 #define PACE_MS 20
+#define BUSY_PACE_MS 40
 #define SLOWEST_PACE_MS 200
+
+/* Commits a second, from which the sealer takes the busy pace. */
+#define BUSY_RATE 150
 
 /* As in regent.is_recent and regent.exchange. */
 #define RECENT_MS 1500
@@ -172,11 +176,26 @@ may_lack_batches(void)
 
 /* ---------- the loops ---------- */
 
+/* By the commits since the last call. */
+static bool
+is_busy(void)
+{
+	static uint32 known_rings = 0;
+	static int64 known_at = 0;
+	uint32		commits = rings_of(BELL_OUTBOX) - known_rings;
+	int64		span = monotonic_ms() - known_at;
+
+	known_rings += commits;
+	known_at += span;
+	return commits > BUSY_RATE * span / 1000;
+}
+
 /* A region that is behind with applying seals less often, which leaves more time to its own applier and to the others'. */
 static int
 sealing_pace(void)
 {
 	List	   *progress = highest_numbers("applied");
+	int			usual = is_busy() ? BUSY_PACE_MS : PACE_MS;
 	long		delay = 0;
 	ListCell   *cell;
 
@@ -193,7 +212,7 @@ sealing_pace(void)
 		}
 		end_reading(&next);
 	}
-	return Min(Max(delay / 10, PACE_MS), SLOWEST_PACE_MS);
+	return Min(Max(delay / 10, usual), SLOWEST_PACE_MS);
 }
 
 static void
