@@ -52,7 +52,7 @@ pub const AIMED: [(Theorem, Mutant, &str); Theorem::ALL.len()] = [
     (Theorem::OneWritablePrimary, Mutant::ReleasedClaimedAgain, "isolation"),
     (Theorem::Heals, Mutant::PendingForgotten, "small"),
     (Theorem::HandedOverWhole, Mutant::HandsOverUnasked, "small"),
-    (Theorem::BoundedQueues, Mutant::NeverBacksOff, "failover"),
+    (Theorem::BoundedQueues, Mutant::NeverBacksOff, "small"),
 ];
 
 /// Searches a profile for a world in which that mutant breaks that theorem first.
