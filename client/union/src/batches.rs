@@ -48,11 +48,6 @@ impl Database {
         Ok((row.try_get(0)?, row.try_get(1)?))
     }
 
-    /// How many settings this session has, apart from Regent's. `None` if the gate cannot tell.
-    pub async fn count_settings(&self) -> Result<Option<i32>, Error> {
-        Ok(self.query_prepared("select regent.count_settings()", &[]).await?.try_get(0)?)
-    }
-
     /// Runs the schema changes that wait for a session outside a transaction. They may take hours.
     pub async fn run_statements(&self) -> Result<(), Error> {
         const NEXT: &str = "select regent.next_statement()";

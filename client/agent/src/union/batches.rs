@@ -71,7 +71,6 @@ async fn work(
         Job::Build => database.client().batch_execute("set lock_timeout = 0").await?,
     }
     let first_replay = database.last_replay().await?;
-    let first_settings = database.count_settings().await?;
     loop {
         match job {
             Job::Send => database.keep_sending().await?,
@@ -82,10 +81,7 @@ async fn work(
             }
         }
         let _ = outcomes.send(Ok(()));
-        if matches!(job, Job::Apply)
-            && database.last_replay().await? != first_replay
-            && (first_settings.is_none() || database.count_settings().await? != first_settings)
-        {
+        if matches!(job, Job::Apply) && database.last_replay().await? != first_replay {
             return Ok(());
         }
     }
