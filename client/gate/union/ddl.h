@@ -73,7 +73,6 @@ extern void describe_use(StringInfo json, Watch *own);
 
 /* ---------- ddl_settings.c ---------- */
 
-extern Datum count_settings(PG_FUNCTION_ARGS);
 extern void add_settings(StringInfo json);
 extern void watch_custom_settings(void);
 extern void unwatch_custom_settings(void);

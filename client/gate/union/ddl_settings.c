@@ -48,18 +48,6 @@ all_settings(int *count)
 #endif
 }
 
-Datum
-count_settings(PG_FUNCTION_ARGS)
-{
-	int			count;
-	Setting   **all = all_settings(&count);
-	int			foreign = 0;
-
-	for (int place = 0; place < count; place++)
-		foreign += strncmp(all[place]->name, "regent.", 7) != 0 && strncmp(all[place]->name, "regent_union.", 13) != 0;
-	PG_RETURN_INT32(foreign);
-}
-
 static const char *
 value_of(const char *name)
 {

@@ -21,7 +21,6 @@
 #include "utils/snapmgr.h"
 
 #include "batches.h"
-#include "ddl.h"
 #include "fallbacks.h"
 #include "union.h"
 
@@ -437,7 +436,6 @@ batch_function(const char *name, int argument_count, Oid result_type)
 	}			replaced[] = {
 		{"keep_sending", 0, VOIDOID, keep_sending},
 		{"keep_applying", 0, VOIDOID, keep_applying},
-		{"count_settings", 0, INT4OID, count_settings},
 		{"seal", 0, BOOLOID, seal},
 		{"compressed", 1, JSONBOID, compressed},
 		{"receive", 0, TRIGGEROID, receive},

@@ -194,9 +194,3 @@ begin
         perform regent.fill_view(change);
     end if;
 end $$;
-
--- How many settings this session has, apart from Regent's. Only the gate sees the custom ones, and replaces this function.
-create or replace function regent.count_settings() returns int language plpgsql as $$
-begin
-    return null;
-end $$;

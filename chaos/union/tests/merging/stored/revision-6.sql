@@ -1,4 +1,4 @@
--- The common functions: 306d13c76f74e12fdc1458d039c13b11
+-- The common functions: 137717abbe5028c318b46c4ebf083b89
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
