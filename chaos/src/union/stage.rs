@@ -250,7 +250,10 @@ impl Stage {
         until("the standby can take over", async || {
             let status = self.group_status(region).await?;
             let has_candidate = status.instances.iter().any(|one| one.streaming && one.place.is_some());
-            ensure!(status.leased && status.group.in_force() && has_candidate, "{:?}", status.troubles);
+            let is_settled = status.group.in_force() || !status.group.terms.mode.succession_needs_offer();
+            ensure!(status.leased, "the primary has no lease: {}", status.troubles.join("; "));
+            ensure!(is_settled, "the mode is not in force: {}", status.troubles.join("; "));
+            ensure!(has_candidate, "there is no candidate: {}", status.troubles.join("; "));
             Ok(())
         })
         .await

@@ -16,7 +16,7 @@ pub const WAL_FACTOR: f64 = 4.4;
 /// pglogical's `update.wal_bytes_per_row`.
 pub const APPLIED: f64 = 6_800.0 * 330.0;
 /// Small transactions a second in each region: `peak.rate`.
-pub const PEAK_RATE: u32 = 390;
+pub const PEAK_RATE: u32 = 250;
 /// What decoding and applying add to the network latency.
 const HOP: Duration = Duration::from_millis(5);
 /// On average, a write waits this long for its batch to be sealed, and again for it to be applied.

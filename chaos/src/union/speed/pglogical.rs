@@ -126,6 +126,9 @@ impl Mesh {
             "pg_basebackup",
             &["-Dstandby", "-R", "-cfast", "--no-sync", "--create-slot", "--slot=standby"],
         )?;
+        // The copy includes the lock file of the primary's socket.
+        let lock = format!("standby/.s.PGSQL.{}.lock", self.servers[region].port());
+        fs::remove_file(self.run.region(region).join(lock))?;
         self.start_server(region, "standby", "")
     }
 

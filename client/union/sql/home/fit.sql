@@ -206,5 +206,6 @@ begin
     end if;
     perform regent.settle_misfits();
     perform set_config('regent_union.misfits_due',
-        (began + case when regent.is_applying_late() then 50 else 10 end * (regent.clock() - began))::text, false);
+        (began + least(case when regent.is_applying_late() then 50 else 10 end * (regent.clock() - began),
+            600000000))::text, false);
 end $$;
