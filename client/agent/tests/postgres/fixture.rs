@@ -250,13 +250,15 @@ pub fn program(of: &Server, name: &str) -> PathBuf {
 
 /// Polls for a value, so that no sleep can be too short.
 pub async fn until_some<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let start = Instant::now();
     loop {
         if let Some(found) = look().await {
             return found;
         }
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
-        tokio::time::sleep(Duration::from_millis(2)).await;
+        assert!(start.elapsed() < PATIENCE, "waited in vain until {what}");
+        // Each look at a starting server forks a backend, which takes CPU time from the other tests.
+        let pause = (start.elapsed() / 4).clamp(Duration::from_millis(2), Duration::from_millis(50));
+        tokio::time::sleep(pause).await;
     }
 }
 
