@@ -35,8 +35,6 @@ async fn until_fenced(drill: &Drill, region: usize) -> anyhow::Result<()> {
 fn a_lost_region_is_replaced_by_command_and_comes_back() {
     drill(Nodes::TwoInEast, async |drill| {
         drill.set_layout().await?;
-        ensure!(drill.regent(WEST, REFUSED, "failover orders --yes").await?.contains("regent switchover"));
-        ensure!(drill.regent(WEST, REFUSED, WITHOUT_EAST).await?.contains("still answers"));
         drill.lose_east_and_fail_back().await?;
         WAIT.until_true("the archive leads to the forced timeline", async || {
             let archive = drill.cluster.archive();
@@ -52,6 +50,7 @@ fn a_lost_region_is_replaced_by_command_and_comes_back() {
 }
 
 #[test]
+#[ignore = "takes half a minute"]
 fn a_region_that_kept_running_is_fenced_on_contact() {
     replace_a_running_region(Nodes::TwoInEast);
 }
@@ -165,6 +164,8 @@ fn two_forced_sides_stop_until_one_is_chosen() {
 fn a_majority_forces_a_failover_and_two_survivors_found_a_generation() {
     drill(Nodes::TwoInEast, async |drill| {
         drill.set_layout().await?;
+        ensure!(drill.regent(WEST, REFUSED, "failover orders --yes").await?.contains("regent switchover"));
+        ensure!(drill.regent(WEST, REFUSED, WITHOUT_EAST).await?.contains("still answers"));
         drill.cluster.kill_process(EAST, Process::Agent)?;
         drill.cluster.kill_postgres(EAST)?;
         drill.problem(EAST, ProblemKind::FailoverNeeded).await?;

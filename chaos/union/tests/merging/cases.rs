@@ -23,6 +23,7 @@ struct Case {
     name: &'static str,
     kind: Kind,
     lines: &'static str,
+    is_slow: bool,
 }
 
 /// At run time, so that an edit needs no build.
@@ -47,7 +48,8 @@ fn cases() -> Vec<Case> {
                     panic!("case `{name}`: `{word}` is not one of recommended, plain, format 1 and format 2")
                 }
             };
-            cases.push(Case { name, kind, lines });
+            let is_slow = name.ends_with("(slow)") || (kind == Kind::Plain && kinds.contains("recommended"));
+            cases.push(Case { name, kind, lines, is_slow });
         }
     }
     cases
@@ -175,7 +177,7 @@ async fn each_slow_case_ends_as_it_says() {
 
 async fn play_on_two_servers(is_slow: bool) {
     let mut cases = cases();
-    cases.retain(|case| is_selected(case.name).unwrap_or(case.name.ends_with("(slow)") == is_slow));
+    cases.retain(|case| is_selected(case.name).unwrap_or(case.is_slow == is_slow));
     assert!(!cases.is_empty(), "there is no case to play");
     let [even, odd] = [0, 1].map(|first| cases.iter().copied().skip(first).step_by(2));
     let (even, odd) = tokio::join!(play_all(even), play_all(odd));
