@@ -8,6 +8,21 @@ use std::time::Duration;
 /// a full pipeline keeps its connection while others wait.
 pub const TURN: Duration = Duration::from_millis(100);
 
+/// The longest time between the first loans of two spares, and of all.
+const LONGEST_STEP: Duration = Duration::from_millis(8);
+const LONGEST_RAMP: Duration = Duration::from_millis(400);
+
+/// When a pool of spares lends its second connection, its third and so on, given when the waiting transactions began,
+/// oldest first. This is faster than they came, so none is kept waiting for as long as the oldest was.
+pub fn ramp(starts: &[Time]) -> Vec<Duration> {
+    let steps = starts.windows(2).map(|pair| ((pair[1] - pair[0]) * 3 / 4).min(LONGEST_STEP));
+    let delays = steps.scan(Duration::ZERO, |delay, step| {
+        *delay += step;
+        Some(*delay)
+    });
+    delays.take_while(|delay| *delay <= LONGEST_RAMP).collect()
+}
+
 /// Connections with the same key can serve the same sessions.
 pub type Key = u64;
 
@@ -43,6 +58,8 @@ pub struct Idle<C> {
 
 pub struct Pool<C, W> {
     pub size: usize,
+    /// During a [`ramp`]. Call [`Pool::serve`] after raising it.
+    pub most_lent: Option<usize>,
     /// Idle, lent, or being opened.
     places: BTreeMap<Key, usize>,
     /// The last one is used first, so that those which the load does not need expire.
@@ -52,7 +69,13 @@ pub struct Pool<C, W> {
 
 impl<C, W> Pool<C, W> {
     pub fn new(size: usize) -> Self {
-        Pool { size, places: BTreeMap::new(), idle: VecDeque::new(), waiters: VecDeque::new() }
+        Pool {
+            size,
+            most_lent: None,
+            places: BTreeMap::new(),
+            idle: VecDeque::new(),
+            waiters: VecDeque::new(),
+        }
     }
 
     pub fn places(&self) -> &BTreeMap<Key, usize> {
@@ -67,12 +90,19 @@ impl<C, W> Pool<C, W> {
         self.idle.len()
     }
 
+    fn can_lend(&self) -> bool {
+        self.most_lent.is_none_or(|most| self.open() - self.idle() < most)
+    }
+
     pub fn waiters(&self) -> &VecDeque<Waiter<W>> {
         &self.waiters
     }
 
     /// `None` if the session has to [wait](Pool::wait).
     pub fn take(&mut self, key: Key, need: Need) -> Option<Grant<C>> {
+        if !self.can_lend() {
+            return None;
+        }
         if need != Need::New
             && let Some(index) = self.idle.iter().rposition(|idle| idle.key == key)
         {
@@ -107,7 +137,7 @@ impl<C, W> Pool<C, W> {
 
     /// The next waiter that can go on.
     pub fn serve(&mut self, is_gone: impl Fn(&W) -> bool) -> Option<(Waiter<W>, Grant<C>)> {
-        while !self.idle.is_empty() || self.open() < self.size {
+        while self.can_lend() && (!self.idle.is_empty() || self.open() < self.size) {
             let opener = self.waiters.iter().position(|waiter| waiter.need != Need::Existing);
             let latest = opener.map_or(Time::MAX, |index| self.waiters[index].since + TURN);
             let user = self.waiters.iter().take_while(|waiter| waiter.since <= latest).position(|waiter| {

@@ -9,13 +9,15 @@ use crate::control::Instance;
 use crate::group::Group;
 use crate::now;
 use crate::upstream::Link;
-use regent_proxy_core::pool::{Grant, Need, Waiter};
+use regent_proxy_core::pool::{Grant, Need, Waiter, ramp};
 use regent_proxy_core::{Side, Time};
 use regent_runtime::lock::Lock;
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep_until};
 
 /// How long a place is kept for a session whose outcome is pending. Reads could use it meanwhile.
 const LONGEST_UNUSED: Duration = Duration::from_secs(1);
@@ -51,8 +53,16 @@ impl Line {
     /// When this returns, every ticket has its reservation.
     pub(super) fn queue_at(&self, primary: &Instance) {
         let mut entries = self.0.locked();
+        entries.retain(|entry| !entry.session.is_closed());
         entries.sort_by_key(|entry| entry.began);
-        for Entry { class, session, .. } in entries.drain(..).filter(|entry| !entry.session.is_closed()) {
+        let mut pools = BTreeMap::new();
+        for Entry { class, began, .. } in entries.iter() {
+            pools.entry(&class.owner).or_insert((class.size, Vec::new())).1.push(*began);
+        }
+        for (owner, (size, starts)) in pools {
+            primary.pools.of(owner, size).ramp_up(&starts);
+        }
+        for Entry { class, session, .. } in entries.drain(..) {
             let pool = primary.pools.of(&class.owner, class.size);
             let (answer, granted) = oneshot::channel();
             let key = class.key(Side::Primary);
@@ -61,6 +71,35 @@ impl Line {
             pool.serve(state);
             drop(session.send(Reservation { pool, granted }));
         }
+    }
+}
+
+impl Pool {
+    /// A backend's first statement after a promotion rebuilds its caches. If all spares did that at once, the oldest
+    /// transaction would finish with the youngest. Near the primary, the first few connections serve the whole line.
+    fn ramp_up(self: Arc<Self>, starts: &[Time]) {
+        let mut state = self.0.locked();
+        if !std::mem::take(&mut state.is_cold) {
+            return;
+        }
+        let lent = state.queue.open() - state.queue.idle();
+        state.queue.most_lent = Some(lent + 1);
+        drop(state);
+        let start = Instant::now();
+        let delays = ramp(starts);
+        tokio::spawn(async move {
+            for (delay, most) in delays.into_iter().zip(lent + 2..) {
+                sleep_until(start + delay).await;
+                self.limit_loans(Some(most));
+            }
+            self.limit_loans(None);
+        });
+    }
+
+    fn limit_loans(self: &Arc<Self>, most: Option<usize>) {
+        let mut state = self.0.locked();
+        state.queue.most_lent = most;
+        self.serve(state);
     }
 }
 

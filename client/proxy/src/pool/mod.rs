@@ -41,6 +41,8 @@ struct State {
     queue: pool::Pool<Parked, Answer>,
     /// Until when no connection with a key is opened, because the server has refused one.
     respites: BTreeMap<Key, Time>,
+    /// It has got spares since its server was last the primary.
+    is_cold: bool,
     waits: u64,
     waited: Duration,
 }
@@ -81,6 +83,7 @@ impl Pools {
             let state = State {
                 queue: pool::Pool::new(size),
                 respites: BTreeMap::new(),
+                is_cold: false,
                 waits: 0,
                 waited: Duration::ZERO,
             };

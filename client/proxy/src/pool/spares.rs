@@ -154,6 +154,7 @@ async fn open_spare(
     if group.topology().ready().is_none() {
         return true;
     }
+    place.pool.0.locked().is_cold = true;
     let account = class.account.locked().clone();
     let opening = class.open(group, instance.clone(), &account, Side::Primary, place);
     let Ok(Ok(link)) = timeout(PATIENCE, opening).await else { return false };

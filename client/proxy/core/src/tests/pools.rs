@@ -1,5 +1,5 @@
 use crate::frame::{Frame, message, query};
-use crate::pool::{Grant, Need, Pool, Waiter};
+use crate::pool::{Grant, Need, Pool, Waiter, ramp};
 use crate::position::Position;
 use crate::session::{Admission, Event, Next, Remains, Session};
 use crate::statements::Texts;
@@ -90,5 +90,31 @@ fn the_queue_is_bounded_and_starves_no_class() {
         pool.put(key, Some(key), Time::ZERO);
         let (waiter, granted) = pool.serve(|session| *session == "gone").unwrap();
         assert_eq!((waiter.session, granted, pool.open()), (next, grant, 1));
+    }
+}
+
+#[test]
+fn spares_come_into_use_faster_than_their_transactions_came() {
+    let starts = [0, 9000, 9000, 9004].map(Time::from_millis);
+    assert_eq!(ramp(&starts), [8, 8, 11].map(Time::from_millis));
+    assert_eq!(ramp(&(0..999).map(Time::from_secs).collect::<Vec<_>>()).len(), 50);
+
+    let mut pool = Pool::new(2);
+    for spare in ["second", "first"] {
+        pool.take(1, Need::New);
+        pool.put(1, Some(spare), Time::ZERO);
+    }
+    pool.most_lent = Some(1);
+    assert_eq!(pool.take(1, Need::Any), Some(Grant::Use("first")));
+    for session in 0..2 {
+        assert_eq!(pool.take(1, Need::Any), None);
+        pool.wait(Waiter { key: 1, need: Need::Any, since: Time::ZERO, session });
+    }
+    pool.put(1, Some("first"), Time::ZERO);
+    for (most, expected) in
+        [(1, Some((0, Grant::Use("first")))), (1, None), (2, Some((1, Grant::Use("second"))))]
+    {
+        pool.most_lent = Some(most);
+        assert_eq!(pool.serve(|_| false).map(|(waiter, grant)| (waiter.session, grant)), expected);
     }
 }
