@@ -205,6 +205,12 @@ impl Topology {
         candidates.filter(|name| self.observation(name).is_some())
     }
 
+    /// Whether it is among the first two. A moment of lag can put the second one first.
+    pub fn is_likely_successor(&self, name: &Name) -> bool {
+        let first = self.successors().next();
+        first == Some(name) || self.successors().find(|other| Some(*other) != first) == Some(name)
+    }
+
     pub fn last_ready(&self) -> Option<Time> {
         self.last_ready
     }

@@ -16,13 +16,13 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const INTERVAL: Duration = Duration::from_millis(500);
+/// Between checks of a standby's free places while it needs no further spare.
+const RECHECK: Duration = Duration::from_secs(2);
 const LONGEST_IDLE: Duration = Duration::from_secs(600);
 /// The most spares that are opened in one interval.
 const STEP: usize = 16;
 /// Between the starts of their logins, so that the candidate's replay keeps a CPU.
 const SPACING: Duration = Duration::from_millis(15);
-/// So many candidates get spares. A moment of lag can put the second one first.
-const CANDIDATES: usize = 2;
 /// After the candidate has refused one.
 const RETRY: Duration = Duration::from_secs(10);
 /// The free places beyond a tenth, which is left to readers.
@@ -43,6 +43,7 @@ impl Drop for Closer<'_> {
 pub(crate) async fn keep(group: &Group, instance: &Arc<Instance>) {
     let _closer = Closer(instance);
     let mut resumes = now();
+    let mut next_check = now();
     loop {
         sleep(INTERVAL).await;
         let is_draining = group.shared.is_draining();
@@ -57,6 +58,20 @@ pub(crate) async fn keep(group: &Group, instance: &Arc<Instance>) {
         // A failover needs the candidate for itself.
         let primary = group.ready_instance().filter(|primary| primary.name != instance.name);
         let Some(primary) = primary.filter(|_| !classes.is_empty() && !is_draining) else { continue };
+        let mut totals = BTreeMap::new();
+        for class in &classes {
+            *totals.entry(&class.owner).or_insert(0) += demand(class, &primary);
+        }
+        let is_candidate = group.topology().is_likely_successor(&instance.name);
+        let lacks_spares = is_candidate
+            && now() >= resumes
+            && classes.iter().any(|class| {
+                place_for_spare(class, demand(class, &primary), totals[&class.owner], instance).is_some()
+            });
+        if !lacks_spares && now() < next_check {
+            continue;
+        }
+        let mut has_closed = false;
         let rows = instance.query(room_query(&classes)).await.unwrap_or_default().rows;
         let room: isize = rows.first().and_then(|row| row.parse().ok()).unwrap_or(0);
         let own_room = |owner: &Owner| {
@@ -64,18 +79,13 @@ pub(crate) async fn keep(group: &Group, instance: &Arc<Instance>) {
             rows.iter().find_map(|row| row.strip_prefix(&label)?.parse::<isize>().ok())
         };
         for class in classes.iter().filter(|class| own_room(&class.owner).is_some_and(isize::is_negative)) {
-            instance.pools.close_one(|idle| idle.key == class.key(Side::Primary));
+            has_closed |= instance.pools.close_one(|idle| idle.key == class.key(Side::Primary));
         }
         for _ in room..0 {
-            instance.pools.close_one(|idle| Class::is_for_writes(idle.key));
+            has_closed |= instance.pools.close_one(|idle| Class::is_for_writes(idle.key));
         }
-        if now() >= resumes
-            && group.topology().successors().take(CANDIDATES).any(|name| *name == instance.name)
-        {
-            let mut totals = BTreeMap::new();
-            for class in &classes {
-                *totals.entry(&class.owner).or_insert(0) += demand(class, &primary);
-            }
+        next_check = if lacks_spares || has_closed { now() } else { now() + RECHECK };
+        if lacks_spares {
             let wanted = classes.iter().flat_map(|class| {
                 let own = demand(class, &primary);
                 let total = totals[&class.owner];
