@@ -3,7 +3,7 @@
 use crate::upstream::Link;
 use regent_proxy_core::position::{Lineage, Position};
 use regent_proxy_core::session::{Doubt, Outcome};
-use regent_proxy_core::topology::{Name, Phase, Topology};
+use regent_proxy_core::topology::{Name, Topology};
 use regent_runtime::lock::Lock;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -86,7 +86,7 @@ impl Doubts {
     }
 
     pub fn for_server(&self, name: &Name, topology: &Topology, is_asking: bool) -> Vec<Item> {
-        let is_candidate = matches!(topology.phase(), Phase::Waiting { candidate: Some(one) } if one == name);
+        let is_candidate = topology.ready().is_none() && topology.is_likely_successor(name);
         if !is_candidate && topology.primary() != Some(name) {
             return Vec::new();
         }

@@ -127,3 +127,11 @@ fn an_outranked_primary_is_not_used_although_its_gate_is_open() {
     answer(&mut topology, 30, "b", "role=primary gate=open epoch=133 at=33:0/20", "1:0/10 33");
     assert_eq!(topology.ready(), Some(&"b".into()));
 }
+
+#[test]
+fn a_candidate_that_is_named_twice_does_not_displace_the_second() {
+    let mut topology = healthy();
+    let candidates = ["a", "b", "b", "c"].map(Into::into).into();
+    topology.set_roster(Roster { candidates, ..topology.roster().clone() }, ms(2));
+    assert_eq!(NAMES.map(|name| topology.is_likely_successor(&name.into())), [false, true, true]);
+}
