@@ -91,6 +91,18 @@ static bool shows_receipts = false;
 /* The proxy has use for an outcome that another failover could still overturn. */
 static bool is_tentative = false;
 
+/*
+ * The last search.  A distant proxy repeats its question for a round trip, and
+ * what the WAL has of sessions that had ended before the search cannot change.
+ */
+static struct
+{
+	MemoryContext memory;
+	char	   *ask;			/* NULL unless all its sessions had ended */
+	List	   *questions;
+	HTAB	   *traces;
+}			findings;
+
 /* For the SHOW that is running. */
 static char *answer = NULL;
 
@@ -344,11 +356,37 @@ is_history_final(List *history, XLogRecPtr *confirmed)
 	return *confirmed > ((TimeLineHistoryEntry *) linitial(history))->begin && lease_is_open();
 }
 
+/* Steps 1 and 2 for regent.ask. */
+static void
+renew_findings(List *history)
+{
+	MemoryContext caller;
+	bool		have_all_ended = true;
+	ListCell   *cell;
+
+	findings.ask = NULL;
+	if (findings.memory == NULL)
+		findings.memory = AllocSetContextCreate(TopMemoryContext, "regent outcomes", ALLOCSET_DEFAULT_SIZES);
+	MemoryContextReset(findings.memory);
+	caller = MemoryContextSwitchTo(findings.memory);
+	findings.questions = parse_questions(ask);
+	foreach(cell, findings.questions)
+	{
+		Question   *question = lfirst(cell);
+
+		question->outcome = terminate_session(question->session) ? OUTCOME_PENDING : outcome_by_history(question->since, history);
+		have_all_ended &= question->outcome != OUTCOME_PENDING;
+	}
+	findings.traces = search_wal(findings.questions, history);
+	if (have_all_ended)
+		findings.ask = pstrdup(ask);
+	MemoryContextSwitchTo(caller);
+}
+
 static const char *
-answer_questions(List *questions)
+answer_questions(void)
 {
 	List	   *history;
-	HTAB	   *traces;
 	XLogRecPtr	confirmed;
 	bool		is_final;
 	StringInfoData words;
@@ -359,20 +397,15 @@ answer_questions(List *questions)
 	history = readTimeLineHistory(primary_timeline());
 	if (!is_tentative && !is_history_final(history, &confirmed))
 		return "pending";
-	foreach(cell, questions)
-	{
-		Question   *question = lfirst(cell);
-
-		question->outcome = terminate_session(question->session) ? OUTCOME_PENDING : outcome_by_history(question->since, history);
-	}
-	traces = search_wal(questions, history);
+	if (findings.ask == NULL || strcmp(findings.ask, ask) != 0)
+		renew_findings(history);
 	is_final = is_history_final(history, &confirmed);
 	if (!is_final && !is_tentative)
 		return "pending";
 	initStringInfo(&words);
-	foreach(cell, questions)
+	foreach(cell, findings.questions)
 	{
-		const char *word = outcome_word(lfirst(cell), traces, history, confirmed);
+		const char *word = outcome_word(lfirst(cell), findings.traces, history, confirmed);
 
 		appendStringInfo(&words, "%s%s", words.len == 0 ? "" : " ", is_final ? word : tentative_word(lfirst(cell), word));
 	}
@@ -388,7 +421,8 @@ find_outcomes(void)
 				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 				 errmsg("permission denied to show regent.outcomes"),
 				 errdetail("Only the role regent_proxy and superusers may ask for the outcomes of commits.")));
-	answer = MemoryContextStrdup(TopMemoryContext, answer_questions(parse_questions(ask)));
+	(void) parse_questions(ask);	/* a standby rejects invalid ones too */
+	answer = MemoryContextStrdup(TopMemoryContext, answer_questions());
 }
 
 static const char *

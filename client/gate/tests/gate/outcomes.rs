@@ -31,7 +31,7 @@ async fn commit(server: &Server, statements: &str) -> (String, String) {
 
 #[tokio::test]
 async fn a_living_primary_ends_the_session_before_it_answers() {
-    let (server, lease, _admin) = primary("wal_writer_delay = 10s").await;
+    let (server, lease, admin) = primary("wal_writer_delay = 10s").await;
     // What the session did before, the message in flight, and its outcome.
     let cases = [
         ("", INSERT, "committed@1:"),
@@ -74,7 +74,19 @@ async fn a_living_primary_ends_the_session_before_it_answers() {
     let mut control = Proxied::connect_as(&server, "regent_proxy", "off").await;
     control.fails(&asking("1:0/0/ab/1"), "22023").await;
     control.fails(&asking(&vec![winner; 2001].join(" ")), "22023").await;
+
+    // A question is searched again while its session lives. After that it writes no WAL, and still needs the lease.
+    let living = Proxied::connect(&server, "strong").await;
+    let repeated = asking(&living.question(&start));
+    assert_eq!(control.value(&repeated).await, "pending");
+    eventually("a repeated question writes nothing", async || {
+        const END: &str = "SELECT (pg_current_wal_insert_lsn() - '0/0')::bigint";
+        let before = number(&admin, END).await;
+        control.value(&repeated).await == "absent" && number(&admin, END).await == before
+    })
+    .await;
     lease.close();
+    assert_eq!(control.value(&repeated).await, "pending");
     assert_eq!(ask(&server, &both).await, "pending");
 }
 
