@@ -2,8 +2,9 @@
 
 use crate::upstream::Link;
 use regent_proxy_core::position::{Lineage, Position};
-use regent_proxy_core::session::{Doubt, Outcome};
+use regent_proxy_core::session::Doubt;
 use regent_proxy_core::topology::{Name, Topology};
+pub(crate) use regent_proxy_core::verdict::Verdict;
 use regent_runtime::lock::Lock;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -13,17 +14,6 @@ use tokio::sync::oneshot;
 const MOST_ITEMS: usize = 2000;
 /// A question that makes the gate read more WAL than this is not sent again while it is unanswered.
 const SHORT_SCAN: u64 = 8 << 20;
-
-pub(crate) struct Verdict {
-    /// `None` if the gate cannot tell.
-    pub outcome: Option<Outcome>,
-    /// The row counts of the commits. Older gates send none.
-    pub receipts: String,
-    /// The verdict holds in every history that has this timeline.
-    pub timeline: u32,
-    /// The standbys have not confirmed that timeline yet. Such an outcome is always `Absent`.
-    pub is_tentative: bool,
-}
 
 struct Entry {
     /// A server that must not be asked, because its gate would end a connection that may still work.
@@ -108,19 +98,10 @@ impl Doubts {
         for (item, word) in items.iter().zip(answer.split(' ')) {
             let Some(entry) = entries.get_mut(item) else { continue };
             entry.takes_tentative &= word != "unconfirmed";
-            let is_tentative = word == "lacking" && entry.takes_tentative;
-            if !is_tentative && matches!(word, "pending" | "unconfirmed" | "lacking") {
-                continue;
-            }
-            let (word, receipts) = word.split_once(';').unwrap_or((word, ""));
-            let outcome = if is_tentative { Some(Outcome::Absent) } else { Outcome::parse(word) };
-            if let Some(entry) = entries.remove(item) {
-                let _ = entry.verdict.send(Verdict {
-                    outcome,
-                    receipts: receipts.to_owned(),
-                    timeline,
-                    is_tentative,
-                });
+            if let Some(verdict) = Verdict::read(word, timeline, entry.takes_tentative)
+                && let Some(entry) = entries.remove(item)
+            {
+                let _ = entry.verdict.send(verdict);
             }
         }
     }

@@ -32,6 +32,7 @@ pub mod statements;
 pub mod throttle;
 pub mod topology;
 pub mod union;
+pub mod verdict;
 
 #[cfg(test)]
 mod tests;

@@ -8,6 +8,10 @@ pub(crate) enum Mutant {
     ConnectionsBelongToEpoch,
     /// A `COMMIT` in flight is reported as rolled back.
     CommitPresumedAborted,
+    /// A statement runs again early although the unconfirmed history may have its commit.
+    UnconfirmedRunsAgain,
+    /// The answer of an early second run goes to the client before the absence of the first is final.
+    LackingConfirmsItself,
     /// A refused procedure runs again although it has committed a part.
     PartialCommitRepeated,
     /// A lost transaction is failed only once, and its `COMMIT` then gets no error.

@@ -114,3 +114,17 @@ async fn mistakes_on_the_command_line_are_named() {
         assert!(text.contains(expected) && output.status.code() == Some(2), "{text}");
     }
 }
+
+#[tokio::test]
+async fn a_burst_of_slow_logins_is_no_silence_of_the_primary() {
+    const LOGINS: usize = 48;
+    let lab = Lab::start(&[]).await;
+    let slow = "CREATE SEQUENCE public.calls;
+                CREATE OR REPLACE FUNCTION regent_proxy.verifier(role_name bytea) RETURNS text LANGUAGE sql
+                SECURITY DEFINER AS $$ SELECT nextval('public.calls'), pg_sleep(0.025); SELECT NULL::text $$";
+    lab.admin(0, slow).await;
+    futures::future::join_all((0..LOGINS).map(|_| lab.raw(STRONG))).await;
+    // Each suspicion repeats the open questions. A busy machine may cause one or two.
+    let calls: usize = lab.admin(0, "SELECT last_value FROM calls").await.parse().unwrap();
+    assert!((LOGINS..=3 * LOGINS).contains(&calls), "{calls}");
+}

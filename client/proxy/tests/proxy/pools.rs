@@ -2,7 +2,7 @@
 
 use crate::lab::*;
 use crate::raw::{Raw, cancel, execute, parse, startup, synced};
-use crate::server::eventually;
+use crate::server::{LONG, eventually, until};
 use nix::sys::signal::Signal;
 use regent_proxy::Proxy;
 use regent_proxy_core::frame::query;
@@ -266,4 +266,71 @@ async fn busy_sessions_have_spares_and_get_them_in_the_order_of_their_age() {
     for (index, client) in clients.iter_mut().enumerate() {
         assert_eq!(client.answer().await, format!("={index} INSERT ZI"));
     }
+}
+
+/// Each session commits a row on `a`, and gets no answer.
+async fn commit_unheard(lab: &Lab, sessions: &mut [Raw]) {
+    let blocker = lab.servers[0].connect().await;
+    blocker.batch_execute("SELECT pg_advisory_lock(1)").await.unwrap();
+    for (row, session) in sessions.iter_mut().enumerate() {
+        session.send(&query(&format!("INSERT INTO t SELECT {row} FROM pg_advisory_xact_lock(1)"))).await;
+    }
+    lab.until_waiting(0, "advisory", sessions.len()).await;
+    lab.networks[0].is_frozen.send_replace(true);
+    drop(blocker);
+    lab.until(lab.servers.len() - 1, &format!("count(*) = {} FROM t", sessions.len())).await;
+    until_status(&lab.proxy, "/primary", serde_json::Value::Null).await;
+}
+
+/// Whether `b` needs the confirmation of a standby that it does not have.
+fn withhold_confirmation(lab: &Lab, is_withheld: bool) {
+    let lease = lab.servers[1].lease();
+    lease.name_places(["c"]);
+    let mut confirm = lease.read().confirm;
+    confirm.0[0] = is_withheld.into();
+    lease.set_confirm(confirm);
+}
+
+#[tokio::test]
+async fn a_session_without_a_verdict_gives_up_its_place() {
+    let lab = pooled(&[""], 1).await;
+    let mut clients = [lab.raw(STRONG).await, lab.raw(STRONG).await];
+    commit_unheard(&lab, &mut clients[..1]).await;
+    // An error waits for no standby.
+    clients[1].send(&query("SELECT 1 / 0")).await;
+    until_status(&lab.proxy, "/waiting_sessions", 1).await;
+    withhold_confirmation(&lab, true);
+    lab.promote().await;
+    assert_eq!(clients[1].answer().await, "22012 ZI");
+    withhold_confirmation(&lab, false);
+    assert_eq!(clients[0].answer().await, "INSERT ZI");
+    assert_eq!(lab.rows(1).await, "0");
+}
+
+#[tokio::test]
+async fn a_commit_that_a_second_failover_brings_back_does_not_run_again() {
+    let mut lab = pooled(&["", "recovery_target_timeline = current"], 2).await;
+    let mut clients = [lab.raw(STRONG).await, lab.raw(STRONG).await];
+    lab.until(1, "count(*) > 0 FROM pg_stat_activity WHERE usename = 'raw'").await;
+    lab.stop_replication().await;
+    commit_unheard(&lab, &mut clients).await;
+
+    // On b, one second run waits for the lock, and the other for a connection.
+    lab.proxy.reload(config("pool_size = 1", "hold = '20s'")).unwrap();
+    until_status(&lab.proxy, "/instances/1/pools/0/size", 1).await;
+    let blocker = lab.servers[1].connect().await;
+    blocker.batch_execute("SELECT pg_advisory_lock(1)").await.unwrap();
+    withhold_confirmation(&lab, true);
+    lab.promote().await;
+    lab.until_waiting(1, "advisory", 1).await;
+
+    // With this file, c takes timeline 3.
+    std::fs::write(lab.servers[2].dir.path().join("data/pg_wal/00000002.history"), "").unwrap();
+    lab.admin(2, "SELECT pg_promote()").await;
+    lab.servers[1].lease().close();
+    lab.servers[2].lease().open_until(3, until(LONG));
+    for client in &mut clients {
+        assert_eq!(client.answer().await, "08007 closed");
+    }
+    assert_eq!(lab.rows(2).await, "0 1");
 }

@@ -6,12 +6,15 @@ mod pools;
 mod sessions;
 mod topology;
 mod union;
+mod verdicts;
 
 use crate::mutant::{ACTIVE, Mutant};
 
 #[test]
 fn each_mutant_is_caught() {
-    let tests: [(Mutant, fn()); 19] = [
+    let tests: [(Mutant, fn()); 21] = [
+        (Mutant::UnconfirmedRunsAgain, verdicts::only_a_lacking_commit_runs_again_early),
+        (Mutant::LackingConfirmsItself, verdicts::only_a_lacking_commit_runs_again_early),
         (Mutant::CountStartsAgain, pools::a_doubt_covers_no_commit_of_a_former_client),
         (Mutant::PinnedConnectionReturned, pools::a_connection_with_state_stays),
         (Mutant::ForeignStatementKept, pools::only_an_equal_statement_is_shared),
