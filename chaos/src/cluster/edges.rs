@@ -188,9 +188,10 @@ impl Edge {
         Ok(processes::output(&mut psql, &format!("psql on {}", self.instance))?.trim().to_owned())
     }
 
-    /// Cuts its links first, so that no peer sees a connection close.
-    pub fn lose(self, cluster: &Cluster) -> anyhow::Result<()> {
+    /// Cuts its links first, so that no peer sees a connection close. Its processes stand still until it is dropped.
+    pub fn lose(&self, cluster: &Cluster) -> anyhow::Result<()> {
         cluster.relays()?.cut(self.region);
+        processes::signal_all_under(&self.dir, nix::sys::signal::Signal::SIGSTOP)?;
         Ok(())
     }
 

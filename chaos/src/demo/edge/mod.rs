@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use futures::future::try_join_all;
+use nix::sys::signal::Signal;
 use regent_core::log::replication::Mode;
 use serde::Serialize;
 
@@ -19,6 +20,7 @@ use super::figures::Proxied;
 use super::{lost_regions, setup};
 use crate::cluster::run_dir::Programs;
 use crate::cluster::topology::REGIONS;
+use crate::cluster::ways::Ways;
 use crate::cluster::{Cluster, Options, processes};
 use crate::terminal::Progress;
 use crate::wait::Wait;
@@ -148,6 +150,12 @@ async fn lose_edge(cluster: &Cluster, sites: &mut Sites) -> anyhow::Result<Loss>
     Ok(Loss { impact, invalidation_ms: measure::invalidation(&sites.cities, sites.core[HOME], 4).await? })
 }
 
+/// The exits of its processes would take CPU time, which a lost region does not take from the others.
+fn stop_home(cluster: &Cluster) -> anyhow::Result<()> {
+    cluster.cut(&Ways::Around(HOME))?;
+    processes::signal_all_under(&cluster.run_dir().region(HOME), Signal::SIGSTOP).map(drop)
+}
+
 async fn lose_primary(cluster: &mut Cluster, sites: &Sites) -> anyhow::Result<Loss> {
     const UNCHANGED: &str = "/products/5";
     bring_home(cluster, HOME, CALM).await?;
@@ -156,7 +164,8 @@ async fn lose_primary(cluster: &mut Cluster, sites: &Sites) -> anyhow::Result<Lo
         REGIONS[HOME], sites.cities[0].edge.region
     ));
     try_join_all(sites.cities.iter().map(|city| measure::cache(city, UNCHANGED))).await?;
-    let impact = measure::impact(sites, &SURVIVORS, || cluster.kill_region(HOME).map(drop)).await?;
+    let impact = measure::impact(sites, &SURVIVORS, || stop_home(cluster)).await?;
+    cluster.kill_region(HOME)?;
     let invalidation_ms = measure::invalidation(&sites.cities, sites.core[SURVIVORS[0]], 6).await?;
     // Any page may show a commit that the failover lost.
     for city in &sites.cities {
