@@ -250,15 +250,13 @@ pub fn program(of: &Server, name: &str) -> PathBuf {
 
 /// Polls for a value, so that no sleep can be too short.
 pub async fn until_some<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let start = Instant::now();
+    let deadline = Instant::now() + PATIENCE;
     loop {
         if let Some(found) = look().await {
             return found;
         }
-        assert!(start.elapsed() < PATIENCE, "waited in vain until {what}");
-        // Each look at a starting server forks a backend, which takes CPU time from the other tests.
-        let pause = (start.elapsed() / 4).clamp(Duration::from_millis(2), Duration::from_millis(50));
-        tokio::time::sleep(pause).await;
+        assert!(Instant::now() < deadline, "waited in vain until {what}");
+        tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
 
@@ -266,8 +264,17 @@ pub async fn until<F: Future<Output = bool>>(what: &str, mut holds: impl FnMut()
     until_some(what, async || holds().await.then_some(())).await;
 }
 
+/// Each look at a starting server forks a backend, which takes CPU time from all servers. So a refusal costs a pause.
+async fn observe_gently(server: &Server) -> Observation {
+    let seen = server.observe().await;
+    if !seen.accepting {
+        tokio::time::sleep(Duration::from_millis(30)).await;
+    }
+    seen
+}
+
 pub async fn accepts(server: &Server) {
-    until("it accepts", || async { server.observe().await.accepting }).await;
+    until("it accepts", || async { observe_gently(server).await.accepting }).await;
 }
 
 /// A busy machine may not answer in time. This means not yet, and is no failure.
@@ -290,7 +297,7 @@ pub async fn streams_as(upstream: &Server, name: &str) {
 
 pub async fn streams_from(server: &Server, upstream: &Server) {
     until("it streams", || async {
-        let from = server.observe().await.streaming_from;
+        let from = observe_gently(server).await.streaming_from;
         from.is_some_and(|from| from.status == "streaming" && from.port == upstream.settings().port)
     })
     .await;
