@@ -7,8 +7,10 @@
 
 mod buffering;
 mod cancel;
+mod copy;
 pub(crate) mod divergence;
 pub(crate) mod program;
+mod promote;
 pub(crate) mod result;
 mod stop;
 pub(crate) mod work;
@@ -16,22 +18,20 @@ pub(crate) mod work;
 use crate::configuration::replaceable::Replaceable;
 use crate::hooks::{self, HookError, Hooks, Occasion};
 use crate::observe::monitor::{About, Followed, Monitor};
-use crate::postgres::{self, CloneCommand, Mode, PostgresError, Rewind, Role, Server};
+use crate::postgres::{self, CloneCommand, Mode, PostgresError, Role, Server};
 use crate::relay::Relay;
 use crate::tasks::result::task_result;
 use crate::tasks::work::Work;
 use crate::{Config, with_causes};
 use regent_core::agent::{Cancel, Event, Spares, Task, Upstream, Waits};
 use regent_core::ids::{Epoch, InstanceName, Lsn};
-use regent_core::log::tail::Tail;
 use regent_proto::lock::Lock;
 use regent_runtime::task;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
@@ -43,8 +43,6 @@ const HARD_STOP: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(3);
 /// How long a start or a promotion may take.
 const START_LIMIT: Duration = Duration::from_secs(120);
-/// After this time, the operator is told why a promotion has not ended. Most take a tenth of a second.
-const SLOW_PROMOTION: Duration = Duration::from_secs(5);
 /// After a change of primary, work that can wait leaves disk and CPU to the first commits for this long.
 const FIRST_COMMITS: Duration = Duration::from_millis(300);
 
@@ -397,81 +395,6 @@ impl Runner {
         Ok(Followed { upstream: upstream.clone(), at: self.route(upstream)?, relay: None, name })
     }
 
-    async fn clone_from(&self, from: &Upstream, database: Option<u64>) -> Result<(), PostgresError> {
-        let (instance, events) = (from.instance.clone(), self.events.clone());
-        let mut last = None;
-        let mut progress = move |line: &str| match percent(line) {
-            // The program reports every second. Only a new percentage is worth a line.
-            Some(percent) if last.replace(percent) == Some(percent) => {}
-            Some(percent) => {
-                tracing::info!(from = %instance, "cloning: {line}");
-                let _ = events.try_send(Event::Copied(percent)); // the next one will do as well
-            }
-            None => tracing::info!(from = %instance, "cloning: {line}"),
-        };
-        let at = self.route(from)?;
-        let cloned = match (&self.options.copier, database) {
-            (Some(copier), Some(database)) => {
-                self.server.clone_by(copier, &at, database, &mut progress).await?
-            }
-            (Some(_), None) => {
-                tracing::info!(
-                    "the clone command is not used: in this mode, or after a restore or upgrade, a backup could lack acknowledged commits"
-                );
-                Server::clone_from(&self.server, &at, &mut progress).await?
-            }
-            (None, _) => Server::clone_from(&self.server, &at, &mut progress).await?,
-        };
-        if let Some(replaced) = cloned.replaced {
-            tracing::warn!(
-                "the copy has replaced the data directory; the old one is kept as {}: delete it when you do \
-                 not need it",
-                replaced.display()
-            );
-        }
-        Ok(())
-    }
-
-    async fn keep_lost_wal(
-        &self,
-        from: &Upstream,
-        epoch: Epoch,
-        logged: Option<u32>,
-    ) -> Result<(), PostgresError> {
-        let upstream = self.route(from)?;
-        let Some(kept) = self.server.keep_lost_wal(&upstream, &self.lost, epoch.0, logged).await? else {
-            return Ok(());
-        };
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let tail = Tail {
-            instance: self.instance.clone(),
-            epoch,
-            timeline: kept.timeline,
-            from: Lsn(kept.from.0),
-            to: Lsn(kept.to.0),
-            commits: kept.commits,
-            kept: kept.path.display().to_string(),
-            found_unix_ms: u64::try_from(now.as_millis()).unwrap_or_default(),
-        };
-        let _ = self.events.send(Event::Kept(tail)).await; // this fails only when the agent has ended
-        Ok(())
-    }
-
-    async fn rewind(&self, from: &Upstream, logged: Option<u32>) -> Result<(), PostgresError> {
-        match self.server.rewind_from(&self.route(from)?, logged).await? {
-            Rewind::NotNeeded => tracing::info!("no rewind was needed to follow {}", from.instance),
-            Rewind::Rewound { diverged_at, timeline } => {
-                tracing::warn!(
-                    "rewound to {}: the WAL of timeline {timeline} after {diverged_at} was only on this \
-                     instance",
-                    from.instance
-                );
-            }
-            Rewind::Failed { reason } => return Err(PostgresError::NotRewound(reason)),
-        }
-        Ok(())
-    }
-
     async fn start(&self, role: Role) -> Result<(), PostgresError> {
         // None until the server streams as this instance. If this task fails before that, the server may go
         // on by itself, and the core then tells it to follow.
@@ -576,69 +499,6 @@ impl Runner {
         *self.freeing.locked() = Some(AbortOnDropHandle::new(tokio::spawn(streams)));
     }
 
-    async fn promote(&self, onto: Option<u32>, waits: Option<Waits>) -> Result<(), PostgresError> {
-        let logged = self.server.logged();
-        let mut promotion = postgres::Promotion::begin();
-        match onto {
-            Some(timeline) => self.server.promote_onto(timeline).await?,
-            None => self.server.promote().await?,
-        }
-        let promoted = async {
-            if let Some(waits) = waits {
-                let names = postgres::at_places(&waits, self.server.names());
-                // The core orders this itself if it does not see the result, and then reports the error.
-                let _ = self.server.preset_synchronous_names(&names).await;
-            }
-            self.wait_until(|answer| matches!(answer, Ok(false))).await
-        };
-        let promoted = tokio::select! {
-            biased;
-            never = Box::pin(self.server.assist(&mut promotion)) => match never {},
-            promoted = promoted => promoted,
-            never = self.explain_slow_promotion(logged) => match never {},
-            never = self.server.free_replay() => match never {},
-            never = self.server.end_late_receiver() => match never {},
-        };
-        promoted.map_err(|error| match error {
-            PostgresError::NotRunning(_) => self.server.ended_in_promotion(logged),
-            other => other,
-        })?;
-        promotion.log_end();
-        self.monitor.set_upstream(None);
-        *self.preferring.locked() = None;
-        // Other instances can be rewound to this one only after a checkpoint on the new timeline.
-        let server = self.server.clone();
-        let monitor = self.monitor.clone();
-        tokio::spawn(async move {
-            let resuming = monitor.resuming.lock().await;
-            tokio::time::sleep(FIRST_COMMITS).await;
-            server.let_sessions_resume().await;
-            drop(resuming);
-            warn_if_other_timeline(onto, server.observe().await.timeline);
-            if let Err(error) = server.checkpoint().await {
-                tracing::warn!(
-                    "the checkpoint after the promotion failed, so no instance can be rewound to this one \
-                     before the next: {}",
-                    with_causes(&error)
-                );
-            }
-        });
-        Ok(())
-    }
-
-    /// Tells the operator what PostgreSQL has logged since the request.
-    async fn explain_slow_promotion(&self, logged: u64) -> Infallible {
-        tokio::time::sleep(SLOW_PROMOTION).await;
-        let warning = format!(
-            "PostgreSQL is still a standby {} s after it was told to become the primary: {}",
-            SLOW_PROMOTION.as_secs(),
-            self.server.says_since(logged)
-        );
-        tracing::warn!("{warning}");
-        self.monitor.set_warning(About::Promotion, warning);
-        std::future::pending().await
-    }
-
     /// Asks PostgreSQL whether it is in recovery, until it gets the wanted answer.
     async fn wait_until(
         &self,
@@ -675,27 +535,6 @@ fn patience(task: &Task) -> Duration {
         Task::Synchronise(_) | Task::Follow(_) | Task::Detach => SETTING_SILENCE,
         Task::Checkpoint { within } => *within + SETTING_SILENCE,
     }
-}
-
-/// The numbers differ only if another server has already used the wanted one, or a later one.
-fn warn_if_other_timeline(wanted: Option<u32>, got: Option<u32>) {
-    if let (Some(wanted), Some(got)) = (wanted, got)
-        && wanted != got
-    {
-        tracing::warn!(
-            "PostgreSQL was promoted to timeline {got} instead of {wanted}, which was in use already: \
-             perhaps several clusters share an archive"
-        );
-    }
-}
-
-/// How much of a copy is there, in percent. `pg_basebackup` prints `23456/45678 kB (51%), 0/1 tablespace`;
-/// other programs have other formats.
-fn percent(line: &str) -> Option<u8> {
-    let before = line.split_once('%')?.0.trim_end();
-    let number = before.rsplit(|c: char| !c.is_ascii_digit() && c != '.').next()?;
-    let whole = number.split('.').next()?.parse().ok()?;
-    (whole <= 100).then_some(whole)
 }
 
 #[cfg(test)]

@@ -152,7 +152,7 @@ fn a_percentage_is_found_wherever_it_stands() {
         ("100 files", None),
         ("%", None),
     ] {
-        assert_eq!(percent(line), expected, "{line}");
+        assert_eq!(copy::percent(line), expected, "{line}");
     }
 }
 
