@@ -33,8 +33,6 @@ impl Runner {
             never = Box::pin(self.server.assist(&mut promotion)) => match never {},
             promoted = promoted => promoted,
             never = self.explain_slow_promotion(logged) => match never {},
-            never = self.server.free_replay() => match never {},
-            never = self.server.end_late_receiver() => match never {},
         };
         promoted.map_err(|error| match error {
             PostgresError::NotRunning(_) => self.server.ended_in_promotion(logged),

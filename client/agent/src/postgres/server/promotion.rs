@@ -98,22 +98,41 @@ impl Promotion {
 }
 
 impl Server {
-    /// Runs beside a promotion that was requested. The raised priority ends with the startup process.
+    /// Runs beside a promotion that was requested.
     pub(crate) async fn assist(&self, promotion: &mut Promotion) -> Infallible {
+        // These queries must end with the replay. The end of recovery invalidates their plans, and the observation
+        // that opens the gate would wait while they are planned again.
+        let startup = tokio::select! {
+            biased;
+            startup = self.until_copying(promotion) => startup,
+            never = self.free_replay() => match never {},
+            never = self.end_late_receiver() => match never {},
+        };
+        loop {
+            self.note_phase(promotion, startup).await;
+        }
+    }
+
+    /// Returns the startup process when it is seen to copy the segment. Its raised priority ends with it.
+    async fn until_copying(&self, promotion: &mut Promotion) -> i32 {
         let Some((startup, current)) = self.startup_process().await else {
             return std::future::pending().await;
         };
-        promotion.is_prioritized =
-            works_in(startup, self.data_dir()).unwrap_or(false) && priority::share_with(startup);
+        promotion.is_prioritized = prioritize(startup, self.data_dir());
         let pg_wal = self.pg_wal();
         drop(hold_open(move || segments_after(pg_wal, &current), HOLD_SEGMENTS));
-        loop {
-            let data_dir = self.data_dir().to_owned();
-            if let Ok(phase) = tokio::task::spawn_blocking(move || Phase::of(&data_dir, startup)).await {
-                promotion.reach(phase, Instant::now());
-            }
-            tokio::time::sleep(POLL).await;
+        while promotion.phase != Phase::Segment {
+            self.note_phase(promotion, startup).await;
         }
+        startup
+    }
+
+    async fn note_phase(&self, promotion: &mut Promotion, startup: i32) {
+        let data_dir = self.data_dir().to_owned();
+        if let Ok(phase) = tokio::task::spawn_blocking(move || Phase::of(&data_dir, startup)).await {
+            promotion.reach(phase, Instant::now());
+        }
+        tokio::time::sleep(POLL).await;
     }
 
     /// Many sessions need longer for their first commits, and a checkpoint would take their CPU time and disk.
@@ -134,6 +153,11 @@ impl Server {
         let replayed = Lsn(row.column::<Option<PgLsn>>(1)?.into());
         Some((row.column::<Option<i32>>(0)?, segment(0, replayed, size).split_off(8)))
     }
+}
+
+/// Gives a process of the server the agent's CPU priority, and returns whether it rose.
+pub(super) fn prioritize(pid: i32, data_dir: &Path) -> bool {
+    works_in(pid, data_dir).unwrap_or(false) && priority::share_with(pid)
 }
 
 /// The recycled segments, up to `max_wal_size`. A promotion keeps ten and removes the others, one after the other.

@@ -14,6 +14,7 @@ use tokio_postgres::{Client, Error, Row, Statement};
 use super::error::PostgresError;
 use super::login::{self, connect};
 use super::progress::Baseline;
+use super::promotion::prioritize;
 use super::settings::Settings;
 use super::{Server, observe};
 use crate::postgres::columns::Columns;
@@ -157,12 +158,14 @@ async fn open(settings: &Settings) -> Result<Session, PostgresError> {
             "select system_identifier, current_setting('data_directory'),
                pg_size_bytes(current_setting('wal_segment_size')),
                current_setting('regent.progress', true) is not null,
-               set_config('plan_cache_mode', 'force_generic_plan', false) from pg_control_system()",
+               set_config('plan_cache_mode', 'force_generic_plan', false), pg_backend_pid() from pg_control_system()",
             &[],
         )
         .await
         .map_err(failed)?;
     same_directory(settings, &row.column::<String>(1))?;
+    // The gate opens only after this backend has answered, just when all waiting sessions want the CPU.
+    prioritize(row.column(5), &settings.data_dir);
     let observation = client.prepare_typed(observe::STATEMENT, &[] as &[Type]).await.map_err(failed)?;
     let recovery = client.prepare("select pg_is_in_recovery()").await.map_err(failed)?;
     let (system_id, wal_segment) = (row.column::<i64>(0) as u64, row.column::<i64>(2) as u64);
