@@ -21,11 +21,13 @@
 #include "lib/stringinfo.h"
 #include "miscadmin.h"
 #include "pgstat.h"
+#include "replication/syncrep.h"
 #include "replication/walreceiver.h"
 #include "replication/walsender.h"
 #include "replication/walsender_private.h"
 #include "storage/proc.h"
 #include "storage/spin.h"
+#include "utils/json.h"
 #include "utils/timestamp.h"
 
 #include "gate.h"
@@ -93,6 +95,22 @@ describe_senders(StringInfo json, StringInfo state)
 	appendStringInfoString(json, "],");
 }
 
+/* With this, the agent can open the gate of a promoted server without its statement. */
+static void
+describe_promotion(StringInfo json)
+{
+#if PG_VERSION_NUM >= 150000
+	TimeLineID	timeline = GetWALInsertionTimeLine();
+#else
+	TimeLineID	timeline = ThisTimeLineID;
+#endif
+
+	appendStringInfo(json, "\"promoted\":{\"timeline\":%u,\"at\":" UINT64_FORMAT ",\"synchronous\":",
+					 timeline, GetXLogReplayRecPtr(NULL));
+	escape_json(json, SyncRepStandbyNames);
+	appendStringInfoString(json, "},");
+}
+
 static const char *
 show_progress(void)
 {
@@ -124,6 +142,8 @@ show_progress(void)
 	appendStringInfo(&json, "{\"positions\":[" UINT64_FORMAT "," UINT64_FORMAT "," UINT64_FORMAT "],",
 					 written, flushed, replayed);
 	describe_senders(&json, &state);
+	if (!is_standby && !XLogRecPtrIsInvalid(GetWalRcvFlushRecPtr(NULL, NULL)))
+		describe_promotion(&json);
 	appendStringInfo(&json, "\"asks\":%s,\"proxied\":\"%s\",\"draining\":\"%s\",\"state\":\"%s\"}",
 					 is_standby && replay_waits_for_wal() ? "true" : "false",
 					 show_proxied(), show_draining(), state.data);

@@ -41,6 +41,7 @@ async fn the_gate_tells_positions_and_hides_no_other_change() {
     };
     let lease = LeaseFile::open(&bench.path("a.lease"), 1).unwrap();
     lease.open_until(1, u64::MAX);
+    let later_lease = LeaseFile::open(&bench.path("b.lease"), 1).unwrap();
     let a = new_primary(gated("a")).await;
     let b = new_standby(gated("b"), &a).await;
     until("it has replayed all", || async { agreed(&b).await.asks }).await;
@@ -67,9 +68,23 @@ async fn the_gate_tells_positions_and_hides_no_other_change() {
 
     from_gate(&a).await;
     from_gate(&b).await;
-    sql(&b, "select pg_promote()").await;
-    let promoted = b.observe().await;
-    assert_eq!((promoted.in_recovery, promoted.timeline), (Some(false), Some(2)));
+    b.promote().await.unwrap();
+    let promoted = until_some("it is promoted", async || {
+        Some(b.observe().await).filter(|seen| seen.in_recovery == Some(false))
+    })
+    .await;
+    assert_eq!(promoted.timeline, Some(2));
+    later_lease.open_until(2, u64::MAX);
+    // Only the statement finds a pending restart.
+    let pending_restart = vec!["max_files_per_process".to_owned()];
+    sql(&b, "alter system set max_files_per_process = 999").await;
+    reload(&b).await;
+    let stated = until_some("the statement runs again", async || {
+        Some(b.observe().await).filter(|seen| seen.pending_restart == pending_restart)
+    })
+    .await;
+    let Observation { written, flushed, replayed, .. } = stated;
+    assert_eq!(Observation { written, flushed, replayed, pending_restart, ..promoted }, stated);
     until("the stream has ended", || value::<bool>(&a, "select count(*) = 0 from pg_stat_replication")).await;
     assert_eq!(a.observe().await.standbys, []);
 }

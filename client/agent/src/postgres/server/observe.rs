@@ -238,7 +238,7 @@ impl Server {
             return Ok(Err(error));
         }
         let after = Progress::parse(&row.column::<String>("progress"));
-        *session.baseline.locked() = before.and_then(|before| Baseline::between(before, &seen, after?));
+        *session.baseline.locked() = Some(Baseline::between(before, &seen, after));
         Ok(Ok(seen))
     }
 

@@ -10,6 +10,8 @@ use super::observe::{Observation, proxied};
 /// How long the answer to the statement is used at most, in case that the state has changed and changed back while it
 /// ran.
 const REUSE: Duration = Duration::from_secs(2);
+/// For how long after its last observation as a standby a promoted server is described without the statement.
+const REUSE_AFTER_PROMOTION: Duration = Duration::from_millis(400);
 
 /// The value of `regent.progress`.
 #[derive(Debug, Deserialize)]
@@ -23,6 +25,14 @@ pub(super) struct Progress {
     asks: bool,
     proxied: String,
     draining: String,
+    promoted: Option<Promoted>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Promoted {
+    timeline: u32,
+    at: u64,
+    synchronous: String,
 }
 
 impl Progress {
@@ -36,26 +46,27 @@ impl Progress {
 #[derive(Debug)]
 pub(super) struct Baseline {
     observation: Observation,
-    state: String,
+    /// `None` if it is unknown, or has changed during the observation.
+    state: Option<String>,
     taken: Instant,
 }
 
 impl Baseline {
-    /// `None` if the state has changed during the observation.
-    pub(super) fn between(before: Progress, observation: &Observation, after: Progress) -> Option<Baseline> {
-        (before.state == after.state).then(|| Baseline {
-            observation: observation.clone(),
-            state: after.state,
-            taken: Instant::now(),
-        })
+    pub(super) fn between(
+        before: Option<Progress>,
+        observation: &Observation,
+        after: Option<Progress>,
+    ) -> Baseline {
+        let state = before
+            .zip(after)
+            .and_then(|(before, after)| (before.state == after.state).then_some(after.state));
+        Baseline { observation: observation.clone(), state, taken: Instant::now() }
     }
 
     /// What the statement would answer now. `None` if it has to run.
     pub(super) fn advanced(&self, progress: &Progress) -> Option<Observation> {
-        if progress.state != self.state || self.taken.elapsed() > REUSE {
-            return None;
-        }
-        let mut seen = self.observation.clone();
+        let is_current = self.state.as_ref() == Some(&progress.state) && self.taken.elapsed() <= REUSE;
+        let mut seen = if is_current { self.observation.clone() } else { self.just_promoted(progress)? };
         [seen.written, seen.flushed, seen.replayed] = progress.positions.map(known);
         for standby in &mut seen.standbys {
             let (_, positions) = progress.senders.iter().find(|(pid, _)| *pid == standby.pid)?;
@@ -64,6 +75,25 @@ impl Baseline {
         seen.asks = progress.asks;
         seen.proxied = proxied(Some(&progress.proxied), progress.draining == "on");
         Some(seen)
+    }
+
+    /// The end of recovery empties the caches of every backend, and the gate must not stay closed while the statement
+    /// is planned again. Streams that have confirmed nothing, and pending restarts, can be seen a moment later.
+    fn just_promoted(&self, progress: &Progress) -> Option<Observation> {
+        let promoted = progress.promoted.as_ref()?;
+        let is_recent =
+            self.observation.in_recovery == Some(true) && self.taken.elapsed() <= REUSE_AFTER_PROMOTION;
+        let has_confirmation = progress.senders.iter().any(|(_, [_, _, flushed, _])| *flushed != 0);
+        (is_recent && !has_confirmation).then(|| Observation {
+            in_recovery: Some(false),
+            timeline: Some(promoted.timeline),
+            promoted_at: known(promoted.at),
+            synchronous: Some(promoted.synchronous.clone()),
+            whole: false,
+            streaming_from: None,
+            standbys: Vec::new(),
+            ..self.observation.clone()
+        })
     }
 }
 
