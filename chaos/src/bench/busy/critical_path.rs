@@ -11,12 +11,19 @@ use crate::timeline::Event;
 const DAY_MS: f64 = 86_400_000.0;
 const REQUESTED: &str = "promote request";
 const READY: &str = "ready";
+const MAJORITY: &str = "majority";
+const GATE_OPEN: &str = "gate open";
 const PHASES: [(&str, &str); 5] = [
     ("received promote request", REQUESTED),
     ("redo done at", "redo done"),
     ("selected new timeline ID", "new timeline"),
     ("archive recovery complete", "recovery complete"),
     ("ready to accept connections", READY),
+];
+const FOLLOWER_PHASES: [(&str, &str); 3] = [
+    ("fetching timeline history file", "follower connected"),
+    ("End of WAL reached on timeline", "follower caught up"),
+    ("restarted WAL streaming", "follower streams"),
 ];
 /// A proxy logs a new primary this much later, together with the number of sessions that have moved.
 pub const PROXY_LOG_DELAY_MS: f64 = 1000.0;
@@ -52,17 +59,21 @@ impl CriticalPath {
     pub fn add_event(&mut self, event: &Event) {
         match event.event.as_str() {
             "vote" => self.add(&format!("vote {}", event.region), event.t_ns),
-            "certificate" => self.add("majority", event.t_ns),
+            "certificate" => self.add(MAJORITY, event.t_ns),
             "task" if event.task.as_ref().is_some_and(|task| task.starts_with("promoting")) => {
                 self.add("agent promotes", event.t_ns);
             }
-            "gate_open" => self.add("gate open", event.t_ns),
+            "gate_open" => self.add(GATE_OPEN, event.t_ns),
             _ => {}
         }
     }
 
     pub fn add_postgres(&mut self, log: &str) {
-        for (message, name) in PHASES {
+        self.add_messages(log, &PHASES);
+    }
+
+    fn add_messages(&mut self, log: &str, steps: &[(&str, &str)]) {
+        for (message, name) in steps {
             if let Some(ms) = self.find(log, message) {
                 self.add_ms(name, ms);
             }
@@ -75,8 +86,16 @@ impl CriticalPath {
         }
     }
 
+    /// In `bounded` and `sync`, the first commits wait for these steps of the other standby.
+    pub fn add_follower(&mut self, log: &str) {
+        self.add_messages(log, &FOLLOWER_PHASES);
+    }
+
+    /// From the decision until writes are accepted. Plain PostgreSQL has neither votes nor a gate.
     pub fn promotion_ms(&self) -> Option<f64> {
-        Some(self.ms_of(READY)? - self.ms_of(REQUESTED)?)
+        let (start, end) =
+            if self.ms_of(MAJORITY).is_some() { (MAJORITY, GATE_OPEN) } else { (REQUESTED, READY) };
+        Some(self.ms_of(end)? - self.ms_of(start)?)
     }
 
     /// When a message was last logged, if that was after the loss.

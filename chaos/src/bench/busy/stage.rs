@@ -1,5 +1,6 @@
 //! The cluster and its proxies, and how they get ready for the next trial.
 
+use std::fs;
 use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::Arc;
@@ -85,9 +86,25 @@ impl Stage {
         }
         settle(&primary)?;
         reset_links(&self.network)?;
-        Box::pin(bring_home(&self.cluster, HOME, PATIENCE)).await?;
+        Box::pin(bring_home(&self.cluster, HOME, PATIENCE)).await.map(drop)
+    }
+
+    /// The sessions can log in meanwhile.
+    pub async fn enter_mode(&self, case: Case) -> anyhow::Result<()> {
         Box::pin(setup::set_mode(&self.cluster, case.mode())).await?;
         settle(&Server::of(&self.cluster, HOME))
+    }
+
+    /// Each trial leaves two more segments of timelines that no server needs, and every rewind would copy them all.
+    pub fn remove_wal_before(&self, timeline: u32, region: usize) -> anyhow::Result<()> {
+        let first_kept = format!("{timeline:08X}");
+        for entry in fs::read_dir(self.cluster.data_dir(region).join("pg_wal"))? {
+            let entry = entry?;
+            if entry.file_name().to_str().is_some_and(|name| name.len() == 24 && name < first_kept.as_str()) {
+                let _ = fs::remove_file(entry.path()); // a checkpoint may have been first
+            }
+        }
+        Ok(())
     }
 
     async fn set_pool_size(&mut self, size: Option<u32>) -> anyhow::Result<()> {

@@ -64,6 +64,7 @@ impl Stage {
         Box::pin(self.prepare(args, case)).await?;
         let mut trial = Trial::default();
         let load = self.start_sessions(if case == Case::Update { 10 } else { args.sessions });
+        Box::pin(self.enter_mode(case)).await?;
         if matches!(case, Case::CalmJitter | Case::CalmLoss) {
             load.until_all_write().await?;
             let earlier_lapses = self.lease_lapses(&[HOME]).await?;
@@ -133,8 +134,9 @@ impl Stage {
         self.cluster.kill_region(HOME)?;
         self.count_discarded(&silence, primary, trial)?;
         let acknowledgements = pgbench.finish()?;
-        trial.pgbench_tps =
-            Some(acknowledgements.count() as f64 * 1e3 / ms_between(start_ns, silence.since_ns));
+        let tps = acknowledgements.count() as f64 * 1e3 / ms_between(start_ns, silence.since_ns);
+        trial.pgbench_tps.get_or_insert(tps);
+        self.remove_wal_before(silence.timeline, primary)?;
         let (lost, lost_ms) = acknowledgements.lost(&history);
         trial.lost_ms = Some(lost_ms);
         let mode = case.mode();
@@ -196,7 +198,14 @@ impl Stage {
         let path = &mut trial.critical_path;
         let events = timeline::read(&self.cluster.audit_files(), loss_ns, u64::MAX);
         events.iter().for_each(|event| path.add_event(event));
-        path.add_postgres(&fs::read_to_string(self.cluster.run_dir().region(primary).join("postgres.log"))?);
+        for region in SURVIVORS {
+            let log = fs::read_to_string(self.cluster.run_dir().region(region).join("postgres.log"))?;
+            if region == primary {
+                path.add_postgres(&log);
+            } else {
+                path.add_follower(&log);
+            }
+        }
         for proxy in &self.proxies {
             path.add_proxy(REGIONS[proxy.region], &self.cluster.service_log(proxy.service)?);
         }
