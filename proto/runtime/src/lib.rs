@@ -7,6 +7,7 @@
 //! - [`high_water`]: numbers that never fall, even across restarts.
 //! - [`priority`] and [`cgroup`]: getting CPU time under load, and noticing a limit that withholds it.
 //! - [`resident`]: code that never has to be read from disk again.
+//! - [`tcp`]: congestion control that does not hold back small messages.
 //! - [`version`]: the release and the commit.
 //!
 //! The crate knows nothing of groups, leases or PostgreSQL, and depends on no other crate of Regent.
@@ -20,4 +21,5 @@ pub mod priority;
 pub mod resident;
 pub mod signal;
 pub mod task;
+pub mod tcp;
 pub mod version;

@@ -76,5 +76,7 @@ async fn open(address: SocketAddr, port: u16, silence: Duration) -> io::Result<(
     tcp.set_tcp_user_timeout(Some(silence.max(UNACKNOWLEDGED)));
     let uri = Uri::try_from(format!("http://host:{port}")).map_err(io::Error::other)?;
     let opened = tcp.oneshot(uri).await.map_err(|error| io::Error::other(root_cause(&error)))?;
-    Ok((address, TokioIo::into_inner(opened)))
+    let stream: TcpStream = TokioIo::into_inner(opened);
+    regent_runtime::tcp::avoid_bbr(&stream);
+    Ok((address, stream))
 }
