@@ -77,6 +77,7 @@ fn main() -> ExitCode {
         Some(Command::Adopt { config, .. } | Command::Release { config, .. }) => config,
         Some(Command::Relay { libraries, json_log }) => {
             let _log = init_log(if *json_log { LogFormat::Json } else { LogFormat::Text }, false);
+            priority::apply_to_session();
             relay::run(libraries.as_deref());
             return ExitCode::SUCCESS;
         }

@@ -187,6 +187,27 @@ async fn a_node_may_open_as_much_as_the_hard_limit_says() {
     assert_eq!(node.limit_descriptors(most), most);
 }
 
+#[tokio::test]
+async fn a_node_raises_its_own_session_and_no_other() {
+    let autogroup = |pid: u32| std::fs::read_to_string(format!("/proc/{pid}/autogroup")).unwrap_or_default();
+    let own = autogroup(std::process::id());
+    let may_raise = Command::new("nice").args(["-n", "-10", "nice"]).output().unwrap().stdout == b"-10\n";
+    for (launcher, is_raised) in [("env", false), ("setsid", may_raise && !own.is_empty())] {
+        let file = File::new();
+        let mut command = tokio::process::Command::new(launcher);
+        command.args([env!("CARGO_BIN_EXE_regentd"), "--config"]).arg(file.with("node = 1", "node = 1"));
+        command.env("REGENT_HTTP_LISTEN", "off").stderr(std::process::Stdio::null());
+        let mut node = command.kill_on_drop(true).spawn().unwrap();
+        let pid = node.id().unwrap();
+        until("it starts", || file.0.path().join("data1").exists()).await;
+        if is_raised {
+            until("its session is raised", || autogroup(pid).ends_with("nice -10\n")).await;
+        }
+        assert_eq!(autogroup(std::process::id()), own);
+        node.kill().await.unwrap();
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_locks_its_code_in_memory_or_says_how_to_allow_that() {
     let mut cluster = Cluster::start().await;

@@ -5,9 +5,11 @@
 //! that of its children instead. Nice values order the processes of one control group: they do not lift its CPU limit.
 
 use crate::cgroup;
+use std::io::ErrorKind;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 /// Nine times the CPU share of an ordinary process.
 const PREFERRED: i32 = -10;
@@ -15,6 +17,9 @@ const PREFERRED: i32 = -10;
 const GAP: i32 = 5;
 /// Under a CPU limit the daemon needs more of what little there is, and the children lose nothing to programs outside.
 const GAP_UNDER_LIMIT: i32 = 15;
+/// The kernel accepts one unprivileged change of an autogroup in this time, on the whole machine.
+const AUTOGROUP_INTERVAL: Duration = Duration::from_millis(100);
+const AUTOGROUP_ATTEMPTS: usize = 100;
 
 static NICE_OF_CHILDREN: OnceLock<i32> = OnceLock::new();
 
@@ -25,6 +30,27 @@ pub fn raise() {
         set_nice(PREFERRED);
     }
     NICE_OF_CHILDREN.get_or_init(|| below(nice(), cgroup::is_limited()));
+    apply_to_session();
+}
+
+/// Makes a raised priority count where the kernel divides the CPU among sessions (autogroups). Each process of
+/// PostgreSQL leads its own, so a daemon would weigh as one of them. It takes `CAP_SYS_NICE` or a sufficient
+/// `RLIMIT_NICE`. The session of another process, such as a shell, stays as it is.
+pub fn apply_to_session() {
+    let nice = nice();
+    // SAFETY: neither call takes a pointer.
+    if nice < 0 && unsafe { libc::getsid(0) == libc::getpid() } {
+        let _ = std::thread::Builder::new().spawn(move || set_own_autogroup(nice));
+    }
+}
+
+fn set_own_autogroup(nice: i32) {
+    for _ in 0..AUTOGROUP_ATTEMPTS {
+        match std::fs::write("/proc/self/autogroup", nice.to_string()) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => std::thread::sleep(AUTOGROUP_INTERVAL),
+            _ => return,
+        }
+    }
 }
 
 /// Makes a program and its descendants run below this process. Does nothing unless [`raise`] was called.

@@ -29,7 +29,15 @@ pub(crate) struct Running {
 impl Running {
     pub(crate) fn start(command: &mut Command) -> io::Result<Running> {
         regent_runtime::priority::lower(command.as_std_mut());
-        let child = command.process_group(0).kill_on_drop(true).spawn()?;
+        // A new session is a new process group too, and does not share the priority of the agent's autogroup.
+        // SAFETY: this is one system call between fork and exec.
+        unsafe {
+            command.pre_exec(|| {
+                let _ = nix::unistd::setsid(); // fails only when repeated, for a command that is started again
+                Ok(())
+            });
+        }
+        let child = command.kill_on_drop(true).spawn()?;
         let group = child.id().and_then(|id| i32::try_from(id).ok()).ok_or(io::ErrorKind::NotFound)?;
         Ok(Running { child, group: Group(Pid::from_raw(group)), ended: false, work: Work::current() })
     }
@@ -206,6 +214,7 @@ mod tests {
                 while running.group.members().count() < 2 {
                     tokio::time::sleep(Duration::from_millis(5)).await;
                 }
+                assert!(running.group.members().all(|member| member.session == member.group));
                 running.group
             })
             .await;
