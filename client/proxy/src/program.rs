@@ -122,6 +122,7 @@ pub fn main() -> ExitCode {
         let written = std::io::stdout().write_all(setup_sql(password.as_deref()).as_bytes());
         return written.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
+    regent_runtime::priority::apply_to_session();
     regent_daemon::run::<Program>(&flags, flags.check)
 }
 
