@@ -89,7 +89,11 @@ impl Common {
 
 fn main() -> ExitCode {
     exit_quietly_when_output_is_closed();
-    match Args::parse().command {
+    let command = Args::parse().command;
+    if matches!(command, Command::Demo { .. }) {
+        regent_chaos::cluster::priority::follow_units();
+    }
+    match command {
         Command::Demo { two_regions: Some(nodes), common, .. } => exit(run_until_stopped(
             false,
             Box::pin(demo::two_regions::run(nodes, common.distances.rtt.between(0, 1), common.trials)),

@@ -24,6 +24,7 @@ pub mod lost_wal;
 pub mod network;
 mod nodes;
 pub mod pgbouncer;
+pub mod priority;
 pub mod processes;
 pub mod proxy;
 pub mod read_proxies;
@@ -85,7 +86,6 @@ pub struct Cluster {
     further_nodes: Vec<nodes::Node>,
     max_round_trip_ms: u64,
     max_connections: Option<u32>,
-    has_priority: bool,
     parameters: &'static str,
     /// Ports that were handed out. Their servers may not listen yet, or be down.
     ports: Mutex<BTreeSet<u16>>,
@@ -157,8 +157,6 @@ pub struct Options {
     pub http: bool,
     /// Of each PostgreSQL, if not the default.
     pub max_connections: Option<u32>,
-    /// Agents may raise CPU priorities, as their systemd unit allows. This needs root and `setpriv`.
-    pub has_priority: bool,
     /// Further lines of each agent's `[postgres.parameters]`.
     pub parameters: &'static str,
 }
@@ -190,7 +188,6 @@ impl Options {
             has_logical_wal: false,
             http: true,
             max_connections: None,
-            has_priority: false,
             parameters: "",
         }
     }
@@ -292,7 +289,6 @@ impl Cluster {
             // With less, Raft elects a new leader whenever the load takes both processors.
             max_round_trip_ms: round_trips.longest_ms().max(140),
             max_connections: options.max_connections,
-            has_priority: options.has_priority,
             parameters: options.parameters,
             ports: Mutex::new(taken),
             services: Vec::new(),

@@ -9,7 +9,7 @@ use std::process::{Child, Command};
 use anyhow::bail;
 
 use super::topology::REGIONS;
-use super::{Cluster, processes};
+use super::{Cluster, priority, processes};
 
 pub(super) enum Log {
     /// A file in the region's directory.
@@ -113,13 +113,8 @@ impl Cluster {
     /// A program with the network, the `systemctl` and the shim of a region.
     pub(super) fn region_command(&self, region: usize, program: &Path) -> anyhow::Result<Command> {
         let mut command = match self.run.user() {
-            Some(user) if self.has_priority && program.ends_with("regent-agent") => {
-                let mut command = self.network.command(region, Path::new("setpriv"), None)?;
-                command.args(["--reuid", &user.uid.to_string(), "--regid", &user.gid.to_string()]);
-                command
-                    .args(["--clear-groups", "--inh-caps=+sys_nice", "--ambient-caps=+sys_nice"])
-                    .arg(program);
-                command
+            Some(user) if priority::is_raised(program) => {
+                priority::launch(self.network.command(region, Path::new("nice"), None)?, program, user)
             }
             user => self.network.command(region, program, user)?,
         };

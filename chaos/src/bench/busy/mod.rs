@@ -18,6 +18,7 @@ use serde::Serialize;
 
 use super::report;
 use crate::cluster::emulated_network::EmulatedNetwork;
+use crate::cluster::priority;
 use crate::live::open_files;
 use figures::{Figures, Trial};
 use stage::Stage;
@@ -87,9 +88,9 @@ pub struct Args {
     /// Seconds of load after the failover in the case steady
     #[arg(long, default_value_t = 600, value_parser = value_parser!(u64).range(1..=3600))]
     seconds: u64,
-    /// Let agents raise the CPU priority of a promotion, as the packages do
+    /// Start the daemons without the CPU priority of their systemd units, as in a container
     #[arg(long)]
-    priority: bool,
+    no_priority: bool,
     /// Keep the logs and data directories, as after a failure
     #[arg(long)]
     keep: bool,
@@ -98,6 +99,11 @@ pub struct Args {
 /// Returns whether every trial ended without a problem. Speed is reported, not judged.
 pub async fn run(args: &Args, network: &Arc<EmulatedNetwork>, json: Option<&Path>) -> anyhow::Result<bool> {
     open_files::raise_limit();
+    if args.no_priority {
+        println!("CPU priority: none");
+    } else {
+        priority::follow_units();
+    }
     let dir = std::env::temp_dir();
     if statfs(&dir)?.filesystem_type() == TMPFS_MAGIC {
         println!("{} is in memory, where flushes cost nothing: set TMPDIR to measure a disk", dir.display());

@@ -39,12 +39,7 @@ impl Stage {
         network.heal(&Ways::All)?;
         shorten_links(network)?;
         let max_connections = Some(args.sessions.max(2 * args.pool_size) + 60);
-        let options = Options {
-            max_connections,
-            has_priority: args.priority,
-            parameters: PARAMETERS,
-            ..Options::over_network(network)
-        };
+        let options = Options { max_connections, parameters: PARAMETERS, ..Options::over_network(network) };
         let (cluster, account) = setup::start_with(options).await?;
         let trust =
             Trust::load(Some(&cluster.certificates().directory().join("ca.pem"))).map_err(Error::msg)?;
