@@ -434,11 +434,11 @@ impl Shell {
                 () = &mut timer => Event::Wake,
             };
             self.notifier.observed(&event, self.agent.durable().seen());
+            self.tasks.watch_primary(&event);
             self.unanswered.follow(&event, self.agent.durable().incarnation);
             match event {
                 Event::Unlinked(node) => self.readings.unlinked(node),
                 Event::Observed(ref seen) => self.readings.observed(seen),
-                Event::Heard(_, ToAgent::Heard { is_primary_late: true, .. }) => self.tasks.request_wal(),
                 Event::Leaving(why) => self.restarts = why == Leaving::Restart,
                 _ => {}
             }

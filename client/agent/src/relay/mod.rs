@@ -41,7 +41,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::Mutex;
 
@@ -66,7 +66,8 @@ enum Request {
 #[serde(untagged)]
 enum Reply {
     Instances(Vec<InstanceName>),
-    Wal(Vec<WalPiece>),
+    /// Each with its length. The bytes follow the line, because JSON would take CPU time from the failover.
+    Wal(Vec<(WalPiece, u16)>),
 }
 
 /// The stream that a standby needs from a new primary.
@@ -181,7 +182,7 @@ impl Relay {
     /// Returns those that are connected, or `None` if the relay does not work. To be called regularly: it also
     /// restarts the relay.
     pub async fn keep(&self, to: BTreeMap<InstanceName, String>, pairs: usize) -> Option<Vec<InstanceName>> {
-        self.ask_about(to, |to| Request::Keep { to, pairs }).await
+        self.ask_about(&mut *self.process.lock().await, to, |to| Request::Keep { to, pairs }).await
     }
 
     /// Stays connected to these standbys, and begins to read this range of their WAL. Returns what has arrived since the
@@ -191,16 +192,30 @@ impl Relay {
         from: BTreeMap<InstanceName, String>,
         range: Option<WalRange>,
     ) -> Option<Vec<WalPiece>> {
-        self.ask_about(from, |from| Request::Read { from, range }).await
+        let mut process = self.process.lock().await;
+        let announced: Vec<(WalPiece, u16)> =
+            self.ask_about(&mut process, from, |from| Request::Read { from, range }).await?;
+        let mut pieces = Vec::new();
+        for (piece, length) in announced {
+            match process.as_mut()?.read_bytes(length).await {
+                Ok(bytes) => pieces.push(WalPiece { bytes, ..piece }),
+                Err(error) => {
+                    *process = None;
+                    self.fails(&with_causes(&error));
+                    return None;
+                }
+            }
+        }
+        Some(pieces)
     }
 
     /// Makes a request about connections, and starts the relay if any are wanted.
     async fn ask_about<T: DeserializeOwned>(
         &self,
+        process: &mut Option<Process>,
         to: BTreeMap<InstanceName, String>,
         request: impl FnOnce(BTreeMap<InstanceName, String>) -> Request,
     ) -> Option<Vec<T>> {
-        let mut process = self.process.lock().await;
         if !process.as_mut().is_some_and(|process| matches!(process.child.try_wait(), Ok(None))) {
             *process = None;
             if to.is_empty() {
@@ -210,7 +225,7 @@ impl Relay {
             process.as_ref()?;
         }
         let to = to.into_iter().map(|(name, conninfo)| (name, hostaddr::add(&conninfo))).collect();
-        let kept = self.ask(&mut process, &request(to)).await;
+        let kept = self.ask(process, &request(to)).await;
         match &kept {
             Ok(_) => self.failed.store(false, Ordering::Relaxed),
             Err(why) => self.fails(why),
@@ -277,6 +292,14 @@ impl Relay {
 }
 
 impl Process {
+    async fn read_bytes(&mut self, length: u16) -> Result<Vec<u8>> {
+        let mut bytes = vec![0; usize::from(length)];
+        tokio::time::timeout(PATIENCE, self.answers.get_mut().read_exact(&mut bytes))
+            .await
+            .map_err(Error::from)??;
+        Ok(bytes)
+    }
+
     async fn ask<T: DeserializeOwned>(&mut self, request: &Request) -> Result<Answer<T>> {
         let mut line = serde_json::to_vec(request)?;
         line.push(b'\n');

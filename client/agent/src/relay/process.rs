@@ -27,8 +27,7 @@ pub fn run(libraries: Option<&Path>) {
     for line in stdin().lock().lines().map_while(Result::ok) {
         let request = serde_json::from_str(&line);
         let answer = request.map_err(|error| error.to_string()).and_then(|request| relay.answer(request));
-        let answer = serde_json::to_string(&answer).unwrap_or_default();
-        if writeln!(stdout(), "{answer}").is_err() {
+        if send(&answer).is_err() {
             break;
         }
     }
@@ -36,6 +35,18 @@ pub fn run(libraries: Option<&Path>) {
     drop(relay);
     // Each stream holds this for reading.
     drop(streams.write().unwrap_or_else(PoisonError::into_inner));
+}
+
+fn send(answer: &Answer<Reply>) -> std::io::Result<()> {
+    let mut message = serde_json::to_vec(answer).unwrap_or_default();
+    message.push(b'\n');
+    if let Ok(Reply::Wal(pieces)) = answer {
+        for (piece, _) in pieces {
+            message.extend_from_slice(&piece.bytes);
+        }
+    }
+    stdout().write_all(&message)?;
+    stdout().flush()
 }
 
 struct Process {
@@ -68,7 +79,12 @@ impl Process {
             }
             Request::Read { from, range } => {
                 self.readers.take_if(|readers| readers.sources != from);
-                Ok(Reply::Wal(self.readers.get_or_insert_with(|| Readers::start(&library, from)).read(range)))
+                let pieces = self.readers.get_or_insert_with(|| Readers::start(&library, from)).read(range);
+                let with_lengths = pieces.into_iter().map(|piece| {
+                    let length = piece.bytes.len() as u16;
+                    (piece, length)
+                });
+                Ok(Reply::Wal(with_lengths.collect()))
             }
         }
     }

@@ -7,6 +7,7 @@ use super::libpq::{Connection, Library};
 use crate::postgres::{WalPiece, WalRange};
 use regent_core::ids::InstanceName;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -17,7 +18,7 @@ const MOST_LANES: usize = 8;
 const DISTANCE_PER_LANE: Duration = Duration::from_millis(20);
 const PAGE: u64 = 8192;
 /// The pages in one answer to the agent, and those that may wait for it.
-const PAGES_PER_ANSWER: usize = 8;
+const PAGES_PER_ANSWER: usize = 32;
 const PAGES_WAITING: usize = 256;
 /// The time between two checks of an idle connection.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,6 +41,7 @@ impl Readers {
         let mut lanes = Vec::new();
         for (source, conninfo) in &sources {
             let count: Arc<OnceLock<u64>> = Arc::default();
+            let connected: Arc<AtomicU32> = Arc::default();
             for number in 0..most {
                 let (requests, ranges) = sync_channel(0);
                 let lane = Lane {
@@ -47,6 +49,7 @@ impl Readers {
                     number,
                     most,
                     count: count.clone(),
+                    connected: connected.clone(),
                     ranges,
                     pieces: sender.clone(),
                 };
@@ -71,16 +74,30 @@ impl Readers {
 
 struct Lane {
     source: InstanceName,
-    /// It reads the pages whose number leaves this remainder when divided by `count`.
     number: u64,
     most: u64,
     /// The first lane of the source sets this, when it knows the distance.
     count: Arc<OnceLock<u64>>,
+    /// A bit for each lane of the source that has a connection.
+    connected: Arc<AtomicU32>,
     ranges: Receiver<WalRange>,
     pieces: SyncSender<WalPiece>,
 }
 
+/// A lane reads the pages whose number leaves the remainder `turn` when divided by `lanes`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Share {
+    turn: u32,
+    lanes: u32,
+}
+
 impl Lane {
+    fn share(&self) -> Share {
+        let own = 1_u32 << self.number;
+        let connected = self.connected.load(Ordering::Relaxed) | own;
+        Share { turn: (connected & (own - 1)).count_ones(), lanes: connected.count_ones() }
+    }
+
     fn run(&self, library: &Library, conninfo: &str) {
         while self.number > 0 && self.count.get().is_none() {
             if self.ranges.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Disconnected) {
@@ -92,6 +109,7 @@ impl Lane {
         }
         let mut is_quiet = self.number > 0;
         while let Err(why) = self.read_ranges(library, conninfo) {
+            self.connected.fetch_and(!(1 << self.number), Ordering::Relaxed);
             if !std::mem::replace(&mut is_quiet, true) {
                 tracing::info!("the relay cannot read the WAL of {}, and keeps trying: {why}", self.source);
             }
@@ -108,10 +126,12 @@ impl Lane {
         let asked = Instant::now();
         connection.run("select 1")?;
         let wanted = 1 + asked.elapsed().as_nanos().div_ceil(DISTANCE_PER_LANE.as_nanos()) as u64;
-        let count = *self.count.get_or_init(|| wanted.min(self.most));
+        self.count.get_or_init(|| wanted.min(self.most));
+        let mut share = self.share();
         // An empty read fills the caches of the session, and shows missing privileges before a failover does.
         let mut rest = WalRange { segment: PAGE, ..WalRange::default() };
-        connection.copy_out(&self.statement(&rest, count), |_| {})?;
+        connection.copy_out(&share.statement(&rest), |_| {})?;
+        self.connected.fetch_or(1 << self.number, Ordering::Relaxed);
         loop {
             let range = match self.ranges.recv_timeout(CHECK_INTERVAL) {
                 Ok(range) => range,
@@ -119,56 +139,68 @@ impl Lane {
                 Err(RecvTimeoutError::Timeout) if connection.is_open() => continue,
                 Err(RecvTimeoutError::Timeout) => return Err("it has closed the connection".to_owned()),
             };
-            let from = if range.round == rest.round { range.from.max(rest.from) } else { range.from };
+            // A new share includes earlier pages that another lane may never have read.
+            let earlier = std::mem::replace(&mut share, self.share());
+            let is_continued = range.round == rest.round && share == earlier;
+            let from = if is_continued { range.from.max(rest.from) } else { range.from };
             rest = WalRange { from, ..range };
-            connection.copy_out(&self.statement(&rest, count), |row| {
-                let Some((start, bytes)) = parse_row(row) else { return };
+            let mut is_ahead = false;
+            connection.copy_out(&share.statement(&rest), |row| {
+                let Some((held, start, bytes)) = parse_row(row) else { return };
+                is_ahead = true;
                 rest.from = start.saturating_add(bytes.len() as u64);
-                let piece = WalPiece {
-                    source: self.source.clone(),
-                    round: range.round,
-                    start,
-                    bytes: bytes.to_vec(),
-                };
-                let _ = self.pieces.send(piece); // this fails only when the lane is about to end
+                self.send(range.round, held, start, bytes);
             })?;
+            if !is_ahead {
+                self.send(range.round, 0, from, &[]);
+            }
             if rest.from == from {
                 std::thread::sleep(AFTER_EMPTY_READ);
             }
         }
     }
 
-    /// Returns this lane's pages of flushed WAL, each behind its position, if the server is a standby of the same
-    /// system. A standby's position is on its newest timeline, so files of a later one are looked for after reading it.
-    fn statement(&self, range: &WalRange, count: u64) -> String {
+    fn send(&self, round: u64, held: u64, start: u64, bytes: &[u8]) {
+        let piece = WalPiece { source: self.source.clone(), round, held, start, bytes: bytes.to_vec() };
+        let _ = self.pieces.send(piece); // this fails only when the lane is about to end
+    }
+}
+
+impl Share {
+    /// Returns a row without WAL and then these pages, if the server is a standby of the same system with more flushed
+    /// WAL. A standby's position is on its newest timeline, so files of a later one are looked for after reading it.
+    fn statement(self, range: &WalRange) -> String {
         let WalRange { system_id, timeline, segment, from, flushed, to, .. } = *range;
-        let number = self.number;
+        let Share { turn, lanes } = self;
         let system_id = system_id.cast_signed();
         format!(
             "copy (with own as materialized (
-               select least(greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(), '0/0') - pg_lsn '0/0',
-                 {to})::int8 as flushed
+               select (greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(), '0/0') - pg_lsn '0/0')::int8 as held
                from pg_control_system() where system_identifier = {system_id} and pg_is_in_recovery()
              ), ahead as materialized (
-               select flushed from own where flushed > {flushed} and flushed > {from} and not exists(
+               select held, least(held, {to}) as flushed from own where held > {flushed} and not exists(
                  select from pg_ls_dir('pg_wal', true, false) as file
-                 where flushed > 0 and file collate \"C\" ~ '^[0-9A-F]{{24}}$'
+                 where held > 0 and file collate \"C\" ~ '^[0-9A-F]{{24}}$'
                    and left(file, 8) collate \"C\" > '{timeline:08X}' offset 0)
              )
-             select int8send(start) || pg_read_binary_file('pg_wal/{timeline:08X}' || upper(
+             select int8send(held) || int8send({from}::int8) from ahead
+             union all
+             select int8send(held) || int8send(start) || pg_read_binary_file('pg_wal/{timeline:08X}' || upper(
                  lpad(to_hex(start >> 32), 8, '0') || lpad(to_hex((start & 4294967295) / {segment}), 8, '0')),
                start % {segment}, least((page + 1) * {PAGE}, flushed) - start, true)
              from ahead, generate_series({from} / {PAGE}, (flushed - 1) / {PAGE}) as page,
                greatest(page * {PAGE}, {from}) as start
-             where page % {count} = {number}) to stdout (format binary)"
+             where flushed > {from} and page % {lanes} = {turn}) to stdout (format binary)"
         )
     }
 }
 
-/// The position and the WAL in a row. `None` for the end of the COPY, and for the null of a missing file.
-fn parse_row(row: &[u8]) -> Option<(u64, &[u8])> {
+/// The end of the source's WAL, the position of a page, and its bytes. `None` for the end of the COPY, and
+/// for the null of a missing file.
+fn parse_row(row: &[u8]) -> Option<(u64, u64, &[u8])> {
     // The number of columns and the length of the value come first.
     let value = row.strip_prefix(COPY_HEADER).unwrap_or(row).get(6..)?;
-    let (start, bytes) = value.split_first_chunk::<8>()?;
-    Some((u64::from_be_bytes(*start), bytes))
+    let (held, page) = value.split_first_chunk::<8>()?;
+    let (start, bytes) = page.split_first_chunk::<8>()?;
+    Some((u64::from_be_bytes(*held), u64::from_be_bytes(*start), bytes))
 }

@@ -1,20 +1,24 @@
-//! Fills the buffer with WAL of other standbys while the primary is late. A promotion takes what is there, and waits
-//! neither for this task nor for the relay.
+//! Fills the buffer with WAL of other standbys when the primary may be lost. `awaited_wal` decides whether a promotion
+//! waits for it.
 
+use super::awaited_wal::{Awaited, Progress};
 use super::{AFTER_FAILED_RELAY, LOOK_AT_RELAY, Runner, Tasks};
 use crate::postgres::{BufferedWal, PostgresError, WalPieces, WalRange};
-use regent_core::agent::{BufferBase, Upstream};
+use regent_core::agent::{BufferBase, Event, Upstream};
 use regent_core::ids::Lsn;
+use regent_core::message::ToAgent;
 use regent_proto::lock::Lock;
 use regent_runtime::task;
 use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// For how long after a witness has called the primary late WAL is requested, and answers are collected.
+/// For how long after a sign of the primary's loss WAL is requested, and answers are collected.
 const REQUEST_FOR: Duration = Duration::from_millis(100);
 const COLLECT_FOR: Duration = Duration::from_millis(600);
 const COLLECT_INTERVAL: Duration = Duration::from_millis(10);
+/// The core names no sources during a vote or a promotion. Their connections stay for this long.
+const KEEP_SOURCES: Duration = Duration::from_secs(5);
 
 pub(super) struct Buffering {
     state: Mutex<State>,
@@ -25,6 +29,60 @@ pub(super) struct Buffering {
 impl Buffering {
     pub(super) fn new() -> Buffering {
         Buffering { state: Mutex::default(), changed: Notify::new(), started: Once::new() }
+    }
+
+    fn request(&self) {
+        let now = Instant::now();
+        let mut state = self.state.locked();
+        let pause = state.late_at.replace(now).map_or(Duration::MAX, |at| now.duration_since(at));
+        if pause >= COLLECT_FOR {
+            state.progress.ask(now);
+        }
+        if pause >= REQUEST_FOR {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Returns at once unless this standby is known to be behind.
+    async fn until_filled(&self) {
+        let began = Instant::now();
+        let mut awaited = Awaited::since(began);
+        while self.is_filling(&mut awaited) {
+            self.request();
+            tokio::time::sleep(COLLECT_INTERVAL).await;
+        }
+        let waited = began.elapsed();
+        if waited >= COLLECT_INTERVAL {
+            tracing::info!(total_ms = waited.as_millis() as u64, "waited for the WAL of other standbys");
+        }
+        let buffered = self.end();
+        let mut state = self.state.locked();
+        state.late_at = None;
+        if let Some(range) = state.range
+            && let Some((source, bytes)) = state.progress.missing(range.flushed.max(buffered))
+        {
+            tracing::warn!(
+                bytes,
+                "{source} has WAL that did not arrive in time: if this instance is promoted without it, that standby \
+                 is rewound"
+            );
+        }
+    }
+
+    fn is_filling(&self, awaited: &mut Awaited) -> bool {
+        let mut state = self.state.locked();
+        let Some(range) = state.range else { return false };
+        let now = Instant::now();
+        if state.late_at.is_none_or(|at| now.duration_since(at) >= COLLECT_FOR) {
+            state.progress.ask(now);
+        }
+        let buffered =
+            state.wal.as_ref().filter(|wal| wal.range.round == range.round).map_or(0, |wal| wal.end());
+        awaited.goes_on(&state.progress, state.sources.len(), range.flushed.max(buffered)..range.to, now)
+    }
+
+    fn end(&self) -> u64 {
+        self.wal().map_or(0, |wal| wal.end())
     }
 
     /// The buffer, if it is still valid and has more than PostgreSQL.
@@ -38,12 +96,14 @@ impl Buffering {
 #[derive(Default, Clone)]
 struct State {
     sources: Vec<Upstream>,
+    /// When the core last named any.
+    named_at: Option<Instant>,
+    is_streaming: bool,
     /// Counts how often all WAL that was read became invalid.
     round: u64,
     range: Option<WalRange>,
     late_at: Option<Instant>,
-    /// When the last WAL arrived, usable or not.
-    arrived_at: Option<Instant>,
+    progress: Progress,
     wal: Option<Arc<BufferedWal>>,
 }
 
@@ -58,8 +118,15 @@ impl Tasks {
         });
         if !is_continued {
             state.round += 1;
+            state.progress = Progress::default();
+            state.late_at = None;
         }
         state.range = base.and_then(|base| WalRange::after(base, state.round));
+        if !sources.is_empty() {
+            state.named_at = Some(Instant::now());
+        } else if base.is_some() && state.named_at.is_some_and(|at| at.elapsed() < KEEP_SOURCES) {
+            return;
+        }
         if state.sources != sources {
             state.sources = sources;
             buffering.changed.notify_one();
@@ -69,18 +136,28 @@ impl Tasks {
         }
     }
 
-    /// A witness says that the primary is late.
-    pub fn request_wal(&self) {
+    /// Requests WAL when a witness calls the primary late, or the stream from it breaks.
+    pub fn watch_primary(&self, event: &Event) {
         let buffering = &self.runner.buffering;
-        let before = buffering.state.locked().late_at.replace(Instant::now());
-        if before.is_none_or(|at| at.elapsed() >= REQUEST_FOR) {
-            buffering.changed.notify_one();
+        let may_be_lost = match event {
+            Event::Heard(_, ToAgent::Heard { ahead, is_primary_late, .. }) => {
+                buffering.state.locked().progress.hear_of_primary(ahead.0);
+                *is_primary_late
+            }
+            Event::Observed(seen) => {
+                std::mem::replace(&mut buffering.state.locked().is_streaming, seen.streaming)
+                    && !seen.streaming
+            }
+            _ => false,
+        };
+        if may_be_lost {
+            buffering.request();
         }
     }
 
     /// The end of the WAL that a promotion would append, or 0.
     pub fn buffered(&self) -> Lsn {
-        Lsn(self.runner.buffering.wal().map_or(0, |wal| wal.end()))
+        Lsn(self.runner.buffering.end())
     }
 }
 
@@ -102,10 +179,13 @@ impl Runner {
             let request = if age < REQUEST_FOR { range } else { None };
             match (relay.read(conninfos, request).await, range) {
                 (Some(arrived), Some(range)) if !arrived.is_empty() => {
-                    let wal = self.server.choose_buffer(pieces.join(range, arrived)).await;
+                    let wal = self.server.choose_buffer(pieces.join(range, arrived.clone())).await;
                     let mut state = self.buffering.state.locked();
                     state.wal = wal.map(Arc::new);
-                    state.arrived_at = Some(Instant::now());
+                    let round = state.round;
+                    for piece in arrived.iter().filter(|piece| piece.round == round) {
+                        state.progress.add(piece, Instant::now());
+                    }
                 }
                 (Some(_), _) => {
                     let _ = tokio::time::timeout(pause, self.buffering.changed.notified()).await;
@@ -117,14 +197,10 @@ impl Runner {
 
     /// The first step of a promotion.
     pub(super) async fn append_buffered(&self) -> Result<(), PostgresError> {
-        let Some(wal) = self.buffering.wal() else {
-            let State { late_at, arrived_at, .. } = *self.buffering.state.locked();
-            if late_at.is_some_and(|at| at.elapsed() < COLLECT_FOR) {
-                let last_arrival_ms = arrived_at.map(|at| at.elapsed().as_millis() as u64);
-                tracing::info!(last_arrival_ms, "no other standby has sent WAL that this instance lacks");
-            }
-            return Ok(());
-        };
+        if self.relay.is_some() {
+            self.buffering.until_filled().await;
+        }
+        let Some(wal) = self.buffering.wal() else { return Ok(()) };
         let began = Instant::now();
         let bytes = self.server.append_wal(wal.clone()).await?;
         let total_ms = began.elapsed().as_millis() as u64;

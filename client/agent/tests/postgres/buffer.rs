@@ -17,6 +17,29 @@ async fn catches_up(standby: &Server, primary: &Server) -> u64 {
     end.unwrap().0
 }
 
+/// Fills a buffer for the candidate. Only the source `c` has WAL for it, up to `end`.
+async fn read_to(
+    end: u64,
+    candidate: &Server,
+    relay: &Relay,
+    sources: &BTreeMap<InstanceName, String>,
+    range: WalRange,
+) -> BufferedWal {
+    let mut pieces = WalPieces::default();
+    until_some("the WAL is buffered", async || {
+        let arrived = relay.read(sources.clone(), Some(range)).await.unwrap();
+        for piece in &arrived {
+            if piece.source.as_str() == "c" {
+                assert_eq!(piece.held, end);
+            } else {
+                assert_eq!((piece.held, piece.bytes.len()), (0, 0), "only a standby offers WAL");
+            }
+        }
+        candidate.choose_buffer(pieces.join(range, arrived)).await.filter(|wal| wal.end() == end)
+    })
+    .await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_is_promoted_with_the_wal_of_another_and_with_no_foreign_wal() {
     let (bench, a, b) = primary_and_standby().await;
@@ -48,13 +71,20 @@ async fn a_standby_is_promoted_with_the_wal_of_another_and_with_no_foreign_wal()
         [("a", at(&a)), ("c", at(&c)), ("silent", silent_at)]
             .map(|(name, at)| (InstanceName::new(name).unwrap(), b.reader_conninfo(&at))),
     );
-    let mut pieces = WalPieces::default();
-    let wal = until_some("the WAL is buffered", async || {
-        let arrived = relay.read(sources.clone(), Some(range)).await.unwrap();
-        assert!(arrived.iter().all(|piece| piece.source.as_str() == "c"), "only a standby answers");
-        b.choose_buffer(pieces.join(range, arrived)).await.filter(|wal| wal.end() == end)
-    })
-    .await;
+    let lanes = "from pg_stat_activity where query like 'copy (with own%'";
+    relay.read(sources.clone(), None).await.unwrap();
+    let has_several = format!("select count(*) > 1 {lanes}");
+    until("several lanes are connected", || async { value::<bool>(&c, &has_several).await }).await;
+    let wal = read_to(end, &b, &relay, &sources, range).await;
+
+    // One lane loses its connection, and gets no other.
+    let rules = shown(&c, "hba_file").await;
+    let allowed = std::fs::read_to_string(&rules).unwrap();
+    let user: String = value(&c, &format!("select usename::text {lanes} limit 1")).await;
+    std::fs::write(&rules, format!("host postgres {user} all reject\n{allowed}")).unwrap();
+    sql(&c, &format!("select pg_reload_conf(), pg_terminate_backend(min(pid)) {lanes}")).await;
+    let again = read_to(end, &b, &relay, &sources, WalRange { round: 2, ..range }).await;
+    assert!(again.bytes == wal.bytes, "the other lanes read its pages");
 
     let [mut other_system, mut other_timeline, mut other_history] = [(); 3].map(|()| wal.clone());
     other_system.range.system_id += 1;

@@ -30,7 +30,7 @@ const NEW_SEGMENT: &str = "xlogtemp.regent";
 /// The WAL to read from other standbys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct WalRange {
-    /// Within a round, only the positions change, and no WAL is read twice.
+    /// Within a round, only the positions change.
     pub round: u64,
     pub system_id: u64,
     pub timeline: u32,
@@ -53,12 +53,15 @@ impl WalRange {
     }
 }
 
-/// At most one page of a standby's WAL.
+/// At most one page of a standby's WAL. One without bytes only tells how much the standby has.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct WalPiece {
     pub source: InstanceName,
     pub round: u64,
+    /// The end of the source's WAL, or 0 if it has nothing for this standby.
+    pub held: u64,
     pub start: u64,
+    #[serde(skip)]
     pub bytes: Vec<u8>,
 }
 
@@ -69,7 +72,14 @@ pub struct WalPieces(Vec<WalPiece>);
 impl WalPieces {
     /// Adds pieces, and returns what each source has sent of the range without a gap. Sources are never mixed.
     pub fn join(&mut self, range: WalRange, pieces: Vec<WalPiece>) -> Vec<BufferedWal> {
-        self.0.extend(pieces);
+        for piece in pieces.into_iter().filter(|piece| piece.round == range.round && !piece.bytes.is_empty())
+        {
+            // Pages are read again when a connection comes or goes.
+            self.0.retain(|old| {
+                old.start != piece.start || old.source != piece.source || old.end() > piece.end()
+            });
+            self.0.push(piece);
+        }
         self.0.retain(|piece| piece.round == range.round && (range.from..=range.to).contains(&piece.end()));
         self.0.sort_by_key(|piece| piece.start);
         let mut joined = BTreeMap::new();
@@ -231,7 +241,7 @@ mod tests {
     use super::*;
 
     fn piece(source: &str, round: u64, start: u64, bytes: &[u8]) -> WalPiece {
-        WalPiece { source: InstanceName::new(source).unwrap(), round, start, bytes: bytes.to_vec() }
+        WalPiece { source: InstanceName::new(source).unwrap(), round, held: 0, start, bytes: bytes.to_vec() }
     }
 
     #[test]
