@@ -1,13 +1,11 @@
 //! What `regent-proxy --check` tries for a union, beyond its groups.
 
-use super::probe::{TAKE_TOKEN, explain_tokens, rows};
-use crate::control::{Instance, PATIENCE, explain};
-use crate::wire::Failure;
+use super::probe::{Step, TAKE_TOKEN, connect, explain_tokens, rows};
+use crate::control::{Instance, explain};
 use crate::{Settings, discovery};
 use regent_client::{GroupName, UnionName, UnionRoutes};
 use regent_daemon::Finding;
 use std::collections::BTreeSet;
-use tokio::time::timeout;
 
 /// The proxy logs in as its own role with a password, so that salt may differ.
 const VERIFIERS: &str = "SELECT verifier || ' ' || quote_ident(rolname) \
@@ -47,18 +45,11 @@ async fn visit(group: &GroupName, database: &str, settings: &Settings) -> Result
     let primary = roster.primary.as_ref().and_then(|(name, _)| roster.members.get_key_value(name));
     let (name, member) = primary.ok_or("it has no primary")?;
     let instance = Instance::new(name.clone(), member.address.clone());
-    let verifiers =
-        query(&instance, "postgres", VERIFIERS, settings).await.map_err(|failure| explain(&failure))?;
-    query(&instance, database, TAKE_TOKEN, settings).await.map_err(|failure| explain_tokens(&failure))?;
+    let mut wire = connect(&instance, "postgres", settings).await.map_err(|failure| explain(&failure))?;
+    let verifiers = rows(&mut wire, VERIFIERS).await.map_err(|failure| explain(&failure))?;
+    wire = connect(&instance, database, settings)
+        .await
+        .map_err(|failure| explain_tokens(Step::Login, &failure))?;
+    rows(&mut wire, TAKE_TOKEN).await.map_err(|failure| explain_tokens(Step::Query, &failure))?;
     Ok(verifiers.into_iter().collect())
-}
-
-async fn query(
-    instance: &Instance,
-    database: &str,
-    sql: &str,
-    settings: &Settings,
-) -> Result<Vec<String>, Failure> {
-    let mut wire = timeout(PATIENCE, instance.open_database(settings, database)).await??;
-    rows(&mut wire, sql).await
 }

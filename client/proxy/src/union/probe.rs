@@ -4,8 +4,8 @@
 use super::Union;
 use crate::control::{Instance, PATIENCE, explain};
 use crate::group::{Group, TICK};
-use crate::now;
 use crate::wire::{Failure, Wire};
+use crate::{Settings, now};
 use regent_proxy_core::topology::Name;
 use regent_proxy_core::union::Token;
 use std::convert::Infallible;
@@ -44,23 +44,43 @@ async fn visit(union: &Union, name: &Name, instance: &Instance) -> String {
     if let Some(error) = reply.error {
         return format!("sessions cannot go there: {}", explain(&error.into()));
     }
-    let Err(failure) = exchange_tokens(union, name, instance).await;
-    explain_tokens(&failure)
+    let database = union.regions().membership().database.clone();
+    let wire = match connect(instance, &database, &union.shared.settings()).await {
+        Ok(wire) => wire,
+        Err(failure) => return explain_tokens(Step::Login, &failure),
+    };
+    let Err(failure) = exchange_tokens(union, name, wire).await;
+    explain_tokens(Step::Query, &failure)
 }
 
-pub(super) fn explain_tokens(failure: &Failure) -> String {
-    let advice = match failure {
-        Failure::Refused(error) if error.code == "42501" => {
-            ". Grant CONNECT on the union's database to regent_proxy, and finish upgrading the union"
+#[derive(Clone, Copy)]
+pub(super) enum Step {
+    Login,
+    Query,
+}
+
+pub(super) fn explain_tokens(step: Step, failure: &Failure) -> String {
+    let code = if let Failure::Refused(error) = failure { error.code.as_str() } else { "" };
+    let advice = match (step, code) {
+        (Step::Login, "42501") => ". Grant CONNECT on the union's database to regent_proxy",
+        // The agents install the schema regent, and open it to all roles only when every region is ready.
+        (Step::Query, "3F000" | "42883" | "42501") => {
+            ". This is expected while the union is being created or upgraded. If it lasts, see `regent union status`"
         }
         _ => "",
     };
     format!("moving sessions cannot wait for their writes: {failure}{advice}")
 }
 
-async fn exchange_tokens(union: &Union, name: &Name, instance: &Instance) -> Result<Infallible, Failure> {
-    let database = union.regions().membership().database.clone();
-    let mut wire = timeout(PATIENCE, instance.open_database(&union.shared.settings(), &database)).await??;
+pub(super) async fn connect(
+    instance: &Instance,
+    database: &str,
+    settings: &Settings,
+) -> Result<Wire, Failure> {
+    timeout(PATIENCE, instance.open_database(settings, database)).await?
+}
+
+async fn exchange_tokens(union: &Union, name: &Name, mut wire: Wire) -> Result<Infallible, Failure> {
     take_token(union, name, &mut wire).await?;
     union.set_problem(name, None);
     loop {
@@ -103,4 +123,18 @@ async fn find_tokens(union: &Union, name: &Name, wire: &mut Wire) -> Result<(), 
 pub(super) async fn rows(wire: &mut Wire, sql: &str) -> Result<Vec<String>, Failure> {
     let reply = timeout(PATIENCE, wire.query(sql)).await??;
     reply.error.map_or(Ok(reply.rows), |error| Err(error.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use regent_proxy_core::notice::Notice;
+
+    #[test]
+    fn only_a_refused_login_needs_a_grant() {
+        let denied = Failure::Refused(Notice::error("42501", "permission denied", ""));
+        assert!(explain_tokens(Step::Login, &denied).contains("Grant CONNECT"));
+        let advice = explain_tokens(Step::Query, &denied);
+        assert!(advice.contains("being created") && !advice.contains("Grant"), "{advice}");
+    }
 }
