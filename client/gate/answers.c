@@ -8,6 +8,7 @@
  *
  * The WAL can still arrive where the answer does not.  So if the whole answer is a
  * row count, the WAL also has it as a receipt, such as "U3,LASTVAL" for UPDATE 3.
+ * An answer with one row can have another kind of receipt (reread.c).
  */
 #include "postgres.h"
 
@@ -30,6 +31,7 @@ typedef struct Answer
 	uint64		tag_count;
 	char		last_type;
 	bool		has_content;	/* anything that a receipt cannot stand for */
+	bool		has_rows;
 	char		last_tag[COMPLETION_TAG_BUFSIZE];
 	QueryCompletion owed;		/* of a statement that has run, until its tag is sent */
 } Answer;
@@ -42,6 +44,7 @@ static bool is_wanted = false;
 void
 answer_before_message(char type, const char *body, size_t length)
 {
+	reread_before_message(type, body, length);
 	if (!is_wanted)
 		return;
 	if (type == 'Z')
@@ -51,7 +54,8 @@ answer_before_message(char type, const char *body, size_t length)
 	}
 	answer.bytes += HEADER_SIZE + length;
 	answer.last_type = type;
-	answer.has_content |= strchr("123tnCS", type) == NULL;
+	answer.has_content |= strchr("123tnCSTDs", type) == NULL;
+	answer.has_rows |= strchr("TDs", type) != NULL;
 	if (type == 'C')
 	{
 		answer.tag_count++;
@@ -62,7 +66,7 @@ answer_before_message(char type, const char *body, size_t length)
 }
 
 /* Functions, triggers and cursors have other plans or named portals.  A rule may add statements. */
-static bool
+bool
 is_whole_request(const PlannedStmt *statement)
 {
 	return is_wanted && ActivePortal != NULL && ActivePortal->name[0] == '\0' &&
@@ -129,7 +133,11 @@ write_receipt(char *text, int size)
 	static const char *const commands[] = {"INSERT 0 ", "UPDATE ", "DELETE ", "MERGE "};
 	const char *tag;
 
-	if (!has_answer() || answer.has_content || answer.tag_count + owes_tag() != 1)
+	if (!has_answer() || answer.has_content)
+		return false;
+	if (answer.has_rows)
+		return write_row_receipt(text, size);
+	if (answer.tag_count + owes_tag() != 1)
 		return false;
 	tag = owes_tag() ? owed_tag() : answer.last_tag;
 	for (int i = 0; i < lengthof(commands); i++)

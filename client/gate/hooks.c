@@ -81,6 +81,7 @@ before_commit(void)
 {
 	if (!proc_exit_inprogress)
 		repeat_refusal();
+	reread_before_commit();
 	lastval_at_end(true);
 	seal_schema_changes();
 	if (serves_proxy())
@@ -315,6 +316,7 @@ gate_ExecutorRun(QueryDesc *queryDesc, ScanDirection direction, uint64 count
 
 	before_read();
 	refuse_local_tables(queryDesc->plannedstmt->rtable);
+	reread_before_run(queryDesc);
 	next(queryDesc, direction, count
 #if PG_VERSION_NUM < 180000
 		 ,execute_once
@@ -324,7 +326,8 @@ gate_ExecutorRun(QueryDesc *queryDesc, ScanDirection direction, uint64 count
 	answer_after_run(queryDesc->plannedstmt, queryDesc->estate->es_processed);
 	if (has_unsent_refusal())
 		repeat_refusal();
-	if (reads_are_gated())
+	/* A row that is read again has the hash of a confirmed commit, so it cannot be stale. */
+	if (reads_are_gated() && !is_rereading)
 		require_lease("read");
 }
 

@@ -20,6 +20,7 @@
  *	sessions.c		the proxied sessions of this server, in shared memory
  *	outcomes.c		commit markers, and whether a commit in flight took effect
  *	answers.c		the answer to such a commit
+ *	reread.c		a lost row of that answer is read from its table
  *	wal_scan.c		reads this server's WAL across timelines
  */
 #ifndef REGENT_PROXY_H
@@ -217,11 +218,23 @@ extern void define_outcomes(void);
 struct PlannedStmt;
 
 extern void answer_before_message(char type, const char *body, size_t length);
+extern bool is_whole_request(const struct PlannedStmt *statement);
 extern void answer_after_run(const struct PlannedStmt *statement, uint64 row_count);
 extern void answer_after_utility(const struct PlannedStmt *statement, const QueryCompletion *completion);
 extern void send_answer_early(void);
 extern bool write_receipt(char *text, int size);
 extern void define_answers(void);
+
+/* ---------- reread.c ---------- */
+
+struct QueryDesc;
+
+extern bool is_rereading;
+
+extern void reread_before_run(struct QueryDesc *query);
+extern void reread_before_message(char type, const char *body, size_t length);
+extern void reread_before_commit(void);
+extern bool write_row_receipt(char *text, int size);
 
 /* ---------- wal_scan.c ---------- */
 

@@ -313,7 +313,7 @@ impl Exchange {
         }
     }
 
-    fn prepare(&mut self, name: &[u8], text: &[u8], step: Step, to_server: &mut Buffer) {
+    pub fn prepare(&mut self, name: &[u8], text: &[u8], step: Step, to_server: &mut Buffer) {
         self.displace(name, to_server);
         to_server.push(&message(b'P', &[name, b"\0", text]));
         self.steps.push_back(step);

@@ -22,6 +22,10 @@ pub(crate) enum Mutant {
     PartialAnswerUsed,
     /// A receipt answers an exchange whose parameter types were lost.
     TypesInvented,
+    /// A committed statement goes to a gate that would run it again.
+    OldGateRereads,
+    /// A committed statement counts as rolled back if its server is lost while its row is read.
+    RereadRolledBack,
     /// A standby on an abandoned timeline counts if its LSN is high enough.
     LsnComparedAlone,
     /// A lost position with a higher LSN displaces the required position.

@@ -32,7 +32,7 @@ pub enum Event {
     Interrupted(Box<Notice>),
     /// The server has ended the session for a reason of the session's own. The output has the error.
     Ended,
-    /// A pooled connection has ended before it ran anything of this session.
+    /// The connection is of no more use, and has run nothing in flight: a handover or a reread has failed.
     Unstarted,
 }
 
@@ -180,12 +180,15 @@ impl Session {
         let severity = field(body, b'V');
         if matches!(severity, b"FATAL" | b"PANIC") {
             let is_of_server = severity == b"PANIC" || matches!(field(body, b'C'), b"57P01" | b"57P02");
-            if is_of_server || refusal.is_some() {
+            if is_of_server || refusal.is_some() || self.has_committed() {
                 return Some(Event::Interrupted(Box::new(Notice::decode(body).fatal())));
             }
             self.hold(frame.bytes);
             self.release(0);
             return Some(Event::Ended);
+        }
+        if self.has_committed() {
+            return Some(Event::Unstarted);
         }
         // After an error in the extended protocol the server skips everything up to `Sync`, even a `Query`.
         while let Some(exchange) = self.flights.front()

@@ -79,6 +79,9 @@ impl Session {
         if self.server_rest > 0 {
             return Err(Notice::unknown_outcome("The server was lost in the middle of a message."));
         }
+        if self.has_committed() {
+            return Ok(None);
+        }
         let commits = self.possible_commits().into_iter().max().unwrap_or(Commits::Nothing);
         if commits == Commits::Nothing || self.side == Some(Side::Reader) && self.gate != Gate::Silent {
             return Ok(None);
@@ -93,6 +96,9 @@ impl Session {
 
     /// Settles the work in flight. With a `veto`, the client gets that error for work that could run again.
     pub fn recover(&mut self, outcome: Outcome, veto: Option<Notice>) -> Result<(), Notice> {
+        if self.has_committed() && !mutant::on(Mutant::RereadRolledBack) {
+            self.fail_flights(1, &Notice::result_lost());
+        }
         match (outcome, self.obstacle()) {
             (Outcome::Absent, Some(pins)) => return Err(Notice::pinned(pins)),
             (Outcome::Committed(position, _), Some(pins)) if self.commits_atomically() => {
@@ -195,6 +201,7 @@ impl Session {
         if self.answer_sole_survivor()? {
             return Ok(());
         }
+        self.keep_row_receipt();
         self.transaction = Transaction::Committed { is_in_block: self.transaction.is_in_block() };
         if self.flights.front().is_some_and(|exchange| exchange.copy.is_none() || !exchange.is_complete()) {
             self.fail_flights(1, &Notice::result_lost());
@@ -253,7 +260,8 @@ impl Session {
     pub fn reject(&mut self, error: &Notice) -> Result<(), Notice> {
         let (exchange, length) = self.preview()?;
         self.discard(length);
-        self.fail(&exchange, error);
+        let lost = self.has_committed().then(Notice::result_lost);
+        self.fail(&exchange, lost.as_ref().unwrap_or(error));
         Ok(())
     }
 
@@ -296,11 +304,17 @@ impl Session {
         }
         let is_simple = !exchange.needs_server
             && length <= self.from_client.len()
-            && (exchange.steps.is_empty() || self.statements.count() < MOST_STATEMENTS);
+            && (exchange.steps.is_empty()
+                || self.statements.count() < MOST_STATEMENTS
+                || self.has_committed());
         match (self.transaction, &exchange.kinds[..]) {
             (_, []) if is_simple => self.imitate(exchange, length, "")?,
             (Transaction::Committed { .. }, [Kind::Commit]) if is_simple => {
                 self.imitate(exchange, length, "COMMIT")?;
+            }
+            (_, [Kind::Query | Kind::Write]) if self.wants_reread() && exchange.is_complete() => {
+                let demand = Demand { tier: Tier::Strong, after: None, hash: 0, is_failed: false };
+                return Ok(Some(Next::Route(demand)));
             }
             (Transaction::Committed { .. }, _) => self.reject(&Notice::result_lost())?,
             (_, [Kind::Rollback]) if is_simple => self.imitate(exchange, length, "ROLLBACK")?,

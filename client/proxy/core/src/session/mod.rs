@@ -10,6 +10,7 @@ mod loss;
 mod parameters;
 mod prepared;
 mod requests;
+mod reread;
 mod results;
 
 pub use answers::{Event, Refusal};
@@ -65,6 +66,7 @@ impl Transaction {
 pub enum Gate {
     Silent,
     Reports,
+    /// It also reads a lost row again.
     ChecksDescriptions,
 }
 
@@ -120,6 +122,8 @@ pub struct Session {
     corrections: Vec<u8>,
     /// The answer to the next exchange, because the client waited for none when its implicit transaction was lost.
     owed_error: Option<Box<Notice>>,
+    /// Of the exchange in [`Transaction::Committed`], until it is sent.
+    row_receipt: Option<String>,
     warning: Option<Notice>,
     codes: Vec<String>,
 }
@@ -158,6 +162,7 @@ impl Session {
             parameters: parameters::Parameters::default(),
             corrections: Vec::new(),
             owed_error: None,
+            row_receipt: None,
             warning: None,
             codes: Vec::new(),
         }
@@ -292,7 +297,13 @@ impl Session {
         self.drop_held();
         if self.server_rest == 0 {
             self.warn();
-            self.say(error);
+            // Only these two say that a second failover may have lost the commit.
+            if self.has_committed() && !matches!(error.code.as_str(), "08007" | "RG001") {
+                let hint = "Do not run it again. Reconnect.".to_owned();
+                self.say(&Notice { detail: error.message.clone(), hint, ..Notice::result_lost().fatal() });
+            } else {
+                self.say(error);
+            }
         }
     }
 

@@ -116,8 +116,11 @@ impl Session {
                 Transaction::Idle => return Ok(Some(self.demand()?.map_or(Next::Wait, Next::Route))),
                 _ => return self.answer_without_server(),
             }
-        } else if !is_admitted && !self.can_pipeline(admission) {
+        } else if !is_admitted && (self.has_committed() || !self.can_pipeline(admission)) {
             return Ok(Some(Next::Wait));
+        }
+        if self.has_committed() && !self.can_reread() {
+            return self.reject(&Notice::result_lost()).map(|()| None);
         }
         let mut exchange = Exchange::new(self.input.offset, admission.position);
         if self.send_handover() {
@@ -125,6 +128,9 @@ impl Session {
         }
         for name in self.side.map(|side| self.statements.take_stale(side)).unwrap_or_default() {
             exchange.displace(&name, &mut self.to_server);
+        }
+        if self.has_committed() {
+            self.send_row_receipt(&mut exchange);
         }
         self.flights.push_back(exchange);
         Ok(None)

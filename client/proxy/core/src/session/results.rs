@@ -28,6 +28,8 @@ pub(crate) struct Evidence {
     rest: Rest,
     /// The command tag from the WAL, if that is the whole answer.
     receipt: Option<String>,
+    /// From the WAL, if the answer has one row: its place and its hash.
+    row_receipt: Option<String>,
     /// `lastval()` after the commit; empty if it is not known.
     last_value: String,
 }
@@ -99,7 +101,23 @@ impl Session {
             if let Some((tag, last_value)) = parse_receipt(receipt) {
                 exchange.evidence.receipt = Some(tag);
                 last_value.clone_into(&mut exchange.evidence.last_value);
+            } else if let Some((row, last_value)) = receipt.split_once(',')
+                && row.starts_with('R')
+            {
+                exchange.evidence.row_receipt = Some(row.to_owned());
+                last_value.clone_into(&mut exchange.evidence.last_value);
             }
+        }
+    }
+
+    /// Before the sole survivor returns to `from_client` without an answer.
+    pub(super) fn keep_row_receipt(&mut self) {
+        self.row_receipt = None;
+        if let Some(exchange) = self.flights.iter().find(|exchange| !exchange.is_trivial())
+            && matches!(exchange.kinds[..], [Kind::Query | Kind::Write])
+        {
+            self.row_receipt.clone_from(&exchange.evidence.row_receipt);
+            self.handover.last_value.clone_from(&exchange.evidence.last_value);
         }
     }
 

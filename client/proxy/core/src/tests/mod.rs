@@ -12,7 +12,7 @@ use crate::mutant::{ACTIVE, Mutant};
 
 #[test]
 fn each_mutant_is_caught() {
-    let tests: [(Mutant, fn()); 21] = [
+    let tests: [(Mutant, fn()); 23] = [
         (Mutant::UnconfirmedRunsAgain, verdicts::only_a_lacking_commit_runs_again_early),
         (Mutant::LackingConfirmsItself, verdicts::only_a_lacking_commit_runs_again_early),
         (Mutant::CountStartsAgain, pools::a_doubt_covers_no_commit_of_a_former_client),
@@ -20,6 +20,8 @@ fn each_mutant_is_caught() {
         (Mutant::ForeignStatementKept, pools::only_an_equal_statement_is_shared),
         (Mutant::PartialAnswerUsed, sessions::an_early_answer_counts_only_if_it_is_whole_and_has_committed),
         (Mutant::TypesInvented, sessions::a_receipt_stands_only_for_a_row_count),
+        (Mutant::OldGateRereads, sessions::a_lost_row_is_read_again_and_never_written_again),
+        (Mutant::RereadRolledBack, sessions::a_lost_row_is_read_again_and_never_written_again),
         (Mutant::LossReportedOnce, sessions::a_lost_transaction_fails_until_it_ends),
         (
             Mutant::DescriptionIgnored,

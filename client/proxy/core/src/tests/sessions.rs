@@ -194,6 +194,64 @@ pub fn a_receipt_stands_only_for_a_row_count() {
     }
 }
 
+/// A statement has committed, and all of its answer was lost.
+fn with_lost_row() -> Session {
+    let mut session = session(false);
+    send(&mut session, &query("INSERT"));
+    session.lose().unwrap();
+    session.take_receipts("R1-2-3-4,");
+    session.recover(Outcome::parse("committed@1:0/1+").unwrap(), None).unwrap();
+    assert!(matches!(session.forward(Admission::default()), Ok(Next::Route(_))));
+    session
+}
+
+fn reread(gate: Gate, pipelined: &[u8]) -> Session {
+    let mut session = with_lost_row();
+    session.attach(Side::Primary, 2, gate);
+    session.admit();
+    send(&mut session, pipelined);
+    session
+}
+
+#[test]
+pub fn a_lost_row_is_read_again_and_never_written_again() {
+    let close = message(b'C', &[b"S\0"]);
+    let receipt = message(b'P', &[b"\0--regent.reread R1-2-3-4\0\0\0"]);
+    let hidden = [(b'3', ""), (b'1', ""), (b'3', "")];
+    let mut session = reread(Gate::ChecksDescriptions, &query("DELETE"));
+    assert_eq!(*session.to_server, [close.clone(), receipt, close, query("INSERT")].concat());
+    answer(&mut session, &hidden);
+    answer(&mut session, &[(b'T', "\0\0"), (b'D', ""), (b'C', "INSERT 0 1\0"), (b'Z', "I")]);
+    assert_eq!(output(&mut session), "T D C ZI");
+    send(&mut session, &[]);
+    assert_eq!(*session.to_server, query("DELETE"));
+
+    for (last, event, expected) in [
+        ((b'E', "VERROR\0C55000\0\0"), Some(Event::Unstarted), "RG002 ZI"),
+        ((b'D', ""), None, "RG002 ZI"),
+        ((b'N', "\0"), None, "N RG002 ZI"),
+    ] {
+        let mut session = reread(Gate::ChecksDescriptions, &[]);
+        answer(&mut session, &hidden);
+        assert_eq!(answer(&mut session, &[last]), event);
+        assert_eq!(session.doubt(), Ok(None));
+        assert_eq!(settle(&mut session, "absent", ""), expected);
+        assert!(session.to_server.is_empty());
+    }
+
+    let mut session = reread(Gate::Reports, &[]);
+    assert!(session.to_server.is_empty());
+    assert_eq!(output(&mut session), "RG002 ZI");
+
+    let unavailable = crate::notice::Notice::unavailable("");
+    let mut session = with_lost_row();
+    session.reject(&unavailable).unwrap();
+    assert_eq!(output(&mut session), "RG002 ZI");
+    let mut session = with_lost_row();
+    session.end(&unavailable);
+    assert_eq!(output(&mut session), "RG002");
+}
+
 #[test]
 fn a_pinned_session_gets_its_answer_before_it_ends() {
     let mut session = session(false);

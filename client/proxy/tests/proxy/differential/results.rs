@@ -13,9 +13,17 @@ const SCHEMA: &str = "
         FOR n IN INSERT INTO log SELECT FROM generate_series(1, 5) RETURNING id LOOP END LOOP;
         IF NEW.v = 0 THEN RAISE NOTICE 'zero'; END IF; RETURN NULL; END $$;
     CREATE CONSTRAINT TRIGGER note AFTER INSERT ON r INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION note();
+    CREATE TABLE parts (k int PRIMARY KEY, v text) PARTITION BY LIST (k); CREATE TABLE part (v text, k int NOT NULL);
+    ALTER TABLE parts ATTACH PARTITION part DEFAULT;
+    CREATE TABLE guarded (v int); CREATE POLICY anyone ON guarded USING (true);
+    ALTER TABLE guarded ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+    CREATE TYPE mood AS ENUM ('old'); CREATE TABLE later (command text, mood mood DEFAULT 'old');
+    CREATE FUNCTION run() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN EXECUTE NEW.command; RETURN NULL; END';
+    CREATE CONSTRAINT TRIGGER run AFTER INSERT ON later INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION run();
     CREATE FUNCTION add() RETURNS int LANGUAGE sql AS 'INSERT INTO r (v) VALUES (1), (2) RETURNING id'";
 const INSERT: &str = "INSERT INTO r (v) VALUES (1), (2)";
 const RETURNING: &str = "INSERT INTO r (v) VALUES (1), (2) RETURNING *";
+const ONE_ROW: &str = "INSERT INTO r (v) VALUES (3) RETURNING v AS value, id";
 
 /// The first bytes that the proxy does not get.
 const START: &[u8] = b"";
@@ -61,6 +69,26 @@ pub async fn play(lab: &Lab, reference: &Lab, cutter: &Cutter, is_pooled: bool) 
         (simple("INSERT INTO r (v) VALUES (0) RETURNING repeat('x', 20000)"), COMMIT, ""),
         (simple("CREATE TABLE copied AS TABLE r"), COMMIT, ""),
         (simple("DROP TABLE copied"), COMMIT, ""),
+        (simple(ONE_ROW), START, ""),
+        (simple(ONE_ROW), REPORT, ""),
+        (extended("", &[ONE_ROW]), START, ""),
+        (extended("one", &[ONE_ROW]), START, ""),
+        ([execution("one"), vec![Message::Sync]].concat(), START, ""),
+        (simple("UPDATE r SET v = v + 1 WHERE v = 9 RETURNING *"), START, ""),
+        (simple("INSERT INTO parts VALUES (1, repeat('x', 9000)) RETURNING *"), START, ""),
+        (
+            simple("INSERT INTO parts VALUES (1) ON CONFLICT (k) DO UPDATE SET v = NULL RETURNING *"),
+            START,
+            "",
+        ),
+        (simple("INSERT INTO r (v) VALUES (3) RETURNING random()"), START, "RG002"),
+        (simple("INSERT INTO guarded VALUES (1) RETURNING *"), START, "RG002"),
+        (simple("INSERT INTO later VALUES ('UPDATE later SET mood = NULL') RETURNING *"), START, "RG002"),
+        (
+            simple("INSERT INTO later VALUES ($$ALTER TYPE mood RENAME VALUE 'old' TO 'new'$$) RETURNING *"),
+            START,
+            "RG002",
+        ),
         (simple(RETURNING), REPORT, "RG002"),
         (extended("", &[RETURNING]), START, "RG002"),
         (extended("", &[INSERT, INSERT]), START, "RG002"),
