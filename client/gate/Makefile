@@ -1,7 +1,7 @@
 # Builds with PGXS, in place or elsewhere:
 #   make -C BUILD_DIR -f /path/to/client/gate/Makefile VPATH=/path/to/client/gate PG_CONFIG=...
 MODULE_big = regent_gate
-OBJS = regent_gate.o lease.o callers.o confirm.o bound.o origin.o restored.o start.o commits.o agent_wal.o subscription.o link.o wait.o hooks.o read_only.o
+OBJS = regent_gate.o lease.o callers.o confirm.o bound.o origin.o restored.o start.o promotion.o commits.o agent_wal.o subscription.o link.o wait.o hooks.o read_only.o
 OBJS += position.o reports.o tiers.o pins.o settings.o sessions.o outcomes.o answers.o reread.o wal_scan.o
 OBJS += refusals.o descriptions.o defaults.o leftovers.o handover.o lastval.o plans.o progress.o
 sources := $(dir $(firstword $(MAKEFILE_LIST)))

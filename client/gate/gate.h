@@ -8,6 +8,7 @@
  *	origin.c		tells an instance from a copy of its data directory
  *	restored.c		a database that was restored from a backup
  *	start.c			a standby that was started without its agent
+ *	promotion.c		shortens a promotion
  *	commits.c		tells the agent whether clients' commits succeed
  *	progress.c		WAL positions for the agent, without a query
  *	agent_wal.c		WAL without content: tests of the disk, and the rest of a file
@@ -108,6 +109,10 @@ extern void look_for_restore(void);
 /* ---------- start.c ---------- */
 
 extern void settle_start(void);
+
+/* ---------- promotion.c ---------- */
+
+extern void assist_promotions(void);
 
 /* ---------- commits.c ---------- */
 

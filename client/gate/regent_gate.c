@@ -194,6 +194,7 @@ _PG_init(void)
 	look_for_origin();
 	look_for_restore();
 	settle_start();
+	assist_promotions();
 	DefineCustomBoolVariable("regent.restored",
 							 "This database was restored from a backup and is in no group: its commits need no lease.",
 							 NULL, &restored, restored, PGC_INTERNAL, 0, NULL, NULL, NULL);

@@ -67,23 +67,6 @@ restore_through_script(void)
 	SetConfigOption("restore_command", call.data, PGC_POSTMASTER, PGC_S_OVERRIDE);
 }
 
-static emit_log_hook_type prev_emit_log = NULL;
-
-/*
- * If the last WAL segment is three quarters full, a promotion fills the next one with
- * zeros and flushes it before it accepts writes.  With wal_init_zero off, the file is
- * sparse instead.  The startup process creates no other empty segment, and all other
- * processes keep the setting.  Its log messages are the only hook that it calls.
- */
-static void
-skip_zero_fill(ErrorData *edata)
-{
-	if (AmStartupProcess() && ArchiveRecoveryRequested)
-		wal_init_zero = false;
-	if (prev_emit_log)
-		prev_emit_log(edata);
-}
-
 /* Runs in the postmaster, after its origin is known.  Its working directory is the data directory. */
 void
 settle_start(void)
@@ -91,8 +74,6 @@ settle_start(void)
 	if (!IsPostmasterEnvironment || IsUnderPostmaster)
 		return;
 	forget_life();
-	prev_emit_log = emit_log_hook;
-	emit_log_hook = skip_zero_fill;
 	if (origin == ORIGIN_INSTANCE && !restored)
 		restore_through_script();
 }

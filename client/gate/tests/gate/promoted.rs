@@ -156,9 +156,9 @@ async fn a_report_from_before_the_promotion_confirms_no_new_commit() {
 }
 
 #[tokio::test]
-async fn a_promotion_does_not_fill_the_next_segment_with_zeros() {
+async fn a_promotion_holds_early_requests_and_fills_no_segment_with_zeros() {
     let primary = Server::start_with(Build::Real, "wal_keep_size = 64MB").await;
-    let server = standby_of(&primary);
+    let server = primary.standby("b", "recovery_end_command = 'sleep 0.1'");
     let (writer, watcher) = (primary.connect().await, server.connect().await);
     let fill = "SELECT (pg_logical_emit_message(false, '', repeat('x', \
         (31000000 - (pg_current_wal_insert_lsn() - '0/0') % 16777216)::int % 16777216)) - '0/0')::bigint";
@@ -167,7 +167,17 @@ async fn a_promotion_does_not_fill_the_next_segment_with_zeros() {
     eventually("the standby replays", async || position(&watcher, "pg_last_wal_replay_lsn").await >= end)
         .await;
 
-    sql(&watcher, "SELECT pg_promote()").await.unwrap();
+    let mut relay = Standby::connect(&server, "c").await;
+    sql(&watcher, "SELECT pg_promote(false)").await.unwrap();
+    if number(&watcher, "SELECT current_setting('server_version_num')::bigint").await >= 150_000 {
+        relay.send(b'Q', format!("START_REPLICATION PHYSICAL 0/{end:X} TIMELINE 2\0").as_bytes()).await;
+        relay.until(b'W').await;
+    }
+    eventually("it is promoted", async || {
+        number(&watcher, "SELECT pg_is_in_recovery()::int::bigint").await == 0
+    })
+    .await;
+    assert!(!server.log().contains("received replication command"));
 
     let next = "SELECT current_setting('data_directory') || '/pg_wal/' || pg_walfile_name(pg_current_wal_lsn() + 16777216)";
     let path: String = watcher.query_one(next, &[]).await.unwrap().get(0);
