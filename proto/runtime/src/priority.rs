@@ -5,7 +5,8 @@
 //! that of its children instead. Nice values order the processes of one control group: they do not lift its CPU limit.
 
 use crate::cgroup;
-use std::io::ErrorKind;
+use std::fs::File;
+use std::io::{ErrorKind, Write};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::OnceLock;
@@ -40,17 +41,29 @@ pub fn apply_to_session() {
     let nice = nice();
     // SAFETY: neither call takes a pointer.
     if nice < 0 && unsafe { libc::getsid(0) == libc::getpid() } {
-        let _ = std::thread::Builder::new().spawn(move || set_own_autogroup(nice));
+        set_autogroup("self", nice);
     }
 }
 
-fn set_own_autogroup(nice: i32) {
-    for _ in 0..AUTOGROUP_ATTEMPTS {
-        match std::fs::write("/proc/self/autogroup", nice.to_string()) {
-            Err(error) if error.kind() == ErrorKind::WouldBlock => std::thread::sleep(AUTOGROUP_INTERVAL),
-            _ => return,
-        }
+/// Further attempts run in a thread. The open file stays with its process, even if the pid is reused.
+fn set_autogroup(process: &str, nice: i32) {
+    // Not every kernel has autogroups.
+    let Ok(file) = File::options().write(true).open(format!("/proc/{process}/autogroup")) else { return };
+    if write_is_refused(&file, nice) {
+        let _ = std::thread::Builder::new().spawn(move || {
+            for _ in 0..AUTOGROUP_ATTEMPTS {
+                std::thread::sleep(AUTOGROUP_INTERVAL);
+                if !write_is_refused(&file, nice) {
+                    break;
+                }
+            }
+        });
     }
+}
+
+/// Writes the value, and returns whether to try again.
+fn write_is_refused(mut autogroup: &File, nice: i32) -> bool {
+    autogroup.write_all(nice.to_string().as_bytes()).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }
 
 /// Makes a program and its descendants run below this process. Does nothing unless [`raise`] was called.
@@ -77,7 +90,7 @@ pub fn share_with(pid: i32) -> bool {
     // With autogroups the kernel divides the CPU among sessions, and each process of PostgreSQL leads its own.
     // SAFETY: takes no pointer.
     if nice < 0 && unsafe { libc::getsid(pid) } == pid {
-        let _ = std::fs::write(format!("/proc/{pid}/autogroup"), nice.to_string()); // not every kernel has them
+        set_autogroup(&pid.to_string(), nice);
     }
     is_raised
 }
