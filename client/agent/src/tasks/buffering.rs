@@ -58,6 +58,7 @@ impl Buffering {
         let buffered = self.end();
         let mut state = self.state.locked();
         state.late_at = None;
+        state.promoted_round = Some(state.round);
         if let Some(range) = state.range
             && let Some((source, bytes)) = state.progress.missing(range.flushed.max(buffered))
         {
@@ -99,6 +100,8 @@ struct State {
     /// When the core last named any.
     named_at: Option<Instant>,
     is_streaming: bool,
+    /// The round of the last promotion, which ends the stream itself.
+    promoted_round: Option<u64>,
     /// Counts how often all WAL that was read became invalid.
     round: u64,
     range: Option<WalRange>,
@@ -145,8 +148,9 @@ impl Tasks {
                 *is_primary_late
             }
             Event::Observed(seen) => {
-                std::mem::replace(&mut buffering.state.locked().is_streaming, seen.streaming)
-                    && !seen.streaming
+                let mut state = buffering.state.locked();
+                let was_streaming = std::mem::replace(&mut state.is_streaming, seen.streaming);
+                was_streaming && !seen.streaming && state.promoted_round != Some(state.round)
             }
             _ => false,
         };
