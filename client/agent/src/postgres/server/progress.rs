@@ -10,7 +10,7 @@ use super::observe::{Observation, proxied};
 /// How long the answer to the statement is used at most, in case that the state has changed and changed back while it
 /// ran.
 const REUSE: Duration = Duration::from_secs(2);
-/// For how long after its last observation as a standby a promoted server is described without the statement.
+/// For how long after the last statement on a standby a promoted server is described without the statement.
 const REUSE_AFTER_PROMOTION: Duration = Duration::from_millis(400);
 
 /// The value of `regent.progress`.
@@ -99,4 +99,28 @@ impl Baseline {
 
 fn known(position: u64) -> Option<Lsn> {
     (position != 0).then_some(Lsn(position))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn promoted(confirmed: u64) -> Progress {
+        let text = serde_json::json!({
+            "state": "new", "positions": [9, 9, 9], "senders": [[1, [9, 0, confirmed, 0]]], "asks": false,
+            "proxied": "", "draining": "off", "promoted": {"timeline": 2, "at": 7, "synchronous": ""},
+        });
+        Progress::parse(&text.to_string()).unwrap()
+    }
+
+    #[test]
+    fn a_promotion_needs_no_statement_until_a_standby_confirms() {
+        let standby = Observation { in_recovery: Some(true), ..Observation::default() };
+        let mut baseline = Baseline::between(None, &standby, None);
+        baseline.taken += REUSE; // a pause of this test must not age it
+        let seen = baseline.advanced(&promoted(0)).unwrap();
+        assert_eq!((seen.in_recovery, seen.timeline, seen.promoted_at), (Some(false), Some(2), Some(Lsn(7))));
+        assert_eq!(baseline.advanced(&promoted(8)), None);
+        assert_eq!(Baseline::between(None, &seen, None).advanced(&promoted(0)), None);
+    }
 }
