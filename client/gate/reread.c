@@ -128,6 +128,7 @@ static TupleTableSlot *
 fetch_wanted(PlanState *plan)
 {
 	Oid			named = returned_table(plan->state->es_plannedstmt);
+	Index		root = ((ModifyTable *) plan->plan)->rootRelation;
 	TupleTableSlot *result = ExecClearTuple(plan->ps_ResultTupleSlot);
 	Relation	table;
 	TupleTableSlot *stored;
@@ -136,7 +137,8 @@ fetch_wanted(PlanState *plan)
 
 	if (plan->state->es_processed > 0)
 		return NULL;
-	table = open_wanted(named);
+	/* The plan of an UPDATE names the columns of its first partition. */
+	table = open_wanted(root > 0 ? exec_rt_fetch(root, plan->state)->relid : named);
 	stored = table_slot_create(table, NULL);
 	ItemPointerSet(&place, wanted.block, wanted.offset);
 	require(wanted.block < RelationGetNumberOfBlocks(table) && ItemPointerIsValid(&place) &&

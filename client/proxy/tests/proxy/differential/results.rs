@@ -14,7 +14,7 @@ const SCHEMA: &str = "
         IF NEW.v = 0 THEN RAISE NOTICE 'zero'; END IF; RETURN NULL; END $$;
     CREATE CONSTRAINT TRIGGER note AFTER INSERT ON r INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION note();
     CREATE TABLE parts (k int PRIMARY KEY, v text) PARTITION BY LIST (k); CREATE TABLE part (v text, k int NOT NULL);
-    ALTER TABLE parts ATTACH PARTITION part DEFAULT;
+    ALTER TABLE parts ATTACH PARTITION part DEFAULT; CREATE TABLE zero PARTITION OF parts FOR VALUES IN (0);
     CREATE TABLE guarded (v int); CREATE POLICY anyone ON guarded USING (true);
     ALTER TABLE guarded ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
     CREATE TYPE mood AS ENUM ('old'); CREATE TABLE later (command text, mood mood DEFAULT 'old');
@@ -81,6 +81,7 @@ pub async fn play(lab: &Lab, reference: &Lab, cutter: &Cutter, is_pooled: bool) 
             START,
             "",
         ),
+        (simple("UPDATE parts SET v = k RETURNING *"), START, ""),
         (simple("INSERT INTO r (v) VALUES (3) RETURNING random()"), START, "RG002"),
         (simple("INSERT INTO guarded VALUES (1) RETURNING *"), START, "RG002"),
         (simple("INSERT INTO later VALUES ('UPDATE later SET mood = NULL') RETURNING *"), START, "RG002"),
