@@ -7,7 +7,11 @@
  */
 #include "postgres.h"
 
+#include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <signal.h>
+
+#include "gate_port.h"
 
 #include "miscadmin.h"
 #include "storage/ipc.h"
@@ -97,12 +101,25 @@ register_session(void)
 	pg_atomic_write_u32(&own_entry->pid, MyProcPid);
 }
 
+/* TCP BBR regularly allows only four packets in flight, which delays the heartbeats to a distant proxy. */
+static void
+avoid_bbr(pgsocket sock)
+{
+	char		name[16] = "";
+	socklen_t	length = sizeof(name);
+
+	if (getsockopt(sock, IPPROTO_TCP, TCP_CONGESTION, name, &length) == 0 && strncmp(name, "bbr", 3) == 0 &&
+		setsockopt(sock, IPPROTO_TCP, TCP_CONGESTION, "cubic", strlen("cubic")) != 0)
+		(void) setsockopt(sock, IPPROTO_TCP, TCP_CONGESTION, "reno", strlen("reno"));
+}
+
 /* A proxy without sessions may open one at any moment, so its control connection counts as an idle one. */
 void
 register_if_control(void)
 {
 	if (own_entry != NULL || MyBackendType != B_BACKEND || !is_proxy_role())
 		return;
+	avoid_bbr(MyProcPort->sock);
 	claim_entry();
 	pg_atomic_write_u32(&own_entry->activity, ACTIVITY_IDLE);
 }

@@ -24,6 +24,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
+use tokio_util::either::Either;
 
 /// The interval while there is no primary, or it owes an outcome.
 const URGENT: Duration = Duration::from_millis(20);
@@ -192,6 +193,11 @@ struct Control<'a> {
 impl Control<'_> {
     async fn run(group: &Group, instance: &Instance) -> Result<Infallible, Failure> {
         let mut wire = timeout(PATIENCE, instance.open_control(&group.shared.settings())).await??;
+        // During an outage, a distant instance has a dozen questions in flight.
+        regent_runtime::tcp::avoid_bbr(match &wire.socket {
+            Either::Left(stream) => stream,
+            Either::Right(stream) => stream.get_ref().0,
+        });
         let probe = timeout(PATIENCE, wire.query("SHOW regent.position")).await??;
         let has_reports = probe.error.is_none_or(|error| error.code != "42704");
         instance.has_reports.store(has_reports, Relaxed);

@@ -41,7 +41,7 @@ struct State {
     queue: pool::Pool<Parked, Answer>,
     /// Until when no connection with a key is opened, because the server has refused one.
     respites: BTreeMap<Key, Time>,
-    /// It has got spares since its server was last the primary.
+    /// It has got spares since a line last queued at it.
     is_cold: bool,
     waits: u64,
     waited: Duration,
