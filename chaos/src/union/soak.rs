@@ -51,6 +51,7 @@ pub struct Args {
 
 /// Returns whether the regions have all that they should.
 pub async fn run(args: Args) -> anyhow::Result<bool> {
+    crate::cluster::priority::follow_units();
     let has_fourth_region = args.faults.is_empty() || args.faults.contains(&Fault::Membership);
     let layout = Layout { nodes_in_region: args.nodes, has_fourth_region, ..Layout::new(args.rtt) };
     let verdict = Stage::run(layout, async |stage| play(stage, &args).await).await;

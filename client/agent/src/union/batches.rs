@@ -70,6 +70,12 @@ async fn work(
         Job::Send | Job::Apply => database.prepare_for_batches().await?,
         Job::Build => database.client().batch_execute("set lock_timeout = 0").await?,
     }
+    if matches!(job, Job::Apply) {
+        // One process applies the writes of many clients, and each costs more the later it is applied.
+        server.prioritize_backend(
+            database.client().query_one("select pg_backend_pid()", &[]).await?.try_get(0)?,
+        );
+    }
     let first_replay = database.last_replay().await?;
     loop {
         match job {

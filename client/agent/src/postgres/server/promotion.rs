@@ -153,6 +153,11 @@ impl Server {
         let replayed = Lsn(row.column::<Option<PgLsn>>(1)?.into());
         Some((row.column::<Option<i32>>(0)?, segment(0, replayed, size).split_off(8)))
     }
+
+    /// Gives a backend the agent's CPU priority, if that is permitted.
+    pub(crate) fn prioritize_backend(&self, pid: i32) {
+        prioritize(pid, &self.settings().data_dir);
+    }
 }
 
 /// Gives a process of the server the agent's CPU priority, and returns whether it rose.
