@@ -418,6 +418,7 @@ impl Runner {
 
     async fn start_standby(&self, followed: Option<Followed>) -> Result<(), PostgresError> {
         self.server.close_archive().await?;
+        self.server.forget_synchronous_names().await;
         let Some(at) = followed.as_ref().map(|followed| followed.at.clone()) else {
             return self.start(Role::Standby { upstream: None }).await;
         };

@@ -328,8 +328,10 @@ async fn a_promotion_ends_a_stopped_receiver_and_sets_the_synchronous_standbys()
     let _gone = (KillOnDrop(&a), KillOnDrop(&b));
     let b_upstream = fixture.copy(&b).await;
     let waits = Waits { places: vec![Some(b_upstream.instance.clone())], any: Some(1) };
+    a.set_synchronous_names(&postgres::at_places(&waits, a.names())).await.unwrap();
     assert_eq!(fixture.done(Task::StartStandby(Some(b_upstream))).await, Ok(()));
     until(async || a.observe().await.streaming_from.is_some()).await;
+    assert_eq!(a.observe().await.synchronous.as_deref(), Some(""), "a former list is gone");
     let receiver = connect(&a).await.query_one("select pid from pg_stat_wal_receiver", &[]).await.unwrap();
     kill(Pid::from_raw(receiver.try_get(0).unwrap()), Signal::SIGSTOP).unwrap();
     let recycled = a.settings().data_dir.join("pg_wal/000000010000000100000000");

@@ -187,6 +187,17 @@ impl Server {
         Ok(())
     }
 
+    /// For a former primary that starts as a standby. Otherwise its next promotion would have to clear the list, and
+    /// every session would read the configuration before its first statement.
+    pub(crate) async fn forget_synchronous_names(&self) {
+        let path = self.data_dir().join(config::SYNCHRONOUS_FILE);
+        let has_list = files::off_thread(move || Ok(path.exists())).await.unwrap_or(false);
+        if has_list && self.running().is_none() {
+            let none = config::synchronous(&Synchronous::Off);
+            let _ = self.write_config(config::SYNCHRONOUS_FILE, none).await; // then the promotion does it
+        }
+    }
+
     /// Sets the slots that no logical subscriber may get ahead of. Only for servers with failover slots.
     pub async fn set_synchronized_slots(&self, slots: &[String]) -> Result<(), PostgresError> {
         let expected = slots.join(", ");
