@@ -7,6 +7,8 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use regent_runtime::priority;
 use tokio_postgres::types::PgLsn;
 
@@ -119,6 +121,10 @@ impl Server {
             return std::future::pending().await;
         };
         promotion.is_prioritized = prioritize(startup, self.data_dir());
+        if works_in(startup, self.data_dir()).unwrap_or(false) {
+            // The postmaster passes the request on with this signal, but may first have to signal every backend.
+            let _ = kill(Pid::from_raw(startup), Signal::SIGUSR2);
+        }
         let pg_wal = self.pg_wal();
         drop(hold_open(move || segments_after(pg_wal, &current), HOLD_SEGMENTS));
         while promotion.phase != Phase::Segment {
