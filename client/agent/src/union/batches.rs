@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::failures::Failures;
+use super::priority::Priority;
 
 /// The time between two looks for an index to build.
 const POLL: Duration = Duration::from_secs(1);
@@ -70,14 +71,17 @@ async fn work(
         Job::Send | Job::Apply => database.prepare_for_batches().await?,
         Job::Build => database.client().batch_execute("set lock_timeout = 0").await?,
     }
-    if matches!(job, Job::Apply) {
-        // One process applies the writes of many clients, and each costs more the later it is applied.
-        server.prioritize_backend(
-            database.client().query_one("select pg_backend_pid()", &[]).await?.try_get(0)?,
-        );
-    }
+    let mut priority = match job {
+        Job::Apply => Priority::watch(&database).await?,
+        Job::Send | Job::Build => None,
+    };
     let first_replay = database.last_replay().await?;
     loop {
+        if let Some(priority) = &mut priority
+            && priority.adjust(server, &database).await?.is_break()
+        {
+            return Ok(());
+        }
         match job {
             Job::Send => database.keep_sending().await?,
             Job::Apply => database.keep_applying().await?,

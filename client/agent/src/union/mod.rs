@@ -15,6 +15,7 @@ mod joining;
 mod keeper;
 mod links;
 mod operations;
+mod priority;
 mod routine;
 
 use crate::Config;

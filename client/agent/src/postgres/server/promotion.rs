@@ -160,9 +160,9 @@ impl Server {
         Some((row.column::<Option<i32>>(0)?, segment(0, replayed, size).split_off(8)))
     }
 
-    /// Gives a backend the agent's CPU priority, if that is permitted.
-    pub(crate) fn prioritize_backend(&self, pid: i32) {
-        prioritize(pid, &self.settings().data_dir);
+    /// Gives a backend the agent's CPU priority, and returns whether it rose.
+    pub(crate) fn prioritize_backend(&self, pid: i32) -> bool {
+        prioritize(pid, &self.settings().data_dir)
     }
 }
 
