@@ -7,7 +7,7 @@ use super::libpq::{Connection, Library};
 use crate::postgres::{WalPiece, WalRange};
 use regent_core::ids::InstanceName;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -42,6 +42,7 @@ impl Readers {
         for (source, conninfo) in &sources {
             let count: Arc<OnceLock<u64>> = Arc::default();
             let connected: Arc<AtomicU32> = Arc::default();
+            let held: Arc<AtomicU64> = Arc::default();
             for number in 0..most {
                 let (requests, ranges) = sync_channel(0);
                 let lane = Lane {
@@ -50,6 +51,7 @@ impl Readers {
                     most,
                     count: count.clone(),
                     connected: connected.clone(),
+                    held: held.clone(),
                     ranges,
                     pieces: sender.clone(),
                 };
@@ -80,6 +82,8 @@ struct Lane {
     count: Arc<OnceLock<u64>>,
     /// A bit for each lane of the source that has a connection.
     connected: Arc<AtomicU32>,
+    /// The end of the source's WAL in the last answer to any of its lanes, or 0 if that was not ahead.
+    held: Arc<AtomicU64>,
     ranges: Receiver<WalRange>,
     pieces: SyncSender<WalPiece>,
 }
@@ -132,6 +136,8 @@ impl Lane {
         let mut rest = WalRange { segment: PAGE, ..WalRange::default() };
         connection.copy_out(&share.statement(&rest), |_| {})?;
         self.connected.fetch_or(1 << self.number, Ordering::Relaxed);
+        let mut last_read = None;
+        let mut read_at = Instant::now();
         loop {
             let range = match self.ranges.recv_timeout(CHECK_INTERVAL) {
                 Ok(range) => range,
@@ -141,17 +147,25 @@ impl Lane {
             };
             // A new share includes earlier pages that another lane may never have read.
             let earlier = std::mem::replace(&mut share, self.share());
+            // Each statement takes CPU time from a server that may be promoted, so one lane looks for news.
+            let is_unchanged = last_read == Some((range, share, self.held.load(Ordering::Relaxed)));
+            if is_unchanged && share.turn > 0 && read_at.elapsed() < CHECK_INTERVAL {
+                continue;
+            }
             let is_continued = range.round == rest.round && share == earlier;
             let from = if is_continued { range.from.max(rest.from) } else { range.from };
             rest = WalRange { from, ..range };
-            let mut is_ahead = false;
+            let mut end = 0;
             connection.copy_out(&share.statement(&rest), |row| {
                 let Some((held, start, bytes)) = parse_row(row) else { return };
-                is_ahead = true;
+                end = held;
                 rest.from = start.saturating_add(bytes.len() as u64);
                 self.send(range.round, held, start, bytes);
             })?;
-            if !is_ahead {
+            self.held.store(end, Ordering::Relaxed);
+            last_read = Some((range, share, end));
+            read_at = Instant::now();
+            if end == 0 {
                 self.send(range.round, 0, from, &[]);
             }
             if rest.from == from {

@@ -19,6 +19,8 @@ const COLLECT_FOR: Duration = Duration::from_millis(600);
 const COLLECT_INTERVAL: Duration = Duration::from_millis(10);
 /// The core names no sources during a vote or a promotion. Their connections stay for this long.
 const KEEP_SOURCES: Duration = Duration::from_secs(5);
+/// After a promotion, the exits of their backends would take CPU time from the sessions that resume.
+const KEEP_UNUSED_SOURCES: Duration = Duration::from_secs(2);
 
 pub(super) struct Buffering {
     state: Mutex<State>,
@@ -125,9 +127,10 @@ impl Tasks {
             state.late_at = None;
         }
         state.range = base.and_then(|base| WalRange::after(base, state.round));
+        let keep_for = if base.is_some() { KEEP_SOURCES } else { KEEP_UNUSED_SOURCES };
         if !sources.is_empty() {
             state.named_at = Some(Instant::now());
-        } else if base.is_some() && state.named_at.is_some_and(|at| at.elapsed() < KEEP_SOURCES) {
+        } else if state.named_at.is_some_and(|at| at.elapsed() < keep_for) {
             return;
         }
         if state.sources != sources {
@@ -172,8 +175,11 @@ impl Runner {
         loop {
             let State { sources, range, late_at, .. } = self.buffering.state.locked().clone();
             let age = late_at.map_or(Duration::MAX, |at| at.elapsed());
-            let pause =
-                if age < COLLECT_FOR && !sources.is_empty() { COLLECT_INTERVAL } else { LOOK_AT_RELAY };
+            let pause = if age < COLLECT_FOR && range.is_some() && !sources.is_empty() {
+                COLLECT_INTERVAL
+            } else {
+                LOOK_AT_RELAY
+            };
             let conninfos = sources
                 .iter()
                 .filter_map(|of| {
