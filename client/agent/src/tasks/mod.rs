@@ -51,7 +51,7 @@ const FIRST_COMMITS: Duration = Duration::from_millis(300);
 /// after this time is kept from it by something else.
 const FREE_REPLAY: Duration = Duration::from_secs(10);
 /// The time between two looks whether it streams.
-const LOOK_AT_STREAM: Duration = Duration::from_millis(20);
+const LOOK_AT_STREAM: Duration = Duration::from_millis(100);
 
 /// How long a task that copies or rewinds may show no sign of progress. There are few signs while a copy is
 /// flushed to a slow disk.
@@ -325,6 +325,8 @@ impl Runner {
                 self.fetch_histories(&followed.at, delay);
                 if known.may_confirm {
                     self.free_replay();
+                } else {
+                    self.monitor.expect_no_stream();
                 }
                 self.monitor.set_upstream(Some(followed));
                 Ok(())

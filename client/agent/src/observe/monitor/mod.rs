@@ -29,6 +29,10 @@ use tokio::sync::{Notify, mpsc, watch};
 const INTERVAL: Duration = Duration::from_millis(50);
 /// The same at an edge that streams, which reports no more often.
 const EDGE_INTERVAL: Duration = Duration::from_millis(200);
+/// The same while a standby that no commit waits for connects to a new primary, and for how long. Each of these
+/// observations runs the full statement.
+const CONNECTING_INTERVAL: Duration = Duration::from_millis(250);
+const CONNECTING: Duration = Duration::from_secs(1);
 /// The time between looks at the free space. It is shorter than the time after which a primary with a full
 /// disk steps down.
 const ROOM_INTERVAL: Duration = Duration::from_millis(500);
@@ -123,6 +127,7 @@ type WalEnd = (postgres::Cluster, postgres::Lsn);
 #[derive(Default, Clone)]
 struct Facts {
     following: Option<Followed>,
+    connecting_since: Option<Instant>,
     warnings: BTreeMap<About, String>,
     /// The parameters on the command line of that server that change with a restart.
     pending_restart: (Option<i32>, Vec<String>),
@@ -199,6 +204,11 @@ impl Monitor {
     /// Sets the upstream that PostgreSQL was told to follow, if there is one.
     pub fn set_upstream(&self, followed: Option<Followed>) {
         self.facts.locked().following = followed;
+    }
+
+    /// Observes less often for a moment, unless the standby streams.
+    pub fn expect_no_stream(&self) {
+        self.facts.locked().connecting_since = Some(Instant::now());
     }
 
     pub fn set_promotion_io(&self, time: Duration) {
@@ -359,6 +369,7 @@ async fn watch_permissions(server: Arc<Server>, monitor: Arc<Monitor>) {
 async fn watch_setup(server: Arc<Server>, monitor: Arc<Monitor>) {
     let mut memory = SetupMemory::default();
     loop {
+        drop(monitor.resuming.lock().await);
         // Taken first, so that a setup which says that parameters were tried has read the files with them.
         let shared = monitor.facts.locked().shared.clone();
         if let Some((pid, setup)) = server.setup(&mut memory).await {
@@ -373,6 +384,7 @@ async fn watch_setup(server: Arc<Server>, monitor: Arc<Monitor>) {
 async fn watch_service(server: Arc<Server>, monitor: Arc<Monitor>) {
     let mut inspector = Inspector::default();
     loop {
+        drop(monitor.resuming.lock().await);
         if let Some(inspection) = server.inspect(&mut inspector).await {
             monitor.set_warning(About::Certificates, inspection.expiring.join("; "));
             monitor.facts.locked().inspection = Some(Arc::new(inspection));
@@ -436,12 +448,15 @@ async fn observe_regularly(server: Arc<Server>, monitor: Arc<Monitor>, events: m
     loop {
         let facts = monitor.take_facts();
         let request = facts.requested;
+        let is_connecting = facts.connecting_since.is_some_and(|since| since.elapsed() < CONNECTING);
         let mut interval = INTERVAL;
         if let Some(seen) = observer.observe(facts).await {
             if seen.locked_out.is_some() {
                 interval = LOCKED_OUT_INTERVAL;
             } else if seen.streaming && observer.server.is_edge() {
                 interval = EDGE_INTERVAL;
+            } else if is_connecting && seen.role == Role::Standby && !seen.streaming {
+                interval = CONNECTING_INTERVAL;
             }
             monitor.set_role(seen.role);
             if events.send(Event::Observed(seen)).await.is_err() {

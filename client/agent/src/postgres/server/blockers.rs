@@ -34,7 +34,7 @@ const GRACE: Duration = Duration::from_millis(30);
 /// The time between two looks. The replay goes on within it if nothing holds it up any more.
 const PAUSE: Duration = Duration::from_millis(5);
 /// The same while nothing holds it up. The question shares a session with the observation that opens the gate.
-const CALM_PAUSE: Duration = Duration::from_millis(25);
+const CALM_PAUSE: Duration = Duration::from_millis(100);
 
 /// The time for the replay to go on after a session was told to end. Before that, another one is not to blame.
 const AFTER_END: Duration = Duration::from_millis(50);

@@ -117,7 +117,7 @@ impl Server {
         mut conninfo: String,
         relay: Option<(Shortcut<'_>, String)>,
     ) -> Result<Option<Upstream>, PostgresError> {
-        let shown = self.shown(CONNINFO).await.map(|(shown, _)| shown);
+        let shown = self.current_setting(CONNINFO).await;
         let is_answering = shown.is_ok();
         let former = shown.as_ref().ok().map(|shown| conninfo::direct(&hostaddr::remove(shown)));
         let mut told = former.as_ref().is_some_and(|(direct, _)| *direct == conninfo);
@@ -150,7 +150,7 @@ impl Server {
         }
         self.reload(CONNINFO, &conninfo).await?;
         // A server that answers is consistent. The reload does not wait for that.
-        if self.shown(CONNINFO).await.is_ok() {
+        if self.current_setting(CONNINFO).await.is_ok() {
             let copy = files::copy_mark(self.data_dir());
             files::off_thread(move || files::remove_if_there(&copy)).await?;
         }
@@ -226,15 +226,24 @@ impl Server {
         loop {
             // A server that does not answer yet reads the file when it can. This includes a standby in
             // recovery.
-            let Ok((got, place)) = self.shown(parameter).await else { return Ok(()) };
+            let Ok(got) = self.current_setting(parameter).await else { return Ok(()) };
             if got == expected {
                 return Ok(());
             }
             if Instant::now() > deadline {
+                let (_, place) = self.shown(parameter).await.unwrap_or_default();
                 return Err(not_applied(parameter, expected, got, place));
             }
-            tokio::time::sleep(Duration::from_millis(1)).await;
+            tokio::time::sleep(Duration::from_millis(3)).await;
         }
+    }
+
+    /// Much cheaper than [`Server::shown`], for which PostgreSQL formats every parameter.
+    async fn current_setting(&self, parameter: &'static str) -> Result<String, PostgresError> {
+        self.query(|session| async move {
+            Ok(session.row("select current_setting($1)", &[&parameter]).await?.column(0))
+        })
+        .await
     }
 
     /// A parameter's value, and the file that sets it.

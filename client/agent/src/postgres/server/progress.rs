@@ -11,7 +11,7 @@ use super::observe::{Observation, proxied};
 /// ran.
 const REUSE: Duration = Duration::from_secs(2);
 /// For how long after the last statement on a standby a promoted server is described without the statement.
-const REUSE_AFTER_PROMOTION: Duration = Duration::from_millis(400);
+const REUSE_AFTER_PROMOTION: Duration = Duration::from_secs(1);
 
 /// The value of `regent.progress`.
 #[derive(Debug, Deserialize)]
