@@ -8,14 +8,18 @@ use std::time::Duration;
 /// a full pipeline keeps its connection while others wait.
 pub const TURN: Duration = Duration::from_millis(100);
 
-/// The longest time between the first loans of two spares, and of all.
-const LONGEST_STEP: Duration = Duration::from_millis(8);
-const LONGEST_RAMP: Duration = Duration::from_millis(400);
+/// The longest time between the first loans of two spares at a distance, and of all.
+const LONGEST_STEP: Duration = Duration::from_millis(16);
+const LONGEST_RAMP: Duration = Duration::from_millis(500);
+/// Within this round trip, connections return so soon that a few serve the whole line.
+const NEAR: Duration = Duration::from_millis(30);
 
 /// When a pool of spares lends its second connection, its third and so on, given when the waiting transactions began,
-/// oldest first. This is faster than they came, so none is kept waiting for as long as the oldest was.
-pub fn ramp(starts: &[Time]) -> Vec<Duration> {
-    let steps = starts.windows(2).map(|pair| ((pair[1] - pair[0]) * 3 / 4).min(LONGEST_STEP));
+/// oldest first. A distant proxy is as fast as they came, so it keeps none waiting longer than the oldest. A near one
+/// is slower: its sessions have time to spare.
+pub fn ramp(starts: &[Time], round_trip: Duration) -> Vec<Duration> {
+    let stretch = if round_trip < NEAR { 3 } else { 1 };
+    let steps = starts.windows(2).map(|pair| (pair[1] - pair[0]).min(LONGEST_STEP) * stretch);
     let delays = steps.scan(Duration::ZERO, |delay, step| {
         *delay += step;
         Some(*delay)

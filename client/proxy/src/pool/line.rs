@@ -51,7 +51,7 @@ impl Line {
     }
 
     /// When this returns, every ticket has its reservation.
-    pub(super) fn queue_at(&self, primary: &Instance) {
+    pub(super) fn queue_at(&self, primary: &Instance, round_trip: Duration) {
         let mut entries = self.0.locked();
         entries.retain(|entry| !entry.session.is_closed());
         entries.sort_by_key(|entry| entry.began);
@@ -60,7 +60,7 @@ impl Line {
             pools.entry(&class.owner).or_insert((class.size, Vec::new())).1.push(*began);
         }
         for (owner, (size, starts)) in pools {
-            primary.pools.of(owner, size).ramp_up(&starts);
+            primary.pools.of(owner, size).ramp_up(ramp(&starts, round_trip));
         }
         for Entry { class, session, .. } in entries.drain(..) {
             let pool = primary.pools.of(&class.owner, class.size);
@@ -77,7 +77,7 @@ impl Line {
 impl Pool {
     /// A backend's first statement after a promotion rebuilds its caches. If all spares did that at once, the oldest
     /// transaction would finish with the youngest. Near the primary, the first few connections serve the whole line.
-    fn ramp_up(self: Arc<Self>, starts: &[Time]) {
+    fn ramp_up(self: Arc<Self>, delays: Vec<Duration>) {
         let mut state = self.0.locked();
         if !std::mem::take(&mut state.is_cold) {
             return;
@@ -86,7 +86,6 @@ impl Pool {
         state.queue.most_lent = Some(lent + 1);
         drop(state);
         let start = Instant::now();
-        let delays = ramp(starts);
         tokio::spawn(async move {
             for (delay, most) in delays.into_iter().zip(lent + 2..) {
                 sleep_until(start + delay).await;

@@ -94,10 +94,12 @@ fn the_queue_is_bounded_and_starves_no_class() {
 }
 
 #[test]
-fn spares_come_into_use_faster_than_their_transactions_came() {
+fn spares_come_into_use_as_their_transactions_came() {
     let starts = [0, 9000, 9000, 9004].map(Time::from_millis);
-    assert_eq!(ramp(&starts), [8, 8, 11].map(Time::from_millis));
-    assert_eq!(ramp(&(0..999).map(Time::from_secs).collect::<Vec<_>>()).len(), 50);
+    let far = Time::from_millis(140);
+    assert_eq!(ramp(&starts, far), [16, 16, 20].map(Time::from_millis));
+    assert_eq!(ramp(&starts, Time::ZERO), [48, 48, 60].map(Time::from_millis));
+    assert_eq!(ramp(&(0..999).map(Time::from_secs).collect::<Vec<_>>(), far).len(), 31);
 
     let mut pool = Pool::new(2);
     for spare in ["second", "first"] {
