@@ -226,16 +226,17 @@ pub fn a_lost_row_is_read_again_and_never_written_again() {
     send(&mut session, &[]);
     assert_eq!(*session.to_server, query("DELETE"));
 
-    for (last, event, expected) in [
-        ((b'E', "VERROR\0C55000\0\0"), Some(Event::Unstarted), "RG002 ZI"),
-        ((b'D', ""), None, "RG002 ZI"),
-        ((b'N', "\0"), None, "N RG002 ZI"),
+    for (last, event, passed) in [
+        ((b'E', "VERROR\0C55000\0\0"), Some(Event::Unstarted), ""),
+        ((b'D', ""), None, ""),
+        ((b'N', "\0"), None, "N"),
     ] {
         let mut session = reread(Gate::ChecksDescriptions, &[]);
         answer(&mut session, &hidden);
         assert_eq!(answer(&mut session, &[last]), event);
         assert_eq!(session.doubt(), Ok(None));
-        assert_eq!(settle(&mut session, "absent", ""), expected);
+        assert_eq!(output(&mut session), passed);
+        assert_eq!(settle(&mut session, "absent", ""), "RG002 ZI");
         assert!(session.to_server.is_empty());
     }
 
