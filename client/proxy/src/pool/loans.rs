@@ -1,6 +1,6 @@
 //! How a session gets a pooled connection.
 
-use super::{Class, Place, UNKNOWN, owner};
+use super::{Class, Place, Pool, UNKNOWN, owner};
 use crate::control::Instance;
 use crate::group::Group;
 use crate::now;
@@ -10,17 +10,19 @@ use crate::wire::Failure;
 use regent_proto::transport::warn_rarely;
 use regent_proxy_core::Side;
 use regent_proxy_core::notice::Notice;
-use regent_proxy_core::pool::Need;
+use regent_proxy_core::pool::{Key, Need};
 use regent_runtime::lock::Lock;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// How long sessions make do with the connections that they have, after the server has refused another.
 const RESPITE: Duration = Duration::from_secs(1);
+/// After this time, a session that waits for a new connection also accepts one that another has returned.
+const SLOW_LOGIN: Duration = Duration::from_secs(1);
 const LOGIN_PATIENCE: Duration = Duration::from_secs(30);
 
 impl Router {
@@ -67,17 +69,18 @@ impl Router {
             };
             self.is_queued = false;
             if let Some(mut link) = link
-                && self.group.topology().is_current(&instance.name, link.opened)
-                && !link.wire.has_ended()
+                && is_usable(&self.group, &mut link)
             {
                 link.place = Some(place);
                 return Ok(link);
             }
-            match self
-                .open_pooled(class.clone(), instance.clone(), side, place)
-                .await
-                .map_err(io::Error::other)?
-            {
+            let opening = self.open_pooled(class.clone(), instance.clone(), side, place);
+            let opened = tokio::select! {
+                biased;
+                opened = opening => opened.map_err(io::Error::other)?,
+                link = Box::pin(overtake_login(&self.group, &pool, key)) => Ok(link),
+            };
+            match opened {
                 // Class 57 is a server that starts or stops.
                 Err(Failure::Refused(error)) if is_in_use() && !error.code.starts_with("57") => {
                     warn_rarely(format!(
@@ -161,6 +164,23 @@ impl Router {
         );
         warn_rarely(format!("{error}: look for long transactions and pinned sessions, or raise pool_size"));
         error
+    }
+}
+
+fn is_usable(group: &Group, link: &mut Link) -> bool {
+    group.topology().is_current(&link.instance.name, link.opened) && !link.wire.has_ended()
+}
+
+/// A busy server can take seconds for a burst of logins, while the first of those connections are idle again.
+async fn overtake_login(group: &Group, pool: &Arc<Pool>, key: Key) -> Link {
+    sleep(SLOW_LOGIN).await;
+    loop {
+        if let (place, Some(mut link)) = pool.take(key, Need::Existing).await
+            && is_usable(group, &mut link)
+        {
+            link.place = Some(place);
+            return link;
+        }
     }
 }
 

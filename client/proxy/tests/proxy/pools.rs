@@ -228,6 +228,24 @@ async fn a_login_for_the_pool_outlives_the_session_that_has_waited_for_it() {
 }
 
 #[tokio::test]
+async fn a_returned_connection_overtakes_a_slow_login() {
+    let lab = pooled(&[], 2).await;
+    let (mut holder, mut waiter) = (lab.raw(STRONG).await, lab.raw(STRONG).await);
+    until_status(&lab.proxy, "/instances/0/pools/0/idle", 1).await;
+    let backend = holder.sql(PID).await;
+    holder.sql("BEGIN").await;
+    // Every new backend waits for this lock.
+    let blocker = lab.servers[0].connect().await;
+    blocker.batch_execute("BEGIN; LOCK pg_db_role_setting").await.unwrap();
+    waiter.send(&query(PID)).await;
+    until_status(&lab.proxy, "/instances/0/pools/0/active", 2).await;
+    holder.sql("COMMIT").await;
+    assert_eq!(waiter.answer().await, backend);
+    drop(blocker);
+    until_status(&lab.proxy, "/instances/0/pools/0/idle", 2).await;
+}
+
+#[tokio::test]
 async fn busy_sessions_have_spares_and_get_them_in_the_order_of_their_age() {
     const NEXT: &str =
         "INSERT INTO t SELECT (SELECT count(*) FROM t) FROM pg_advisory_xact_lock(1) RETURNING v";
