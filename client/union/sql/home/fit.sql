@@ -193,19 +193,54 @@ exception when lock_not_available or deadlock_detected then
     return false;
 end $$;
 
--- For the agent's retry. While home is away, many misfits get at most a tenth of its time, and less while batches queue.
+-- Tries misfits alone until twenty have failed, and the next call continues behind those. So the ones that home has
+-- answered wait neither for a pause of the retry, nor for a moment in which no other one meets a lock.
+create or replace function regent.fit_some() returns void language plpgsql set lock_timeout = '2ms' as $$
+declare
+    misfit regent.waiting;
+    deadline timestamptz := clock_timestamp() + interval '200 ms';
+    passed bigint := coalesce((regent.recall('fitting') -> 'passed')::bigint, 0);
+    failures int := 0;
+begin
+    for misfit in
+        select * from regent.waiting
+        where id > passed and reason = 'misfit' and table_number in (select number from regent.shared) order by id
+    loop
+        begin
+            if (regent.try_to_fit(misfit.table_number, misfit.state)).error is null then
+                delete from regent.waiting where id = misfit.id;
+            else
+                failures := failures + 1;
+            end if;
+        exception when others then
+            -- regent.settle_misfits reports an error that lasts.
+            failures := failures + 1;
+        end;
+        if failures = 20 or clock_timestamp() > deadline then
+            perform regent.remember('fitting', jsonb_build_object('passed', misfit.id));
+            return;
+        end if;
+    end loop;
+    perform regent.remember('fitting', '{}');
+end $$;
+
+-- For the agent's retry. Settling many misfits gets at most a tenth of its time, and less while batches queue.
 create or replace function regent.retry_misfits() returns void language plpgsql set regent_union.is_retry = 'on' as $$
 declare
     began bigint := regent.clock();
+    previous jsonb := regent.recall('settling');
+    is_late boolean;
 begin
-    -- The upper bound is for a clock that is set back.
-    if nullif(current_setting('regent_union.misfits_due', true), '')::bigint - began between 0 and 600e6
-        and exists (select from regent.waiting where reason = 'misfit' offset 30) and not regent.may_reject()
-    then
-        return;
+    if exists (select from regent.waiting where reason = 'misfit' offset 30) and not regent.may_reject() then
+        is_late := regent.is_applying_late();
+        if not is_late then perform regent.fit_some(); end if;
+        -- The lower bound is for a clock that is set back.
+        if previous <> '{}' and began - (previous -> 'began')::bigint
+            between 0 and least((case when is_late then 50 else 10 end) * (previous -> 'took')::bigint, 600e6)
+        then
+            return;
+        end if;
     end if;
     perform regent.settle_misfits();
-    perform set_config('regent_union.misfits_due',
-        (began + least(case when regent.is_applying_late() then 50 else 10 end * (regent.clock() - began),
-            600000000))::text, false);
+    perform regent.remember('settling', jsonb_build_object('began', began, 'took', regent.clock() - began));
 end $$;

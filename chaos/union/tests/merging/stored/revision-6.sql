@@ -1,4 +1,4 @@
--- The common functions: 137717abbe5028c318b46c4ebf083b89
+-- The common functions: fced17b0f1e68483cbdaa866a4928ccd
 
 CREATE OR REPLACE FUNCTION regent.adjust_1()
  RETURNS trigger
