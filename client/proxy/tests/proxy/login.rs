@@ -118,7 +118,10 @@ async fn mistakes_on_the_command_line_are_named() {
 #[tokio::test]
 async fn a_burst_of_slow_logins_is_no_silence_of_the_primary() {
     const LOGINS: usize = 48;
-    let lab = Lab::start(&[]).await;
+    let mut lab = Lab::start(&[]).await;
+    // The server has too few connections for them all.
+    lab.proxy = regent_proxy::Proxy::start(config("pool_size = 2", "hold = '20s'")).unwrap();
+    lab.introduce(&lab.proxy).await;
     let slow = "CREATE SEQUENCE public.calls;
                 CREATE OR REPLACE FUNCTION regent_proxy.verifier(role_name bytea) RETURNS text LANGUAGE sql
                 SECURITY DEFINER AS $$ SELECT nextval('public.calls'), pg_sleep(0.025); SELECT NULL::text $$";
