@@ -1,10 +1,11 @@
 //! What `regent-proxy --check` tries for a union, beyond its groups.
 
-use super::probe::{Step, TAKE_TOKEN, connect, explain_tokens, rows};
+use super::probe::{TAKE_TOKEN, connect, explain_tokens, rows};
 use crate::control::{Instance, explain};
 use crate::{Settings, discovery};
 use regent_client::{GroupName, UnionName, UnionRoutes};
 use regent_daemon::Finding;
+use regent_proxy_core::union::Step;
 use std::collections::BTreeSet;
 
 /// The proxy logs in as its own role with a password, so that salt may differ.

@@ -7,7 +7,7 @@ use crate::group::{Group, TICK};
 use crate::wire::{Failure, Wire};
 use crate::{Settings, now};
 use regent_proxy_core::topology::Name;
-use regent_proxy_core::union::Token;
+use regent_proxy_core::union::{Step, Token};
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
@@ -53,22 +53,9 @@ async fn visit(union: &Union, name: &Name, instance: &Instance) -> String {
     explain_tokens(Step::Query, &failure)
 }
 
-#[derive(Clone, Copy)]
-pub(super) enum Step {
-    Login,
-    Query,
-}
-
 pub(super) fn explain_tokens(step: Step, failure: &Failure) -> String {
     let code = if let Failure::Refused(error) = failure { error.code.as_str() } else { "" };
-    let advice = match (step, code) {
-        (Step::Login, "42501") => ". Grant CONNECT on the union's database to regent_proxy",
-        // The agents install the schema regent, and open it to all roles only when every region is ready.
-        (Step::Query, "3F000" | "42883" | "42501") => {
-            ". This is expected while the union is being created or upgraded. If it lasts, see `regent union status`"
-        }
-        _ => "",
-    };
+    let advice = step.advice(code);
     format!("moving sessions cannot wait for their writes: {failure}{advice}")
 }
 
@@ -123,18 +110,4 @@ async fn find_tokens(union: &Union, name: &Name, wire: &mut Wire) -> Result<(), 
 pub(super) async fn rows(wire: &mut Wire, sql: &str) -> Result<Vec<String>, Failure> {
     let reply = timeout(PATIENCE, wire.query(sql)).await??;
     reply.error.map_or(Ok(reply.rows), |error| Err(error.into()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use regent_proxy_core::notice::Notice;
-
-    #[test]
-    fn only_a_refused_login_needs_a_grant() {
-        let denied = Failure::Refused(Notice::error("42501", "permission denied", ""));
-        assert!(explain_tokens(Step::Login, &denied).contains("Grant CONNECT"));
-        let advice = explain_tokens(Step::Query, &denied);
-        assert!(advice.contains("being created") && !advice.contains("Grant"), "{advice}");
-    }
 }

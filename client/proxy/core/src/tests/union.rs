@@ -1,6 +1,6 @@
 use crate::Time;
 use crate::topology::Name;
-use crate::union::{Health, Listing, Membership, Port, Regions, Timeouts, Token};
+use crate::union::{Health, Listing, Membership, Port, Regions, Step, Timeouts, Token};
 use std::collections::BTreeMap;
 
 const TIMEOUTS: Timeouts = Timeouts { hold: ms(5000), region: ms(300) };
@@ -231,4 +231,11 @@ fn the_sessions_of_a_deleted_union_stay() {
 fn a_token_cannot_end_its_literal() {
     assert!(Token::new("u7_1.2-40".to_owned(), ms(0)).is_some());
     assert_eq!(Token::new("u7'".to_owned(), ms(0)), None);
+}
+
+#[test]
+fn only_a_refused_login_needs_a_grant() {
+    assert!(Step::Login.advice("42501").contains("Grant CONNECT"));
+    let advice = Step::Query.advice("42501");
+    assert!(advice.contains("being created") && !advice.contains("Grant"), "{advice}");
 }

@@ -4,8 +4,10 @@
 //! transactions wait until the new region has what the port has acknowledged elsewhere. A wrong choice costs latency and
 //! merge conflicts, but no data: every region may write.
 
+mod advice;
 mod region;
 
+pub use advice::Step;
 pub use region::{Health, Listing, Token};
 
 use crate::Time;
