@@ -73,8 +73,6 @@ impl Sites {
     pub async fn start(cluster: &mut Cluster, account: &Account, varnish: &Path) -> anyhow::Result<Sites> {
         let progress = Progress::begin("a proxy and a shop in each region");
         cluster.on_primary(&cluster.first_group(), &format!("SET ROLE {}; {SCHEMA}", account.user)).await?;
-        // Pools keep spare connections on the failover candidate, so a failover needs no login across regions.
-        cluster.pool_size = Some(8);
         let mut sites = Sites { core: Vec::new(), cities: Vec::new() };
         for region in 0..CORE.len() {
             for ports in cluster.add_read_proxies(region, 1).await? {
