@@ -10,6 +10,7 @@ use regent_proxy_core::topology::{HEARTBEAT, Member, Roster};
 use regent_runtime::lock::Lock;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -98,6 +99,7 @@ pub(crate) async fn follow(group: Arc<Group>) {
                 if logged_mode.replace(mode) != Some(mode) {
                     tracing::info!("group {}: the replication mode is {mode}", group.name);
                 }
+                group.waits_for_standbys.store(mode != Mode::Async, Relaxed);
                 group.set_roster(roster);
                 *group.shared.nodes_heard.locked() = Some(now());
             }

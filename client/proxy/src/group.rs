@@ -46,6 +46,8 @@ pub(crate) struct Group {
     pub peers: Peers,
     pub statistics: Statistics,
     pub is_in_union: AtomicBool,
+    /// Whether commits do, in the last known replication mode.
+    pub waits_for_standbys: AtomicBool,
     section: Section,
     topology: Mutex<Topology>,
     instances: Mutex<BTreeMap<Name, Watched>>,
@@ -64,6 +66,7 @@ impl Group {
             peers: Peers::default(),
             statistics: Statistics::new(),
             is_in_union: AtomicBool::new(false),
+            waits_for_standbys: AtomicBool::new(false),
             section,
             topology: Mutex::default(),
             instances: Mutex::default(),

@@ -16,10 +16,15 @@ const NEAR: Duration = Duration::from_millis(30);
 
 /// When a pool of spares lends its second connection, its third and so on, given when the waiting transactions began,
 /// oldest first. A distant proxy is as fast as they came, so it keeps none waiting longer than the oldest. A near one
-/// is slower: its sessions have time to spare.
-pub fn ramp(starts: &[Time], round_trip: Duration) -> Vec<Duration> {
-    let stretch = if round_trip < NEAR { 3 } else { 1 };
-    let steps = starts.windows(2).map(|pair| (pair[1] - pair[0]).min(LONGEST_STEP) * stretch);
+/// is slower: its sessions have time to spare. If commits wait for standbys, a distant one is faster, because they
+/// slow down as soon as the first standby is back.
+pub fn ramp(starts: &[Time], round_trip: Duration, waits_for_standbys: bool) -> Vec<Duration> {
+    let percent = match (round_trip < NEAR, waits_for_standbys) {
+        (true, _) => 300,
+        (false, false) => 100,
+        (false, true) => 33,
+    };
+    let steps = starts.windows(2).map(|pair| (pair[1] - pair[0]).min(LONGEST_STEP) * percent / 100);
     let delays = steps.scan(Duration::ZERO, |delay, step| {
         *delay += step;
         Some(*delay)

@@ -51,7 +51,7 @@ impl Line {
     }
 
     /// When this returns, every ticket has its reservation.
-    pub(super) fn queue_at(&self, primary: &Instance, round_trip: Duration) {
+    pub(super) fn queue_at(&self, primary: &Instance, round_trip: Duration, waits_for_standbys: bool) {
         let mut entries = self.0.locked();
         entries.retain(|entry| !entry.session.is_closed());
         entries.sort_by_key(|entry| entry.began);
@@ -60,7 +60,7 @@ impl Line {
             pools.entry(&class.owner).or_insert((class.size, Vec::new())).1.push(*began);
         }
         for (owner, (size, starts)) in pools {
-            primary.pools.of(owner, size).ramp_up(ramp(&starts, round_trip));
+            primary.pools.of(owner, size).ramp_up(ramp(&starts, round_trip, waits_for_standbys));
         }
         for Entry { class, session, .. } in entries.drain(..) {
             let pool = primary.pools.of(&class.owner, class.size);

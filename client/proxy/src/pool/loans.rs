@@ -56,7 +56,8 @@ impl Router {
             let is_full = pool.0.locked().respites.get(&key).is_some_and(|until| now() < *until);
             let (place, link) = if let Some(ticket) = ticket.take() {
                 let round_trip = self.group.topology().server(&instance.name).map(|server| server.round_trip);
-                self.group.line.queue_at(&instance, round_trip.unwrap_or_default());
+                let waits_for_standbys = self.group.waits_for_standbys.load(Relaxed);
+                self.group.line.queue_at(&instance, round_trip.unwrap_or_default(), waits_for_standbys);
                 let Some(taken) = Box::pin(ticket.redeem(&pool)).await else { continue };
                 taken
             } else if is_full && is_in_use() {

@@ -97,9 +97,10 @@ fn the_queue_is_bounded_and_starves_no_class() {
 fn spares_come_into_use_as_their_transactions_came() {
     let starts = [0, 9000, 9000, 9004].map(Time::from_millis);
     let far = Time::from_millis(140);
-    assert_eq!(ramp(&starts, far), [16, 16, 20].map(Time::from_millis));
-    assert_eq!(ramp(&starts, Time::ZERO), [48, 48, 60].map(Time::from_millis));
-    assert_eq!(ramp(&(0..999).map(Time::from_secs).collect::<Vec<_>>(), far).len(), 31);
+    assert_eq!(ramp(&starts, far, false), [16, 16, 20].map(Time::from_millis));
+    assert_eq!(ramp(&starts, far, true), [5280, 5280, 6600].map(Time::from_micros));
+    assert_eq!(ramp(&starts, Time::ZERO, true), [48, 48, 60].map(Time::from_millis));
+    assert_eq!(ramp(&(0..999).map(Time::from_secs).collect::<Vec<_>>(), far, false).len(), 31);
 
     let mut pool = Pool::new(2);
     for spare in ["second", "first"] {
