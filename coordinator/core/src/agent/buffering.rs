@@ -1,5 +1,5 @@
 //! While the primary is late, a standby that may be promoted reads the WAL that only other standbys have into memory.
-//! Its promotion appends that WAL to its own. Nothing waits for the buffer.
+//! Its promotion appends that WAL to its own.
 //! Rule "An heir buffers what its standbys have" in `docs/internals/protocol/availability.md`.
 
 use super::interface::Upstream;
