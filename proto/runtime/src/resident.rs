@@ -14,7 +14,7 @@ pub fn lock_code() {
     if errno != 0 {
         tracing::info!(
             "cannot lock the program in memory: {}. A busy disk can delay lease renewal; to prevent that, set \
-             LimitMEMLOCK=64M in the systemd unit",
+             LimitMEMLOCK=64M in its systemd unit, or for a container in that of the container runtime",
             io::Error::from_raw_os_error(errno)
         );
     }
