@@ -88,6 +88,14 @@ impl Cluster {
         Ok(Proxy { region, service, strong, http })
     }
 
+    pub async fn drop_proxy_role(&self, group: &Group) -> anyhow::Result<()> {
+        if !self.on_primary(group, "SELECT to_regrole('regent_proxy')").await?.is_empty() {
+            let sql = "DROP SCHEMA IF EXISTS regent_proxy CASCADE; DROP OWNED BY regent_proxy; DROP ROLE regent_proxy";
+            self.on_primary(group, sql).await?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn create_proxy_role(&self, group: &Group, program: &Path) -> anyhow::Result<()> {
         if self.on_primary(group, "SELECT to_regrole('regent_proxy')").await?.is_empty() {
             let mut command = Command::new(program);

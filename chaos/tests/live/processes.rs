@@ -53,8 +53,7 @@ fn the_status_has_each_version_and_the_proxies_with_their_certificates() {
             drop(session);
             connection.await??;
         }
-        stage.seen("the proxies are gone", || status_with(stage, 0)).await?;
-        as_superuser(&stage.cluster, HOME, "drop role regent_proxy").map(drop)
+        stage.seen("the proxies are gone", || status_with(stage, 0)).await.map(drop)
     });
 }
 

@@ -133,6 +133,7 @@ impl Stage {
         scenario: impl AsyncFnOnce(&mut Stage) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         self.at_home().await?;
+        self.cluster.drop_proxy_role(&self.cluster.first_group()).await?;
         // These clients live on the scenario's runtime, and end with it.
         self.readers = Readers::start(readers::PAUSE, &self.cluster, &admin::group()?)?;
         scenario(self).await

@@ -39,9 +39,6 @@ fn with_proxy(
         stage.whole().await?;
         connect(stage, proxy).await?.run("DROP TABLE proxied").await?;
         stage.cluster.remove_service(proxy.service);
-        let uninstall =
-            "DROP SCHEMA regent_proxy CASCADE; DROP OWNED BY regent_proxy; DROP ROLE regent_proxy";
-        stage.cluster.on_primary(&stage.cluster.first_group(), uninstall).await?;
         setup::set_mode(&stage.cluster, Mode::Async).await
     });
 }
