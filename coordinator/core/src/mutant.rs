@@ -252,6 +252,7 @@ mutants! {
     DeathCostsEpoch: "A PostgreSQL that dies at every start uses up an epoch each time, although no standby can take over.",
     DivergedStartedForEver: "A diverged standby that fails to start is started again and again, and never rewound.",
     FetchCutShort: "An heir stops fetching from a connected standby after a second, and commits wait for its rewind.",
+    HeirAwaitsNoWal: "An heir is promoted while the WAL of another standby is still arriving, so those commits are lost.",
     HeirBuffersNothing: "An heir does not read the WAL of other standbys while the primary is late, so their last commits are lost.",
     HeirStaysBehind: "An heir is promoted with less WAL than the standby that its commits wait for, which then needs a rewind.",
     DeathsAddPatience: "A standby that cannot follow is rewound minutes late if its PostgreSQL has died several times before.",

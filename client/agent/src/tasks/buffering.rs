@@ -1,10 +1,9 @@
-//! Fills the buffer with WAL of other standbys when the primary may be lost. `awaited_wal` decides whether a promotion
+//! Fills the buffer with WAL of other standbys when the primary may be lost. `AwaitedWal` decides whether a promotion
 //! waits for it.
 
-use super::awaited_wal::{Awaited, Progress};
 use super::{AFTER_FAILED_RELAY, LOOK_AT_RELAY, Runner, Tasks};
 use crate::postgres::{BufferedWal, PostgresError, WalPieces, WalRange};
-use regent_core::agent::{BufferBase, Event, Upstream};
+use regent_core::agent::{AwaitedWal, BufferBase, Event, Upstream, WalProgress};
 use regent_core::ids::Lsn;
 use regent_core::message::ToAgent;
 use regent_proto::lock::Lock;
@@ -38,7 +37,7 @@ impl Buffering {
         let mut state = self.state.locked();
         let pause = state.late_at.replace(now).map_or(Duration::MAX, |at| now.duration_since(at));
         if pause >= COLLECT_FOR {
-            state.progress.ask(now);
+            state.progress.ask(crate::now());
         }
         if pause >= REQUEST_FOR {
             self.changed.notify_one();
@@ -48,7 +47,7 @@ impl Buffering {
     /// Returns at once unless this standby is known to be behind.
     async fn until_filled(&self) {
         let began = Instant::now();
-        let mut awaited = Awaited::since(began);
+        let mut awaited = AwaitedWal::since(crate::now());
         while self.is_filling(&mut awaited) {
             self.request();
             tokio::time::sleep(COLLECT_INTERVAL).await;
@@ -72,16 +71,20 @@ impl Buffering {
         }
     }
 
-    fn is_filling(&self, awaited: &mut Awaited) -> bool {
+    fn is_filling(&self, awaited: &mut AwaitedWal) -> bool {
         let mut state = self.state.locked();
         let Some(range) = state.range else { return false };
-        let now = Instant::now();
-        if state.late_at.is_none_or(|at| now.duration_since(at) >= COLLECT_FOR) {
-            state.progress.ask(now);
+        if state.late_at.is_none_or(|at| at.elapsed() >= COLLECT_FOR) {
+            state.progress.ask(crate::now());
         }
         let buffered =
             state.wal.as_ref().filter(|wal| wal.range.round == range.round).map_or(0, |wal| wal.end());
-        awaited.goes_on(&state.progress, state.sources.len(), range.flushed.max(buffered)..range.to, now)
+        awaited.goes_on(
+            &state.progress,
+            state.sources.len(),
+            range.flushed.max(buffered)..range.to,
+            crate::now(),
+        )
     }
 
     fn end(&self) -> u64 {
@@ -108,7 +111,7 @@ struct State {
     round: u64,
     range: Option<WalRange>,
     late_at: Option<Instant>,
-    progress: Progress,
+    progress: WalProgress,
     wal: Option<Arc<BufferedWal>>,
 }
 
@@ -123,7 +126,7 @@ impl Tasks {
         });
         if !is_continued {
             state.round += 1;
-            state.progress = Progress::default();
+            state.progress = WalProgress::default();
             state.late_at = None;
         }
         state.range = base.and_then(|base| WalRange::after(base, state.round));
@@ -194,7 +197,7 @@ impl Runner {
                     state.wal = wal.map(Arc::new);
                     let round = state.round;
                     for piece in arrived.iter().filter(|piece| piece.round == round) {
-                        state.progress.add(piece, Instant::now());
+                        state.progress.add(&piece.source, piece.held, !piece.bytes.is_empty(), crate::now());
                     }
                 }
                 (Some(_), _) => {

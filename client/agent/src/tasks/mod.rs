@@ -5,7 +5,6 @@
 //! cannot be ended: a file operation on a frozen disk, or a process that waits for one. The next task on the
 //! directory waits for such work, but a stop never does.
 
-mod awaited_wal;
 mod buffering;
 mod cancel;
 mod copy;

@@ -33,6 +33,7 @@
 //! part what it needs to know of the others, and returns the effects in order. Its methods for the messages of witnesses
 //! are in `hearing`, those for its time as the primary in `primary`, and those for load balancers in `health`.
 
+mod awaited_wal;
 mod buffering;
 mod confirmation;
 mod decisions;
@@ -61,6 +62,7 @@ mod tails;
 mod timeline;
 mod unanswered;
 
+pub use awaited_wal::{AwaitedWal, WalProgress};
 pub use buffering::{BUFFERED_WAL, BufferBase};
 pub use confirmation::{Confirmers, MOST_PLACES, NOBODY, Receipt, Waits, Words, satisfied};
 pub use departure::{Leaving, Left};

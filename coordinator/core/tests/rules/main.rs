@@ -31,6 +31,7 @@ use std::time::Duration;
 mod absence;
 mod advice;
 mod agents;
+mod awaited_wal;
 mod cancel;
 mod clones;
 mod common;
