@@ -97,6 +97,13 @@ impl Acknowledgements {
         self.0.values().map(Vec::len).sum()
     }
 
+    /// Transactions per second since the first one, so without the logins.
+    pub fn rate(&self) -> f64 {
+        let times = self.0.values().flatten();
+        let span = times.clone().min().zip(times.max()).map_or(0, |(first, last)| last - first);
+        self.count().saturating_sub(1) as f64 * 1e6 / span.max(1) as f64
+    }
+
     /// How many transactions a [`history`] lacks, and the milliseconds from the first of them to the
     /// last acknowledgement. The history must have been empty at the start.
     pub fn lost(&self, stored: &BTreeMap<u64, usize>) -> (usize, f64) {
@@ -119,5 +126,6 @@ mod tests {
         let acknowledgements = Acknowledgements::parse(log).unwrap();
         assert_eq!(acknowledgements.lost(&[(0, 1), (1, 2)].into()), (1, 30.0));
         assert_eq!(acknowledgements.lost(&[(0, 2), (1, 1)].into()), (0, 0.0));
+        assert_eq!(acknowledgements.rate(), 50.0);
     }
 }

@@ -30,6 +30,8 @@ pub struct Trial {
     pub lost_results: Option<u64>,
     pub lease_lapses: Option<u64>,
     pub needless_failovers: Option<u64>,
+    /// New epochs without a promotion, as after the vote of a single witness.
+    pub reaffirmations: Option<u64>,
     pub pgbench_tps: Option<f64>,
     pub was_updating: Option<bool>,
     pub incidents: Incidents,
@@ -80,7 +82,7 @@ impl Row for Figures {
     }
 }
 
-fn columns(trials: &[Trial]) -> [(&'static str, Option<String>); 12] {
+fn columns(trials: &[Trial]) -> [(&'static str, Option<String>); 13] {
     [
         ("promotion", spread(trials, |trial| trial.critical_path.promotion_ms())),
         ("first commit", spread(trials, |trial| trial.first_commit_ms)),
@@ -93,6 +95,7 @@ fn columns(trials: &[Trial]) -> [(&'static str, Option<String>); 12] {
         ("committed", total(trials, |trial| trial.committed_in_doubt)),
         ("RG002", total(trials, |trial| trial.lost_results)),
         ("lapses", total(trials, |trial| trial.lease_lapses)),
+        ("reaffirmed", total(trials, |trial| trial.reaffirmations)),
         ("needless failovers", total(trials, |trial| trial.needless_failovers)),
     ]
 }

@@ -67,8 +67,8 @@ impl Stage {
 
     /// Brings the lost region back and the primary to it, and empties the tables that a trial checks.
     pub async fn prepare(&mut self, args: &Args, case: Case) -> anyhow::Result<()> {
-        shorten_links(&self.network)?;
         if !self.cluster.living().contains(&HOME) {
+            shorten_links(&self.network)?;
             self.cluster.restore_region(HOME)?;
         }
         let is_pooled = !matches!(case, Case::Unpooled | Case::Update);

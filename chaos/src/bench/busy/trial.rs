@@ -103,7 +103,6 @@ impl Stage {
         let earlier_lapses = self.lease_lapses(&SURVIVORS).await?;
         let earlier_doubts = self.commits_in_doubt("").await?;
         let earlier_commits = self.commits_in_doubt("committed").await?;
-        let start_ns = now_ns();
         let pgbench = self.start_pgbench(args, HOME)?;
         for application in &load.applications {
             application.until_all_write(0).await?;
@@ -134,8 +133,7 @@ impl Stage {
         self.cluster.kill_region(HOME)?;
         self.count_discarded(&silence, primary, trial)?;
         let acknowledgements = pgbench.finish()?;
-        let tps = acknowledgements.count() as f64 * 1e3 / ms_between(start_ns, silence.since_ns);
-        trial.pgbench_tps.get_or_insert(tps);
+        trial.pgbench_tps.get_or_insert(acknowledgements.rate());
         self.remove_wal_before(silence.timeline, primary)?;
         let (lost, lost_ms) = acknowledgements.lost(&history);
         trial.lost_ms = Some(lost_ms);
@@ -236,6 +234,7 @@ impl Stage {
             _ => vec![(["loss", "0%"], args.seconds)],
         };
         let (primary, epoch) = self.primary().await?;
+        let timeline = self.timeline(primary)?;
         let start = Instant::now();
         let pgbench = self.start_pgbench(args, primary)?;
         for (terms, seconds) in phases {
@@ -244,7 +243,9 @@ impl Stage {
         }
         reset_links(&self.network)?;
         trial.pgbench_tps = Some(pgbench.finish()?.count() as f64 / start.elapsed().as_secs_f64());
-        let failovers = self.primary().await?.1.saturating_sub(epoch);
+        let (last_primary, last_epoch) = self.primary().await?;
+        let failovers = u64::from(self.timeline(last_primary)?.saturating_sub(timeline));
+        trial.reaffirmations = Some(last_epoch.saturating_sub(epoch + failovers));
         trial.needless_failovers = Some(failovers);
         if failovers > 0 {
             trial.problems.push("a working primary was replaced".to_owned());
