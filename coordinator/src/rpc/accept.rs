@@ -60,6 +60,7 @@ pub fn room() -> usize {
 fn set_up(stream: TcpStream) -> io::Result<TcpStream> {
     stream.set_nodelay(true)?;
     regent_runtime::tcp::avoid_bbr(&stream);
+    regent_runtime::tcp::retransmit_early(&stream);
     SockRef::from(&stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED))?;
     Ok(stream)
 }

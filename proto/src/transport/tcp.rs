@@ -78,5 +78,6 @@ async fn open(address: SocketAddr, port: u16, silence: Duration) -> io::Result<(
     let opened = tcp.oneshot(uri).await.map_err(|error| io::Error::other(root_cause(&error)))?;
     let stream: TcpStream = TokioIo::into_inner(opened);
     regent_runtime::tcp::avoid_bbr(&stream);
+    regent_runtime::tcp::retransmit_early(&stream);
     Ok((address, stream))
 }
