@@ -202,6 +202,7 @@ mutants! {
     TurningIgnored: "A witness names a standby that must be rewound before one that follows the primary, so an epoch is lost.",
     ChainIgnoredByCascade: "A cascading standby counts as a follower of the new primary, even if its upstream is not.",
     EdgeAwaited: "Commits, failovers and switchovers wait for an edge as for any other standby.",
+    DroppedUpstreamAwaited: "A cascading standby waits for an upstream that is no longer the primary or in the succession.",
     NeverPromotedNamed: "An instance with the tag no_promote is in the succession.",
     FullHeirNamed: "A standby without enough disk space for a promotion is in the succession.",
     TimelineIgnored: "A standby on an older timeline than the primary is in the succession.",

@@ -87,7 +87,7 @@ async fn show(cluster: &mut Cluster, sites: &mut Sites, mode: Mode) -> anyhow::R
 
     report::heading("A write invalidates all caches");
     let invalidation_ms = measure::invalidation(&sites.cities, sites.core[HOME], 2).await?;
-    report::invalidation(invalidation_ms);
+    is_good &= report::invalidation(invalidation_ms);
     let late_page_ms = late_page(cluster, sites).await?;
     report::line("a slow page from a lagging standby is replaced", late_page_ms);
 

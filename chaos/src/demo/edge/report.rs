@@ -15,6 +15,8 @@ const READ_TARGET_MS: f64 = 50.0;
 const READ_GAP_MS: f64 = 500.0;
 /// An edge also logs in at the new primary, across an ocean.
 const EDGE_WRITE_FACTOR: f64 = 3.0;
+/// From the request of a write until the last edge shows it.
+const INVALIDATION_MS: f64 = 2000.0;
 
 pub fn title(mode: Mode) {
     heading(&format!("Regent: a web shop in three regions and five edge sites ({mode})"));
@@ -32,8 +34,12 @@ pub fn line(label: &str, ms: f64) {
     println!("  {label:<48}{ms:>6.0} ms");
 }
 
-pub fn invalidation(ms: f64) {
-    line("a new price is visible at every edge", ms);
+/// Returns whether the target is met.
+pub fn invalidation(ms: f64) -> bool {
+    let label = "a new price is visible at every edge";
+    let is_met = ms < INVALIDATION_MS;
+    println!("  {label:<48}{ms:>6.0} ms  {}  limit {INVALIDATION_MS:.0} ms", mark(is_met));
+    is_met
 }
 
 /// Returns whether the target is met.
@@ -53,15 +59,15 @@ pub fn latency(cities: &[Latency]) -> bool {
     is_met
 }
 
-/// Returns whether no read failed, and all gaps are within their limits.
+/// Returns whether no read failed, and all times are within their limits.
 pub fn loss(loss: &Loss, write_limit_ms: f64) -> bool {
     let impact = &loss.impact;
     let results = [
         gaps("longest write gap in the core", &impact.core_writes, write_limit_ms),
         gaps("longest write gap at an edge", &impact.edge_writes, write_limit_ms * EDGE_WRITE_FACTOR),
         gaps("longest gap between uncached reads at an edge", &impact.edge_reads, READ_GAP_MS),
+        invalidation(loss.invalidation_ms),
     ];
-    invalidation(loss.invalidation_ms);
     !results.contains(&false) && impact.edge_reads.iter().all(|pause| pause.errors.is_empty())
 }
 

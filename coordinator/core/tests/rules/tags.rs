@@ -120,6 +120,7 @@ fn in_sync_a_cascading_standby_confirms_nothing() {
 /// The agent of c, which shall receive through b. The primary is a.
 struct Cascading {
     agent: Agent,
+    known: Group,
     seen: Observation,
     now: Time,
 }
@@ -136,7 +137,18 @@ impl Cascading {
         agent.step(knows(&known), Time(1));
         let seen =
             Observation { role: Role::Standby, asks: true, gate_armed: true, ..Observation::default() };
-        Cascading { agent, seen, now: Time(1) }
+        Cascading { agent, known, seen, now: Time(1) }
+    }
+
+    fn learn(&mut self, primary: &str, succession: &[&str]) {
+        let known = &mut self.known;
+        if known.primary.replace(instance(primary)) != known.primary {
+            known.epoch.0 += 1;
+            known.since = known.epoch;
+        }
+        known.revision.0 += 1;
+        known.succession = names(succession);
+        self.agent.step(knows(known), self.now);
     }
 
     /// Looks every 50 ms for so long. Returns the instances that it is told to follow, in order. It streams
@@ -193,6 +205,33 @@ fn a_standby_that_replays_late_stays_with_its_upstream() {
     assert_eq!(c.look(60 * second, &["a", "b"]), [""; 0], "it receives from a");
     c.seen.asks = true;
     assert_eq!(c.look(second, &["a", "b"]), ["b"]);
+}
+
+#[test]
+fn a_deposed_upstream_is_left_at_once_until_it_is_a_candidate_or_five_minutes_have_passed() {
+    let second = Duration::from_secs(1);
+    for (succession, wait) in [(&["b"][..], second), (&[], 20 * second)] {
+        let mut c = Cascading::new(Mode::Async, &["b"]);
+        c.learn("b", &["a"]);
+        assert_eq!(c.look(second, &["a", "b"]), ["b"]);
+        c.learn("a", &[]);
+        assert_eq!(c.look(Duration::ZERO, &["a", "b"]), ["a"], "although the stream seems alive");
+        assert_eq!(c.look(290 * second, &["a"]), [""; 0]);
+        c.learn("a", succession);
+        assert_eq!(c.look(wait, &["a", "b"]), ["b"]);
+    }
+}
+
+#[test]
+fn an_upstream_that_sends_wal_is_kept_outside_the_succession() {
+    let second = Duration::from_secs(1);
+    let mut c = Cascading::new(Mode::Async, &["b"]);
+    assert_eq!(c.look(second, &["a", "b"]), ["b"]);
+    c.learn("a", &[]);
+    c.seen.position.received.0 += 1;
+    assert_eq!(c.look(10 * second, &["a", "b"]), [""; 0]);
+    assert_eq!(c.look(2 * second, &["a"]), ["a"]);
+    assert_eq!(c.look(11 * second, &["a", "b"]), ["b"], "after the usual interval");
 }
 
 #[test]

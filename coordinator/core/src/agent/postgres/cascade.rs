@@ -1,18 +1,20 @@
 //! Receiving WAL through another standby, as the tag `replicate_from` asks ([`crate::log::tags`]), and when to
 //! stop that for a while.
 //!
-//! Only this instance's own WAL receiver shows whether that standby lives. While it receives nothing, the
+//! This instance's own WAL receiver shows whether that standby lives. While it receives nothing, the
 //! instance follows the primary. It tries the standby again later, at growing intervals. A standby that went
 //! too far to follow is therefore found at the primary, like any other, and is rewound to the primary.
 //!
 //! The upstream standby can run and still receive no WAL. PostgreSQL notices that only after a minute. This module
 //! notices it earlier: the primary's position grows, and nothing arrives here. The witnesses tell the primary's position.
+//!
+//! Both take seconds, in which readers get old data. The group often knows sooner: see [`Standing`].
 
 use super::{Postgres, Stream};
 use crate::agent::decisions::Decisions;
 use crate::agent::interface::Upstream;
 use crate::ids::{InstanceName, Lsn};
-use crate::log::tags::{is_edge, upstream_of};
+use crate::log::tags::{is_edge, tags, upstream_of};
 use crate::message::Role;
 use crate::mutant::{self, Mutant};
 use crate::time::Time;
@@ -32,13 +34,31 @@ const HANDSHAKE_ROUND_TRIPS: u32 = 10;
 /// A longer round trip was measured across an outage.
 const LONGEST_ROUND_TRIP: Duration = Duration::from_millis(500);
 
+/// What the group's decisions say about the instance in `replicate_from`.
+/// Rule "No standby waits for a dropped upstream" in `docs/internals/protocol/availability.md`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
+enum Standing {
+    /// A healthy standby can be outside the succession, so that alone says nothing.
+    #[default]
+    Unknown,
+    Primary,
+    Candidate,
+    /// It was the primary or in the succession, and has sent no WAL since.
+    Dropped,
+}
+
 #[derive(Clone, Hash, Default, Debug)]
 pub(super) struct Cascade {
+    /// The instance that `standing` is about.
+    tagged: Option<InstanceName>,
+    standing: Standing,
     /// How far it had received from the standby, and when it first was there.
     received: Option<(Lsn, Time)>,
     /// The primary's position as the witnesses tell it, and when it was first heard.
     ahead: (Lsn, Time),
-    /// Until then the instance follows the primary.
+    /// When the primary last moved on from a position that had arrived here.
+    behind_since: Time,
+    /// Until then the instance follows the primary, and longer while the standby is dropped.
     direct_until: Option<Time>,
     /// How often in a row the standby was given up.
     failures: u32,
@@ -57,7 +77,40 @@ impl Cascade {
     /// Notes the primary's position, which matters only while the instance receives through another standby.
     pub fn primary_is_at(&mut self, ahead: Lsn, now: Time) {
         if self.received.is_some() && ahead > self.ahead.0 {
+            if !self.lags() {
+                self.behind_since = now;
+            }
             self.ahead = (ahead, now);
+        }
+    }
+
+    fn update_standing(&mut self, decisions: &Decisions, now: Time) {
+        let Some(group) = decisions.group() else { return };
+        let tagged = tags(group, decisions.me()).and_then(|tags| tags.replicate_from.as_ref());
+        if self.tagged.as_ref() != tagged || mutant::on(Mutant::DroppedUpstreamAwaited) {
+            self.tagged = tagged.cloned();
+            self.standing = Standing::Unknown;
+        }
+        let Some(tagged) = tagged else { return };
+        if decisions.primary().is_some_and(|primary| primary.instance == *tagged) {
+            self.standing = Standing::Primary;
+        } else if group.succession.contains(tagged) {
+            self.standing = Standing::Candidate;
+        } else if self.standing != Standing::Unknown {
+            if self.standing == Standing::Primary {
+                self.direct_until = Some(now);
+            }
+            self.standing = Standing::Dropped;
+        }
+    }
+
+    fn note_received(&mut self, received: Option<Lsn>, now: Time) {
+        let before = self.received.map(|(at, _)| at);
+        if before != received {
+            self.received = received.map(|at| (at, now));
+        }
+        if self.standing == Standing::Dropped && before.is_some() && before < received {
+            self.standing = Standing::Unknown;
         }
     }
 
@@ -70,8 +123,9 @@ impl Cascade {
     /// writing: the missing WAL of a dead primary is nowhere to be had.
     fn stalled(&self, now: Time) -> bool {
         let writes = now < self.ahead.1 + PATIENCE;
-        let long = self.received.is_some_and(|(_, since)| now >= since + STALLED);
-        self.lags() && long && writes
+        let Some((_, since)) = self.received else { return false };
+        let is_lost = self.standing == Standing::Dropped && now >= since.max(self.behind_since) + PATIENCE;
+        self.lags() && (is_lost || now >= since + STALLED) && writes
     }
 }
 
@@ -136,6 +190,7 @@ impl Postgres {
     /// Evaluates a look at PostgreSQL. Gives the standby up when it sends nothing, or nothing new, and tries
     /// it again in time.
     pub(super) fn watch_cascade(&mut self, decisions: &Decisions, now: Time) {
+        self.cascade.update_standing(decisions, now);
         let seen = &self.seen;
         let has_upstream = seen.role == Role::Standby
             && seen.following.is_some()
@@ -143,12 +198,11 @@ impl Postgres {
         let (asks, silent) = (self.asks(), has_upstream && self.gets_nothing(PATIENCE, now));
         let received = (has_upstream && seen.streaming).then_some(seen.position.received);
         let cascade = &mut self.cascade;
+        let delay = if cascade.standing == Standing::Dropped { AGAIN.1 } else { Duration::ZERO };
         // A standby asks for WAL only after it has replayed what it has. Until then it would receive nothing
         // from another upstream either, and stays with the primary.
-        cascade.direct_until.take_if(|until| asks && now >= *until);
-        if cascade.received.map(|(at, _)| at) != received {
-            cascade.received = received.map(|at| (at, now));
-        }
+        cascade.direct_until.take_if(|until| asks && now >= *until + delay);
+        cascade.note_received(received, now);
         if silent || asks && cascade.stalled(now) {
             cascade.received = None;
             cascade.direct_until = Some(now + (AGAIN.0 * (1 << cascade.failures.min(5))).min(AGAIN.1));
