@@ -149,7 +149,7 @@ impl PlannedChange<'_, '_> {
             return self.cancel_replacement(&group, false).await;
         };
         let group = self.client.repairs(&group).await?;
-        let plan = Plan::Restore { directory, target_time };
+        let plan = Plan::Restore { directory: Some(directory), target_time, is_rehearsal: false };
         // Afterwards, the same command may mean a backup that was unpacked anew.
         let status = self.repair_status(&group.name).await?;
         let mut present = status.instances.iter().filter(|one| is_heard(one) && !group.lets_go_of(&one.name));
@@ -404,9 +404,10 @@ fn describe(group: &Group, source: &InstanceName, plan: &Plan) -> String {
             "{name}: check every host, then upgrade {source} to PostgreSQL {major}.\n\
              The primary is down while pg_upgrade copies the data. If that fails, the old version starts again."
         ),
-        Plan::Restore { directory, target_time } => format!(
-            "{name}: recover {directory} on {source} up to {}, and make it the primary.\n\
+        Plan::Restore { directory, target_time, .. } => format!(
+            "{name}: recover {} on {source} up to {}, and make it the primary.\n\
              The group loses ALL later changes, including those made during the recovery.",
+            directory.as_deref().unwrap_or("a backup from the repository"),
             target_time.as_deref().unwrap_or("its own recovery target or the end of the WAL")
         ),
     };

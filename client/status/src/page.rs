@@ -12,6 +12,7 @@ use crate::words::{ago, brief, bytes, clean, list, span, time};
 use regent_core::log::command::Terms;
 use regent_core::majority::quorum::is_majority;
 use regent_core::message::{Role, Step};
+use regent_core::postgres::backup::Backups;
 use regent_core::status::{Degree, NodeState, ProblemKind};
 use regent_proto::api::{
     Group, GroupStatus, InstanceStatus, NodeStatus, Overview, Processes, Status, Switching,
@@ -183,6 +184,18 @@ fn section(status: &GroupStatus, writes: Writes, processes: &Processes, terminal
     text
 }
 
+fn backups(backups: &Backups) -> String {
+    let mut parts = vec![match &backups.last {
+        Some(last) => format!("{} at {}", bytes(last.bytes), time(last.finished_unix_ms)),
+        None => "none yet".to_owned(),
+    }];
+    parts.extend(
+        backups.oldest.iter().map(|oldest| format!("restorable from {}", time(oldest.finished_unix_ms))),
+    );
+    parts.extend(backups.is_running.then(|| "one is running".to_owned()));
+    parts.join("; ")
+}
+
 fn facts(status: &GroupStatus, writes: Writes, processes: &Processes) -> Vec<(&'static str, String, Tone)> {
     let group = &status.group;
     let (lease, tone) = lease(status, writes);
@@ -203,6 +216,7 @@ fn facts(status: &GroupStatus, writes: Writes, processes: &Processes) -> Vec<(&'
         facts.extend(data_loss(status).map(|loss| ("data risk", loss, Tone::Plain)));
     }
     facts.extend(postgres_versions(processes).map(|versions| ("PostgreSQL", versions, Tone::Plain)));
+    facts.extend(processes.backups.as_ref().map(|known| ("backup", backups(known), Tone::Plain)));
     if let Some(wal) = &processes.last_archived {
         facts.push(("archived", format!("{} at {}", wal.file, time(wal.at_unix_ms)), Tone::Plain));
     }

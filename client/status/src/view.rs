@@ -11,6 +11,7 @@ use regent_core::log::tags::Tags;
 use regent_core::log::tail::Tail;
 use regent_core::planned::restart::How;
 use regent_core::postgres::archive::ArchivedWal;
+use regent_core::postgres::backup::Backups;
 use regent_core::postgres::proxy::Proxy;
 use regent_core::status::{Degree, Problem};
 use regent_proto::api::json::{PositionView, millis};
@@ -89,6 +90,8 @@ pub(crate) struct GroupStatusView {
     switchover: Option<Switching>,
     #[serde(skip_serializing_if = "Option::is_none")]
     last_archived: Option<ArchivedWal>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backups: Option<Backups>,
 }
 
 #[derive(Debug, Serialize)]
@@ -352,6 +355,7 @@ impl GroupStatusView {
             proxies: processes.proxies.clone(),
             switchover: status.switching.clone(),
             last_archived: processes.last_archived.clone(),
+            backups: processes.backups.clone(),
         }
     }
 }

@@ -64,6 +64,7 @@ pub fn overview(knowledge: &Knowledge, groups: &[GroupName], now: Time) -> Overv
         processes.postgres_versions = versions.collect();
         processes.last_archived =
             view.current(group).1.and_then(|primary| view.setup(primary)?.last_archived.clone());
+        processes.backups = regent_core::postgres::backup::reported(group, view, now).cloned();
         let candidate = group.succession.first().and_then(|name| view.setup(name));
         processes.promotion_io = candidate.map(|setup| setup.promotion_io).unwrap_or_default();
         processes.proxies = view.proxies(group, now).to_vec();

@@ -5,6 +5,7 @@ use regent_core::explanation::Explanation;
 use regent_core::ids::{Epoch, GroupName, InstanceName, NodeId};
 use regent_core::log::state::{Group, Intervention};
 use regent_core::postgres::archive::ArchivedWal;
+use regent_core::postgres::backup::Backups;
 use regent_core::postgres::proxy::Proxy;
 use regent_core::status::unacknowledged_epochs;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +33,8 @@ pub struct Processes {
     pub postgres_versions: BTreeMap<InstanceName, String>,
     /// What the primary has archived last.
     pub last_archived: Option<ArchivedWal>,
+    /// `None` unless an agent has read a backup repository.
+    pub backups: Option<Backups>,
     /// How long its disk would delay the promotion of the first standby in the succession; zero if it is not known.
     pub promotion_io: Duration,
 }
@@ -50,6 +53,7 @@ impl Overview {
             proxies: Vec::new(),
             postgres_versions: BTreeMap::new(),
             last_archived: None,
+            backups: None,
             promotion_io: Duration::ZERO,
         };
         self.processes.get(group).unwrap_or(&NONE)

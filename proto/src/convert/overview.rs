@@ -4,6 +4,7 @@ use super::field::{ConvertError, all, estimate, fitting, micros, nested, text};
 use crate::api::{Overview, Processes, Status};
 use crate::v1;
 use regent_core::postgres::archive::ArchivedWal;
+use regent_core::postgres::backup::{Backup, Backups};
 use regent_core::postgres::proxy::Proxy;
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -18,6 +19,7 @@ impl From<Overview> for v1::Status {
             let processes = overview.processes_of(&status.group.name);
             to.proxies = processes.proxies.iter().cloned().map(Into::into).collect();
             to.last_archived = processes.last_archived.clone().map(Into::into);
+            to.backups = processes.backups.clone().map(Into::into);
             to.promotion_io_us = micros(processes.promotion_io);
             for (to, instance) in to.instances.iter_mut().zip(&status.instances) {
                 to.version = processes.agent_versions.get(&instance.name).cloned().unwrap_or_default();
@@ -41,6 +43,7 @@ impl TryFrom<v1::Status> for Overview {
             let rest = Processes {
                 proxies: all("groups.proxies", take(&mut group.proxies))?,
                 last_archived: nested("groups.last_archived", group.last_archived.take())?,
+                backups: nested("groups.backups", group.backups.take())?,
                 promotion_io: estimate(group.promotion_io_us),
                 ..Processes::default()
             };
@@ -106,5 +109,39 @@ impl TryFrom<v1::ArchivedWal> for ArchivedWal {
     type Error = ConvertError;
     fn try_from(wire: v1::ArchivedWal) -> Result<ArchivedWal, ConvertError> {
         Ok(ArchivedWal::new(text("file", wire.file)?, wire.at_unix_ms))
+    }
+}
+
+impl From<Backups> for v1::Backups {
+    fn from(backups: Backups) -> v1::Backups {
+        v1::Backups {
+            last: backups.last.map(Into::into),
+            oldest: backups.oldest.map(Into::into),
+            running: backups.is_running,
+        }
+    }
+}
+
+impl TryFrom<v1::Backups> for Backups {
+    type Error = ConvertError;
+    fn try_from(wire: v1::Backups) -> Result<Backups, ConvertError> {
+        Ok(Backups::new(nested("last", wire.last)?, nested("oldest", wire.oldest)?, wire.running))
+    }
+}
+
+impl From<Backup> for v1::Backup {
+    fn from(backup: Backup) -> v1::Backup {
+        v1::Backup {
+            label: fitting(backup.label),
+            finished_unix_ms: backup.finished_unix_ms,
+            bytes: backup.bytes,
+        }
+    }
+}
+
+impl TryFrom<v1::Backup> for Backup {
+    type Error = ConvertError;
+    fn try_from(wire: v1::Backup) -> Result<Backup, ConvertError> {
+        Ok(Backup::new(text("label", wire.label)?, wire.finished_unix_ms, wire.bytes))
     }
 }

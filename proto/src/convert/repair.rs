@@ -15,6 +15,9 @@ use regent_core::log::repair::{
 };
 use regent_core::log::review::{Consent, Difference, Review};
 
+/// Release 1.0.0 reads no group whose plan lacks an absolute path. It finds no backup at this one.
+const NO_DIRECTORY: &str = "/dev/null";
+
 impl From<Consent> for v1::ReplacementConsent {
     fn from(consent: Consent) -> Self {
         let allowed = consent.allowed.iter().map(|kind| kind.name().to_owned()).collect();
@@ -58,9 +61,12 @@ impl TryFrom<v1::ReplacementReview> for Review {
 impl From<Plan> for v1::ReplacementPlan {
     fn from(plan: Plan) -> Self {
         let plan = match plan {
-            Plan::Restore { directory, target_time } => {
-                WirePlan::Restore(v1::RestorePlan { directory, target_time })
-            }
+            Plan::Restore { directory, target_time, is_rehearsal } => WirePlan::Restore(v1::RestorePlan {
+                fetch: directory.is_none(),
+                directory: directory.unwrap_or_else(|| NO_DIRECTORY.to_owned()),
+                target_time,
+                rehearse: is_rehearsal,
+            }),
             Plan::Upgrade { major, is_check } => {
                 WirePlan::Upgrade(v1::UpgradePlan { major, check: is_check })
             }
@@ -73,13 +79,18 @@ impl TryFrom<v1::ReplacementPlan> for Plan {
     type Error = ConvertError;
     fn try_from(wire: v1::ReplacementPlan) -> Result<Plan, ConvertError> {
         match required("plan", wire.plan)? {
-            WirePlan::Restore(v1::RestorePlan { directory, .. }) if !directory.starts_with('/') => {
+            WirePlan::Restore(v1::RestorePlan { directory, fetch: false, .. })
+                if !directory.starts_with('/') =>
+            {
                 Err(ConvertError::new("directory", "an absolute path", quoted(&directory)))
             }
-            WirePlan::Restore(v1::RestorePlan { directory, target_time }) => Ok(Plan::Restore {
-                directory: text("directory", directory)?,
-                target_time: target_time.map(|time| filled("target_time", time)).transpose()?,
-            }),
+            WirePlan::Restore(v1::RestorePlan { directory, target_time, fetch, rehearse }) => {
+                Ok(Plan::Restore {
+                    directory: if fetch { None } else { Some(text("directory", directory)?) },
+                    is_rehearsal: rehearse,
+                    target_time: target_time.map(|time| filled("target_time", time)).transpose()?,
+                })
+            }
             WirePlan::Upgrade(v1::UpgradePlan { major, check }) => {
                 number("major", major.into(), 14..=99)?;
                 Ok(Plan::Upgrade { major, is_check: check })

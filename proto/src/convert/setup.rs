@@ -44,6 +44,8 @@ impl From<Setup> for v1::Setup {
             subscribers: setup.subscribers.into_iter().take(MAX_SUBSCRIBERS).map(Into::into).collect(),
             failover_slots: setup.failover_slots.into_iter().take(MAX_SUBSCRIBERS).map(fitting).collect(),
             last_archived: setup.last_archived.map(Into::into),
+            backups: setup.backups.map(Into::into),
+            lacks_archive: setup.lacks_archive,
             promotion_io_us: micros(setup.promotion_io),
         }
     }
@@ -78,6 +80,8 @@ impl TryFrom<v1::Setup> for Setup {
             subscribers: setup.subscribers.into_iter().map(Subscriber::try_from).collect::<Result<_, _>>()?,
             failover_slots: texts("failover_slots", setup.failover_slots, MAX_SUBSCRIBERS)?,
             last_archived: setup.last_archived.map(TryInto::try_into).transpose()?,
+            backups: setup.backups.map(TryInto::try_into).transpose()?,
+            lacks_archive: setup.lacks_archive,
             promotion_io: estimate(setup.promotion_io_us),
         })
     }

@@ -106,6 +106,7 @@ impl From<GroupStatus> for v1::GroupStatus {
             instances: status.instances.into_iter().map(Into::into).collect(),
             proxies: Vec::new(),
             last_archived: None,
+            backups: None,
             promotion_io_us: 0,
             forecast: status.forecast.map(Into::into),
             troubles: status.troubles,

@@ -84,7 +84,11 @@ impl Site {
 }
 
 fn restore_of(dir: &Path, time: Option<&str>) -> Plan {
-    Plan::Restore { directory: dir.display().to_string(), target_time: time.map(str::to_owned) }
+    Plan::Restore {
+        directory: Some(dir.display().to_string()),
+        is_rehearsal: false,
+        target_time: time.map(str::to_owned),
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -56,8 +56,14 @@ pub struct Replacement {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Plan {
-    /// A backup that was unpacked on the host of the source.
-    Restore { directory: String, target_time: Option<String> },
+    Restore {
+        /// Where the backup was unpacked on the host of the source. `None` if its agent fetches one.
+        directory: Option<String>,
+        target_time: Option<String>,
+        /// It ends after the comparison.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_rehearsal: bool,
+    },
     /// `pg_upgrade` on the primary. With `is_check`, it ends after the checks.
     Upgrade { major: u32, is_check: bool },
 }
@@ -143,11 +149,23 @@ pub enum Step {
     },
 }
 
+impl Plan {
+    pub fn is_rehearsal(&self) -> bool {
+        matches!(self, Plan::Restore { is_rehearsal: true, .. })
+    }
+
+    /// Whether release 1.0.0 would misread it, so that it is only valid in a `Propose`.
+    pub fn needs_review(&self) -> bool {
+        self.is_rehearsal() || matches!(self, Plan::Restore { directory: None, .. })
+    }
+}
+
 impl Step {
     pub fn level(&self) -> Level {
         match self {
             Step::Request(Request::Propose { .. } | Request::Answer { .. } | Request::Cancel { .. })
             | Step::Progress(Progress { outcome: Outcome::Compared(_), .. }) => Level::EIGHTH,
+            Step::Request(Request::Replace { plan, .. }) if plan.needs_review() => Level::EIGHTH,
             _ => Level::SIXTH,
         }
     }
@@ -203,8 +221,10 @@ impl Replacement {
     pub fn command(&self, group: &GroupName) -> Vec<String> {
         let mut words = vec!["regent".to_owned(), self.verb().to_owned(), group.to_string()];
         match &self.plan {
-            Plan::Restore { directory, target_time } => {
-                words.extend([self.source.to_string(), "--from".to_owned(), directory.clone()]);
+            Plan::Restore { directory, target_time, is_rehearsal } => {
+                words.push(self.source.to_string());
+                words.extend(directory.iter().flat_map(|path| ["--from".to_owned(), path.clone()]));
+                words.extend(is_rehearsal.then(|| "--rehearse".to_owned()));
                 words.extend(target_time.iter().flat_map(|time| ["--target-time".to_owned(), time.clone()]));
             }
             Plan::Upgrade { major, is_check } => {
@@ -251,6 +271,14 @@ impl fmt::Display for Replacement {
             (Stage::Checking, _) => {
                 let names: Vec<&str> = self.awaited.iter().map(InstanceName::as_str).collect();
                 write!(f, "checking the new PostgreSQL version on {}", names.join(", "))
+            }
+            (Stage::Preparing, plan) if plan.is_rehearsal() => write!(f, "rehearsing a restore on {source}"),
+            (Stage::Done, plan) if plan.is_rehearsal() => {
+                write!(f, "the rehearsal on {source} has succeeded, and the group is unchanged")
+            }
+            (Stage::Failed, plan) if plan.is_rehearsal() => write!(f, "the rehearsal has failed"),
+            (Stage::Preparing, Plan::Restore { directory: None, .. }) => {
+                write!(f, "fetching and recovering a backup on {source}")
             }
             (Stage::Preparing, Plan::Restore { .. }) => write!(f, "recovering the backup on {source}"),
             (Stage::Preparing, Plan::Upgrade { .. }) => {

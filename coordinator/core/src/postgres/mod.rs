@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod archive;
+pub mod backup;
 pub mod bound;
 pub mod disk;
 pub mod password;

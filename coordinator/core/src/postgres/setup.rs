@@ -4,6 +4,7 @@
 use crate::ids::Revision;
 use crate::postgres::access::Access;
 use crate::postgres::archive::ArchivedWal;
+use crate::postgres::backup::Backups;
 use crate::postgres::proxy::Proxy;
 use crate::postgres::service::Service;
 use crate::postgres::subscriber::Subscriber;
@@ -39,6 +40,12 @@ pub struct Setup {
     pub failover_slots: Vec<String>,
     /// Only people are told.
     pub last_archived: Option<ArchivedWal>,
+    /// `None` unless the agent has read a backup repository.
+    #[serde(default)]
+    pub backups: Option<Backups>,
+    /// `archive_mode` is off, and the agent has no backup repository.
+    #[serde(default)]
+    pub lacks_archive: bool,
     /// How long its disk would delay a promotion; zero if it is not known. Only forecasts use it.
     #[serde(default)]
     pub promotion_io: Duration,

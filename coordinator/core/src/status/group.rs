@@ -55,6 +55,7 @@ pub fn group_problems(sight: Sight<'_>, group: &Group) -> Vec<Problem> {
     }
     found.extend(look.data_loss());
     found.extend(look.two_regions());
+    found.extend(crate::postgres::backup::absence(group, look.view, sight.now));
     look.find_expiring(&mut found);
     for problem in found.iter_mut().filter(|problem| problem.cause.is_none()) {
         problem.cause = look.cause_of(problem);

@@ -155,6 +155,13 @@ kinds! {
     CommitsHang = "commits_hang",
     PostgresCertificateExpires = "postgres_certificate_expires",
 
+    // Backups.
+    NoBackup = "no_backup",
+    BackupFailed = "backup_failed",
+    BackupOverdue = "backup_overdue",
+    /// The hosts of a group do not see the same backup directory.
+    BackupNotShared = "backup_not_shared",
+
     // Reported by a process about itself.
     LogBlocked = "log_blocked",
     TaskCrashed = "task_crashed",

@@ -1,7 +1,7 @@
 //! Repairs that are under way, and the pause that an upgrade needs.
 
 use super::group::Look;
-use super::{Advice, Problem, ProblemKind, pause};
+use super::{Advice, Degree, Problem, ProblemKind, pause};
 use crate::log::repair::{Plan, Replacement, Stage};
 use crate::log::tags::never_promoted;
 
@@ -38,6 +38,12 @@ impl Look<'_> {
                 .then(|| Problem::new(ProblemKind::Replacing, group.way_out_of_seal()))?;
             return Some(problem.advising(self.restoring_again()));
         };
+        if active.plan.is_rehearsal() {
+            return Some(Problem {
+                degree: Degree::Note,
+                ..Problem::new(ProblemKind::Replacing, active.to_string())
+            });
+        }
         let cancel = Advice::new(active.cancel_command(&group.name), None);
         let silent = active.awaited.iter().chain([&active.source]).find(|name| self.is_silent(name));
         let (text, advice) = match silent {
@@ -68,13 +74,16 @@ impl Look<'_> {
                 && !never_promoted(self.group, name)
                 && (**name == last.source || !self.group.lets_go_of(name))
         })?;
-        let condition = if *source == last.source {
-            format!("{directory} on {source} still has the backup, or you have unpacked it again")
-        } else {
-            format!(
-                "{} stays lost, and you have unpacked the backup into {directory} on {source}",
-                last.source
-            )
+        let lost = &last.source;
+        let condition = match directory {
+            None if source == lost => "you still want it".to_owned(),
+            None => format!("{lost} stays lost"),
+            Some(directory) if source == lost => {
+                format!("{directory} on {source} still has the backup, or you have unpacked it again")
+            }
+            Some(directory) => {
+                format!("{lost} stays lost, and you have unpacked the backup into {directory} on {source}")
+            }
         };
         let again = Replacement { source: source.clone(), ..Replacement::clone(last) };
         self.with_leader(Advice::new(again.command(&self.group.name), Some(condition)))

@@ -9,7 +9,7 @@ use regent_core::postgres::recovered::{ArchiveEnd, Live, Wal};
 const UPGRADE: Plan = Plan::Upgrade { major: 18, is_check: false };
 
 fn restore() -> Plan {
-    Plan::Restore { directory: "/backup".to_owned(), target_time: None }
+    Plan::Restore { directory: Some("/backup".to_owned()), target_time: None, is_rehearsal: false }
 }
 
 fn logged(state: &State) -> Group {
@@ -315,4 +315,23 @@ fn a_recovery_into_discarded_wal_has_not_reached_the_end_of_the_archive() {
             "{end}"
         );
     }
+}
+
+#[test]
+fn a_rehearsal_replaces_nothing_and_gives_way_to_a_restore() {
+    let plan = Plan::Restore { directory: None, target_time: None, is_rehearsal: true };
+    let consent = Consent { is_confirmed: true, ..Consent::default() };
+    for (found, end) in [(&[][..], Stage::Done), (&[Difference::MissingWal][..], Stage::Failed)] {
+        let state = reviewed(plan.clone(), consent.clone(), found);
+        assert_eq!(stage(&state), end);
+        assert!(!goes_on(state));
+    }
+    let mut state = with_database();
+    assert!(replace(&mut state, "a", plan.clone()).is_err(), "without a review, nothing would end it");
+    let step = Step::Request(Request::Propose { source: instance("a"), plan, consent });
+    assert!(apply(&mut sealed(), step.clone()).is_err());
+    apply(&mut state, step.clone()).expect("nothing else is under way");
+    assert!(!goes_on(state.clone()), "as with an agent of 1.0.0");
+    replace(&mut state, "b", restore()).expect("a rehearsal gives way");
+    assert!(apply(&mut state, step).is_err());
 }

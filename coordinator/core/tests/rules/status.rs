@@ -296,3 +296,25 @@ fn a_lag_that_prevents_a_failover_is_named_as_the_cause() {
         found.iter().find(|problem| problem.kind == ProblemKind::NoHeir).expect("b is too far behind");
     assert!(problem.text.contains("when b has caught up"), "{problem:?}");
 }
+
+#[test]
+fn having_no_backup_is_a_note_and_only_present_agents_are_believed() {
+    use regent_core::postgres::backup::{Backup, Backups};
+    use regent_core::postgres::setup::Setup;
+    let some = Backups::new(Some(Backup::new("F".to_owned(), 1, 1)), None, false);
+    for (of_primary, lacks_archive, standby_heard, is_noted) in [
+        (None, true, Time::ZERO, true),
+        (None, true, NOW, false),
+        (None, false, Time::ZERO, false),
+        (Some(Backups::default()), false, NOW, true),
+        (Some(some.clone()), false, NOW, false),
+    ] {
+        let mut view = View::default();
+        for (name, backups, at) in [("b", Some(some.clone()), standby_heard), ("a", of_primary, NOW)] {
+            let setup = Setup { backups, lacks_archive, ..Setup::default() };
+            view.report(&Report { setup: Some(setup.into()), ..report_of(name) }, at);
+        }
+        let found = problems(&begun(), &view).into_iter().find(|one| one.kind == ProblemKind::NoBackup);
+        assert_eq!(found.map(|note| note.degree), is_noted.then_some(Degree::Note));
+    }
+}

@@ -222,6 +222,11 @@ fn the_status() {
     };
     let orders = v1::GroupStatus {
         last_archived: Some(v1::ArchivedWal { file: "00000002.history".into(), at_unix_ms: 7 }),
+        backups: Some(v1::Backups {
+            last: Some(v1::Backup { label: "F".into(), finished_unix_ms: 5, bytes: 6 }),
+            oldest: None,
+            running: true,
+        }),
         promotion_io_us: 45_000,
         proxies: vec![v1::Proxy { name: "app-1".into(), sessions: 3, ..Default::default() }],
         group: Some(group()),

@@ -25,6 +25,7 @@ use regent_core::message::{
 };
 use regent_core::postgres::access::{Access, Address, Rule};
 use regent_core::postgres::archive::{Archive, ArchivedWal};
+use regent_core::postgres::backup::{Backup, Backups};
 use regent_core::postgres::proxy::Proxy;
 use regent_core::postgres::service::parameter::{Concern, Parameter, Value};
 use regent_core::postgres::service::{Service, Tls};
@@ -278,6 +279,8 @@ fn setup() -> impl Strategy<Value = Setup> {
         subscribers: vec(subscriber, 0..3),
         failover_slots: vec("[a-z_]{1,63}", 0..3)
     } and last_archived: option::of(("[0-9A-F]{24}", any::<u64>()).prop_map(|(file, at)| ArchivedWal::new(file, at))),
+        backups: option::of((backup(), backup(), any::<bool>()).prop_map(|(last, oldest, runs)| Backups::new(last, oldest, runs))),
+        lacks_archive: any::<bool>(),
         promotion_io: (0..1_000_000u64).prop_map(Duration::from_micros))
     .boxed()
 }
@@ -666,7 +669,11 @@ fn repairs(revision: Revision) -> regent_core::log::repair::Repairs {
     let Some(&stage) = stages.get((revision.0 % 7) as usize) else { return Repairs::default() };
     let source = InstanceName::new("source").expect("a valid name");
     let plan = match revision.0 % 3 {
-        0 => Plan::Restore { directory: "/backup".into(), target_time: Some("2026-11-23".into()) },
+        0 => Plan::Restore {
+            directory: (revision.0 % 5 < 3).then(|| "/backup".into()),
+            is_rehearsal: revision.0 % 2 == 1,
+            target_time: Some("2026-11-23".into()),
+        },
         rest => Plan::Upgrade { major: 18, is_check: rest == 1 },
     };
     let failure = (stage == Stage::Failed).then(|| "no room".to_owned());
@@ -695,4 +702,8 @@ fn repairs(revision: Revision) -> regent_core::log::repair::Repairs {
         })),
         former_systems: vec![7, u64::MAX],
     }
+}
+
+fn backup() -> impl Strategy<Value = Option<Backup>> {
+    option::of((".{0,40}", any::<[u64; 2]>()).prop_map(|(label, [at, bytes])| Backup::new(label, at, bytes)))
 }

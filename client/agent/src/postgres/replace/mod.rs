@@ -149,10 +149,10 @@ impl Server {
 
     fn replacement_dir(&self, plan: &Plan) -> PathBuf {
         match plan {
-            Plan::Restore { directory, .. } => {
+            Plan::Restore { directory: Some(directory), .. } => {
                 place::behind_links(&Path::new(directory).components().collect::<PathBuf>())
             }
-            Plan::Upgrade { .. } => place::unfinished(self.data_dir()),
+            _ => place::unfinished(self.data_dir()),
         }
     }
 

@@ -116,7 +116,9 @@ impl Server {
             subscribers,
             failover_slots,
             last_archived: last_archived(&row),
+            lacks_archive: row.column::<Vec<String>>("archive").first().is_some_and(|mode| mode == "off"),
             // Other parts of the agent know these.
+            backups: None,
             shared: None,
             service: None,
             start_obstacles: Vec::new(),

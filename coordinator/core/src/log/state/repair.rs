@@ -17,8 +17,9 @@ impl State {
         step: &Step,
         at_unix_ms: u64,
     ) -> Result<Applied, Rejected> {
-        if let (Step::Request(Request::Replace { .. } | Request::Propose { .. }), Some(union)) =
+        if let (Step::Request(Request::Replace { plan, .. } | Request::Propose { plan, .. }), Some(union)) =
             (step, self.union_of(name))
+            && !plan.is_rehearsal()
         {
             return refuse(format!(
                 "group {name} is in union {0}: run `regent union delete {0}` first",
@@ -89,6 +90,9 @@ impl Group {
         if self.primary.as_ref() == Some(name) {
             return refuse(format!("{name} is the primary: run `regent switchover {group}` first"));
         }
+        if self.repairs.active().is_some_and(|rehearsal| rehearsal.source == *name) {
+            self.fail("its instance is being reinitialized");
+        }
         let ticket = self.revision.next();
         self.repairs.outdated.entry(name.clone()).or_insert(ticket);
         // An instance may have been stopped because its data must not start again.
@@ -109,20 +113,21 @@ impl Group {
         Ok(())
     }
 
+    /// A rehearsal is in nobody's way: the next replacement ends it.
     fn expect_no_replacement(&self) -> Result<(), Rejected> {
         match self.repairs.active() {
-            Some(active) => {
+            Some(active) if !active.plan.is_rehearsal() => {
                 let cancel = active.cancel_command(&self.name).join(" ");
                 refuse(format!(
                     "group {} is busy ({active}): finish that first, or run `{cancel}`",
                     self.name
                 ))
             }
-            None if self.repairs.is_sealed => refuse(self.way_out_of_seal()),
-            None if self.system_id.is_none() => {
+            _ if self.repairs.is_sealed => refuse(self.way_out_of_seal()),
+            _ if self.system_id.is_none() => {
                 refuse(format!("group {} has no database yet: start its agents first", self.name))
             }
-            None => Ok(()),
+            _ => Ok(()),
         }
     }
 
@@ -146,6 +151,9 @@ impl Group {
         consent: Option<&Consent>,
     ) -> Result<(), Rejected> {
         self.instance(source)?;
+        if plan.needs_review() && consent.is_none() {
+            return refuse("a restore that fetches or rehearses must be proposed".to_owned());
+        }
         if let Some(mut same) = self.repairs.active().cloned()
             && (&same.source, &same.plan) == (source, plan)
         {
@@ -162,13 +170,13 @@ impl Group {
             return Ok(());
         }
         // The source of the last attempt may be lost for good.
-        let is_rescue = self.repairs.is_sealed && matches!(plan, Plan::Restore { .. });
+        let is_rescue = self.repairs.is_sealed && matches!(plan, Plan::Restore { is_rehearsal: false, .. });
         if !is_rescue {
             self.expect_no_replacement()?;
             self.check_running()?;
         }
         let (stage, awaited) = match plan {
-            Plan::Restore { .. } if crate::log::tags::never_promoted(self, source) => {
+            Plan::Restore { is_rehearsal: false, .. } if crate::log::tags::never_promoted(self, source) => {
                 return refuse(format!("{source} has the tag no_promote: restore on another instance"));
             }
             Plan::Restore { .. } => (Stage::Preparing, [source.clone()].into()),
@@ -239,13 +247,17 @@ impl Group {
             Outcome::Failed(why) if next.stage == Stage::Installing => next.failure = Some(why.clone()),
             Outcome::Failed(why) => return self.fail(&format!("{instance}: {why}")),
             _ if has_moved => return self.fail("the primary has changed"),
-            _ if is_in_union => return self.fail("the group has joined a union"),
+            _ if is_in_union && !next.plan.is_rehearsal() => {
+                return self.fail("the group has joined a union");
+            }
             Outcome::Compared(review) => {
                 next.review = Some(review.clone());
                 if let Some(why) = review.objection(&next.allowed())
                     && !mutant::on(Mutant::DifferenceIgnored)
                 {
                     next.end(Stage::Failed, Some(why));
+                } else if next.plan.is_rehearsal() {
+                    next.end(Stage::Done, None);
                 } else if next.stage == Stage::Preparing && !next.is_confirmed() {
                     next.awaited.clear();
                 }
@@ -352,6 +364,7 @@ impl Group {
         let intervention = match done.plan.clone() {
             Plan::Restore { directory, target_time, .. } => {
                 let reached = done.review.as_ref().and_then(|review| review.reached.clone());
+                let directory = directory.unwrap_or_else(|| "the repository".to_owned());
                 Intervention::Restore { directory, target_time, reached }
             }
             Plan::Upgrade { major, .. } => Intervention::Upgrade {
