@@ -113,7 +113,8 @@ fn unfit(scratch: &Path, owner: Option<RunAs>) -> Option<String> {
     if let Some(got) = [there.uid(), inside].into_iter().find(|uid| *uid != expected) {
         return Some(format!("expected its files to be owned by user id {expected}, got {got}"));
     }
-    let mode = there.permissions().mode() & 0o7777;
+    // PostgreSQL ignores the setgid bit, which a volume with Kubernetes' fsGroup passes on.
+    let mode = there.permissions().mode() & 0o777;
     (!matches!(mode, 0o700 | 0o750))
         .then(|| format!("expected mode 0700 or 0750 of its directory, got {mode:04o}"))
 }
