@@ -83,6 +83,7 @@ pub use regent_core::majority::vote::Reason;
 pub use regent_core::message::{Role, Step};
 pub use regent_core::planned::restart::How;
 pub use regent_core::postgres::archive::ArchivedWal;
+pub use regent_core::postgres::backup::{Backup, Backups};
 pub use regent_core::postgres::proxy::Proxy;
 pub use regent_core::status::{Advice, Degree, NodeState, Problem, ProblemKind};
 pub use regent_core::union::comparison::{Comparison, Verdict};

@@ -9,6 +9,7 @@ use regent_core::leader::succession::FORGET_AFTER;
 use regent_core::log::state::{Group, State};
 use regent_core::majority::quorum::is_majority;
 use regent_core::majority::vote::Reason;
+use regent_core::postgres::backup;
 use regent_core::status::{Degree, Problem, ProblemKind};
 use regent_core::time::Time;
 use regent_proto::http::metrics::Scrape;
@@ -35,6 +36,9 @@ pub struct Details {
     union_cases: Vec<([String; 1], f64)>,
     failovers: Vec<([String; 3], f64)>,
     pauses: Vec<([String; 1], f64)>,
+    backup_ages: Vec<([String; 1], f64)>,
+    archive_ages: Vec<([String; 1], f64)>,
+    archive_queues: Vec<([String; 1], f64)>,
 }
 
 impl Details {
@@ -65,6 +69,12 @@ impl Details {
         scrape.gauges("regent_node_union_lag_seconds", help, ["group", "about_region"], self.union_lags);
         let help = "Cases of rejected writes in a group's union that are neither restored nor dismissed.";
         scrape.gauges("regent_node_union_rejected_writes", help, ["group"], self.union_cases);
+        let help = "Time since the end of a group's last backup.";
+        scrape.gauges("regent_node_backup_age_seconds", help, ["group"], self.backup_ages);
+        let help = "Time since the primary last archived a WAL file.";
+        scrape.gauges("regent_node_archive_age_seconds", help, ["group"], self.archive_ages);
+        let help = "Complete WAL files that the primary has not archived yet.";
+        scrape.gauges("regent_node_archive_waiting_files", help, ["group"], self.archive_queues);
         let help = "Time since the last failover of a group, for an hour.";
         scrape.gauges("regent_node_failover_age_seconds", help, ["group", "from", "to"], self.failovers);
         scrape.gauges(
@@ -102,6 +112,7 @@ impl Details {
             let mut problems = knowledge.group_problems(&state, &neighbours, group, now);
             if neighbours.has_majority() || is_majority(&group.electorate, &neighbours.reached) {
                 self.add_measurements(knowledge, &state, group, now);
+                self.add_backups(knowledge, group, now);
             } else {
                 problems.retain(|problem| OF_A_MINORITY.contains(&problem.kind));
             }
@@ -121,6 +132,22 @@ impl Details {
                 label(problem.node),
                 label(instance.map(|instance| &instance.region).or(node.map(|node| &node.region))),
             ]);
+        }
+    }
+
+    fn add_backups(&mut self, knowledge: &Knowledge, group: &Group, now: Time) {
+        let view = knowledge.view.group(&group.name);
+        if let Some(last) = backup::reported(group, view, now).and_then(|known| known.last.as_ref()) {
+            self.backup_ages.push(([group.name.to_string()], seconds_since(last.finished_unix_ms)));
+        }
+        let Some(primary) = view.current(group).1.and_then(|name| view.fresh(group, name, now)) else {
+            return;
+        };
+        if let Some(wal) = view.setup(&primary.instance).and_then(|setup| setup.last_archived.as_ref()) {
+            self.archive_ages.push(([group.name.to_string()], seconds_since(wal.at_unix_ms)));
+        }
+        if let Some(archive) = primary.archive {
+            self.archive_queues.push(([group.name.to_string()], f64::from(archive.waiting)));
         }
     }
 

@@ -90,7 +90,7 @@ function showStatus(row, detail) {
   showSection("regions", detail ? null : regionCards(picture));
   showSection("changes", detail ? changesOfGroup(detail, picture.at_unix_ms) : changesOfAll(picture));
   showGroups(detail ? [] : picture.groups, mostRows);
-  showSection("instances", detail && [instanceTable(detail), lastArchived(detail.group, picture.at_unix_ms)]);
+  showSection("instances", detail && [instanceTable(detail), lastBackup(detail.group, picture.at_unix_ms), lastArchived(detail.group, picture.at_unix_ms)]);
   showSection("proxies", detail && proxyTable(detail.group));
   showSection("nodes", nodeTable(picture));
   showSection("links", linkTable(picture));

@@ -45,6 +45,11 @@ function instanceTable(detail) {
   }));
 }
 
+function lastBackup({ backups }, now) {
+  const last = backups?.last;
+  return last ? make("p", { class: "quiet" }, "Last backup: ", make("code", {}, last.label), `, ${age(now - last.finished_unix_ms)} ago`) : null;
+}
+
 function lastArchived({ last_archived: wal }, now) {
   return wal ? make("p", { class: "quiet" }, "Last archived WAL: ", make("code", {}, wal.file), `, ${age(now - wal.at_unix_ms)} ago`) : null;
 }
