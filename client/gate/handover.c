@@ -173,9 +173,6 @@ hand_over(void)
 		/* The former client's timeout has begun with this message. */
 		disable_timeout(STATEMENT_TIMEOUT, false);
 		take_settings(settings);
-		/* No rollback can undo them now, and the new defaults apply to the client's transaction. */
-		CommitTransactionCommand();
-		StartTransactionCommand();
 		has_changed = true;
 	}
 	discard_foreign_plans(is_other);

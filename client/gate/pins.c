@@ -118,11 +118,7 @@ pins_before_utility(Node *stmt)
 	{
 		case T_VariableSetStmt:
 			note_custom_name(((VariableSetStmt *) stmt)->name);
-			if (((VariableSetStmt *) stmt)->is_local)
-				break;
-			if (((VariableSetStmt *) stmt)->args == NIL)
-				note_reset();
-			else
+			if (!((VariableSetStmt *) stmt)->is_local)
 				note_set();
 			break;
 		case T_DiscardStmt:
@@ -132,7 +128,7 @@ pins_before_utility(Node *stmt)
 			{
 				unpin_at_commit(PIN_TEMP | PIN_PREPARE);
 				note_channel(NULL, false);
-				note_reset();
+				note_set();
 			}
 			break;
 		case T_DeclareCursorStmt:

@@ -146,7 +146,6 @@ extern List *parse_assignments(char *text);
 extern void note_custom_name(const char *name);
 extern void note_custom_names(void);
 extern void note_set(void);
-extern void note_reset(void);
 extern void settings_before_commit(void);
 extern bool has_unreported_settings(void);
 extern const char *changed_settings(void);

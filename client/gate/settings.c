@@ -7,6 +7,7 @@
  */
 #include "postgres.h"
 
+#include "access/xact.h"
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "tcop/tcopprot.h"
@@ -35,7 +36,6 @@ typedef struct OwnSettings
 
 /* Since the value was last built. */
 static bool may_have_set = false;
-static bool may_have_reset = false;
 
 static bool is_unreported = false;
 static char reported[SETTINGS_SIZE];
@@ -50,7 +50,11 @@ static int	custom_count = 0;
 /* ---------- finding the session's own settings ---------- */
 
 #if PG_VERSION_NUM >= 160000
+#define PROBE "regent_proxy.probe"
+
 static dlist_head *nondefault_settings = NULL;
+static Setting *probe = NULL;
+static bool probe_value = false;
 #endif
 
 /*
@@ -76,6 +80,9 @@ find_settings_list(void)
 	}
 	nondefault_settings = (dlist_head *) node;
 	pfree(all);
+	DefineCustomBoolVariable(PROBE, "Finds the settings that a transaction has changed.",
+							 NULL, &probe_value, false, PGC_INTERNAL, UNLISTED, NULL, NULL, NULL);
+	probe = find_setting(PROBE);
 #endif
 }
 
@@ -87,15 +94,20 @@ is_named(const Setting *setting, const char *name)
 
 /* Beside the two identities, RESET ALL spares only the seed and the modes of a transaction. */
 static void
-add_if_own(OwnSettings *own, Setting *setting)
+add_if_movable(OwnSettings *own, Setting *setting)
 {
-	if (setting->source != PGC_S_SESSION)
-		return;
 	if ((setting->flags & GUC_NO_RESET_ALL) && !is_named(setting, "role") && !is_named(setting, "session_authorization"))
 		return;
 	if (own->count < MOST_SETTINGS)
 		own->items[own->count] = setting;
 	own->count++;
+}
+
+static void
+add_if_own(OwnSettings *own, Setting *setting)
+{
+	if (setting->source == PGC_S_SESSION)
+		add_if_movable(own, setting);
 }
 
 /* Returns false if there are too many. */
@@ -119,6 +131,34 @@ find_own(OwnSettings *own)
 	return own->count <= MOST_SETTINGS;
 }
 
+/*
+ * Likewise, those that this transaction has changed.  After RESET or
+ * set_config(name, NULL, ...) they are no longer the session's own.
+ */
+static bool
+find_changed(OwnSettings *changed)
+{
+#if PG_VERSION_NUM >= 160000
+	int			level = NewGUCNestLevel();
+
+	/* The head of this list is private too, but the latest change comes first. */
+	(void) set_config_option(PROBE, "on", PGC_INTERNAL, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+	changed->count = 0;
+	for (slist_node *node = probe->stack_link.next; node != NULL; node = node->next)
+		add_if_movable(changed, slist_container(Setting, stack_link, node));
+	AtEOXact_GUC(true, level);
+#else
+	Setting   **all = get_guc_variables();
+	int			count = GetNumConfigOptions();
+
+	changed->count = 0;
+	for (int i = 0; i < count; i++)
+		if (all[i]->stack != NULL)
+			add_if_movable(changed, all[i]);
+#endif
+	return changed->count <= MOST_SETTINGS;
+}
+
 void
 note_custom_name(const char *name)
 {
@@ -135,11 +175,11 @@ note_custom_name(const char *name)
 void
 note_custom_names(void)
 {
-	OwnSettings own;
+	OwnSettings changed;
 
-	if (may_have_set && find_own(&own))
-		for (int i = 0; i < own.count; i++)
-			note_custom_name(own.items[i]->name);
+	if (may_have_set && find_changed(&changed))
+		for (int i = 0; i < changed.count; i++)
+			note_custom_name(changed.items[i]->name);
 }
 
 void
@@ -148,30 +188,33 @@ note_set(void)
 	may_have_set = true;
 }
 
-void
-note_reset(void)
+/* Not so after set_config(..., true), or the reset of a setting that was at its default. */
+static bool
+outlasts_transaction(const Setting *setting)
 {
-	note_custom_names();
-	may_have_set = true;
-	may_have_reset = true;
+	const GucStack *before = setting->stack;
+
+	return before->state == GUC_SET_LOCAL ||
+		(before->state != GUC_LOCAL && (setting->source == PGC_S_SESSION || before->source == PGC_S_SESSION));
 }
 
-/* Notes whether a change outlasts this transaction, unlike one by set_config(..., true). */
 void
 settings_before_commit(void)
 {
-	OwnSettings own;
+	OwnSettings changed;
 
 	if (!may_have_set)
 		return;
-	note_custom_names();
-	if (may_have_reset || !find_own(&own))
+	if (!find_changed(&changed))
 	{
 		is_unreported = true;
 		return;
 	}
-	for (int i = 0; i < own.count; i++)
-		is_unreported |= own.items[i]->stack != NULL && own.items[i]->stack->state != GUC_LOCAL;
+	for (int i = 0; i < changed.count; i++)
+	{
+		note_custom_name(changed.items[i]->name);
+		is_unreported |= outlasts_transaction(changed.items[i]);
+	}
 }
 
 bool
@@ -285,7 +328,6 @@ changed_settings(void)
 	if (!may_have_set)
 		return NULL;
 	may_have_set = false;
-	may_have_reset = false;
 	is_unreported = !encode_settings(current);
 	if (is_unreported || strcmp(current, reported) == 0)
 		return NULL;
@@ -433,9 +475,17 @@ set_all(char *text)
 void
 take_settings(char *text)
 {
+	int			own_count;
+
 	reset_settings();
 	custom_count = 0;
 	set_all(text);
+	own_count = custom_count;
+	/* No rollback can undo them now, and the new defaults apply to the client's transaction. */
+	CommitTransactionCommand();
+	StartTransactionCommand();
+	/* The commit has added the names that were reset. */
+	custom_count = own_count;
 }
 
 /* Runs the statement if it is SET regent.settings.  After an error the rollback undoes all of it. */

@@ -134,6 +134,11 @@ async fn pins_last_as_long_as_their_causes() {
 #[tokio::test]
 async fn settings_move_to_another_session_whole_or_not_at_all() {
     let (server, lease, _admin) = primary("").await;
+    for end in ["COMMIT", "ROLLBACK"] {
+        let mut session = Proxied::connect(&server, "strong").await;
+        let reset = session.run(&format!("BEGIN; SELECT set_config('my.x', NULL, false); {end}")).await;
+        assert_eq!(reset.report("settings"), Some("regent_proxy.empty=my.x"), "{end}");
+    }
     let mut old = Proxied::connect(&server, "strong").await;
     for transient in [
         "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT set_config('my.tenant', '1', true); SET LOCAL ROLE clerk",
