@@ -8,6 +8,7 @@
  *
  * The WAL can still arrive where the answer does not.  So if the whole answer is a
  * row count, the WAL also has it as a receipt, such as "U3,LASTVAL" for UPDATE 3.
+ * A batch has one like "I1x20-U3,LASTVAL": 20 times INSERT 0 1, then UPDATE 3.
  * An answer with one row can have another kind of receipt (reread.c).
  */
 #include "postgres.h"
@@ -24,6 +25,17 @@
 #define LONGEST_HELD (16 * 1024)
 #define HEADER_SIZE 5
 
+/* A receipt has no room for more. */
+#define MOST_RUNS 24
+
+/* Consecutive statements with the same tag. */
+typedef struct Run
+{
+	char		command;
+	uint64		row_count;
+	uint64		length;
+} Run;
+
 /* What was sent since the last ReadyForQuery. */
 typedef struct Answer
 {
@@ -32,7 +44,8 @@ typedef struct Answer
 	char		last_type;
 	bool		has_content;	/* anything that a receipt cannot stand for */
 	bool		has_rows;
-	char		last_tag[COMPLETION_TAG_BUFSIZE];
+	int			run_count;
+	Run			runs[MOST_RUNS];
 	QueryCompletion owed;		/* of a statement that has run, until its tag is sent */
 } Answer;
 
@@ -40,6 +53,27 @@ static Answer answer;
 
 /* Proxies of 1.0 have no use for either, and neither has a union. */
 static bool is_wanted = false;
+
+/* Returns false if a receipt cannot have it. */
+static bool
+add_tag(Answer *to, const char *tag)
+{
+	static const char *const commands[] = {"INSERT 0 ", "UPDATE ", "DELETE ", "MERGE "};
+	Run		   *last = to->run_count > 0 ? &to->runs[to->run_count - 1] : NULL;
+	Run			next = {.command = tag[0],.length = 1};
+	const char *digits = NULL;
+
+	for (int i = 0; i < lengthof(commands); i++)
+		if (strncmp(tag, commands[i], strlen(commands[i])) == 0)
+			digits = tag + strlen(commands[i]);
+	if (digits == NULL || !parse_number(&digits, 10, 19, &next.row_count) || to->run_count == MOST_RUNS)
+		return false;
+	if (last != NULL && last->command == next.command && last->row_count == next.row_count)
+		last->length++;
+	else
+		to->runs[to->run_count++] = next;
+	return true;
+}
 
 void
 answer_before_message(char type, const char *body, size_t length)
@@ -53,13 +87,14 @@ answer_before_message(char type, const char *body, size_t length)
 		return;
 	}
 	answer.bytes += HEADER_SIZE + length;
-	answer.last_type = type;
 	answer.has_content |= strchr("123tnCSTDs", type) == NULL;
-	answer.has_rows |= strchr("TDs", type) != NULL;
+	/* A statement may be described without being run.  The proxy knows whether it still owes that description. */
+	answer.has_rows |= type == 'D' || type == 's' || (type == 'T' && answer.last_type != 't');
+	answer.last_type = type;
 	if (type == 'C')
 	{
 		answer.tag_count++;
-		strlcpy(answer.last_tag, body, sizeof(answer.last_tag));
+		answer.has_content |= !add_tag(&answer, body);
 	}
 	if (type == 'C' || type == 's' || type == 'E')
 		InitializeQueryCompletion(&answer.owed);
@@ -130,20 +165,24 @@ send_answer_early(void)
 bool
 write_receipt(char *text, int size)
 {
-	static const char *const commands[] = {"INSERT 0 ", "UPDATE ", "DELETE ", "MERGE "};
-	const char *tag;
+	Answer		whole = answer;
+	int			length = 0;
 
 	if (!has_answer() || answer.has_content)
 		return false;
 	if (answer.has_rows)
 		return write_row_receipt(text, size);
-	if (answer.tag_count + owes_tag() != 1)
+	if ((owes_tag() && !add_tag(&whole, owed_tag())) || whole.run_count == 0)
 		return false;
-	tag = owes_tag() ? owed_tag() : answer.last_tag;
-	for (int i = 0; i < lengthof(commands); i++)
-		if (strncmp(tag, commands[i], strlen(commands[i])) == 0)
-			return snprintf(text, size, "%c%s,%s", tag[0], tag + strlen(commands[i]), present_lastval()) < size;
-	return false;
+	for (int i = 0; i < whole.run_count && length < size; i++)
+	{
+		const Run  *run = &whole.runs[i];
+
+		length += snprintf(text + length, size - length, "%s%c" UINT64_FORMAT, i > 0 ? "-" : "", run->command, run->row_count);
+		if (run->length > 1 && length < size)
+			length += snprintf(text + length, size - length, "x" UINT64_FORMAT, run->length);
+	}
+	return length < size && length + snprintf(text + length, size - length, ",%s", present_lastval()) < size;
 }
 
 void

@@ -32,7 +32,7 @@
 #define MARKER_SIZE 72
 
 /* A receipt (answers.c) follows its marker under the same prefix.  Gates of 1.0 skip what is no marker. */
-#define RECEIPT_CHARACTERS "IUDMR0123456789,-"
+#define RECEIPT_CHARACTERS "IUDMRx0123456789,-"
 
 /* Ends the marker of a commit after which the proxy could not continue the session. */
 #define INCOMPLETE "?"

@@ -82,7 +82,7 @@ impl Notice {
         Notice::error(
             "RG002",
             "the statement was committed, but its result was lost in a failover",
-            "Do not run it again. This connection remains usable.",
+            "Do not run it again. If you need the result, query the rows that it wrote. This connection remains usable.",
         )
     }
 

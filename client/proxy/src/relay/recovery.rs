@@ -113,9 +113,9 @@ impl Relay {
             count(outcomes, "unknown");
             return Err(Failure::Refused(Notice::unknown_outcome(match verdict {
                 Some(_) => {
-                    "The primary lacks the WAL to tell, or the transaction used two-phase commit or changed the session."
+                    "The transaction changed the session (SET, RESET, set_config, a temporary table) or used two-phase commit, or the primary cannot read the WAL of that time."
                 }
-                None => "No primary could confirm it in time.",
+                None => "No primary could tell the outcome within the proxy's `hold` time.",
             })));
         };
         if self.unconfirmed.is_none() {

@@ -336,14 +336,18 @@ impl Session {
     /// Replies as PostgreSQL would to an exchange that does nothing but end the transaction with this command tag.
     pub(super) fn imitate(&mut self, exchange: Exchange, length: usize, tag: &str) -> Result<(), Notice> {
         let messages = self.from_client[..length].to_vec();
-        self.acknowledge(&messages, tag)?;
+        self.acknowledge(&messages, std::iter::once(tag))?;
         self.conclude(exchange);
         self.discard(length);
         Ok(())
     }
 
-    /// The replies to messages that succeed, for a statement without rows.
-    pub(super) fn acknowledge(&mut self, mut messages: &[u8], tag: &str) -> Result<(), Notice> {
+    /// The replies to messages that succeed, for statements without rows.
+    pub(super) fn acknowledge<'a>(
+        &mut self,
+        mut messages: &[u8],
+        mut tags: impl Iterator<Item = &'a str>,
+    ) -> Result<(), Notice> {
         self.warn();
         while let Some(frame) = Frame::of_client(messages)? {
             let reply = match frame.tag {
@@ -356,7 +360,7 @@ impl Session {
                 b'D' => message(b'n', &[]),
                 b'E' | b'Q' => {
                     self.transaction = Transaction::Idle;
-                    message(b'C', &[tag.as_bytes(), b"\0"])
+                    message(b'C', &[tags.next().unwrap_or_default().as_bytes(), b"\0"])
                 }
                 _ => Vec::new(),
             };

@@ -20,14 +20,20 @@ enum Rest {
     Nothing,
 }
 
+/// Consecutive statements with the same command tag.
+struct Run {
+    tag: String,
+    length: u16,
+}
+
 /// What is known of an answer that the client may get only if the exchange has committed.
 #[derive(Default)]
 pub(crate) struct Evidence {
     /// The messages that were held back when the server was lost.
     held: Vec<u8>,
     rest: Rest,
-    /// The command tag from the WAL, if that is the whole answer.
-    receipt: Option<String>,
+    /// The command tags from the WAL, if they are the whole answer.
+    receipt: Vec<Run>,
     /// From the WAL, if the answer has one row: its place and its hash.
     row_receipt: Option<String>,
     /// `lastval()` after the commit; empty if it is not known.
@@ -42,6 +48,10 @@ impl Evidence {
         self.rest = if tag.is_empty() { Rest::Unknown } else { Rest::Tag(tag.to_owned()) };
     }
 
+    fn tags(&self) -> impl Iterator<Item = &str> {
+        self.receipt.iter().flat_map(|run| std::iter::repeat_n(run.tag.as_str(), run.length.into()))
+    }
+
     /// A `CommandComplete` has arrived.
     pub(super) fn take_tag(&mut self) {
         if matches!(self.rest, Rest::Tag(_)) {
@@ -50,23 +60,23 @@ impl Evidence {
     }
 }
 
-/// The command tag and `lastval()` of a receipt like `I1,17`.
-fn parse_receipt(text: &str) -> Option<(String, &str)> {
-    let (tag, last_value) = text.split_once(',')?;
-    let (initial, count) = tag.split_at_checked(1)?;
-    let command =
-        ["INSERT 0", "UPDATE", "DELETE", "MERGE"].into_iter().find(|name| name.starts_with(initial))?;
-    Some((format!("{command} {}", count.parse::<u64>().ok()?), last_value))
+impl Run {
+    /// Like `U3` or `I1x20`.
+    fn parse(text: &str) -> Option<Run> {
+        let (tag, length) = text.split_once('x').unwrap_or((text, "1"));
+        let (initial, count) = tag.split_at_checked(1)?;
+        let command =
+            ["INSERT 0", "UPDATE", "DELETE", "MERGE"].into_iter().find(|name| name.starts_with(initial))?;
+        Some(Run { tag: format!("{command} {}", count.parse::<u64>().ok()?), length: length.parse().ok()? })
+    }
 }
 
-fn describes_statement(mut messages: &[u8]) -> bool {
-    while let Ok(Some(frame)) = Frame::of_client(messages) {
-        if frame.tag == b'D' && frame.body().starts_with(b"S") {
-            return true;
-        }
+fn frames(mut messages: &[u8]) -> impl Iterator<Item = Frame<'_>> {
+    std::iter::from_fn(move || {
+        let frame = Frame::of_client(messages).ok()??;
         messages = &messages[frame.bytes.len()..];
-    }
-    false
+        Some(frame)
+    })
 }
 
 impl Exchange {
@@ -83,29 +93,29 @@ impl Exchange {
     /// A receipt has no parameter types, which a `Describe` asks for and a named statement must keep.
     fn has_sufficient_receipt(&self) -> bool {
         let Some(copy) = &self.copy else { return false };
-        let lacks_types = describes_statement(copy)
+        let lacks_types = frames(copy).any(|frame| frame.tag == b'D' && frame.body().starts_with(b"S"))
             || self.steps.iter().any(|step| {
                 matches!(step, Step::Parse(name, new) if !name.is_empty() && new.description.get().is_none())
             });
-        self.evidence.receipt.is_some()
+        let executions = frames(copy).filter(|frame| matches!(frame.tag, b'E' | b'Q')).count();
+        executions > 0
+            && self.evidence.tags().count() == executions
             && self.is_complete()
-            && matches!(self.kinds[..], [Kind::Query | Kind::Write])
+            && self.kinds.iter().all(|kind| matches!(kind, Kind::Query | Kind::Write))
             && (!lacks_types || mutant::on(Mutant::TypesInvented))
     }
 }
 
 impl Session {
-    /// Between [`Session::lose`] and [`Session::recover`]: one for each exchange in flight, like `I1,17;;U3,17`.
+    /// Between [`Session::lose`] and [`Session::recover`]: one for each exchange in flight, like `I1,17;;I1x20-U3,37`.
     pub fn take_receipts(&mut self, receipts: &str) {
         for (exchange, receipt) in self.flights.iter_mut().zip(receipts.split(';')) {
-            if let Some((tag, last_value)) = parse_receipt(receipt) {
-                exchange.evidence.receipt = Some(tag);
-                last_value.clone_into(&mut exchange.evidence.last_value);
-            } else if let Some((row, last_value)) = receipt.split_once(',')
-                && row.starts_with('R')
-            {
-                exchange.evidence.row_receipt = Some(row.to_owned());
-                last_value.clone_into(&mut exchange.evidence.last_value);
+            let Some((result, last_value)) = receipt.split_once(',') else { continue };
+            last_value.clone_into(&mut exchange.evidence.last_value);
+            if result.starts_with('R') {
+                exchange.evidence.row_receipt = Some(result.to_owned());
+            } else if let Some(runs) = result.split('-').map(Run::parse).collect() {
+                exchange.evidence.receipt = runs;
             }
         }
     }
@@ -173,8 +183,7 @@ impl Session {
 
     fn answer_from_copy(&mut self) -> Result<(), Notice> {
         let Some(exchange) = self.flights.pop_front() else { return Ok(()) };
-        let tag = exchange.evidence.receipt.as_deref().unwrap_or_default();
-        self.acknowledge(exchange.copy.as_deref().unwrap_or_default(), tag)?;
+        self.acknowledge(exchange.copy.as_deref().unwrap_or_default(), exchange.evidence.tags())?;
         self.conclude(exchange);
         Ok(())
     }

@@ -177,7 +177,11 @@ pub fn an_early_answer_counts_only_if_it_is_whole_and_has_committed() {
 #[test]
 pub fn a_receipt_stands_only_for_a_row_count() {
     let close = [message(b'C', &[b"Sx\0"]), message(b'S', &[])].concat();
+    let again = [message(b'B', &[&[0; 8]]), message(b'E', &[&[0; 5]])].concat();
     for (bytes, signs, receipts, expected) in [
+        (insert(b"", &again.repeat(2)), "+", "I1x2-I0,", "1 2 C 2 C 2 C ZI"),
+        (insert(b"", &again), "+", "I1,", "RG002 ZI"),
+        (insert(b"", &again), "+", "I1x3,", "RG002 ZI"),
         (query("INSERT"), "+", "I1,", "C ZI"),
         (query("INSERT"), "+", "I,", "RG002 ZI"),
         (query("INSERT; INSERT"), "+", "I1,", "08007"),

@@ -48,6 +48,16 @@ fn extended(name: &'static str, texts: &[&str]) -> Request {
     statements.flatten().chain([Message::Sync]).collect()
 }
 
+fn description(name: &'static str, sql: &str) -> Request {
+    vec![Message::Parse(name, sql.to_owned()), Message::Describe(name), Message::Flush]
+}
+
+/// As asyncpg sends it.
+fn described(name: &'static str, sql: &str, execute: Message, count: usize) -> Request {
+    let execution = vec![Message::Bind { name, has_parameter: false, is_binary: true }, execute];
+    [description(name, sql), vec![execution; count].concat(), vec![Message::Sync]].concat()
+}
+
 pub async fn play(lab: &Lab, reference: &Lab, cutter: &Cutter, is_pooled: bool) {
     let mut proxied = Client::connect(lab.port(STRONG), "played").await;
     let mut direct = Client::connect(reference.networks[0].address, "played").await;
@@ -56,7 +66,7 @@ pub async fn play(lab: &Lab, reference: &Lab, cutter: &Cutter, is_pooled: bool) 
     }
     let state =
         simple(&format!("SELECT count(*), sum(v), {} FROM r", if is_pooled { "lastval()" } else { "0" }));
-    for (request, cut, code) in [
+    for (mut request, cut, code) in [
         (simple(INSERT), START, ""),
         (extended("", &["UPDATE r SET v = v + 1"]), START, ""),
         (simple("WITH one AS (INSERT INTO r (v) VALUES (9)) DELETE FROM r"), START, ""),
@@ -92,9 +102,20 @@ pub async fn play(lab: &Lab, reference: &Lab, cutter: &Cutter, is_pooled: bool) 
         ),
         (simple(RETURNING), REPORT, "RG002"),
         (extended("", &[RETURNING]), START, "RG002"),
-        (extended("", &[INSERT, INSERT]), START, "RG002"),
+        (extended("", &[INSERT, INSERT, "UPDATE r SET v = v + 1", INSERT]), START, ""),
+        (described("first", ONE_ROW, Message::FetchOne, 1), START, ""),
+        (described("early", RETURNING, Message::FetchOne, 1), COMMIT, ""),
+        (described("", ONE_ROW, Message::FetchOne, 1), START, ""),
+        (described("many", INSERT, Message::Execute, 20), START, ""),
+        ([description("unused", "TABLE r"), simple(INSERT)].concat(), START, ""),
+        (extended("", &[INSERT, "DELETE FROM log"].repeat(13)), START, "RG002"),
+        (extended("", &[INSERT, ONE_ROW]), START, "RG002"),
         (simple("INSERT INTO ruled VALUES (1)"), COMMIT, "RG002"),
     ] {
+        if let Some(flush) = request.iter().position(|message| *message == Message::Flush) {
+            let first: Request = request.drain(..=flush).collect();
+            assert_eq!(proxied.ask(&first).await, direct.ask(&first).await, "{first:?}");
+        }
         cutter.cut_answer_before(cut);
         let answer = proxied.ask(&request).await;
         let expected = direct.ask(&request).await;

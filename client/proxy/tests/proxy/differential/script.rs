@@ -108,6 +108,7 @@ pub enum Message {
     Bind { name: &'static str, has_parameter: bool, is_binary: bool },
     DescribePortal,
     Execute,
+    FetchOne,
     Close(&'static str),
     Flush,
     Sync,
@@ -132,6 +133,7 @@ impl Message {
             }
             Message::DescribePortal => message(b'D', &[b"P\0"]),
             Message::Execute => message(b'E', &[&[0; 5]]),
+            Message::FetchOne => message(b'E', &[&[0, 0, 0, 0, 1]]),
             Message::Close(name) => message(b'C', &[b"S", name.as_bytes(), b"\0"]),
             Message::Flush => message(b'H', &[]),
             Message::Sync => message(b'S', &[]),
