@@ -18,12 +18,15 @@ API = "api.geo.shop.example"
 REGENT = "192.0.2.54"
 GDNSD = "192.0.2.53"
 UNBOUND = "192.0.2.55"
+# The name server may have port 53 of every address.
+UNBOUND_PORT = 54
 ADDRESSES = EAST, WEST, EUROPE = [f"203.0.113.{host}" for host in (1, 2, 3)]
 PARIS = "+subnet=198.51.100.0/24"
 
 
 def dig(server: str, *arguments: str) -> str:
-    return run("dig", "-r", f"@{server}", "+tries=1", "+timeout=1", *arguments, check=False)
+    port = UNBOUND_PORT if server == UNBOUND else 53
+    return run("dig", "-r", f"@{server}", "-p", str(port), "+tries=1", "+timeout=1", *arguments, check=False)
 
 
 def until_answer(server: str, address: str, name: str = API) -> float:
@@ -82,6 +85,11 @@ def answers() -> None:
         (f"{API} +tcp +noedns +norecurse", rf"qr aa;.*ADDITIONAL: 0.*{EAST}"),
         (f"{API} -b 127.0.0.1", EAST),
         (f"{API} AAAA", "NOERROR.*ANSWER: 0, AUTHORITY: 1"),
+        (f"{API} AAAA {PARIS}", "ANSWER: 0.*100.0/24/0"),
+        (f"{API} +subnet=10.16.0.0/24", f"0.0/24/25.*{WEST}"),
+        (f"{API} +ednsopt=8:00030000", "FORMERR.*QUERY: 1.*OPT PSEUDOSECTION"),
+        (f"{API} +ednsopt=8:00011800c6336400", "FORMERR.*QUERY: 1.*OPT PSEUDOSECTION"),
+        (f"{API} +ednsopt=8:00030000 +edns=1 +noednsnegotiation", "BADVERS"),
         (f"{API} ANY", "RFC8482"),
         (f"x.{API}", "NXDOMAIN.*SOA"),
         (f"{zone} NS", "ns1.shop.example"),
@@ -97,6 +105,13 @@ def answers() -> None:
         output = dig(REGENT, *arguments.split())
         assert re.search(expected, output, re.DOTALL), output
     until_answer("::1", EUROPE)
+    start_unbound()
+    # With too short a scope, each second network would get the cached answer of the one before it.
+    for subnet, address in [
+        ("10.16.0.0/25", WEST), ("10.16.0.128/25", EUROPE), ("10.0.0.0/16", WEST), ("10.0.14.0/24", EUROPE),
+    ]:
+        output = dig(UNBOUND, API, f"+subnet={subnet}", "+short")
+        assert output == address, f"{subnet}: {output}"
     write("dns.toml", "rate_limit = 1\n" + Path("dns.toml").read_text())
     server.send_signal(signal.SIGHUP)
     until_logged("dns", "was reloaded")
@@ -107,7 +122,7 @@ def answers() -> None:
 
 def start_unbound() -> None:
     start("unbound", "unbound", "-d", "-c", write("unbound.conf", f"""server:
-        interface: {UNBOUND}
+        interface: {UNBOUND}@{UNBOUND_PORT}
         access-control: 192.0.2.0/24 allow
         username: ""
         chroot: ""
@@ -116,6 +131,7 @@ def start_unbound() -> None:
         use-caps-for-id: yes
         module-config: "subnetcache iterator"
         send-client-subnet: {REGENT}
+        max-client-subnet-ipv4: 25
         local-zone: "." refuse
         local-zone: "geo.shop.example." transparent
     stub-zone:

@@ -1,16 +1,19 @@
 //! `regent-dns --check`. What the server can run without is only a warning: it is needed most during an outage.
 
 use crate::config::{Config, Target};
+use crate::decide::steering::Service;
 use crate::probes::Probe;
 use crate::{Settings, discovery};
 use regent_config::Problems;
 use regent_daemon::{Finding, Nodes};
+use std::net::IpAddr;
 
 pub(crate) async fn check(config: Config, nodes: &Nodes) -> Result<Vec<Finding>, Problems> {
     discovery::open_generations(&config)?;
     let settings = Settings::load(config, None)?;
     let config = &settings.config;
     let mut findings = vec![Ok(format!("the zone {} is valid", config.zone))];
+    findings.extend(config.build_zone()?.services.iter().flat_map(missing_families));
     findings.extend(
         futures::future::join_all(config.targets().iter().map(|target| probe(target, &settings))).await,
     );
@@ -34,6 +37,22 @@ pub(crate) async fn check(config: Config, nodes: &Nodes) -> Result<Vec<Finding>,
         Err(why) => findings.push(Ok(format!("warning: {why}"))),
     }
     Ok(findings)
+}
+
+fn missing_families(service: &Service) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (regions, family, effect) in [
+        (service.lacking(IpAddr::is_ipv4), "IPv4", "get the A records of another region"),
+        (service.lacking(IpAddr::is_ipv6), "IPv6", "and others of their resolver get no AAAA record"),
+    ] {
+        findings.extend(regions.iter().map(|region| {
+            Ok(format!(
+                "warning: {} has no {family} address in {region}, so its users {effect}. Add one",
+                service.name
+            ))
+        }));
+    }
+    findings
 }
 
 async fn probe(target: &Target, settings: &Settings) -> Finding {

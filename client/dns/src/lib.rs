@@ -146,13 +146,14 @@ impl Shared {
             exchange.response.metadata.truncation = true;
         } else {
             let address = exchange.user_address(resolver);
-            // A private subnet has no location, but its resolver may.
-            let place = self
-                .settings()
-                .locations
-                .as_ref()
-                .and_then(|all| all.place(address).or_else(|| all.place(resolver)));
-            self.state.locked().answer(&mut exchange, &User { network: Network::of(address), place }, now);
+            let mut user = User { network: Network::of(address), place: None };
+            if let Some(locations) = &self.settings().locations {
+                let (place, prefix) = locations.locate(address);
+                // A private subnet has no location, but its resolver may.
+                user.place = place.or_else(|| locations.locate(resolver).0);
+                exchange.location_prefix = prefix;
+            }
+            self.state.locked().answer(&mut exchange, &user, now);
         }
         exchange.finish(response)
     }

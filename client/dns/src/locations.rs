@@ -31,8 +31,15 @@ impl Locations {
         ))
     }
 
-    pub fn place(&self, address: IpAddr) -> Option<Place> {
-        place(&self.0.lookup(address.to_canonical()).ok()?)
+    /// With the prefix length of its entry, or of the gap that it is in.
+    pub fn locate(&self, address: IpAddr) -> (Option<Place>, u8) {
+        let address = address.to_canonical();
+        let Ok(entry) = self.0.lookup(address) else { return (None, 0) };
+        let prefix = match entry.network() {
+            Ok(network) if network.is_ipv4() == address.is_ipv4() => network.prefix(),
+            _ => 0,
+        };
+        (place(&entry), prefix)
     }
 }
 

@@ -9,6 +9,8 @@ const MOST_SAMPLES: usize = 20;
 const LIFETIME_SECONDS: u32 = 86_400;
 /// The estimate from the map counts as this many samples.
 const ESTIMATE_WEIGHT: f32 = 3.0;
+/// Enough for a mobile network. More is likely a bad route, until a second region shows the same.
+const USUAL_LAST_MILE_MS: f32 = 150.0;
 
 pub struct Sample {
     pub network: Network,
@@ -54,13 +56,29 @@ pub(super) struct Measurements {
 impl Measurements {
     /// The median of the samples, drawn toward the `estimate` while they are few.
     pub fn distance(&self, region: &RegionName, estimate: Option<f32>, now: Time) -> Option<f32> {
-        let Some((_, series)) = self.series.iter().find(|(name, _)| name == region) else { return estimate };
+        let Some((median, count)) = self.median(region, now) else { return estimate };
+        Some((count * median + ESTIMATE_WEIGHT * estimate.unwrap_or(median)) / (count + ESTIMATE_WEIGHT))
+    }
+
+    /// The delay that this network has to every region, and that samples include but `estimates` do not: the least by
+    /// which a region is slower than the map says.
+    pub fn last_mile<'a>(&self, estimates: impl Iterator<Item = (&'a RegionName, f32)>, now: Time) -> f32 {
+        let excesses = estimates.filter_map(|(region, estimate)| {
+            self.median(region, now).map(|(median, count)| ((median - estimate).max(0.0), count))
+        });
+        match excesses.collect::<Vec<_>>().as_slice() {
+            [(excess, count)] if *count >= ESTIMATE_WEIGHT => excess.min(USUAL_LAST_MILE_MS),
+            all => all.iter().map(|(excess, _)| *excess).reduce(f32::min).unwrap_or(0.0),
+        }
+    }
+
+    /// With the number of samples.
+    fn median(&self, region: &RegionName, now: Time) -> Option<(f32, f32)> {
+        let (_, series) = self.series.iter().find(|(name, _)| name == region)?;
         let fresh = series.iter().filter(|(expiry, _)| now.as_secs() < u64::from(*expiry));
         let mut values: Vec<f32> = fresh.map(|(_, ms)| *ms).collect();
         values.sort_unstable_by(f32::total_cmp);
-        let Some(&median) = values.get(values.len() / 2) else { return estimate };
-        let count = values.len() as f32;
-        Some((count * median + ESTIMATE_WEIGHT * estimate.unwrap_or(median)) / (count + ESTIMATE_WEIGHT))
+        Some((*values.get(values.len() / 2)?, values.len() as f32))
     }
 
     fn record(&mut self, sample: Sample, now: Time) {

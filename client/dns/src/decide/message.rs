@@ -1,12 +1,13 @@
 //! The DNS protocol around a lookup: which queries are valid, EDNS (RFC 6891) and Client Subnet (RFC 7871).
 
 use super::Network;
+use super::edns::{Malformed, Opt};
 use hickory_proto::op::{
     Edns, Header, HeaderCounts, Message, MessageType, Metadata, OpCode, Query, ResponseCode,
 };
-use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
+use hickory_proto::rr::rdata::opt::EdnsCode;
 use hickory_proto::rr::{DNSClass, RData, Record, RecordType};
-use hickory_proto::serialize::binary::{BinDecodable, BinEncodable, BinEncoder};
+use hickory_proto::serialize::binary::{BinDecodable, BinDecoder, BinEncodable, BinEncoder};
 use ipnet::IpNet;
 use std::net::IpAddr;
 
@@ -24,27 +25,25 @@ pub struct Exchange {
     pub response: Message,
     /// Whether the answer depends on the user's network.
     pub is_tailored: bool,
-    subnet: Option<ClientSubnet>,
+    /// The prefix length of the user's entry in the location file.
+    pub location_prefix: u8,
+    subnet: Option<IpNet>,
     most_bytes: u16,
 }
 
 impl Exchange {
     /// `None` for what deserves no response. Answering a response could start a loop.
     pub fn begin(packet: &[u8], transport: Transport) -> Option<Exchange> {
-        let Header { metadata, counts } = Header::from_bytes(packet).ok()?;
+        let mut decoder = BinDecoder::new(packet);
+        let Header { metadata, counts } = Header::read(&mut decoder).ok()?;
         if metadata.message_type != MessageType::Query {
             return None;
         }
         let mut response = Message::response(metadata.id, metadata.op_code);
         response.metadata = Metadata::response_from_request(&metadata);
-        let mut exchange = Exchange { response, is_tailored: false, subnet: None, most_bytes: 512 };
-        // No query needs more, and parsing is the only cost that its sender controls.
-        let is_small =
-            counts.queries <= 1 && counts.answers.max(counts.authorities).max(counts.additionals) <= 2;
-        let code = match is_small.then(|| Message::from_vec(packet)) {
-            Some(Ok(query)) => exchange.accept(query),
-            _ => ResponseCode::FormErr,
-        };
+        let mut exchange =
+            Exchange { response, is_tailored: false, location_prefix: 0, subnet: None, most_bytes: 512 };
+        let code = exchange.accept(&mut decoder, counts).unwrap_or(ResponseCode::FormErr);
         let is_query = metadata.op_code == OpCode::Query;
         exchange.response.metadata.response_code = if is_query { code } else { ResponseCode::NotImp };
         if transport == Transport::Tcp {
@@ -53,27 +52,38 @@ impl Exchange {
         Some(exchange)
     }
 
-    fn accept(&mut self, query: Message) -> ResponseCode {
-        self.response.queries = query.queries;
-        if let Some(edns) = query.edns {
-            self.most_bytes = edns.max_payload().clamp(512, LARGEST_DATAGRAM);
-            self.response.edns.insert(Edns::new()).set_dnssec_ok(edns.flags().dnssec_ok);
-            if edns.version() > 0 {
-                return ResponseCode::BADVERS;
-            }
-            if let Some(EdnsOption::Subnet(subnet)) = edns.option(EdnsCode::Subnet) {
-                if !IpNet::new(subnet.addr(), subnet.source_prefix()).is_ok_and(|net| net == net.trunc()) {
-                    return ResponseCode::FormErr;
-                }
-                self.subnet = Some(*subnet);
-            }
+    fn accept(
+        &mut self,
+        decoder: &mut BinDecoder<'_>,
+        counts: HeaderCounts,
+    ) -> Result<ResponseCode, Malformed> {
+        // No query needs more, and parsing is the only cost that its sender controls.
+        if counts.queries > 1 || counts.answers.max(counts.authorities).max(counts.additionals) > 2 {
+            return Err(Malformed);
         }
-        match self.response.queries.first().map(|question| (question.query_class, question.query_type)) {
+        if counts.queries == 1 {
+            self.response.queries.push(Query::read(decoder).or(Err(Malformed))?);
+        }
+        let first_additional = counts.answers + counts.authorities;
+        for index in 0..first_additional + counts.additionals {
+            let Some(opt) = Opt::read(decoder)? else { continue };
+            let is_repeated = self.response.edns.is_some();
+            self.most_bytes = opt.max_payload.clamp(512, LARGEST_DATAGRAM);
+            self.response.edns.insert(Edns::new()).set_dnssec_ok(opt.is_dnssec_ok);
+            if is_repeated || index < first_additional || !opt.is_at_root {
+                return Err(Malformed);
+            }
+            if opt.version > 0 {
+                return Ok(ResponseCode::BADVERS);
+            }
+            self.subnet = opt.subnet()?;
+        }
+        Ok(match self.response.queries.first().map(|question| (question.query_class, question.query_type)) {
             None => ResponseCode::FormErr,
             Some((_, RecordType::AXFR | RecordType::IXFR)) => ResponseCode::Refused,
             Some((DNSClass::IN, _)) => ResponseCode::NoError,
             Some(_) => ResponseCode::Refused,
-        }
+        })
     }
 
     /// `None` if the query was rejected.
@@ -88,7 +98,7 @@ impl Exchange {
     /// A subnet of length 0 says that the user wants to stay unknown.
     pub fn user_address(&self, resolver: IpAddr) -> IpAddr {
         match self.subnet {
-            Some(subnet) if subnet.source_prefix() > 0 => subnet.addr(),
+            Some(subnet) if subnet.prefix_len() > 0 => subnet.addr(),
             _ => resolver,
         }
     }
@@ -142,17 +152,27 @@ impl Exchange {
         Some(())
     }
 
+    /// The prefix length of the addresses that share this answer. It may exceed the query's: a resolver would give an
+    /// answer with a shorter scope to networks that have their own (RFC 7871, 7.2.1).
+    fn scope(&self, subnet: IpNet) -> u8 {
+        if !self.is_tailored || subnet.prefix_len() == 0 {
+            return 0;
+        }
+        let address = subnet.addr().to_canonical();
+        let mapping_bits = if address == subnet.addr() { 0 } else { 96 };
+        mapping_bits + Network::prefix_length(address).max(self.location_prefix)
+    }
+
     fn put_options(&self, packet: &mut Vec<u8>) {
         let Some(subnet) = self.subnet else { return put_words(packet, &[0]) };
         let (family, bits) = match subnet.addr() {
             IpAddr::V4(address) => (1, u128::from(address.to_bits()) << 96),
             IpAddr::V6(address) => (2, address.to_bits()),
         };
-        let prefix = subnet.source_prefix();
-        let scope = if self.is_tailored { prefix.min(Network::prefix_length(subnet.addr())) } else { 0 };
+        let prefix = subnet.prefix_len();
         let length = u16::from(prefix.div_ceil(8));
         put_words(packet, &[length + 8, EdnsCode::Subnet.into(), length + 4, family]);
-        packet.extend([prefix, scope]);
+        packet.extend([prefix, self.scope(subnet)]);
         packet.extend_from_slice(&bits.to_be_bytes()[..usize::from(length)]);
     }
 }

@@ -1,6 +1,7 @@
 //! The name server's decisions, without I/O or a clock.
 
 pub mod cluster;
+mod edns;
 pub mod health;
 pub mod latency;
 pub mod limit;

@@ -110,7 +110,8 @@ impl Zone {
             (Some(Owner::Empty), _) if *name != self.origin => Ok(Vec::new()),
             (Some(_), _) => Ok(self.other_records(name, kind)),
         };
-        exchange.is_tailored = is_tailored;
+        // Resolvers may share an empty answer among all networks, whatever its scope (RFC 7871, 7.4).
+        exchange.is_tailored = is_tailored && records.as_ref().is_ok_and(|records| !records.is_empty());
         let response = &mut exchange.response;
         response.metadata.authoritative = matches!(records, Ok(_) | Err(ResponseCode::NXDomain));
         match records {

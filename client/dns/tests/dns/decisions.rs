@@ -15,6 +15,7 @@ fn network(index: u32) -> Network {
 struct World {
     service: Service,
     latencies: Latencies,
+    place: Option<Place>,
     now: Duration,
 }
 
@@ -28,7 +29,12 @@ impl World {
         });
         let service =
             Service { name: "api".into(), index: 0, answers: 1, home_of: None, regions: regions.collect() };
-        World { service, latencies: Latencies::default(), now: Duration::ZERO }
+        World {
+            service,
+            latencies: Latencies::default(),
+            place: Place::from_degrees(0.0, 0.0),
+            now: Duration::ZERO,
+        }
     }
 
     fn measure(&mut self, region: &str, ms: f32, count: usize) {
@@ -39,7 +45,7 @@ impl World {
     }
 
     fn answer(&mut self, drained: &[&str]) -> String {
-        let user = User { network: network(0), place: Place::from_degrees(0.0, 0.0) };
+        let user = User { network: network(0), place: self.place };
         let drained: Vec<_> = drained.iter().map(|name| name.parse().unwrap()).collect();
         let addresses = self.service.steer(&user, &mut self.latencies, &drained, self.now);
         let regions = addresses.iter().filter_map(|address| {
@@ -66,6 +72,49 @@ fn measurements_overrule_the_map_and_jitter_changes_nothing() {
     }
     world.now += Duration::from_secs(86_400);
     assert_eq!(world.answer(&[]), "a", "the samples have expired");
+}
+
+#[test]
+fn a_slow_last_mile_is_not_taken_for_distance() {
+    for (ms, count) in [(100.0, 1), (100.0, 20), (900.0, 2)] {
+        let mut world = World::new();
+        world.measure("a", ms, count);
+        assert_eq!([world.answer(&[]), world.answer(&["a"]), world.answer(&[])], ["a", "b", "a"], "{ms} ms");
+    }
+}
+
+#[test]
+fn a_very_slow_network_tries_one_other_region_and_keeps_the_better() {
+    for (ms, expected) in [(30.0, "b"), (630.0, "a")] {
+        let mut world = World::new();
+        world.measure("a", 600.0, 3);
+        assert_eq!(world.answer(&[]), "b");
+        world.measure("b", ms, 1);
+        assert_eq!(world.answer(&[]), expected);
+    }
+}
+
+#[test]
+fn without_a_location_only_a_fast_sample_beats_an_unmeasured_region() {
+    let mut world = World { place: None, ..World::new() };
+    for (region, ms, expected) in [("b", 900.0, "a"), ("a", 200.0, "c"), ("c", 300.0, "a")] {
+        world.measure(region, ms, 1);
+        assert_eq!(world.answer(&[]), expected, "after {region}");
+    }
+    let mut world = World { place: None, ..World::new() };
+    world.measure("c", 20.0, 1);
+    assert_eq!(world.answer(&[]), "c");
+}
+
+#[test]
+fn the_next_healthy_region_supplies_ipv4_for_one_without() {
+    let mut world = World::new();
+    world.service.regions[0].entry_points[0].address = "2001:db8::1".parse().unwrap();
+    assert_eq!([world.answer(&[]), world.answer(&["b"]), world.answer(&["b", "c"])], ["ab", "ac", "ab"]);
+    for (lost, expected) in [(1, "ac"), (2, "a"), (0, "ab")] {
+        world.service.regions[lost].entry_points[0].is_up = false;
+        assert_eq!(world.answer(&[]), expected);
+    }
 }
 
 #[test]
@@ -102,6 +151,7 @@ fn an_entry_point_is_down_after_two_failures_and_up_after_five_good_seconds() {
 fn the_network_with_the_oldest_samples_makes_room() {
     let mut world = World::new();
     world.measure("a", 200.0, 20);
+    assert_eq!(world.answer(&[]), "b");
     for index in 1..=100_000 {
         let sample =
             Sample { network: network(index), region: world.service.regions[0].name.clone(), ms: 1.0 };

@@ -72,16 +72,26 @@ async fn pass_checks(listener: TcpListener) {
     }
 }
 
-/// A MaxMind DB with one node: 128.0.0.0/1 is in Paris, and the rest is unknown.
+/// A MaxMind DB in which 198.51.100.0/24 and 198.51.101.128/25 are in Paris, and the rest is unknown.
 fn locations() -> Vec<u8> {
+    const NODES: u8 = 25;
+    const PARIS: u8 = NODES + 16;
+    let path = u32::from_be_bytes([198, 51, 101, 128]);
+    let mut tree = Vec::new();
+    for depth in 0..NODES {
+        let next = if depth == 24 { PARIS } else { depth + 1 };
+        let other = if depth == 23 { PARIS } else { NODES };
+        let [zero, one] = if (path << depth) >> 31 == 0 { [next, other] } else { [other, next] };
+        tree.extend([0, 0, zero, 0, 0, one]);
+    }
     let parts: [&[u8]; 8] = [
-        &[0, 0, 1, 0, 0, 17],
+        &tree,
         &[0; 16],
         b"\xe1\x48location\xe2\x48latitude\x68",
         &48.9_f64.to_be_bytes(),
         b"\x49longitude\x68",
         &2.4_f64.to_be_bytes(),
-        b"\xab\xcd\xefMaxMind.com\xe9\x4anode_count\xc1\x01\x4brecord_size\xa1\x18\x4aip_version\xa1\x04",
+        b"\xab\xcd\xefMaxMind.com\xe9\x4anode_count\xc1\x19\x4brecord_size\xa1\x18\x4aip_version\xa1\x04",
         b"\x4ddatabase_type\x44City\x49languages\x00\x04\x4bdescription\xe0\x4bbuild_epoch\x01\x02\x01\
           \x5bbinary_format_major_version\xa1\x02\x5bbinary_format_minor_version\xa0",
     ];

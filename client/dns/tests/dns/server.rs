@@ -1,5 +1,6 @@
 use crate::lab::{Client, Lab, PATIENCE, TOKEN, query, summary};
-use hickory_proto::op::{Message, OpCode};
+use hickory_proto::op::{Edns, Message, OpCode};
+use hickory_proto::rr::rdata::opt::EdnsOption;
 use rand::{Rng, SeedableRng};
 use regent_client::Epoch;
 use regent_daemon::http::{HttpClient, Trust};
@@ -28,7 +29,11 @@ async fn udp_and_tcp_give_the_answers_of_an_authoritative_server() {
         ("api.shop.geo.test A 0.0.0.0/0", "NoError aa 192.0.2.1 3s /0"),
         ("api.shop.geo.test A 198.51.101.0/23", "FormErr"),
         ("api.shop.geo.test AAAA 2001:db8::/56", "NoError aa 2001:db8::1 3s /48"),
-        ("api.shop.geo.test AAAA 198.51.100.0/24", "NoError aa SOA /24"),
+        ("api.shop.geo.test AAAA 198.51.100.0/24", "NoError aa SOA /0"),
+        ("api.shop.geo.test A 198.51.101.128/25", "NoError aa 192.0.2.2 3s /25"),
+        ("api.shop.geo.test A 198.51.101.0/24", "NoError aa 192.0.2.1 3s /25"),
+        ("api.shop.geo.test A 198.51.0.0/16", US),
+        ("api.shop.geo.test A ::ffff:198.51.100.0/120", "NoError aa 192.0.2.2 3s /120"),
         ("api.shop.geo.test MX 198.51.100.0/24", "NoError aa SOA /0"),
         ("shop.geo.test A", "NoError aa SOA"),
         ("www.geo.test A", "NXDomain aa SOA"),
@@ -47,6 +52,41 @@ async fn udp_and_tcp_give_the_answers_of_an_authoritative_server() {
     let mut update = query("geo.test SOA");
     update.metadata.op_code = OpCode::Update;
     assert_eq!(summary(&client.udp(&update).await), "NotImp");
+}
+
+#[tokio::test]
+async fn the_error_for_a_malformed_subnet_has_the_question_and_edns() {
+    let lab = Lab::new().await;
+    let (_server, client) = lab.start();
+    for (flaw, option) in [
+        ("empty", vec![]),
+        ("unknown family", vec![0, 3, 0, 0]),
+        ("missing byte", vec![0, 1, 24, 0, 198, 51]),
+        ("surplus byte", vec![0, 1, 24, 0, 198, 51, 100, 0]),
+        ("long prefix", vec![0, 1, 33, 0, 198, 51, 100, 0, 0]),
+    ] {
+        let mut query = query("api.shop.geo.test. A");
+        query.edns.insert(Edns::new()).options_mut().insert(EdnsOption::Unknown(8, option));
+        let response = client.udp(&query).await;
+        assert_eq!(summary(&response), "FormErr", "{flaw}");
+        assert!(response.edns.is_some() && response.queries == query.queries, "{flaw}");
+    }
+}
+
+#[tokio::test]
+async fn the_check_warns_of_a_family_that_only_some_regions_have() {
+    let mut lab = Lab::new().await;
+    let mixed = lab.text.clone();
+    for (removed, expected) in
+        [("192.0.2.1, ", &["IPv4 address in us", "IPv6 address in eu"][..]), (", 2001:db8::1", &[])]
+    {
+        lab.text = mixed.replace(removed, "");
+        let findings =
+            NameServer::check(NameServer::load(&lab.file()).unwrap(), Nodes::default()).await.unwrap();
+        let warnings =
+            findings.iter().flatten().filter_map(|line| line.strip_prefix("warning: api.shop has no "));
+        assert_eq!(Vec::from_iter(warnings.filter_map(|line| line.split(',').next())), expected);
+    }
 }
 
 #[tokio::test]
