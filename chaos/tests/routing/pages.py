@@ -120,7 +120,8 @@ def drain_and_measure() -> None:
     assert seconds < 1
     run("regent", "undrain", "eu-west")
     names.until_answer(names.REGENT, names.EUROPE)
-    upload = ["--cacert", "pki/ca.pem", "--data-binary", "198.51.100.7 eu-west 200\n" * 20, "https://127.0.0.1:6482/samples"]
+    samples = "198.51.100.7 eu-west 200\n198.51.100.7 us-east 90\n" * 10
+    upload = ["--cacert", "pki/ca.pem", "--data-binary", samples, "https://127.0.0.1:6482/samples"]
     assert "own bearer token" in curl("--cert", "pki/reader.test.pem", "--key", "pki/reader.test.key", *upload)
     assert curl("--oauth2-bearer", TOKEN, *upload) == "accepted: 20"
     names.until_answer(names.REGENT, names.EAST)
@@ -167,12 +168,12 @@ def judge(writer: Future[None]) -> None:
                 # The head start makes up for the delays of this script.
                 late[newest] = judges.submit(page, newest % ROWS, time.monotonic() + BOUND - 0.25, is_probe=True)
                 if newest % 10 == 0:
-                    early[newest] = controls.submit(page, newest % ROWS, time.monotonic() + 0.5, is_probe=True)
+                    early[newest] = controls.submit(page, newest % ROWS, time.monotonic(), is_probe=True)
             time.sleep(0.02)
         control, stale = ([version for version, seen in each.items() if seen.result()[0] < version] for each in (early, late))
         cached = [version for version, _ in judges.map(page, range(ROWS))]
     delay = max(seen.result()[1] for seen in late.values())
-    print(f"stale 0.5 s after replay: {len(control)} of {len(early)}")
+    print(f"stale at replay: {len(control)} of {len(early)}")
     print(f"stale {BOUND - 0.25} s after replay: {len(stale)} of {len(late)}, requested at most {delay:.2f} s late")
     assert control and not stale, stale
     assert delay < 0.25, "the machine was too busy to judge the bound"

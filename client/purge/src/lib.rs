@@ -89,6 +89,16 @@ impl Shared {
         self.caches.locked().values().for_each(|cache| cache.purge(tags));
     }
 
+    /// An optional purge must not use up a quota.
+    fn purge_where_free(&self, tags: &Tags) {
+        for entry in &self.config().caches {
+            let is_free = entry.kind == config::Kind::Varnish && entry.requests_per_minute.is_none();
+            if is_free && let Some(cache) = self.caches.locked().get(&entry.url.to_string()) {
+                cache.purge(tags);
+            }
+        }
+    }
+
     /// A cache that stays keeps its outbox. A new one may hold anything.
     fn deliver_to(&self, apis: Vec<Api>) -> Vec<Task> {
         let mut everything = Tags::default();

@@ -215,7 +215,8 @@ impl Session<'_> {
 
     fn purge_due(&self) {
         let mut schedule = self.schedule.locked();
-        schedule.observe_standbys(self.source.view.borrow().replayed_on(self.timeline), now());
+        let arrived = schedule.observe_standbys(self.source.view.borrow().replayed_on(self.timeline), now());
+        self.shared.purge_where_free(&arrived);
         self.shared.purge(&schedule.due(now()));
         self.source.progress.locked().replay_wait = schedule.replay_wait(now());
     }

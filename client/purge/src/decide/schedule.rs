@@ -100,12 +100,15 @@ impl Schedule {
         }
     }
 
-    /// `replayed` has every standby that may serve reads.
-    pub fn observe_standbys(&mut self, replayed: BTreeMap<String, u64>, now: Time) {
+    /// `replayed` has every standby that may serve reads. Returns the tags that one of them has just replayed. Purging
+    /// them now is optional, but removes most old pages without the wait for `settle`.
+    pub fn observe_standbys(&mut self, replayed: BTreeMap<String, u64>, now: Time) -> Tags {
+        let mut arrived = Tags::default();
         for (name, before) in &self.replayed {
             // A standby that has left may have filled caches until now.
             let after = replayed.get(name).copied().unwrap_or(u64::MAX);
             for batch in self.batches.iter_mut().filter(|batch| *before < batch.lsn && batch.lsn <= after) {
+                arrived.merge(&batch.tags);
                 batch.repeat_at(now + self.settle);
             }
         }
@@ -117,6 +120,7 @@ impl Schedule {
             }
         }
         self.replayed = replayed;
+        arrived
     }
 
     /// The tags to purge now.

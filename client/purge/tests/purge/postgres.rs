@@ -75,12 +75,28 @@ async fn failing_caches_hold_back_neither_wal_nor_each_other_and_miss_nothing() 
 }
 
 #[tokio::test]
+async fn only_a_cache_without_a_quota_is_purged_as_soon_as_a_standby_has_replayed() {
+    let (server, client) = primary().await;
+    let [varnish, fastly] = [Mock::start("varnish").await, Mock::start("fastly").await];
+    let mut view = view(&server, 1).await;
+    view.standbys.insert("b".into(), Replay { timeline: 1, ..Replay::default() });
+    let purger = start(config(&server, NEVER, &[&varnish, &fastly]), &view);
+    varnish.expect(EVERYTHING).await;
+    fastly.expect(EVERYTHING).await;
+    view.standbys.get_mut("b").unwrap().lsn = u64::MAX;
+    purger.site().observe(&"g".parse().unwrap(), view);
+    varnish.expect(EVERYTHING).await;
+    client.batch_execute("INSERT INTO products VALUES ('', 7)").await.unwrap();
+    fastly.expect("products products:7").await;
+}
+
+#[tokio::test]
 async fn a_late_standby_a_takeover_and_a_failover_each_cause_another_purge() {
     let (server, client) = primary().await;
     let standby = server.standby("b", "");
     let [cache, spare_cache] = [Mock::start("varnish").await, Mock::start("varnish").await];
     let mut before = view(&server, 1).await;
-    let first = start(config(&server, "100ms", &[&cache]), &before);
+    let first = start(config(&server, "400ms", &[&cache]), &before);
     cache.until_purged("products:*", 2).await;
     let spare = start(config(&server, NEVER, &[&spare_cache]), &before);
     until_status(&spare, "\"spare\"").await;
@@ -90,11 +106,14 @@ async fn a_late_standby_a_takeover_and_a_failover_each_cause_another_purge() {
     first.site().observe(&"g".parse().unwrap(), before.clone());
     client.batch_execute("INSERT INTO products VALUES ('', 7)").await.unwrap();
     cache.until_purged("products:7", 2).await;
-    eventually("the repeats are over", async || first.site().status()["replay_wait_ms"].as_u64() > Some(700))
-        .await;
+    eventually("the repeats are over", async || {
+        first.site().status()["replay_wait_ms"].as_u64() > Some(1000)
+    })
+    .await;
     cache.take();
     before.standbys.get_mut("b").unwrap().lsn = u64::MAX;
     first.site().observe(&"g".parse().unwrap(), before);
+    cache.until_purged("products:7", 2).await;
     cache.expect("products products:7").await;
     assert!(spare_cache.take().is_empty());
 
