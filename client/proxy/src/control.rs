@@ -3,6 +3,7 @@
 use crate::config::SslMode;
 use crate::doubts::{self, Item};
 use crate::group::Group;
+use crate::health::{self, Reachability};
 use crate::moves::Moves;
 use crate::pool::{self, Pools};
 use crate::scram::Secret;
@@ -47,6 +48,7 @@ pub(crate) struct Instance {
     pub has_reports: AtomicBool,
     /// Why the control connection does not work.
     pub problem: Mutex<Option<String>>,
+    pub reachability: Reachability,
     /// About its `pg_hba.conf` and the setup SQL.
     pub warnings: Mutex<Vec<String>>,
     /// Asks for an observation now.
@@ -68,6 +70,7 @@ impl Instance {
             moves: Moves::default(),
             has_reports: AtomicBool::new(true),
             problem: Mutex::default(),
+            reachability: Reachability::default(),
             warnings: Mutex::default(),
             wanted: Notify::new(),
             observed: watch::Sender::new(()),
@@ -79,12 +82,16 @@ impl Instance {
     }
 
     pub async fn connect(&self, settings: &Settings) -> Result<Wire, Failure> {
-        let wire = Wire::connect(&self.address).await?;
+        let wire =
+            Wire::connect(&self.address).await.inspect_err(|_| self.reachability.doubted.notify_one())?;
         // Asking a server that has no TLS would cost each login a round trip.
         if settings.upstream.mode == SslMode::Prefer && !self.offers_tls.load(Relaxed) {
             return Ok(wire);
         }
-        let wire = wire.secure(&self.address, &settings.upstream).await?;
+        let wire = wire
+            .secure(&self.address, &settings.upstream)
+            .await
+            .inspect_err(|_| self.reachability.doubted.notify_one())?;
         self.offers_tls.store(wire.is_encrypted(), Relaxed);
         Ok(wire)
     }
@@ -146,6 +153,7 @@ pub(crate) fn explain(failure: &Failure) -> String {
 pub(crate) async fn run(group: Arc<Group>, instance: Arc<Instance>) {
     tokio::join!(
         crate::hba::follow(&group, &instance),
+        health::follow(&group, &instance),
         pool::keep(&group, &instance),
         stay_connected(&group, &instance)
     );

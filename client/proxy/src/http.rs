@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
+use std::time::SystemTime;
 
 pub(crate) struct ProxySite {
     pub shared: Arc<Shared>,
@@ -44,16 +45,28 @@ impl ProxySite {
         self.groups.iter().cloned().chain(others).collect()
     }
 
+    fn is_healthy(&self) -> bool {
+        self.is_serving() && !self.has_expired_certificate()
+    }
+
+    fn has_expired_certificate(&self) -> bool {
+        self.shared.certificate_expiry().is_some_and(|expiry| expiry < SystemTime::now())
+    }
+
     /// A failover leaves it healthy: a load balancer would otherwise end the sessions that are about to move.
-    pub fn is_healthy(&self) -> bool {
+    pub fn is_serving(&self) -> bool {
         let targets = self.unions.iter().filter_map(|union| union.target(Port::Local));
         !self.shared.is_draining()
             && self.groups.iter().cloned().chain(targets).any(|group| {
                 let hold = group.config().hold();
                 let can_check_passwords = group.instances().iter().any(|instance| instance.is_connected());
+                let can_connect = group
+                    .ready_instance()
+                    .is_none_or(|primary| primary.reachability.problem.locked().is_none());
                 let topology = group.topology();
                 // The only instance of a group has no control connection while it restarts.
                 (can_check_passwords || topology.ready().is_none())
+                    && can_connect
                     && topology.last_ready().is_some_and(|ready| now() <= ready + hold)
             })
     }
@@ -63,8 +76,15 @@ impl ProxySite {
         let advice = self.shared.tls.as_ref().and_then(|tls| tls.advice());
         let instances = self.all_groups().into_iter().flat_map(|group| group.instances());
         let problems = instances.filter_map(|instance| {
-            let problem = instance.problem.locked().clone()?;
+            let problem = instance
+                .problem
+                .locked()
+                .clone()
+                .or_else(|| instance.reachability.problem.locked().clone())?;
             Some(format!("instance {}: {problem}", instance.name))
+        });
+        let expired = self.has_expired_certificate().then(|| {
+            "a certificate of this proxy has expired, so clients or nodes reject it: renew it".to_owned()
         });
         json!({
             "name": config.name,
@@ -73,7 +93,7 @@ impl ProxySite {
             "healthy": self.is_healthy(),
             "draining": self.shared.is_draining(),
             "nodes_heard_ms_ago": self.shared.nodes_heard.locked().map(|heard| (now() - heard).as_millis() as u64),
-            "problems": problems.chain(advice).chain(log::problem()).collect::<Vec<_>>(),
+            "problems": problems.chain(expired).chain(advice).chain(log::problem()).collect::<Vec<_>>(),
             "groups": self.all_groups().into_iter().map(|group| group_status(&group)).collect::<Vec<_>>(),
             "unions": self.unions.iter().map(|union| union.status()).collect::<Vec<_>>(),
         })

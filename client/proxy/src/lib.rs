@@ -13,6 +13,7 @@ mod doubts;
 mod generation;
 mod group;
 mod hba;
+mod health;
 mod http;
 mod login;
 mod moves;

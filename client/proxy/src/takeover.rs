@@ -112,7 +112,7 @@ impl Predecessor {
 
 async fn until_ready(site: &ProxySite) {
     sleep(peers::WARM_UP).await;
-    while !site.is_healthy() {
+    while !site.is_serving() {
         sleep(PAUSE).await;
     }
 }
