@@ -278,7 +278,11 @@ pub enum Command {
     /// Generate each host's configuration, certificates and passwords from one file. Works offline.
     Init {
         /// The cluster file, which lists regions and hosts: see docs/init.md.
-        file: PathBuf,
+        #[arg(required_unless_present = "renew")]
+        file: Option<PathBuf>,
+        /// Only renew the certificates that are due in this output directory. Reads no cluster file.
+        #[arg(long, value_name = "DIR", conflicts_with_all = ["file", "dir"])]
+        renew: Option<PathBuf>,
         /// Output directory. Default: the cluster's name, next to the file.
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,

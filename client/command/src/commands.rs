@@ -32,7 +32,8 @@ struct Run<'a, 'b> {
 pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
     // These need no node.
     match args.command {
-        Command::Init { file, dir } => return super::init::run(&file, dir, session),
+        Command::Init { renew: Some(dir), .. } => return super::init::renew(&dir, session),
+        Command::Init { file: Some(file), dir, .. } => return super::init::run(&file, dir, session),
         Command::Completions { shell } => return super::completions::print(shell, session),
         Command::Pki(command) => return pki::run(command, session),
         Command::Plan(options) if !options.from_cluster => {

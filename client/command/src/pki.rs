@@ -25,8 +25,11 @@ pub enum PkiCommand {
     /// Renew certificates, keeping their names and keys.
     Renew {
         /// The names, as `show` prints them: node.1, admin.alice.
-        #[arg(required = true, value_name = "NAME")]
+        #[arg(required_unless_present = "all", value_name = "NAME")]
         names: Vec<String>,
+        /// Renew all certificates that are neither revoked nor expired.
+        #[arg(long)]
+        all: bool,
         /// Generate new keys too.
         #[arg(long)]
         new_key: bool,
@@ -195,8 +198,14 @@ pub fn run(command: PkiCommand, session: &mut Session<'_>) -> Outcome {
             );
             session.answer(&view(&authority, &made), || words)
         }
-        PkiCommand::Renew { names, new_key, lasts, place } => {
+        PkiCommand::Renew { mut names, all, new_key, lasts, place } => {
             let authority = open(&place.dir, session)?;
+            if all {
+                // An expiry may have been meant to end someone's access.
+                names.extend(
+                    authority.list()?.into_iter().filter(|one| one.state == State::Valid).map(|one| one.name),
+                );
+            }
             let made = authority.renew_all(&names, lasts.span(), new_key)?;
             let views: Vec<CertificateView> = made.iter().map(|one| view(&authority, one)).collect();
             let lines: String = made.iter().map(|one| line(one) + "\n").collect();

@@ -22,11 +22,12 @@ const ISSUED: &str = "issued";
 /// How long an authority lasts. PostgreSQL refuses an expired one.
 const CA_VALIDITY: Duration = Duration::days(3_650);
 /// Clocks may be slow, so everything is valid from a day before it was made.
-const HEAD_START: Duration = Duration::days(1);
+pub(crate) const HEAD_START: Duration = Duration::days(1);
 
 pub struct Authority {
     dir: PathBuf,
     cluster: String,
+    expires: OffsetDateTime,
     issuer: Issuer<'static, KeyPair>,
 }
 
@@ -61,8 +62,12 @@ impl Authority {
         let number: u32 = rand::random();
         params.distinguished_name = named(&format!("Regent {cluster} {number:08x}"));
         let certificate = params.self_signed(&key)?;
-        let authority =
-            Authority { dir: dir.to_owned(), cluster: cluster.to_owned(), issuer: Issuer::new(params, key) };
+        let authority = Authority {
+            dir: dir.to_owned(),
+            cluster: cluster.to_owned(),
+            expires: now + CA_VALIDITY,
+            issuer: Issuer::new(params, key),
+        };
         Revocations::none(&authority.revoked()).write(&authority.issuer)?;
         // The last file: an authority that has it is complete.
         files::write(&ca, &certificate.pem())?;
@@ -77,17 +82,21 @@ impl Authority {
         }
         let text = files::read(&ca)?;
         let damaged = || PkiError::damaged(&ca, "it has no certificate of an authority");
-        let (cluster, public_key) = cluster_and_key(&text).ok_or_else(damaged)?;
+        let (cluster, public_key, expires) = read_authority(&text).ok_or_else(damaged)?;
         let key = read_key(&ca_key)?;
         if key.public_key_raw() != public_key {
             return Err(PkiError::OtherKey { key: ca_key, ca });
         }
         let issuer = Issuer::from_ca_cert_pem(&text, key).map_err(|_| damaged())?;
-        Ok(Authority { dir, cluster, issuer })
+        Ok(Authority { dir, cluster, expires, issuer })
     }
 
     pub fn cluster(&self) -> &str {
         &self.cluster
+    }
+
+    pub fn expires(&self) -> OffsetDateTime {
+        self.expires
     }
 
     /// The file with the certificate of the authority.
@@ -126,6 +135,11 @@ impl Authority {
     /// Makes a new certificate with the same names. It has the same key, unless `new_key` asks for another one.
     pub fn renew(&self, name: &str, lasts: Duration, new_key: bool) -> Result<Certificate, PkiError> {
         self.replace(self.select(|_| true)?.newest(name)?, lasts, new_key)
+    }
+
+    /// Makes a certificate for `hosts` with the key and the lifetime of `old`, which must be its holder's newest.
+    pub fn renew_for(&self, old: &Certificate, hosts: Vec<String>) -> Result<Certificate, PkiError> {
+        self.replace(&Certificate { hosts, ..old.clone() }, old.lifetime(), false)
     }
 
     /// Renews several certificates, each once. If one of the names is wrong, nothing changes.
@@ -318,8 +332,8 @@ fn serial() -> SerialNumber {
     SerialNumber::from_slice(&bytes)
 }
 
-/// The cluster and the public key in the certificate of an authority.
-fn cluster_and_key(text: &str) -> Option<(String, Vec<u8>)> {
+/// The cluster, the public key and the expiry in the certificate of an authority.
+fn read_authority(text: &str) -> Option<(String, Vec<u8>, OffsetDateTime)> {
     let (_, pem) = x509_parser::pem::parse_x509_pem(text.as_bytes()).ok()?;
     let certificate = pem.parse_x509().ok()?;
     let names = certificate.subject_alternative_name().ok()??;
@@ -327,5 +341,9 @@ fn cluster_and_key(text: &str) -> Option<(String, Vec<u8>)> {
         x509_parser::extensions::GeneralName::URI(uri) => uri.strip_prefix("spiffe://").map(str::to_owned),
         _ => None,
     })?;
-    Some((cluster, certificate.public_key().subject_public_key.data.to_vec()))
+    Some((
+        cluster,
+        certificate.public_key().subject_public_key.data.to_vec(),
+        certificate.validity().not_after.to_datetime(),
+    ))
 }

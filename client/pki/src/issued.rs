@@ -1,10 +1,11 @@
 //! The certificates that the authority has issued, as their files say it.
 
+use crate::authority::HEAD_START;
 use crate::{PkiError, files};
 use regent_proto::transport::Identity;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use time::OffsetDateTime;
+use time::{Duration, OffsetDateTime};
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
 
@@ -56,6 +57,16 @@ pub(crate) struct Damaged {
 }
 
 impl Certificate {
+    /// Whether it is in the last third of its life, or has expired.
+    pub fn is_due(&self, now: OffsetDateTime) -> bool {
+        self.expires - now <= self.lifetime() / 3_i32
+    }
+
+    /// Counted from its issue.
+    pub(crate) fn lifetime(&self) -> Duration {
+        self.expires - self.valid_from - HEAD_START
+    }
+
     /// Reads the file `NAME.SERIAL.pem` or `NAME.pem`. The caller sets the state.
     pub(crate) fn read(path: &Path, name: &str) -> Result<Certificate, PkiError> {
         let certificate = Certificate::parse(&files::read(path)?, name);

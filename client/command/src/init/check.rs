@@ -1,6 +1,7 @@
 //! The mistakes in a cluster file that its types cannot express.
 
 use super::cluster::{Cluster, Host, Layout, Program};
+use super::{access, databases, edge, overrides, sizing, survival};
 use ipnet::IpNet;
 use regent_config::{Problem, Problems};
 use regent_core::ids::{BadName, GroupName};
@@ -12,9 +13,14 @@ use std::collections::BTreeSet;
 /// PostgreSQL's socket directory is named after the group, and may have 80 bytes.
 const MAX_GROUP_NAME: usize = 53;
 
-/// `previous` is the file of the last run, and `issued` has the newest certificate of each holder.
-pub fn check(cluster: &Cluster, previous: Option<&Cluster>, issued: &[Certificate]) -> Result<(), Problems> {
-    let mut check = Check { cluster, problems: Vec::new() };
+/// `previous` is the file of the last run, and `issued` has the newest certificate of each holder. Returns the
+/// warnings.
+pub fn check(
+    cluster: &Cluster,
+    previous: Option<&Cluster>,
+    issued: &[Certificate],
+) -> Result<Vec<Problem>, Problems> {
+    let mut check = Check { cluster, problems: Vec::new(), warnings: Vec::new() };
     check.settings();
     check.mode();
     for (index, host) in cluster.hosts.iter().enumerate() {
@@ -25,20 +31,31 @@ pub fn check(cluster: &Cluster, previous: Option<&Cluster>, issued: &[Certificat
         check.certificates(&path, host, issued);
     }
     check.layout();
+    survival::check(&mut check);
+    sizing::check(&mut check);
+    databases::check(&mut check);
+    access::check(&mut check);
+    edge::check(&mut check);
+    overrides::check(&mut check);
     if let Some(previous) = previous {
         check.changes(previous);
         check.renamed_hosts(previous, issued);
     }
-    if check.problems.is_empty() { Ok(()) } else { Err(Problems(check.problems)) }
+    if check.problems.is_empty() { Ok(check.warnings) } else { Err(Problems(check.problems)) }
 }
 
-struct Check<'a> {
-    cluster: &'a Cluster,
+pub struct Check<'a> {
+    pub cluster: &'a Cluster,
     problems: Vec<Problem>,
+    warnings: Vec<Problem>,
 }
 
 impl Check<'_> {
-    fn report(&mut self, path: &str, what: impl ToString) {
+    pub fn warn(&mut self, path: &str, what: impl ToString) {
+        self.warnings.push(self.cluster.places.problem(path, what.to_string()));
+    }
+
+    pub fn report(&mut self, path: &str, what: impl ToString) {
         self.problems.push(self.cluster.places.problem(path, what.to_string()));
     }
 
@@ -57,6 +74,15 @@ impl Check<'_> {
                 "postgres",
                 format!("expected a major version from {oldest} to 18, got {}", cluster.postgres),
             );
+        }
+        for name in &cluster.proxy_names {
+            let names = Names { hosts: vec![name.clone()], common_name: None };
+            if names.check().is_err() {
+                self.report(
+                    "proxy_names",
+                    format!("expected an IP address or a host name without a port, got {name:?}"),
+                );
+            }
         }
         if cluster.networks.is_empty() {
             self.report("networks", "list the networks of hosts and applications, like [\"10.0.0.0/8\"]");
@@ -112,7 +138,6 @@ impl Check<'_> {
         self.name(&format!("{path}.name"), "host", host.name());
         let address = &host.address;
         let names = Names { hosts: vec![address.clone()], common_name: None };
-        let is_client = host.runs(Program::Agent) || host.runs(Program::Proxy);
         if names.check().is_err()
             || address.starts_with('*')
             || host.ip().is_some_and(|ip| ip.is_unspecified())
@@ -121,7 +146,7 @@ impl Check<'_> {
                 &format!("{path}.address"),
                 format!("expected an IP address or a host name without a port, got {address:?}"),
             );
-        } else if is_client && host.ip().is_some_and(|ip| !self.cluster.admits(ip)) {
+        } else if host.is_client() && host.ip().is_some_and(|ip| !self.cluster.admits(ip)) {
             self.report(
                 &format!("{path}.address"),
                 format!("PostgreSQL would reject {address}: add its network to `networks`"),
@@ -252,7 +277,8 @@ impl Check<'_> {
     fn renamed_hosts(&mut self, previous: &Cluster, issued: &[Certificate]) {
         let cluster = self.cluster;
         for (index, host) in cluster.hosts.iter().enumerate() {
-            for program in host.programs().filter(|program| *program != Program::Proxy) {
+            for program in host.programs().filter(|program| matches!(program, Program::Node | Program::Agent))
+            {
                 let before = previous.running(program).find(|before| before.address == host.address);
                 let Some(Ok(old)) = before.map(|before| previous.holder(before, program)) else { continue };
                 let name = name_of(&old);

@@ -1,16 +1,20 @@
 //! The cluster file, and the names that follow from it.
 
+use super::access::Rule;
+use super::databases::{Database, Role};
+use super::edge::{Dns, Purge};
+use super::sizing::Memory;
 use ipnet::IpNet;
 use regent_config::{Document, Examples, Places, Problem, Problems, decode};
 use regent_core::ids::{BadName, GroupName, InstanceName, NodeId, RegionName};
 use regent_core::log::replication::Policy;
 use regent_proto::transport::Holder;
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::Path;
-use toml_edit::DocumentMut;
+use std::path::{Path, PathBuf};
+use toml_edit::{DocumentMut, Item, Value};
 
 const EXAMPLES: Examples = &[
     ("cluster", "\"shop\""),
@@ -24,6 +28,16 @@ const EXAMPLES: Examples = &[
     ("hosts.region", "\"us-east\""),
     ("hosts.address", "\"10.1.0.10\""),
     ("hosts.node", "1"),
+    ("roles", "[[roles]] with name = \"app\""),
+    ("roles.name", "\"app\""),
+    ("databases", "[[databases]] with name = \"shop\" and owner = \"app\""),
+    ("databases.name", "\"shop\""),
+    ("access.action", "\"allow\""),
+    ("dns.zone", "\"geo.shop.example\""),
+    ("dns.name_servers", "[\"ns1.shop.example\", \"ns2.shop.example\"]"),
+    ("purge.database", "\"shop\""),
+    ("purge.tables", "[\"products\"]"),
+    ("purge.caches", "[[purge.caches]] with kind = \"varnish\" and url = \"http://10.4.0.30:6081/\""),
 ];
 
 #[derive(Deserialize)]
@@ -41,7 +55,21 @@ pub struct Cluster {
     pub mode: Option<String>,
     pub policy: Option<Policy>,
     pub hosts: Vec<Host>,
+    pub memory: Option<Memory>,
+    pub max_connections: Option<u64>,
+    pub pool_size: Option<u64>,
+    /// Further names in every proxy's certificate, such as a load balancer's.
+    #[serde(default, deserialize_with = "regent_config::list")]
+    pub proxy_names: Vec<String>,
+    #[serde(default)]
+    pub roles: Vec<Role>,
+    #[serde(default)]
+    pub databases: Vec<Database>,
+    #[serde(default)]
+    pub access: Vec<Rule>,
     // These tables are copied from `source`, which has kept their types.
+    pub dns: Option<Dns>,
+    pub purge: Option<Purge>,
     #[serde(default, rename = "node")]
     _node: BTreeMap<String, IgnoredAny>,
     #[serde(default)]
@@ -65,7 +93,7 @@ struct PostgresOverrides {
     port: Option<u16>,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Layout {
     #[default]
@@ -85,6 +113,7 @@ pub struct Host {
     run: Vec<Service>,
     /// Makes this host an edge that streams from the named one.
     pub edge_of: Option<String>,
+    pub memory: Option<Memory>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -92,6 +121,8 @@ pub struct Host {
 enum Service {
     Postgres,
     Proxy,
+    Dns,
+    Purge,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -99,14 +130,31 @@ pub enum Program {
     Node,
     Agent,
     Proxy,
+    Dns,
+    Purge,
 }
 
 impl Program {
+    pub const ALL: [Program; 5] =
+        [Program::Node, Program::Agent, Program::Proxy, Program::Dns, Program::Purge];
+
+    pub fn http_port(self) -> u16 {
+        match self {
+            Program::Node => 7408,
+            Program::Agent => 8008,
+            Program::Proxy => 6480,
+            Program::Purge => 6481,
+            Program::Dns => 6482,
+        }
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Program::Node => "node",
             Program::Agent => "agent",
             Program::Proxy => "proxy",
+            Program::Dns => "dns",
+            Program::Purge => "purge",
         }
     }
 }
@@ -121,11 +169,22 @@ impl Host {
             Program::Node => self.node.is_some(),
             Program::Agent => self.run.contains(&Service::Postgres),
             Program::Proxy => self.run.contains(&Service::Proxy),
+            Program::Dns => self.run.contains(&Service::Dns),
+            Program::Purge => self.run.contains(&Service::Purge),
         }
     }
 
     pub fn programs(&self) -> impl Iterator<Item = Program> {
-        [Program::Node, Program::Agent, Program::Proxy].into_iter().filter(|program| self.runs(*program))
+        Program::ALL.into_iter().filter(|program| self.runs(*program))
+    }
+
+    /// Whether it connects to PostgreSQL.
+    pub fn is_client(&self) -> bool {
+        self.runs(Program::Agent) || self.runs(Program::Proxy) || self.runs(Program::Purge)
+    }
+
+    pub fn directory(&self, output: &Path) -> PathBuf {
+        output.join("hosts").join(self.name())
     }
 
     pub fn ip(&self) -> Option<IpAddr> {
@@ -154,10 +213,49 @@ impl Cluster {
             decode(&bytes).parse::<DocumentMut>().map_err(|error| unreadable(file, error.message()))?;
         let mut cluster = Cluster { source, places: document.places(), ..document.read()? };
         // Addresses are compared as text, with each other and with certificates.
-        for host in &mut cluster.hosts {
-            host.address = host.ip().map_or_else(|| host.address.to_ascii_lowercase(), |ip| ip.to_string());
+        for address in cluster.hosts.iter_mut().map(|host| &mut host.address).chain(&mut cluster.proxy_names)
+        {
+            *address =
+                address.parse::<IpAddr>().map_or_else(|_| address.to_ascii_lowercase(), |ip| ip.to_string());
         }
         Ok(cluster)
+    }
+
+    /// Looks into the tables that are passed on. It ignores case, as PostgreSQL does for parameters.
+    pub fn item(&self, path: &[&str]) -> Option<&Item> {
+        path.iter().try_fold(self.source.as_item(), |table, name| {
+            table
+                .as_table_like()?
+                .iter()
+                .find(|(key, _)| key.eq_ignore_ascii_case(name))
+                .map(|(_, item)| item)
+        })
+    }
+
+    pub fn setting(&self, path: &[&str]) -> Option<String> {
+        match self.item(path)?.as_value()? {
+            Value::String(text) => Some(text.value().trim().to_owned()),
+            Value::Integer(number) => Some(number.value().to_string()),
+            Value::Boolean(flag) => Some(flag.value().to_string()),
+            _ => None,
+        }
+    }
+
+    /// A PostgreSQL parameter that the file sets itself.
+    pub fn parameter(&self, name: &str) -> Option<String> {
+        self.setting(&["agent", "postgres", "parameters", name])
+    }
+
+    pub fn role(&self, name: &str) -> Option<&Role> {
+        self.roles.iter().find(|role| role.name == name)
+    }
+
+    pub fn logins(&self) -> impl Iterator<Item = &Role> {
+        self.roles.iter().filter(|role| role.can_log_in())
+    }
+
+    pub fn has(&self, program: Program) -> bool {
+        self.running(program).next().is_some()
     }
 
     pub fn running(&self, program: Program) -> impl Iterator<Item = &Host> {
@@ -192,8 +290,17 @@ impl Cluster {
         self.agent.postgres.as_ref().and_then(|postgres| postgres.port).unwrap_or(5432)
     }
 
+    pub fn ip_networks(&self) -> impl Iterator<Item = IpNet> {
+        self.networks.iter().filter_map(|text| text.parse().ok())
+    }
+
     pub fn admits(&self, ip: IpAddr) -> bool {
-        self.networks.iter().any(|text| text.parse::<IpNet>().is_ok_and(|network| network.contains(&ip)))
+        self.ip_networks().any(|network| network.contains(&ip))
+    }
+
+    /// The name of a program's certificate, like `node.1`.
+    pub fn certificate(&self, host: &Host, program: Program) -> Result<String, BadName> {
+        Ok(regent_pki::name_of(&self.holder(host, program)?))
     }
 
     /// Whose certificate a program of this host needs.
@@ -206,9 +313,9 @@ impl Cluster {
                 group: GroupName::new(self.group_of(host))?,
                 instance: InstanceName::new(self.instance_on(host.name()))?,
             },
-            Program::Proxy => {
-                let got = format!("proxy-{}", host.name());
-                Holder::Reader(got.parse().map_err(|_| BadName { kind: "proxy", got })?)
+            Program::Proxy | Program::Dns | Program::Purge => {
+                let got = format!("{}-{}", program.name(), host.name());
+                Holder::Reader(got.parse().map_err(|_| BadName { kind: program.name(), got })?)
             }
         })
     }

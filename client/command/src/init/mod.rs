@@ -1,25 +1,36 @@
 //! `regent init`: from one cluster file, everything that each host needs.
 //!
 //! ```text
-//! pki/              the CA, certificates, token and passwords: created once, and never replaced
+//! pki/              the CA, certificates, token and passwords: only certificates are ever replaced
 //! applied.toml      the cluster file of the last complete run
 //! hosts/NAME/       `setup` and `etc/` for one host
-//! admin.env, create-groups, proxy-role.sql
+//! admin.env, create-groups, proxy-role.sql, database.sql, purge.sql, inventory.json, prometheus-targets.json
 //! ```
 //!
 //! All but the first two follow from the cluster file and `pki/`, so an interrupted run can be repeated.
 
+mod access;
+mod certificates;
 mod check;
 mod cluster;
 mod configs;
+mod databases;
+mod edge;
+mod inventory;
+mod overrides;
 mod scripts;
+mod secrets;
+mod sizing;
+mod survival;
+
+pub use certificates::renew;
 
 use crate::print::{Failure, Outcome, Session};
 use cluster::{Cluster, Host, Layout, Program};
-use regent_config::{Problems, read_secret};
-use regent_pki::{Authority, Certificate, Names, PkiError, REVOKED, State, name_of};
-use regent_proto::transport::Holder;
+use regent_config::Problems;
+use regent_pki::{Authority, PkiError, REVOKED, name_of};
 use regent_runtime::file::replace_as;
+use secrets::{LINK_PASSWORD, PROXY_PASSWORD, PURGE_PASSWORD, PURGE_SECRET, REPLICATION_PASSWORD, TOKEN};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
@@ -27,13 +38,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-const VALIDITY: time::Duration = time::Duration::days(365);
 const APPLIED: &str = "applied.toml";
-const TOKEN: &str = "token";
-const REPLICATION_PASSWORD: &str = "replication.password";
-const LINK_PASSWORD: &str = "link.password";
-const PROXY_PASSWORD: &str = "proxy.password";
-const SECRETS: [&str; 4] = [TOKEN, REPLICATION_PASSWORD, LINK_PASSWORD, PROXY_PASSWORD];
 const PRIVATE: u32 = 0o600;
 const EXECUTABLE: u32 = 0o700;
 
@@ -47,10 +52,23 @@ struct HostView<'a> {
     state: &'static str,
 }
 
+impl<'a> HostView<'a> {
+    fn new(host: &'a Host, dir: &Path, state: &'static str) -> HostView<'a> {
+        let programs = host.programs().map(Program::name).collect();
+        HostView {
+            name: host.name(),
+            address: &host.address,
+            programs,
+            directory: host.directory(dir),
+            state,
+        }
+    }
+}
+
 pub fn run(file: &Path, dir: Option<PathBuf>, session: &mut Session<'_>) -> Outcome {
     let cluster = Cluster::load(file)?;
     let dir = dir.unwrap_or_else(|| file.with_file_name(&cluster.name));
-    let output = Output::prepare(&cluster, &dir)?;
+    let output = Output::prepare(&cluster, &dir, session)?;
     let hosts = cluster.hosts.iter().map(|host| output.write_host(host)).collect::<Result<Vec<_>, _>>()?;
     output.write_admin_files()?;
     if let Some(previous) = &output.previous {
@@ -70,16 +88,21 @@ pub fn run(file: &Path, dir: Option<PathBuf>, session: &mut Session<'_>) -> Outc
     session.answer(&hosts, || summary(&hosts, &dir))
 }
 
-fn summary(hosts: &[HostView<'_>], dir: &Path) -> String {
+fn table(hosts: &[HostView<'_>]) -> String {
     let mut text = String::new();
     for HostView { address, programs, directory, state, .. } in hosts {
         text += &format!("{state:<10} {} for {address} ({})\n", directory.display(), programs.join(", "));
     }
-    text + &format!(
-        "Copy each new or changed directory to its host, and run its `setup` there: see docs/install.md.\n\
+    text
+}
+
+fn summary(hosts: &[HostView<'_>], dir: &Path) -> String {
+    table(hosts)
+        + &format!(
+            "Run the playbook, or copy each new or changed directory to its host and run its `setup` there: see docs/install.md.\n\
          Back up {}, and keep it off the hosts.\n",
-        dir.join("pki").display()
-    )
+            dir.join("pki").display()
+        )
 }
 
 struct Output<'a> {
@@ -87,17 +110,22 @@ struct Output<'a> {
     previous: Option<Cluster>,
     dir: &'a Path,
     pki: PathBuf,
-    authority: Authority,
-    issued: Vec<Certificate>,
 }
 
 impl<'a> Output<'a> {
-    /// Checks the file against itself and earlier runs. Only then does it create the CA and the secrets.
-    fn prepare(cluster: &'a Cluster, dir: &'a Path) -> Result<Output<'a>, Failure> {
+    /// Checks the file against itself and earlier runs. Only then does it create certificates and secrets.
+    fn prepare(
+        cluster: &'a Cluster,
+        dir: &'a Path,
+        session: &mut Session<'_>,
+    ) -> Result<Output<'a>, Failure> {
         let pki = dir.join("pki");
         let applied = dir.join(APPLIED);
         let previous = applied.exists().then(|| Cluster::load(&applied)).transpose()?;
-        let lost = ["ca.pem"].iter().chain(&SECRETS).map(|name| pki.join(name)).find(|path| !path.exists());
+        let mut kept = secrets::names(cluster);
+        kept.retain(|name| previous.as_ref().is_some_and(|previous| secrets::names(previous).contains(name)));
+        kept.insert(0, "ca.pem".to_owned());
+        let lost = kept.iter().map(|name| pki.join(name)).find(|path| !path.exists());
         if let (Some(lost), Some(_)) = (lost, &previous) {
             let what =
                 "is missing, and the existing hosts would reject a new one: restore it from your backup";
@@ -113,90 +141,111 @@ impl<'a> Output<'a> {
             Err(PkiError::NoAuthority { .. } | PkiError::Interrupted { .. }) => None,
             Err(error) => return Err(error.into()),
         };
-        let mut issued = authority.as_ref().map_or(Ok(Vec::new()), Authority::list)?;
-        issued.retain(|certificate| matches!(certificate.state, State::Valid | State::Expired));
-        check::check(cluster, previous.as_ref(), &issued)?;
+        let issued = authority.as_ref().map_or(Ok(Vec::new()), certificates::current)?;
+        for warning in check::check(cluster, previous.as_ref(), &issued)? {
+            session.remark(&format!("regent: warning: {warning}"))?;
+        }
 
         let authority = authority.map_or_else(|| Authority::init(&pki, &cluster.name), Ok)?;
-        for path in SECRETS.map(|name| pki.join(name)) {
-            if !path.exists() {
-                let digits = rand::random::<[u8; 24]>().map(|byte| format!("{byte:02x}"));
-                write(&path, &(digits.concat() + "\n"), PRIVATE)?;
-            }
-        }
-        Ok(Output { cluster, previous, dir, pki, authority, issued })
-    }
-
-    /// The name of the holder's certificate, which is issued unless it exists.
-    fn certificate(&self, holder: Holder, hosts: Vec<String>) -> Result<String, Failure> {
-        let name = name_of(&holder);
-        if !self.issued.iter().any(|certificate| certificate.name == name) {
-            self.authority.issue(holder, &Names { hosts, common_name: None }, VALIDITY)?;
-        }
-        Ok(name)
-    }
-
-    fn read(&self, name: &str) -> Result<String, Failure> {
-        let path = self.pki.join(name);
-        fs::read_to_string(&path).map_err(failed("read", &path))
+        secrets::create(cluster, &pki)?;
+        certificates::issue(&authority, cluster, previous.as_ref())?;
+        certificates::renew_due(&authority, cluster, session)?;
+        Ok(Output { cluster, previous, dir, pki })
     }
 
     /// The contents of the host's `/etc/regent`. It gets only the secrets of its own programs.
     fn files_of(&self, host: &Host) -> Result<BTreeMap<String, String>, Failure> {
         let mut files = BTreeMap::new();
         for program in host.programs() {
-            let holder = self.cluster.holder(host, program).map_err(invalid)?;
-            let certificate = self.certificate(holder, vec![host.address.clone()])?;
+            let certificate = self.cluster.certificate(host, program).map_err(invalid)?;
             let shared: &[&str] = match (program, self.cluster.layout) {
                 (Program::Node, _) => &[REVOKED],
                 (Program::Agent, Layout::Union) => &[REPLICATION_PASSWORD, LINK_PASSWORD],
                 (Program::Agent, _) => &[REPLICATION_PASSWORD],
                 (Program::Proxy, _) => &[PROXY_PASSWORD],
+                (Program::Dns, _) => &[],
+                (Program::Purge, _) => &[PURGE_PASSWORD, PURGE_SECRET],
             };
             let own = ["ca.pem".to_owned(), format!("{certificate}.pem"), format!("{certificate}.key")];
             for name in own.iter().map(String::as_str).chain(shared.iter().copied()) {
-                files.insert(name.to_owned(), self.read(name)?);
+                files.insert(name.to_owned(), read(&self.pki.join(name))?);
             }
             let config = configs::render(self.cluster, host, program, &certificate).map_err(invalid)?;
             files.insert(format!("{}.toml", program.name()), config);
-            files.insert(format!("{}.token", program.name()), self.read(TOKEN)?);
+            files.insert(format!("{}.token", program.name()), read(&self.pki.join(TOKEN))?);
         }
         Ok(files)
     }
 
     fn write_host(&self, host: &'a Host) -> Result<HostView<'a>, Failure> {
-        let directory = self.dir.join("hosts").join(host.name());
+        let directory = host.directory(self.dir);
         let etc = directory.join("etc");
         let is_new = !directory.exists();
         DirBuilder::new().recursive(true).mode(EXECUTABLE).create(&etc).map_err(failed("create", &etc))?;
         let mut has_changed =
             write(&directory.join("setup"), &scripts::setup(self.cluster, host), EXECUTABLE)?;
-        for (name, text) in self.files_of(host)? {
-            has_changed |= write(&etc.join(name), &text, PRIVATE)?;
+        let files = self.files_of(host)?;
+        for (name, text) in &files {
+            has_changed |= write(&etc.join(name), text, PRIVATE)?;
+        }
+        // A host that no longer runs a program must not get its secrets again.
+        for entry in fs::read_dir(&etc).map_err(failed("read", &etc))? {
+            let name = entry.map_err(failed("read", &etc))?.file_name().to_string_lossy().into_owned();
+            if !files.contains_key(&name) && self.is_generated(&name) {
+                has_changed |= remove(&etc.join(name))?;
+            }
         }
         let state = match (is_new, has_changed) {
             (true, _) => "new",
             (false, true) => "changed",
             (false, false) => "unchanged",
         };
-        let programs = host.programs().map(Program::name).collect();
-        Ok(HostView { name: host.name(), address: &host.address, programs, directory, state })
+        Ok(HostView::new(host, self.dir, state))
+    }
+
+    /// Whether a file in a host's `etc/` can be made again. Others are the administrator's.
+    fn is_generated(&self, name: &str) -> bool {
+        let stem = name.strip_suffix(".toml").or(name.strip_suffix(".token"));
+        self.pki.join(name).is_file() || Program::ALL.iter().any(|program| stem == Some(program.name()))
     }
 
     fn write_admin_files(&self) -> Result<(), Failure> {
-        let admin = self.certificate(Holder::Admin("init".parse().map_err(invalid)?), Vec::new())?;
+        let admin = name_of(&certificates::admin()?);
         let pki = self.pki.canonicalize().map_err(failed("find", &self.pki))?;
-        let password_file = pki.join(PROXY_PASSWORD);
-        let password = read_secret(&password_file).map_err(failed("read", &password_file))?;
+        let purge_sql = self.dir.join("purge.sql");
+        match &self.cluster.purge {
+            Some(purge) => {
+                write(&purge_sql, &purge.script(&secrets::verifier(&pki.join(PURGE_PASSWORD))?), PRIVATE)?
+            }
+            None if self.previous.as_ref().is_some_and(|previous| previous.purge.is_some()) => {
+                remove(&purge_sql)?
+            }
+            None => false,
+        };
         for (name, text, mode) in [
             ("admin.env", scripts::admin_env(self.cluster, &pki, &admin), PRIVATE),
             ("create-groups", scripts::create_groups(self.cluster), EXECUTABLE),
-            ("proxy-role.sql", scripts::proxy_role(&password), PRIVATE),
+            ("proxy-role.sql", scripts::proxy_role(&secrets::verifier(&pki.join(PROXY_PASSWORD))?), PRIVATE),
+            ("database.sql", databases::script(self.cluster, &pki)?, PRIVATE),
+            ("inventory.json", inventory::ansible(self.cluster).map_err(invalid)?, PRIVATE),
+            ("prometheus-targets.json", inventory::prometheus(self.cluster), PRIVATE),
             (APPLIED, self.cluster.source.to_string(), PRIVATE),
         ] {
             write(&self.dir.join(name), &text, mode)?;
         }
         Ok(())
+    }
+}
+
+fn read(path: &Path) -> Result<String, Failure> {
+    fs::read_to_string(path).map_err(failed("read", path))
+}
+
+/// Returns whether the file existed.
+fn remove(path: &Path) -> Result<bool, Failure> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        result => result.map(|()| true).map_err(failed("remove", path)),
     }
 }
 

@@ -51,8 +51,7 @@ pub fn create_groups(cluster: &Cluster) -> String {
 }
 
 /// The same as `regent-proxy --print-sql`, which the administrator's machine need not have.
-pub fn proxy_role(password: &str) -> String {
-    let verifier = regent_proto::scram::verifier(password);
+pub fn proxy_role(verifier: &str) -> String {
     format!(
         "{}ALTER ROLE regent_proxy PASSWORD '{verifier}';\n",
         include_str!("../../../proxy/src/setup.sql")
