@@ -1,31 +1,40 @@
-"""Follows docs/install.md on clean Debian systems, then upgrades and powers off under load.
+"""Follows docs/install.md on clean Debian systems, changes the cluster under load, and restores a dropped table.
 
 Arguments: the system from get-debian, a directory of packages, and one with a later revision of them.
 """
 
+import json
 import re
 import shlex
 import subprocess
 import sys
 from pathlib import Path
+from typing import Any
 
-from machines import Machine, commands, connect, expect, isolated, overlay, promotions, say, shell, until
+from machines import Failed, Machine, commands, connect, expect, isolated, overlay, promotions, run, say, shell, until
 
 DEBIAN, PACKAGES, UPGRADES = map(Path, sys.argv[1:])
 HOSTS = {"us-east": "192.0.2.10", "us-west": "192.0.2.20", "eu-west": "192.0.2.30"}
+NEW_HOST = {"warsaw": "192.0.2.40"}
+PLAYBOOK = commands("install.md", "Change the cluster")[-1]
+RENEW = "systemctl start regent-renew@root-shop.service"
+PSQL = "cd /; runuser -u postgres -- psql -h /var/lib/postgresql/orders.socket -Atc"
+FILES = "find /etc/regent /var/lib/dpkg/status -type f -printf '%p %i %T@\\n' | sort"
 PROCESSES = "systemctl show -P MainPID regentd regent-agent regent-proxy; head -1 /var/lib/postgresql/orders/postmaster.pid"
 machines: dict[str, Machine] = {}
+loads: dict[str, "Load"] = {}
 
 
 def boot(name: str, root: Path) -> None:
     mounts = [f"--bind-ro={UPGRADES}:/srv/upgrade/packages", f"--bind-ro={PACKAGES}:/root/target/packages"]
+    mounts.append(f"--bind={Path('backups').absolute()}:/mnt/backups")
     machine = machines[name] = Machine(name, root, "--boot", "--console=read-only", *mounts)
     until(f"{name} has booted", lambda: machine.shell("systemctl is-active ssh"))
 
 
 def create_machines() -> None:
-    shell("ssh-keygen -q -t ed25519 -N '' -f id_ed25519")
-    for name, address in (HOSTS | {"admin": "192.0.2.1"}).items():
+    shell("ssh-keygen -q -t ed25519 -N '' -f id_ed25519; mkdir -m 1777 backups")
+    for name, address in (HOSTS | NEW_HOST | {"admin": "192.0.2.1"}).items():
         connect(name, address)
         root = overlay(DEBIAN, name)
         shell(f"""
@@ -49,22 +58,44 @@ def settle() -> str:
 
 
 def url(host: str) -> str:
-    return f"'postgresql://app:change-me@{HOSTS[host]}:6432/shop?sslmode=verify-full&sslrootcert=shop/pki/ca.pem'"
+    login = f"app:$(cat shop/pki/role.app.password)@{(HOSTS | NEW_HOST)[host]}"
+    return f'"postgresql://{login}:6432/shop?sslmode=verify-full&sslrootcert=shop/pki/ca.pem"'
 
 
 def query(host: str, sql: str) -> str:
     return admin(f"psql {url(host)} -Atc {shlex.quote(sql)}")
 
 
+def status() -> Any:
+    return json.loads(admin("regent status -o json || [ $? = 1 ]"))
+
+
+def primary_host() -> Machine:
+    return machines[status()["groups"][0]["primary"].removeprefix("orders-")]
+
+
+def on_hosts(script: str) -> list[str]:
+    return [machines[name].shell(script) for name in HOSTS]
+
+
+def play(options: str = "", *, fails: bool = False) -> str:
+    return admin(f"{'!' if fails else ''} {PLAYBOOK} {options} 2>&1 | tee -a playbook.log")
+
+
+def edit(expression: str) -> None:
+    admin(f"sed -i {shlex.quote(expression)} cluster.toml; regent init cluster.toml")
+
+
 class Load:
-    """Short transactions through one proxy. pgbench neither retries nor reconnects, so any error counts."""
+    """Short transactions through one proxy. pgbench does not retry, so any error counts."""
 
     acknowledged = 0
 
-    def __init__(self, host: str) -> None:
+    def __init__(self, host: str, options: str = "-R 30") -> None:
         self.host = host
         admin(f"""printf '%s;\\n' BEGIN "INSERT INTO written VALUES ('{host}')" COMMIT >{host}.sql""")
-        script = f"echo $$ >{host}.pid; exec server/usr/lib/postgresql/15/bin/pgbench -n -c 2 -R 30 -T 1800 -f {host}.sql {url(host)} 2>&1"
+        pgbench = f"server/usr/lib/postgresql/15/bin/pgbench -n -c 2 {options} -T 1800 -f {host}.sql"
+        script = f"echo $$ >{host}-{id(self)}.pid; exec {pgbench} {url(host)} 2>&1"
         self.process = subprocess.Popen(machines["admin"].enter(script), stdout=subprocess.PIPE, text=True)
         self.wait_for_commit()
 
@@ -76,23 +107,32 @@ class Load:
     def finish(self) -> None:
         self.wait_for_commit()
         if self.process.poll() is None:
-            admin(f"kill -ALRM $(cat {self.host}.pid)")  # pgbench's own timer ends a run this way
+            admin(f"kill -ALRM $(cat {self.host}-{id(self)}.pid)")  # pgbench's own timer ends a run this way
         output = self.process.communicate(timeout=60)[0]
         is_clean = self.process.returncode == 0 and "failed transactions: 0 " in output
         expect(f"no error through the proxy of {self.host}", is_clean or output, True)
         Load.acknowledged += int(re.findall(r"actually processed: (\d+)", output)[0])
 
 
+def logins(host: str) -> Load:
+    """A new connection, and so a TLS handshake, for each transaction."""
+    return Load(host, "--connect -R 5")
+
+
 def install() -> None:
     steps = commands("install.md", "Install")
-    expect(f"{len(steps)} commands are at most 15", len(steps) <= 15, True)
+    expect(f"{len(steps)} commands are at most 6", len(steps) <= 6, True)
     expect("the packages, which exist already, are built first", steps[0], "deploy/build-packages")
-    output = admin("exec > >(tee install.log) 2>&1; set -x\n" + "\n".join(steps[1:]))
+    admin("\n".join(steps[1:4]))
+    expect("--check plans the first installation", "eu-west: start regent-agent" in play("--check"), True)
+    expect("the first run refuses --limit", "needs all hosts" in play("--limit us-east", fails=True), True)
+    expect("neither has installed anything", on_hosts("find /etc -name regent"), [""] * 3)
+    admin("exec > >(tee install.log) 2>&1; export ANSIBLE_VERBOSITY=4\n" + "\n".join(steps[4:]))
+    output = admin("\n".join(commands("install.md", "First start")))
     expect("the last command prints the primary", output.splitlines()[-1], HOSTS["us-east"])
     primary = machines["us-east"]
-    psql = "runuser -u postgres -- psql -h /var/lib/postgresql/orders.socket -Atc"
     sessions = "pg_stat_activity JOIN pg_stat_ssl USING (pid) WHERE client_addr IS NOT NULL"
-    encrypted = primary.shell(f"{psql} 'SELECT DISTINCT usename, ssl FROM {sessions} ORDER BY 1' | grep regent_")
+    encrypted = primary.shell(f"{PSQL} 'SELECT DISTINCT usename, ssl FROM {sessions} ORDER BY 1' | grep regent_")
     expect("proxies and replication use TLS", encrypted.split(), ["regent_proxy|t", "regent_replication|t"])
     expect("Debian has created no server", primary.shell("pg_lsclusters --no-header"), "")
     primary.shell("""
@@ -104,17 +144,125 @@ def install() -> None:
     """)
 
 
+def start_load() -> None:
+    until("all proxies serve", lambda: all(query(name, "SELECT 1") for name in HOSTS))
+    backends = [query("us-west", "SELECT pg_backend_pid()") for _ in range(5)]
+    expect("sessions share pooled connections", len(set(backends)) < len(backends), True)
+    until("the first backup exists", lambda: status()["groups"][0].get("backups", {}).get("last"))
+    query("us-east", "CREATE TABLE written (proxy text)")
+    admin("dpkg --extract /var/cache/apt/archives/postgresql-15_*.deb server")  # for pgbench
+    loads.update({name: Load(name) for name in HOSTS})
+
+
 def set_up_again() -> None:
-    primary = machines["us-east"]
-    before = primary.shell(PROCESSES)
-    primary.shell("us-east/setup")
-    expect("a second setup restarts nothing", primary.shell(PROCESSES), before)
-    refusal = primary.shell("echo '# mine' >>/etc/regent/agent.toml; ! us-east/setup 2>&1")
-    expect("setup keeps a file that was edited", "edited by hand" in refusal, True)
+    before = on_hosts(f"{PROCESSES}; {FILES}")
+    admin("regent init cluster.toml")
+    expect("a second run reports no change", re.findall(r"changed=(\d+)", play()), ["0"] * 3)
+    admin("\n".join(commands("install.md", "Without Ansible")))
+    expect("neither it nor setup touches a file or process", on_hosts(f"{PROCESSES}; {FILES}"), before)
+    machines["us-east"].shell("echo '# mine' >>/etc/regent/agent.toml")
+    expect("a file that was edited is kept", "edited by hand" in play(fails=True), True)
+    machines["us-east"].shell("sed -i '$d' /etc/regent/agent.toml")
+    edit('1i agent.postgres.data_dir = "/var/lib/postgresql/other"')
+    expect("a key that needs a stop is refused", "data_dir in agent.toml cannot change" in play(fails=True), True)
+    edit("1d")
+
+
+def age_certificates(days: int) -> None:
+    """Replaces all certificates, also on the hosts, by ones that were issued that long ago."""
+    admin(f"""
+        newer=$(ls shop/pki/issued/*)
+        faketime -f -{days}d regent pki renew --all
+        rm $newer
+        faketime -f -{days}d regent init --renew shop
+        ansible-playbook -i shop/inventory.json /usr/share/regent/ansible/certificates.yml
+    """)
+    until("all programs serve the aged certificates", lambda: fresh_certificates() == 0)
+
+
+def fresh_certificates() -> int:
+    """How many of the nodes, agents, PostgreSQL servers and proxies present one that lasts another 360 days."""
+    ports = ["7408", "8008", "5432 -starttls postgres", "6432 -starttls postgres"]
+    check = f"2>/dev/null | openssl x509 -noout -checkend {360 * 86400} || true"
+    answers = admin("\n".join(f"openssl s_client -connect {ip}:{port} {check}" for ip in HOSTS.values() for port in ports))
+    if answers.count("Certificate will") != 12:
+        raise Failed(f"not every port presents a certificate: {answers}")
+    return answers.count("will not expire")
+
+
+def renew() -> None:
+    expect("the timer is set", admin("systemctl is-active regent-renew@root-shop.timer"), "active")
+    admin("systemctl stop regent-renew@root-shop.timer")
+    edit('1i agent.postgres.parameters.work_mem = "9MB"')
+    others = f"{PROCESSES}; {FILES} | grep -vE '/(node|agent|reader)[.].*[.]pem '"
+    before = on_hosts(others)
+    handshakes = logins("eu-west")
+    age_certificates(300)
+    admin(RENEW)
+    until("all programs serve the renewed certificates", lambda: fresh_certificates() == 12)
+    handshakes.finish()
+    expect("the timer delivers nothing else, and restarts nothing", on_hosts(others), before)
+    for name in HOSTS:
+        loads[name].finish()
+    edit("1d")
+    age_certificates(400)
+    admin(f"if regent status || psql {url('eu-west')} -c ''; then exit 1; fi")
+    admin(RENEW)
+    until("all proxies serve again", lambda: all(query(name, "SELECT 1") for name in HOSTS))
+    settle()
+    say("ok: the timer also replaces expired certificates")
+    loads.update({name: Load(name) for name in HOSTS})
+
+
+def change_settings() -> None:
+    before = on_hosts(f"{PROCESSES}; {FILES}")
+    earlier = promotions(admin)
+    edit("1i max_connections = 300")
+    edit(r"""s/^roles = \[/&{ name = "o'{{ 6 * 7 }} $(id)" }, /""")
+    plan = play("--check")
+    expect("--check shows files and roles", (plan.count("write agent.toml"), "6 * 7" in plan), (3, True))
+    expect("--check changes nothing", on_hosts(f"{PROCESSES}; {FILES}"), before)
+    role = "SELECT rolname FROM pg_roles WHERE rolname LIKE 'o%'"
+    expect("--check creates no role", query("us-east", role), "")
+    play()
+    expect("a name stays text", query("us-east", role), "o'{{ 6 * 7 }} $(id)")
+    expect("all servers have the new setting", on_hosts(f"{PSQL} 'SHOW max_connections'"), ["300"] * 3)
+    expect("the primary has moved once", promotions(admin), [*earlier, "switchover"])
+
+
+def stop_at_problem() -> None:
+    edit('1i agent.postgres.upstream_parameters.sslrootcert = "/etc/ssl/certs/ca-certificates.crt"')
+    for attempt in ["the playbook", "a repeated run"]:
+        output = play("-e patience=3", fails=True)
+        expect(f"{attempt} stops at a standby that cannot connect", "Stopped at a new problem" in output, True)
+        changed = on_hosts("grep -c ca-certificates /etc/regent/agent.toml || true")
+        expect("only one host has the mistake", sorted(changed), ["0", "0", "1"])
+    edit("1d")
+    play()
+    settle()
+
+
+def add_host() -> None:
+    before = on_hosts(PROCESSES)
+    edit('/^]/i { region = "warsaw", address = "192.0.2.40", node = 4, run = ["postgres", "proxy"], edge_of = "eu-west" },')
+    machines["warsaw"].shell("rm /usr/bin/python3*")
+    play("-e packages=/srv/upgrade/packages")
+    expect("the new host, which has no Python, is a standby", machines["warsaw"].shell(f"{PSQL} 'SHOW in_hot_standby'"), "on")
+    expect("its proxy serves", query("warsaw", "SELECT 1"), "1")
+    expect("its node has joined", [node["id"] for node in status()["nodes"]], [1, 2, 3, 4])
+    expect("the other hosts restart nothing", on_hosts(PROCESSES), before)
+
+
+def look_for_secrets() -> None:
+    secrets = admin("cd shop/pki; grep -hE '^[^-]{32}' *.key *.password token").split()
+    logs = admin("cat install.log playbook.log; journalctl") + "".join(on_hosts("journalctl; cat /var/lib/postgresql/*.log*"))
+    expect("no log has a secret", [secret for secret in [*secrets, "SCRAM-SHA-256$4096"] if secret in logs], [])
+    strays = on_hosts("find /tmp /root /run /etc/regent -name ca.key -o -name '*.key' ! -path '/etc/regent/*'")
+    expect("no host has the CA's key, or a stray copy of its own", strays, [""] * 3)
 
 
 def switch_from_manual_installation() -> None:
-    primary = machines["us-east"]
+    primary = primary_host()
     primary.shell("cp /usr/bin/regent{,d,-agent} /usr/local/bin; touch /etc/regent/agent.env")
     primary.shell("\n".join(commands("manual-install.md", "Write systemd units")))
     primary.shell("""
@@ -140,7 +288,7 @@ def restart(host: Machine, unit: str) -> None:
     until(f"the new {unit} reports", lambda: f"{unit} was replaced" not in settle())
 
 
-def upgrade(name: str, loads: dict[str, Load]) -> None:
+def upgrade_by_hand(name: str) -> None:
     host = machines[name]
     before = host.shell(PROCESSES)
     host.shell("cd /srv/upgrade; " + commands("install.md", "Upgrade or remove the packages")[0])
@@ -158,9 +306,24 @@ def upgrade(name: str, loads: dict[str, Load]) -> None:
     loads[name] = Load(name)
 
 
-def power_off_primary(loads: dict[str, Load]) -> None:
-    address = admin("regent primary orders").partition(":")[0]
-    host = next(machines[name] for name in HOSTS if HOSTS[name] == address)
+def upgrade() -> None:
+    last = primary_host().name
+    for name in sorted(HOSTS.keys() - {last}):
+        before = machines[name].shell(PROCESSES).split()
+        # The restart of a proxy closes its sessions, but must refuse no login.
+        loads[name].finish()
+        handshakes = logins(name)
+        play(f"-e packages=/srv/upgrade/packages --limit {name}")
+        handshakes.finish()
+        loads[name] = Load(name)
+        expect(f"all programs of {name} are restarted", set(before) & set(machines[name].shell(PROCESSES).split()), set())
+    upgrade_by_hand(last)
+    until("the notes are gone", lambda: "was replaced" not in settle())
+    expect("all hosts have the same packages", len(set(on_hosts("dpkg-query -W '*regent*'"))), 1)
+
+
+def power_off_primary() -> None:
+    host = primary_host()
     earlier = promotions(admin)
     loads.pop(host.name).finish()
     host.shell("systemctl poweroff --no-block")
@@ -173,7 +336,27 @@ def power_off_primary(loads: dict[str, Load]) -> None:
     boot(host.name, host.root)
     settle()
     say("ok: the machine rejoins after a boot")
-    host = machines[host.name]
+
+
+def restore_dropped_table() -> None:
+    lost = primary_host()
+    survivor = min(HOSTS.keys() - {lost.name})
+    until("the proxy serves", lambda: query(survivor, "SELECT 1"))
+    moment = query(survivor, "SELECT now()")
+    query(survivor, "DROP TABLE written")
+    gone = f"""{PSQL} "SELECT to_regclass('written') IS NULL" shop"""
+    until("no standby has the table", lambda: on_hosts(gone) == ["t"] * 3)
+    run("ip", "link", "set", lost.name, "down")
+    run("kill", "-KILL", lost.first_process())
+    lost.process.wait(60)
+    until("a standby has taken over", lambda: query(survivor, "SELECT inet_server_addr()") != HOSTS[lost.name])
+    admin(f"regent restore orders --target-time '{moment}' --yes")
+    until("the proxy serves the restored database", lambda: query(survivor, "SELECT 1"))
+    expect("one restore brings all rows back", int(query(survivor, "SELECT count(*) FROM written")), Load.acknowledged)
+
+
+def purge() -> None:
+    host = machines["warsaw"]
     admin(f"regent instance stop orders orders-{host.name}")
     files = "find /etc/regent /var/lib/postgresql/orders/base /var/lib/regent -maxdepth 2 | sort"
     before = set(host.shell(files).split())
@@ -185,16 +368,19 @@ def power_off_primary(loads: dict[str, Load]) -> None:
 def test() -> None:
     create_machines()
     install()
-    until("all proxies serve", lambda: all(query(name, "SELECT 1") for name in HOSTS))
-    query("us-east", "CREATE TABLE written (proxy text)")
-    admin("dpkg --extract /var/cache/apt/archives/postgresql-15_*.deb server")  # for pgbench
-    loads = {name: Load(name) for name in HOSTS}
+    start_load()
     set_up_again()
-    for name in reversed(HOSTS):
-        upgrade(name, loads)
-        until("the notes are gone", lambda: "was replaced" not in settle())
+    renew()
+    change_settings()
+    stop_at_problem()
+    upgrade()
     switch_from_manual_installation()
-    power_off_primary(loads)
+    add_host()
+    look_for_secrets()
+    power_off_primary()
+    restore_dropped_table()
+    purge()
 
 
-isolated(test)
+if __name__ == "__main__":
+    isolated(test)

@@ -1,0 +1,1 @@
+"""The steps of the playbook. Nothing here imports Ansible."""

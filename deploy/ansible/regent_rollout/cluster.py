@@ -1,0 +1,86 @@
+"""The running cluster, as the `regent` command sees it from the administration machine."""
+
+import json
+import subprocess
+import time
+from collections.abc import Collection
+from pathlib import Path
+
+from . import decide
+from .decide import Host, Json, Problem
+
+POLL_SECONDS = 0.5
+
+
+class Stop(Exception):
+    """Ends the run, with a message for the operator."""
+
+
+class Cluster:
+    def __init__(self, directory: Path, patience: float) -> None:
+        self.directory = directory
+        self.patience = patience
+        # It outlives a run that stops. Otherwise the next one would accept the problem, and spread its cause.
+        self.known_file = directory / "known-problems.json"
+
+    def run(self, *command: str, accepted: Collection[int] = (0,)) -> str:
+        shell = ["sh", "-c", '. ./admin.env && exec "$@"', "sh", *command]
+        done = subprocess.run(shell, cwd=self.directory, input="", capture_output=True, text=True, check=False)
+        if done.returncode not in accepted:
+            raise Stop(f"`{' '.join(command)}` exited with {done.returncode}:\n{done.stdout}{done.stderr}")
+        return done.stdout
+
+    def status(self) -> Json:
+        status: Json = json.loads(self.run("regent", "status", "-o", "json", accepted=(0, 1)))
+        return status
+
+    def group(self, name: str) -> Json:
+        groups: list[Json] = self.status()["groups"]
+        for group in groups:
+            if group["name"] == name:
+                return group
+        raise Stop(f"group {name} does not exist any more: see `regent status`")
+
+    def union_members(self) -> list[str]:
+        return decide.members(json.loads(self.run("regent", "union", "status", "-o", "json", accepted=(0, 1))))
+
+    def can_switch_over(self, group: str) -> bool:
+        """Whether a switchover is possible and harmless. A remark says, for example, that subscribers lose their slots."""
+        try:
+            return not json.loads(self.run("regent", "switchover", group, "--dry-run", "-o", "json")).get("remarks")
+        except Stop:
+            return False
+
+    def remember(self, problems: Collection[Problem]) -> None:
+        if not self.known_file.exists():
+            draft = self.known_file.with_suffix(".new")
+            draft.write_text(json.dumps(list(problems)))
+            draft.replace(self.known_file)
+
+    def settle(self, hosts: Collection[Host], ignored: Collection[str], quiet_seconds: float) -> None:
+        """Waits until there has been no new problem for `quiet_seconds`. Copying a database may take any time."""
+        known = {Problem(*one) for one in json.loads(self.known_file.read_text())} if self.known_file.exists() else set()
+        quiet_since = time.monotonic()
+        deadline = quiet_since + self.patience
+        while True:
+            begun = time.monotonic()
+            try:
+                status = self.status()
+                found = decide.problems(status, hosts)
+                copying = {name for name, one in decide.instances(status).items() if one["progress"]}
+            except Stop as error:
+                found = {Problem("no_status"): str(error)}
+                copying = set()
+            new = {one: text for one, text in found.items() if one not in known and one.kind not in ignored}
+            if not new and begun - quiet_since >= quiet_seconds:
+                return
+            if new and begun > deadline:
+                advice = "Correct this, and run the playbook again."
+                if self.known_file.exists():
+                    advice += f" To go on in spite of it, delete {self.known_file} first."
+                raise Stop("\n".join(["Stopped at a new problem:", *new.values(), advice]))
+            time.sleep(POLL_SECONDS)
+            if new:
+                quiet_since = time.monotonic()
+            if any(one.instance in copying for one in new):
+                deadline += time.monotonic() - begun

@@ -1,0 +1,128 @@
+"""The decisions of a rollout, as pure functions of `regent status -o json` and the hosts' plans."""
+
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+Json = dict[str, Any]
+
+# Differences between instances, which are expected until all have the change.
+DRIFT = frozenset(
+    {"other_settings", "other_archive", "clients_kept_out", "software_missing", "replication_role", "agent_outdated"}
+)
+# A standby needs at least its primary's value of these.
+LIMITS = frozenset(
+    {"max_connections", "max_worker_processes", "max_wal_senders", "max_prepared_transactions", "max_locks_per_transaction"}
+)
+# A proxy reports its region and name at the end of `application_name`, which PostgreSQL truncates.
+SHORTEST_CUT = 30
+
+
+@dataclass(frozen=True)
+class Host:
+    name: str
+    node: int | None = None
+    group: str | None = None
+    instance: str | None = None
+    # The proxy's region and name, with a space between them.
+    proxy: str | None = None
+    # The objects of each verb that `setup --check` has printed.
+    plan: dict[str, list[str]] = field(default_factory=dict)
+
+    @property
+    def has_database(self) -> bool:
+        return "keep" in self.plan
+
+    @property
+    def has_work(self) -> bool:
+        return bool(self.plan.keys() - {"keep", "note:"})
+
+
+class Problem(NamedTuple):
+    """What identifies a problem. Its text changes over time."""
+
+    kind: str
+    group: str | None = None
+    instance: str | None = None
+    node: int | None = None
+    proxy: str | None = None
+
+    def concerns(self, host: Host) -> bool:
+        pairs = [(self.instance, host.instance), (self.node, host.node), (self.proxy, host.proxy)]
+        return any(subject is not None and subject == own for subject, own in pairs)
+
+
+def instances(status: Json) -> dict[str, Json]:
+    return {one["name"]: one for group in status["groups"] for one in group["instances"]}
+
+
+def has_proxy(status: Json, host: Host) -> bool:
+    labels = [
+        f"{one['region']} {one['name']}".removesuffix(" ?") for group in status["groups"] for one in group.get("proxies", [])
+    ]
+    own = host.proxy or ""
+    return any(own == label or (len(label) >= SHORTEST_CUT and own.startswith(label)) for label in labels)
+
+
+def problems(status: Json, hosts: Iterable[Host]) -> dict[Problem, str]:
+    """Those of the status, and what it reports late or never: that a program of these hosts does not serve."""
+    found = {}
+    for one in status.get("problem_details", []):
+        if one["degree"] == "problem":
+            found[Problem(one["kind"], one["group"], one["instance"], one["node"])] = one["text"]
+    accounted = {name for name, one in instances(status).items() if one["role"] == "primary" or one["streaming"]}
+    accounted |= {name for group in status["groups"] for name in group.get("stopped_instances", [])}
+    for host in hosts:
+        if host.instance and host.instance not in accounted:
+            found.setdefault(Problem("no_stream", host.group, host.instance), f"{host.instance} does not stream")
+        if host.proxy and not has_proxy(status, host):
+            found[Problem("proxy_missing", proxy=host.proxy)] = f"the proxy of {host.name} does not report"
+    return found
+
+
+def is_new(status: Json, host: Host) -> bool:
+    """Whether nothing on it serves the cluster yet, also after an interrupted run."""
+    if "ca.pem" in host.plan.get("write", []):
+        return True
+    if host.has_database or has_proxy(status, host) or any(node["id"] == host.node for node in status["nodes"]):
+        return False
+    return host.node is not None or host.instance is not None
+
+
+def in_order(status: Json, hosts: Collection[Host]) -> list[Host]:
+    """Primaries come last. But a host with a problem comes first, because this run may bring the correction."""
+    found = [problem for problem in problems(status, hosts) if problem.kind not in DRIFT]
+    primaries = {group["primary"] for group in status["groups"]} - {None}
+    return sorted(hosts, key=lambda host: (not any(one.concerns(host) for one in found), host.instance in primaries))
+
+
+def missing_voters(status: Json, node: int | None) -> set[int]:
+    """The unreachable nodes because of which a restart of `node` would cost a group its majority."""
+    down = {one.node for one in problems(status, []) if one.kind in ("node_unreachable", "node_without_data")} - {node}
+    missing = set()
+    for group in status["groups"]:
+        voters = set(group["electorate"])
+        if node in voters and 2 * len(voters - down - {node}) <= len(voters):
+            missing |= voters & down
+    return missing
+
+
+def lowers_limit(group: Json) -> bool:
+    """A standby keeps its primary's higher value, so only the primary waits. Ask before any standby restarts."""
+    return [one["name"] for one in group["instances"] if LIMITS.intersection(one["pending_restart"])] == [group["primary"]]
+
+
+def restarts(group: Json, chosen: Collection[str | None], outdated: Collection[str | None], is_lowering: bool) -> list[str]:
+    """The chosen instances that wait for a restart or run an outdated program, in a safe order."""
+    due = [one["name"] for one in group["instances"] if one["pending_restart"] or one["name"] in outdated]
+    due = [name for name in due if name in chosen and name not in group.get("stopped_instances", [])]
+    return sorted(due, key=lambda name: (name == group["primary"]) != is_lowering)
+
+
+def members(unions: list[Json]) -> list[str]:
+    """The groups that have joined a union. Home comes first, because schema changes begin there."""
+    groups = []
+    for union in unions:
+        active = [region for region in union["regions"] if union.get("states", {}).get(region, "active") == "active"]
+        groups += [(region != union.get("home"), union["regions"][region]) for region in active]
+    return [group for _, group in sorted(groups)]

@@ -1,0 +1,70 @@
+"""The playbook's decisions, on the status that the tests of `regent` keep current. Needs deploy/ansible in PYTHONPATH."""
+
+import json
+import tempfile
+import unittest
+from pathlib import Path
+from unittest.mock import patch
+
+from regent_rollout import decide
+from regent_rollout.cluster import Cluster, Stop
+from regent_rollout.decide import DRIFT, Host, Problem
+
+from machines import ROOT
+
+HOSTS = [Host(name, node, "orders", f"orders-{name}") for node, name in enumerate(["us-east", "us-west", "eu-west"], 1)]
+PRIMARY, WEST, EUROPE = ALL = [host.instance for host in HOSTS]
+
+
+class Decisions(unittest.TestCase):
+    def setUp(self) -> None:
+        self.status = json.loads((ROOT / "client/command/tests/golden/status.json").read_text())
+        self.group = self.status["groups"][0]
+
+    def add(self, problem: Problem) -> None:
+        self.status.setdefault("problem_details", []).append({"degree": "problem", "text": problem.kind, **problem._asdict()})
+
+    def test_the_primary_comes_last_unless_it_has_a_problem(self) -> None:
+        self.assertEqual(decide.in_order(self.status, HOSTS), [*HOSTS[1:], HOSTS[0]])
+        self.add(Problem("archive_fails", "orders", PRIMARY))
+        self.assertEqual(decide.in_order(self.status, HOSTS), HOSTS)
+
+    def test_a_limit_rises_on_standbys_first_and_falls_on_the_primary_first(self) -> None:
+        self.group["instances"][0]["pending_restart"] = ["max_connections"]
+        self.assertEqual(decide.restarts(self.group, ALL, [WEST], decide.lowers_limit(self.group)), [PRIMARY, WEST])
+        self.group["instances"][1]["pending_restart"] = ["max_connections"]
+        self.assertEqual(decide.restarts(self.group, ALL, [], decide.lowers_limit(self.group)), [WEST, PRIMARY])
+
+    def test_stopped_and_excluded_instances_are_not_restarted(self) -> None:
+        self.group["stopped_instances"] = [WEST]
+        self.assertEqual(decide.restarts(self.group, [WEST, EUROPE], ALL, False), [EUROPE])
+
+    def test_no_node_restarts_that_the_majority_needs(self) -> None:
+        self.add(Problem("node_unreachable", node=3))
+        self.assertEqual([decide.missing_voters(self.status, node) for node in (1, 3, 4)], [{3}, set(), set()])
+        self.group["electorate"] = [1, 2, 3, 4, 5]
+        self.assertEqual(decide.missing_voters(self.status, 1), set())
+
+    def test_a_proxy_is_recognized_by_a_truncated_name_but_not_by_a_similar_one(self) -> None:
+        self.group["proxies"] = [{"region": "eu", "name": "db-1"}, {"region": "eu", "name": "x" * 35}]
+        hosts = [Host(name, proxy=f"eu {name}") for name in ("db-1", "db-10", "x" * 50)]
+        self.assertEqual(list(decide.problems(self.status, hosts)), [Problem("proxy_missing", proxy="eu db-10")])
+
+    def test_home_is_the_first_member_of_a_union(self) -> None:
+        union = {"regions": {"a": "x-a", "b": "x-b", "c": "x-c"}, "home": "b", "states": {"a": "active", "c": "copying"}}
+        self.assertEqual(decide.members([union]), ["x-b", "x-a"])
+
+    def test_only_a_new_problem_stops_a_run_and_also_the_next_one(self) -> None:
+        self.enterContext(patch.object(Cluster, "status", return_value=self.status))
+        cluster = Cluster(Path(self.enterContext(tempfile.TemporaryDirectory())), patience=0)
+        self.add(Problem("disk_low", "orders", WEST))
+        cluster.remember(decide.problems(self.status, HOSTS))
+        self.add(Problem("other_settings", "orders", WEST))
+        cluster.settle(HOSTS, DRIFT, 0)
+        self.group["instances"][2]["streaming"] = False
+        cluster.remember(decide.problems(self.status, HOSTS))
+        with self.assertRaisesRegex(Stop, "problem:\norders-eu-west does not stream\nCorrect"):
+            cluster.settle(HOSTS, DRIFT, 0)
+
+
+unittest.main()
