@@ -238,3 +238,14 @@ fn an_error_says_what_to_do() {
         assert!(error.starts_with(file) && error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn a_certificate_is_due_in_its_last_third_and_its_renewal_lasts_as_long() {
+    let dir = tempfile::tempdir().unwrap();
+    let authority = Authority::init(dir.path(), "shop").unwrap();
+    let old = authority.issue(holder("admin/alice"), &Names::default(), Duration::days(3)).unwrap();
+    let due = [-25, -23, 1000].map(|hours| old.is_due(old.expires + Duration::hours(hours)));
+    assert_eq!(due, [false, true, true]);
+    let new = authority.renew_for(&old, Vec::new()).unwrap();
+    assert_eq!(new.expires - new.valid_from, old.expires - old.valid_from);
+}

@@ -21,13 +21,13 @@ hosts = [
 ]
 "#;
 
-async fn init(dir: &Path, text: &str) -> Ran {
+pub async fn init(dir: &Path, text: &str) -> Ran {
     let file = dir.join("cluster.toml");
     fs::write(&file, text).unwrap();
     regent_at("", &["init", file.to_str().unwrap(), "-o", "json"], PLAIN, "").await
 }
 
-fn files_in(dir: &Path) -> BTreeMap<PathBuf, String> {
+pub fn files_in(dir: &Path) -> BTreeMap<PathBuf, String> {
     let mut files = BTreeMap::new();
     for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
         if path.is_dir() {
@@ -39,7 +39,7 @@ fn files_in(dir: &Path) -> BTreeMap<PathBuf, String> {
     files
 }
 
-fn config(dir: &Path, host: &str, program: &str) -> DocumentMut {
+pub fn config(dir: &Path, host: &str, program: &str) -> DocumentMut {
     fs::read_to_string(dir.join(format!("shop/hosts/{host}/etc/{program}.toml"))).unwrap().parse().unwrap()
 }
 

@@ -13,6 +13,7 @@ mod explain;
 mod fixture;
 mod groups;
 mod init;
+mod init_keys;
 mod maintenance;
 mod moment;
 mod pki;

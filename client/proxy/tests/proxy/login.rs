@@ -85,6 +85,34 @@ async fn a_proxy_that_cannot_log_in_is_unhealthy_and_keeps_its_sessions() {
 }
 
 #[tokio::test]
+async fn a_proxy_is_unhealthy_while_only_its_old_connections_work() {
+    let lab = Lab::start(&[]).await;
+    let mut session = lab.raw(STRONG).await;
+    lab.proxy.reload(config("upstream_parameters.sslmode = 'require'", "hold = '500ms'")).unwrap();
+    assert_ne!(code(lab.log_in(STRONG, "").await), "ok");
+    eventually("the proxy is unhealthy", async || lab.proxy.status()["healthy"] == false).await;
+    assert!(lab.proxy.status()["problems"].to_string().contains("new connections fail"));
+    assert_eq!(session.sql("INSERT INTO t VALUES (1)").await, "INSERT ZI");
+    lab.proxy.reload(config("", "")).unwrap();
+    eventually("the proxy is healthy", async || lab.proxy.status()["healthy"] == true).await;
+}
+
+#[tokio::test]
+async fn a_proxy_is_unhealthy_while_its_certificate_is_expired() {
+    let lab = Lab::start(&[]).await;
+    let file = lab.servers[0].dir.path().join("proxy.pem");
+    let key = rcgen::KeyPair::generate().unwrap();
+    for (year, is_healthy) in [(2001, false), (2999, true)] {
+        let mut parameters = rcgen::CertificateParams::default();
+        parameters.not_after = rcgen::date_time_ymd(year, 1, 1);
+        std::fs::write(&file, parameters.self_signed(&key).unwrap().pem() + &key.serialize_pem()).unwrap();
+        let tls = format!("client_tls_cert = '{0}'\nclient_tls_key = '{0}'", file.display());
+        lab.proxy.reload(config(&tls, "")).unwrap();
+        assert_eq!(lab.proxy.status()["healthy"], is_healthy);
+    }
+}
+
+#[tokio::test]
 async fn draining_lets_transactions_finish() {
     let lab = Lab::start(&[]).await;
     let mut idle = lab.raw(STRONG).await;
