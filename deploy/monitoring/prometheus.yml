@@ -18,6 +18,8 @@ scrape_configs:
       ca_file: /etc/prometheus/regent/ca.pem
     authorization:
       credentials_file: /etc/prometheus/regent/token
+    # With `regent init`, use its file, readable for Prometheus, in place of static_configs:
+    # file_sd_configs: [{ files: [/etc/prometheus/regent/prometheus-targets.json] }]
     # Nodes (7408) and agents (8008). Add regent-proxy (6480), regent-purge (6481) and regent-dns (6482) if you run them.
     static_configs:
       - labels:
