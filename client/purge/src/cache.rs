@@ -8,6 +8,7 @@ use regent_proto::transport::warn_rarely;
 use regent_runtime::lock::Lock;
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 #[derive(Default)]
 pub(crate) struct Cache {
@@ -21,6 +22,8 @@ pub(crate) struct Cache {
 pub(crate) struct State {
     pub outbox: Outbox,
     pub problem: Option<String>,
+    /// Whether the last failure was a rate limit, which a spare would meet too.
+    is_throttled: bool,
     pub confirmed: u64,
     pub failed: u64,
     pub throttled: u64,
@@ -34,21 +37,37 @@ impl Cache {
 
     pub async fn deliver(self: Arc<Self>, mut api: Api) {
         let _turn = self.turn.lock().await;
+        let mut probe_at = Instant::now();
         loop {
             let next = self.state.locked().outbox.next(&api.limits, now());
             match next {
-                Next::Idle => self.has_work.notified().await,
+                Next::Idle => {
+                    if tokio::time::timeout_at(probe_at, self.has_work.notified()).await.is_err() {
+                        self.state.locked().outbox.probe(now());
+                    }
+                }
                 Next::Wait(pause) => tokio::time::sleep(pause).await,
-                Next::Send(tags) => match api.purge(&tags).await {
-                    Ok(()) => self.state.locked().confirm(&api, tags.len()),
-                    Err(failure) => self.state.locked().fail(&api, failure),
-                },
+                Next::Send(tags) => {
+                    probe_at = Instant::now() + api.limits.probe_interval();
+                    match api.purge(&tags).await {
+                        Ok(()) => self.state.locked().confirm(&api, tags.len()),
+                        Err(failure) => self.state.locked().fail(&api, failure),
+                    }
+                }
             }
         }
     }
 }
 
 impl State {
+    pub fn is_reached(&self) -> bool {
+        self.confirmed > 0 && self.problem.is_none()
+    }
+
+    pub fn is_lost(&self) -> bool {
+        self.problem.is_some() && !self.is_throttled && self.outbox.is_overdue(now())
+    }
+
     fn confirm(&mut self, api: &Api, count: usize) {
         self.outbox.confirm(count, &api.limits);
         self.confirmed += 1;
@@ -59,6 +78,7 @@ impl State {
 
     fn fail(&mut self, api: &Api, failure: Failure) {
         self.outbox.fail(failure.retry_after, now());
+        self.is_throttled = failure.retry_after.is_some();
         match failure.retry_after {
             Some(_) => self.throttled += 1,
             None => self.failed += 1,

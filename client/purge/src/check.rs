@@ -3,6 +3,7 @@
 use crate::api::Api;
 use crate::config::Config;
 use crate::database::Database;
+use crate::decide::outbox::PROBE;
 use crate::discovery;
 use crate::wire::{Purpose, Wire};
 use anyhow::{Context, Error};
@@ -35,7 +36,7 @@ pub(crate) async fn check(config: &Config, nodes: &Nodes) -> Result<Vec<Finding>
         return Ok(vec![Err(format!("group {group}: {problem}"))]);
     }
     for mut api in apis {
-        findings.push(match api.purge(&["regent-purge-check".to_owned()]).await {
+        findings.push(match api.purge(&[PROBE.to_owned()]).await {
             Ok(()) => Ok(format!("cache {}: accepts purges", api.name)),
             Err(failure) => Err(format!("cache {}: {}", api.name, failure.why)),
         });
@@ -48,11 +49,15 @@ async fn tables(group: &GroupName, config: &Config, nodes: &Nodes) -> anyhow::Re
     let view = discovery::view(&overview, group, now(), config).map_err(Error::msg)?;
     let primary = view.primary.context("it has no primary yet")?;
     let subject = format!("{} at {}", primary.name, primary.address);
-    let catalog = Database::open(group, &primary, config).await.context(subject.clone())?.catalog().await?;
+    let survey =
+        Database::open(group, &primary, config).await.context(subject.clone())?.required_survey().await?;
     Wire::connect(&primary.address, config, Purpose::Replication).await.context(subject)?;
-    let lines = catalog.iter().map(|(table, key)| match key.as_slice() {
-        [] => format!("tags {table}, {table}:* (no primary key)"),
-        _ => format!("tags {table}, {table}:*, {table}:{{{}}}", key.join("}:{")),
+    let lines = survey.tables.iter().map(|(tag, table)| match table.key.as_slice() {
+        _ if table.relation.is_none() => {
+            format!("table {tag} does not exist, and will be published when it is created")
+        }
+        [] => format!("tags {tag}, {tag}:* (no primary key in its replica identity)"),
+        key => format!("tags {tag}, {tag}:*, {tag}:{{{}}}", key.join("}:{")),
     });
-    Ok(lines.map(Ok).collect())
+    Ok(lines.chain(survey.advice()).map(Ok).chain(survey.problems().into_iter().map(Err)).collect())
 }

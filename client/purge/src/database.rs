@@ -1,8 +1,8 @@
 //! What the purger asks the primary in SQL.
 
 use crate::config::Config;
-use crate::decide::changes::Catalog;
 use crate::decide::schedule::Snapshot;
+use crate::decide::survey::{Survey, Triggers};
 use crate::decide::tags::table_tag;
 use crate::decide::view::Primary;
 use crate::wire::{Purpose, Wire};
@@ -15,14 +15,20 @@ SELECT current_setting('wal_level'), pg_is_in_recovery(), current_setting('regen
        (pg_control_system()).system_identifier, 'cache_purge_' || oid
 FROM pg_database WHERE datname = current_database()";
 
-const TABLES: &str = "
-SELECT t.schemaname, t.tablename, p.pubinsert AND p.pubupdate AND p.pubdelete AND p.pubtruncate,
-       to_json(ARRAY(SELECT a.attname FROM pg_constraint k, unnest(k.conkey) WITH ORDINALITY key(number, place), pg_attribute a
-                     WHERE k.conrelid = c.oid AND k.contype = 'p' AND a.attrelid = c.oid AND a.attnum = key.number
-                     ORDER BY key.place))
-FROM pg_publication p JOIN pg_publication_tables t USING (pubname)
-JOIN pg_namespace n ON n.nspname = t.schemaname JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = t.tablename
-WHERE pubname = 'regent_purge'";
+const SETUP: &str = include_str!("setup.sql");
+
+/// Functions in a schema of another owner must not run with this role's rights.
+const INSTALLED: &str = "
+SELECT pubinsert AND pubupdate AND pubdelete AND pubtruncate,
+       EXISTS (SELECT FROM pg_namespace n JOIN pg_roles r ON r.oid = nspowner JOIN pg_proc ON pronamespace = n.oid
+               WHERE nspname = 'regent_purge' AND rolsuper AND proname = 'wanted'),
+       (SELECT count(*) = 3 FROM pg_event_trigger WHERE evtname ~ '^regent_purge_(start|drop|end)$' AND evtenabled = 'A')
+FROM pg_publication WHERE pubname = 'regent_purge'";
+
+/// The session of a spare that is frozen or cut off stays, but stops asking.
+const BEST_OFFER: &str = "
+SELECT min(substring(application_name FROM '^regent-purge spare, missing ([0-9]{1,6}) caches$')::int) FROM pg_stat_activity
+WHERE usename = session_user AND datname = current_database() AND pid <> pg_backend_pid() AND state_change > now() - interval '2 s'";
 
 /// The SQL that creates the role and publishes the tables. It has the verifier of the password, not the password.
 pub fn setup_sql(tables: &[String], password: Option<&str>) -> String {
@@ -31,7 +37,7 @@ pub fn setup_sql(tables: &[String], password: Option<&str>) -> String {
         None => "-- REGENT_PASSWORD was not set, so the role's password stays as it is.".to_owned(),
     };
     let tables = escape_literal(&serde_json::json!(tables).to_string());
-    format!("{}{last}\nCOMMIT;\n", include_str!("setup.sql").replace(":tables", &tables))
+    format!("{}{last}\nCOMMIT;\n", SETUP.replace(":tables", &tables))
 }
 
 pub(crate) enum Slot {
@@ -66,26 +72,67 @@ impl Database {
         Ok(Database { wire, slot_name })
     }
 
-    /// The published tables, of which there must be one.
-    pub async fn catalog(&mut self) -> Result<Catalog> {
-        let catalog = self.published().await?;
+    pub async fn survey(&mut self) -> Result<Survey> {
+        let Some([is_complete, has_functions, has_triggers]) = self.wire.rows(INSTALLED).await?.pop() else {
+            return Ok(Survey::default());
+        };
         ensure!(
-            !catalog.is_empty(),
-            "no table is published. Run the SQL from `regent-purge --print-sql TABLE...`"
+            is_complete == "t",
+            "the publication regent_purge must publish insert, update, delete and truncate"
         );
-        Ok(catalog)
+        let (triggers, wanted) = match (has_functions == "t", has_triggers == "t") {
+            (true, true) => (Triggers::Enabled, "regent_purge.wanted()"),
+            (true, false) => (Triggers::Disabled, "regent_purge.wanted()"),
+            (false, _) => (Triggers::NeverInstalled, "'[]'"),
+        };
+        let query = SETUP.split("$survey$").nth(1).unwrap_or_default().replace("$1", wanted);
+        let sql = format!("SELECT schema_name, table_name, to_jsonb(s) - 'family' FROM ({query}) s");
+        let mut survey = Survey { triggers, ..Survey::default() };
+        for [schema, table, row] in self.wire.rows(&sql).await? {
+            survey.tables.insert(table_tag(schema.as_bytes(), table.as_bytes()), serde_json::from_str(&row)?);
+        }
+        Ok(survey)
     }
 
-    pub async fn published(&mut self) -> Result<Catalog> {
-        let mut catalog = Catalog::new();
-        for [schema, table, is_complete, key] in self.wire.rows(TABLES).await? {
-            ensure!(
-                is_complete == "t",
-                "the publication regent_purge must publish insert, update, delete and truncate"
-            );
-            catalog.insert(table_tag(schema.as_bytes(), table.as_bytes()), serde_json::from_str(&key)?);
+    /// The same, but there must be a table.
+    pub async fn required_survey(&mut self) -> Result<Survey> {
+        let survey = self.survey().await?;
+        ensure!(
+            !survey.tables.is_empty(),
+            "no table is published. Run the SQL from `regent-purge --print-sql TABLE...`"
+        );
+        Ok(survey)
+    }
+
+    pub async fn repair(&mut self) -> Result<()> {
+        let sql = "BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE; SELECT regent_purge.repair(); COMMIT";
+        self.wire.rows::<0>(sql).await.map(drop)
+    }
+
+    /// Tells the other purgers how many caches this spare cannot reach.
+    pub async fn offer(&mut self, missed: usize) -> Result<()> {
+        self.wire
+            .rows::<0>(&format!("SET application_name = 'regent-purge spare, missing {missed} caches'"))
+            .await
+            .map(drop)
+    }
+
+    pub async fn withdraw_offer(&mut self) -> Result<()> {
+        self.wire.rows::<0>("RESET application_name").await.map(drop)
+    }
+
+    /// Between equals, a takeover would only empty the caches that work.
+    pub async fn has_better_spare(&mut self, lost: usize) -> Result<bool> {
+        if lost == 0 {
+            return Ok(false);
         }
-        Ok(catalog)
+        let [missed] = self.wire.row(BEST_OFFER).await?;
+        Ok(missed.parse::<usize>().is_ok_and(|missed| missed < lost))
+    }
+
+    pub async fn position(&mut self) -> Result<u64> {
+        let [lsn] = self.wire.row("SELECT pg_current_wal_lsn() - '0/0'").await?;
+        Ok(lsn.parse()?)
     }
 
     pub async fn slot(&mut self) -> Result<Slot> {

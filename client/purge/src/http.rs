@@ -9,10 +9,6 @@ use regent_proto::rights::Server;
 use regent_runtime::lock::Lock;
 use regent_runtime::{log, version};
 use serde_json::{Value, json};
-use std::time::Duration;
-
-/// A cache that has refused a purge for this long makes the purger unhealthy.
-const OVERDUE: Duration = Duration::from_secs(10);
 
 impl Site for Shared {
     const SERVER: Server = Server::Purge;
@@ -28,13 +24,12 @@ impl Site for Shared {
 
 impl Shared {
     fn is_healthy(&self) -> bool {
-        let is_overdue = self.caches.locked().values().any(|cache| {
-            let state = cache.state.locked();
-            state.problem.is_some() && state.outbox.age(now()) > OVERDUE
-        });
+        let is_overdue = self.count_caches(|state| state.outbox.is_overdue(now())) > 0;
         let sources = self.sources();
-        let is_streamed =
-            sources.iter().all(|source| matches!(source.progress.locked().role, Role::Active | Role::Spare));
+        let is_streamed = sources.iter().all(|source| {
+            let progress = source.progress.locked();
+            matches!(progress.role, Role::Active | Role::Spare) && progress.survey.problems().is_empty()
+        });
         !is_overdue && is_streamed && !sources.is_empty()
     }
 
@@ -45,6 +40,7 @@ impl Shared {
         let groups: Vec<_> = sources.iter().map(|source| source_status(source)).collect();
         let only = groups.first().filter(|_| config.group.is_some()).unwrap_or(&Value::Null);
         let problems = groups.iter().filter_map(|group| Some(group["problem"].as_str()?.to_owned()));
+        let problems = problems.chain(sources.iter().flat_map(|source| table_problems(source)));
         let waiting = groups.is_empty().then(|| "waiting for the members of the union".to_owned());
         let advice = self.tls.as_ref().and_then(|tls| tls.advice());
         let caches = self.caches.locked().clone().into_iter().map(|(url, cache)| {
@@ -73,6 +69,9 @@ impl Shared {
         let help = "Whether this purger reads the primary's changes.";
         let series = self.each(|progress| Some(f64::from(progress.role == Role::Active)));
         scrape.gauges("regent_purge_active", help, ["group"], series);
+        let help = "Tables whose changes the purger cannot see, plus 1 if its event triggers are disabled.";
+        let series = self.each(|progress| Some(progress.survey.problems().len() as f64));
+        scrape.gauges("regent_purge_table_problems", help, ["group"], series);
         let help = "Commits that changed a published table.";
         scrape.counters(
             "regent_purge_commits_total",
@@ -132,6 +131,12 @@ impl Shared {
     }
 }
 
+fn table_problems(source: &Source) -> Vec<String> {
+    let survey = &source.progress.locked().survey;
+    let problems = survey.problems().into_iter().chain(survey.advice());
+    problems.map(|problem| format!("group {}: {problem}", source.group)).collect()
+}
+
 fn source_status(source: &Source) -> Value {
     let progress = source.progress.locked().clone();
     let (role, problem) = match progress.role {
@@ -147,5 +152,6 @@ fn source_status(source: &Source) -> Value {
         "primary": primary.map(|primary| primary.name),
         "replay_wait_ms": progress.replay_wait.as_millis() as u64,
         "problem": problem,
+        "missing_tables": progress.survey.missing(),
     })
 }

@@ -25,6 +25,7 @@ pub use database::setup_sql;
 
 use api::Api;
 use cache::Cache;
+use decide::survey::Survey;
 use decide::tags::Tags;
 use regent_client::Tls;
 use regent_config::Problems;
@@ -57,6 +58,7 @@ enum Role {
 struct Progress {
     role: Role,
     everything: Tags,
+    survey: Survey,
     commits: u64,
     full_purges: u64,
     slot_lag_bytes: u64,
@@ -97,6 +99,10 @@ impl Shared {
                 cache.purge(tags);
             }
         }
+    }
+
+    fn count_caches(&self, condition: fn(&cache::State) -> bool) -> usize {
+        self.caches.locked().values().filter(|cache| condition(&cache.state.locked())).count()
     }
 
     /// A cache that stays keeps its outbox. A new one may hold anything.

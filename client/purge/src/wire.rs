@@ -18,11 +18,14 @@ use tokio::time::timeout;
 
 const PATIENCE: Duration = Duration::from_secs(5);
 const SILENT: &str = "no answer in time";
-const PARAMETERS: [(&str, &str); 10] = [
+/// `pgoutput` sends whole rows, of up to 1 GB, although only the key is needed.
+const LONGEST_MESSAGE: usize = 8 << 20;
+const PARAMETERS: [(&str, &str); 11] = [
     // The agent knows the purger's stream by this name.
     ("user", "regent_purge"),
     ("application_name", "regent-purge"),
     ("search_path", "pg_catalog"),
+    ("jit", "off"),
     // Keys have the same text, whatever the database's defaults are.
     ("client_encoding", "UTF8"),
     ("DateStyle", "ISO"),
@@ -45,6 +48,8 @@ pub(crate) struct Wire {
     stream: Box<dyn Stream>,
     input: BytesMut,
     output: BytesMut,
+    /// How many bytes of the last message are still to be skipped.
+    surplus: usize,
 }
 
 impl Wire {
@@ -59,6 +64,7 @@ impl Wire {
             input: BytesMut::from(&connection.input[..]),
             stream: Box::new(connection.socket),
             output: BytesMut::new(),
+            surplus: 0,
         })
     }
 
@@ -92,13 +98,18 @@ impl Wire {
         self.flush().await
     }
 
-    /// The type and body of the next message. Cancel safe.
+    /// The type and body of the next message, cut off after [`LONGEST_MESSAGE`]. Cancel safe.
     pub async fn receive(&mut self) -> Result<(u8, Bytes)> {
         loop {
+            let skipped = self.surplus.min(self.input.len());
+            self.input.advance(skipped);
+            self.surplus -= skipped;
             if let Some(header) = Header::parse(&self.input)?
-                && self.input.len() > header.len() as usize
+                && let length = LONGEST_MESSAGE.min(header.len() as usize)
+                && self.input.len() > length
             {
-                let body = self.input.split_to(1 + header.len() as usize).freeze().slice(5..);
+                self.surplus = header.len() as usize - length;
+                let body = self.input.split_to(1 + length).freeze().slice(5..);
                 return if header.tag() == b'E' {
                     Err(server_error(Notice::decode(&body)))
                 } else {

@@ -18,6 +18,7 @@ mod migrations;
 mod model;
 mod numbers;
 mod oracle;
+mod purger;
 mod refusals;
 mod regions;
 mod released;

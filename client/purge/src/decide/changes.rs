@@ -1,11 +1,14 @@
 //! Turns the messages of `pgoutput`, protocol version 1, into the tags of each commit.
 
 use super::tags::{Tags, escape, table_tag};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use bytes::Buf;
 use std::collections::BTreeMap;
 
-/// The published tables by their tags, each with the columns of its primary key.
+/// The stream never says that a partition was dropped.
+const MOST_RELATIONS: usize = 100_000;
+
+/// The wanted tables by their tags, each with the columns of its primary key.
 pub type Catalog = BTreeMap<String, Vec<String>>;
 
 pub struct Commit {
@@ -48,7 +51,8 @@ impl Decoder {
                 return Ok(Some(Commit { xid: self.xid, lsn: input.try_get_u64()?, tags }));
             }
             b'R' => self.describe(input)?,
-            b'I' | b'U' | b'D' => self.change(input)?,
+            kind @ (b'I' | b'U' | b'D') => self.change(kind, input)?,
+            b'M' => self.announcement(input),
             b'T' => {
                 take(input, 5)?; // the number of relations, and options
                 while !input.is_empty() {
@@ -56,13 +60,14 @@ impl Decoder {
                     self.tags.add(&relation.tag, None);
                 }
             }
-            b'O' | b'Y' | b'M' => {}
+            b'O' | b'Y' => {}
             kind => bail!("unknown message type {kind}"),
         }
         Ok(None)
     }
 
     fn describe(&mut self, input: &mut &[u8]) -> Result<()> {
+        ensure!(self.relations.len() < MOST_RELATIONS, "too many tables and partitions for one stream");
         let id = input.try_get_u32()?;
         let tag = table_tag(string(input)?, string(input)?);
         take(input, 1)?; // the kind of replica identity
@@ -81,13 +86,29 @@ impl Decoder {
         Ok(())
     }
 
-    /// A change has the old row, the new row, or both.
-    fn change(&mut self, input: &mut &[u8]) -> Result<()> {
+    /// A change has the old row, the new row, or both. The end of a large one is cut off.
+    fn change(&mut self, kind: u8, input: &mut &[u8]) -> Result<()> {
         let relation = self.relations.get(&input.try_get_u32()?).context("unknown relation")?;
-        while input.try_get_u8().is_ok() {
-            self.tags.add(&relation.tag, relation.key_of(&tuple(input)?));
+        while let Ok(marker) = input.try_get_u8() {
+            self.tags.add(&relation.tag, relation.key_of(&tuple(input)));
+            if marker == b'N' || kind == b'D' {
+                return Ok(());
+            }
         }
+        self.tags.add(&relation.tag, None);
         Ok(())
+    }
+
+    /// The event trigger names each table that DDL has touched. Applications can send any other message.
+    fn announcement(&mut self, message: &[u8]) {
+        // Flags and an LSN come before the prefix, and a length after it.
+        let content = message.get(9..).and_then(|rest| rest.strip_prefix(b"regent_purge\0")?.get(4..));
+        if let Ok([schema, table]) = serde_json::from_slice::<[String; 2]>(content.unwrap_or_default()) {
+            let tag = table_tag(schema.as_bytes(), table.as_bytes());
+            if self.catalog.contains_key(&tag) {
+                self.tags.add(&tag, None);
+            }
+        }
     }
 }
 
@@ -102,14 +123,20 @@ impl Relation {
     }
 }
 
-/// `None` for a null, and for a TOASTed value that has not changed.
-fn tuple<'a>(input: &mut &'a [u8]) -> Result<Vec<Option<&'a [u8]>>> {
-    let mut values = Vec::new();
-    for _ in 0..input.try_get_u16()? {
-        let length = if input.try_get_u8()? == b't' { Some(input.try_get_u32()? as usize) } else { None };
-        values.push(length.map(|length| take(input, length)).transpose()?);
+/// The values up to the end of the row, or of what is left of the message.
+fn tuple<'a>(input: &mut &'a [u8]) -> Vec<Option<&'a [u8]>> {
+    let count = input.try_get_u16().map_or(usize::MAX, usize::from);
+    let values: Vec<_> = (0..count).map_while(|_| value(input).ok()).collect();
+    if values.len() < count {
+        *input = &[];
     }
-    Ok(values)
+    values
+}
+
+/// `None` for a null, and for a TOASTed value that has not changed.
+fn value<'a>(input: &mut &'a [u8]) -> Result<Option<&'a [u8]>> {
+    let length = if input.try_get_u8()? == b't' { Some(input.try_get_u32()? as usize) } else { None };
+    length.map(|length| take(input, length)).transpose()
 }
 
 fn take<'a>(input: &mut &'a [u8], count: usize) -> Result<&'a [u8]> {

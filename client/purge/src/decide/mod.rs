@@ -3,6 +3,7 @@
 pub mod changes;
 pub mod outbox;
 pub mod schedule;
+pub(crate) mod survey;
 pub mod tags;
 pub mod view;
 

@@ -4,6 +4,14 @@ use super::Time;
 use super::tags::Tags;
 use std::time::Duration;
 
+/// No page has this tag. Purging it shows whether a cache can be reached.
+pub const PROBE: &str = "regent-purge-check";
+/// A cache that has refused a purge for this long makes the purger unhealthy.
+pub const OVERDUE: Duration = Duration::from_secs(10);
+/// So does one whose purges wait this long for any other reason.
+const STARVED: Duration = Duration::from_secs(60);
+/// How long the tags that exceed a quota may delay later ones.
+const OVERDRAFT: Duration = Duration::from_secs(1);
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const LONGEST_RETRY: Duration = Duration::from_secs(2);
 /// A wrong `Retry-After` must not stop purges for hours.
@@ -19,6 +27,13 @@ pub struct Limits {
     pub request_cost: Duration,
     pub tag_cost: Duration,
     pub burst: Duration,
+}
+
+impl Limits {
+    /// Probes take at most 1% of a quota.
+    pub fn probe_interval(&self) -> Duration {
+        ((self.request_cost + self.tag_cost) * 100).max(OVERDUE / 2)
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -48,6 +63,13 @@ impl Outbox {
         }
     }
 
+    pub fn probe(&mut self, now: Time) {
+        if self.sending.is_empty() && self.waiting.is_empty() {
+            self.sending.push(PROBE.to_owned());
+            self.sending_since = Some(now);
+        }
+    }
+
     pub fn next(&mut self, limits: &Limits, now: Time) -> Next {
         if self.sending.is_empty() && self.waiting.is_empty() {
             return Next::Idle;
@@ -57,7 +79,10 @@ impl Outbox {
             return Next::Wait(ready - now);
         }
         if self.sending.is_empty() {
-            self.waiting.widen_to(limits.backlog);
+            let budget = now + limits.burst + OVERDRAFT - self.spent_until.max(now);
+            let affordable = budget.as_micros().checked_div(limits.tag_cost.as_micros());
+            self.waiting
+                .widen_to(affordable.map_or(limits.backlog, |count| limits.backlog.min(count as usize)));
             self.sending = std::mem::take(&mut self.waiting).list();
             self.sending_since = self.waiting_since.take();
         }
@@ -83,6 +108,10 @@ impl Outbox {
     pub fn fail(&mut self, retry_after: Option<Duration>, now: Time) {
         self.backoff = (self.backoff * 2).clamp(FIRST_RETRY, LONGEST_RETRY);
         self.retry_at = now + retry_after.unwrap_or_default().clamp(self.backoff, LONGEST_PAUSE);
+    }
+
+    pub fn is_overdue(&self, now: Time) -> bool {
+        self.age(now) > if self.backoff.is_zero() { STARVED } else { OVERDUE }
     }
 
     /// How long the oldest tag has waited.

@@ -16,6 +16,8 @@ use std::time::Duration;
 /// How long a repeat may wait to be merged with a later one.
 const COALESCE: Duration = Duration::from_secs(1);
 const MOST_BATCHES: usize = 512;
+/// In all batches together. The older ones are widened to whole tables.
+const MOST_TAGS: usize = 100_000;
 
 /// The commits between two calls of [`Schedule::due`].
 #[derive(Default)]
@@ -87,9 +89,14 @@ impl Schedule {
     }
 
     pub fn commit(&mut self, commit: &Commit) {
-        self.open.tags.merge(&commit.tags);
-        self.open.lsn = self.open.lsn.max(commit.lsn);
+        self.change(&commit.tags, commit.lsn);
         self.open.invisible.push(commit.xid);
+    }
+
+    /// Takes a change that the primary shows already.
+    pub fn change(&mut self, tags: &Tags, lsn: u64) {
+        self.open.tags.merge(tags);
+        self.open.lsn = self.open.lsn.max(lsn);
     }
 
     pub fn observe_primary(&mut self, snapshot: &Snapshot, now: Time) {
@@ -172,6 +179,11 @@ impl Schedule {
                 .map_or(0, |(index, _)| index);
             let later = self.batches.remove(index + 1);
             self.batches[index].absorb(later);
+        }
+        let mut room = MOST_TAGS;
+        for batch in self.batches.iter_mut().rev() {
+            batch.tags.widen_to(room);
+            room = room.saturating_sub(batch.tags.count());
         }
     }
 }

@@ -45,6 +45,10 @@ impl Tags {
         self.0.is_empty()
     }
 
+    pub fn count(&self) -> usize {
+        self.0.values().map(|rows| 1 + rows.count()).sum()
+    }
+
     /// Both are escaped already. Without a key, it adds all rows.
     pub fn add(&mut self, table: &str, key: Option<String>) {
         let rows = self.0.entry(table.to_owned()).or_insert(Rows::Keys(BTreeSet::new()));
@@ -66,7 +70,7 @@ impl Tags {
 
     /// Replaces the rows of the busiest tables until at most `most` tags are left, or two for each table.
     pub fn widen_to(&mut self, most: usize) {
-        while self.0.values().map(|rows| 1 + rows.count()).sum::<usize>() > most {
+        while self.count() > most {
             match self.0.values_mut().max_by_key(|rows| rows.count()) {
                 Some(rows) if rows.count() > 1 => *rows = Rows::All,
                 _ => return,

@@ -112,3 +112,33 @@ fn an_outbox_keeps_to_its_limits_and_widens_a_backlog() {
     outbox.confirm(2, &LIMITS);
     assert_eq!((outbox.next(&LIMITS, ms(7400)), outbox.age(ms(7400))), (Next::Idle, ms(0)));
 }
+
+#[test]
+fn a_spent_quota_of_tags_widens_purges_instead_of_delaying_them() {
+    let limits = Limits { request_cost: ms(0), tag_cost: ms(36), burst: ms(60_000), ..LIMITS };
+    let mut outbox = Outbox::default();
+    let mut sent = 0;
+    for tick in 0..3000 {
+        let now = ms(tick * 100);
+        outbox.add(&rows(tick * 5..tick * 5 + 5), now);
+        if let Next::Send(tags) = outbox.next(&limits, now) {
+            sent += tags.len();
+            outbox.confirm(tags.len(), &limits);
+        }
+        assert!(outbox.age(now) <= ms(1000), "at tick {tick}");
+    }
+    assert!(sent <= 361_000 / 36, "{sent}");
+}
+
+#[test]
+fn old_tags_for_a_standby_that_is_down_are_widened() {
+    let mut schedule = Schedule::new(Tags::default(), 0, ms(2000));
+    schedule.observe_standbys([("b".to_owned(), 0)].into(), ms(0));
+    let tags = rows(0..1900);
+    for lsn in 1..60 {
+        schedule.change(&tags, lsn);
+        schedule.due(ms(0));
+    }
+    let replayed = schedule.observe_standbys([("b".to_owned(), 1)].into(), ms(5000));
+    assert_eq!(replayed.list(), ["products", "products:*"]);
+}

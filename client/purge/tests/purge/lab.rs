@@ -9,6 +9,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use regent_daemon::{Daemon, Nodes};
+use regent_purge::decide::outbox::PROBE;
 use regent_purge::decide::view::{Primary, View};
 use regent_purge::{Config, Purger, setup_sql};
 use regent_runtime::lock::Lock;
@@ -19,6 +20,8 @@ use tokio::net::{TcpListener, UnixStream};
 use tokio_postgres::Client;
 
 pub const TOKEN: &str = "token-that-must-stay-secret";
+/// No purge is repeated during a test.
+pub const NEVER: &str = "1h";
 const TABLES: &str = r#"
     CREATE TABLE products (name text, id int PRIMARY KEY);
     CREATE SCHEMA sales;
@@ -27,13 +30,17 @@ const TABLES: &str = r#"
 pub const EVERYTHING: &str = "products products:* sales.It%27s%20%24%24 sales.It%27s%20%24%24:*";
 
 pub async fn primary() -> (Server, Client) {
+    let setup = setup_sql(&["Products".into(), r#"sales."It's $$""#.into()], Some("secret"));
+    primary_after(&[TABLES, &setup, &setup].concat()).await
+}
+
+pub async fn primary_after(sql: &str) -> (Server, Client) {
     let (server, client) = Server::with_client("wal_level = logical").await;
     server.lease().open_until(1, until(LONG));
     let rules = "local all,replication postgres trust\nlocal all all scram-sha-256\n";
     std::fs::write(server.dir.path().join("data/pg_hba.conf"), rules).unwrap();
     server.set("");
-    let setup = setup_sql(&["Products".into(), r#"sales."It's $$""#.into()], Some("secret"));
-    client.batch_execute(&[TABLES, &setup, &setup].concat()).await.unwrap();
+    client.batch_execute(sql).await.unwrap();
     (server, client)
 }
 
@@ -109,7 +116,9 @@ impl Mock {
             serde_json::from_slice(&body.collect().await.unwrap().to_bytes()).unwrap_or_default();
         if let Some(status) = *self.refusal.locked() {
             let body = format!(r#"{{"success":false,"errors":[{{"code":1134,"message":"{TOKEN}"}}]}}"#);
-            return Response::builder().status(status).header("retry-after", "0").body(body.into());
+            let response = Response::builder().status(status);
+            let response = if status == 403 { response } else { response.header("retry-after", "0") };
+            return response.body(body.into());
         }
         let (method, header, scheme, tags, most) = match self.kind {
             "cloudflare" => ("POST", "authorization", "Bearer ", body["tags"].clone(), 100),
@@ -125,7 +134,7 @@ impl Mock {
         let tags: Vec<String> = serde_json::from_value(tags).unwrap();
         assert!(head.method == method && head.uri == "/purge" && tags.len() <= most);
         assert_eq!(head.headers[header], format!("{scheme}{TOKEN}"));
-        self.purged.locked().extend(tags);
+        self.purged.locked().extend(tags.into_iter().filter(|tag| tag != PROBE));
         Response::builder().header("regent-purged", "0").body(r#"{"success":true}"#.into())
     }
 

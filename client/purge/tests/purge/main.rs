@@ -5,6 +5,7 @@
 
 mod decisions;
 mod lab;
+mod migrations;
 mod postgres;
 
 use regent_test_support::server;

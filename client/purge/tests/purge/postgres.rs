@@ -1,4 +1,4 @@
-use crate::lab::{EVERYTHING, Mock, TOKEN, config, primary, start, until_status, view};
+use crate::lab::{EVERYTHING, Mock, NEVER, TOKEN, config, primary, start, until_status, view};
 use crate::server::eventually;
 use regent_daemon::{Daemon, Nodes};
 use regent_purge::decide::view::Replay;
@@ -6,9 +6,6 @@ use regent_purge::setup_sql;
 use regent_runtime::lock::Lock;
 use std::time::Duration;
 use tokio_postgres::Client;
-
-/// No purge is repeated during a test.
-const NEVER: &str = "1h";
 
 async fn until(client: &Client, condition: &str) {
     let sql = format!("SELECT {condition}");
@@ -25,24 +22,29 @@ async fn each_kind_of_change_purges_its_tags_and_no_others() {
     for (sql, tags) in [
         ("BEGIN; INSERT INTO products VALUES ('x', 1); ROLLBACK; INSERT INTO products VALUES (NULL, 7)", "products products:7"),
         ("INSERT INTO t VALUES (1); UPDATE products SET id = 8", "products products:7 products:8"),
-        ("ALTER TABLE products REPLICA IDENTITY FULL; UPDATE products SET name = 'y'", "products products:8"),
-        ("ALTER TABLE products DROP name; DELETE FROM products", "products products:8"),
+        ("SELECT pg_logical_emit_message(true, 'regent_purge', text) FROM unnest(ARRAY['?', '[\"public\", \"t\"]']) text;
+          UPDATE products SET name = 'x'", "products products:8"),
+        ("ALTER TABLE products REPLICA IDENTITY FULL", "products products:*"),
+        ("UPDATE products SET name = 'y'", "products products:8"),
+        ("ALTER TABLE products DROP name, ADD file text", "products products:*"),
+        ("INSERT INTO products VALUES (9, repeat('x', 9000000))", "products products:9"),
+        // The new key comes after the part of the message that is read.
+        ("UPDATE products SET id = 10 WHERE id = 9", "products products:*"),
+        ("DELETE FROM products", "products products:8 products:10"),
         ("INSERT INTO products SELECT generate_series(1, 3000)", "products products:*"),
         ("TRUNCATE products", "products products:*"),
         (r#"INSERT INTO sales.part VALUES (E'*\r\n, ":é', 2)"#, "sales.It%27s%20%24%24 sales.It%27s%20%24%24:2:%2A%0D%0A%2C%20%22%3A%C3%A9"),
         ("UPDATE sales.part SET a = repeat('x', 2000)", "sales.It%27s%20%24%24 sales.It%27s%20%24%24:*"),
-        ("ALTER TABLE products ADD code serial UNIQUE; ALTER TABLE products REPLICA IDENTITY USING INDEX products_code_key;
-          INSERT INTO products VALUES (1)", "products products:*"),
+        ("TRUNCATE sales.part", "sales.It%27s%20%24%24 sales.It%27s%20%24%24:*"),
+        ("ALTER TABLE products ADD code serial UNIQUE; ALTER TABLE products REPLICA IDENTITY USING INDEX products_code_key", EVERYTHING),
+        ("INSERT INTO products VALUES (1)", "products products:*"),
         ("DROP SCHEMA sales CASCADE; ALTER TABLE products RENAME TO goods", renamed.as_str()),
     ] {
         client.batch_execute(sql).await.unwrap();
         cache.expect(tags).await;
     }
     let refusal = client.batch_execute(&setup_sql(&["t".into()], None)).await.unwrap_err();
-    assert_eq!(
-        refusal.as_db_error().unwrap().message(),
-        "publishing t would make its updates and deletes fail"
-    );
+    assert_eq!(refusal.as_db_error().unwrap().message(), "cannot publish t and keep it writable");
 }
 
 #[tokio::test]
@@ -148,4 +150,31 @@ async fn a_union_is_purged_after_each_region_and_wholly_when_one_has_left() {
     purger.site().observe_members(&groups[..1], (1, 3), later);
     cache.expect(EVERYTHING).await;
     until(&regions[1].1, "count(*) = 0 FROM pg_replication_slots").await;
+}
+
+#[tokio::test]
+async fn a_purger_gives_way_only_to_a_spare_that_reaches_more_caches() {
+    let (server, client) = primary().await;
+    let view = view(&server, 1).await;
+    let [cache, spare_cache] = [Mock::start("varnish").await, Mock::start("varnish").await];
+    *cache.refusal.locked() = Some(403);
+    *spare_cache.refusal.locked() = Some(403);
+    let first = start(config(&server, NEVER, &[&cache]), &view);
+    until_status(&first, "\"active\"").await;
+    let spare = start(config(&server, NEVER, &[&spare_cache]), &view);
+    let holder = "SELECT active_pid FROM pg_replication_slots";
+    let pid: i32 = client.query_one(holder, &[]).await.unwrap().get(0);
+    eventually("both are overdue", async || {
+        spare.site().status()["caches"][0]["pending_ms"].as_u64() > Some(11_500)
+    })
+    .await;
+    assert_eq!(client.query_one(holder, &[]).await.unwrap().get::<_, i32>(0), pid);
+    assert!(first.site().status()["healthy"] == false && spare.site().status()["healthy"] == false);
+
+    *spare_cache.refusal.locked() = None;
+    spare_cache.expect(EVERYTHING).await;
+    until_status(&first, "\"spare\"").await;
+    assert!(spare.site().status()["healthy"] == true);
+    drop(spare);
+    until_status(&first, "\"active\"").await;
 }
