@@ -218,14 +218,17 @@ def change_settings() -> None:
     before = on_hosts(f"{PROCESSES}; {FILES}")
     earlier = promotions(admin)
     edit("1i max_connections = 300")
-    edit(r"""s/^roles = \[/&{ name = "o'{{ 6 * 7 }} $(id)" }, /""")
+    edit(r's/^roles = \[/&{ name = "other" }, /')
+    text = "it's {{ 6 * 7 }} $(id) "
+    edit(f'1i agent.postgres.parameters.log_line_prefix = "{text}%m"')
     plan = play("--check")
-    expect("--check shows files and roles", (plan.count("write agent.toml"), "6 * 7" in plan), (3, True))
+    expect("--check shows files and roles", (plan.count("write agent.toml"), "role other" in plan), (3, True))
     expect("--check changes nothing", on_hosts(f"{PROCESSES}; {FILES}"), before)
     role = "SELECT rolname FROM pg_roles WHERE rolname LIKE 'o%'"
     expect("--check creates no role", query("us-east", role), "")
     play()
-    expect("a name stays text", query("us-east", role), "o'{{ 6 * 7 }} $(id)")
+    expect("the role exists", query("us-east", role), "other")
+    expect("a value stays text", query("us-east", "SHOW log_line_prefix"), f"{text}%m")
     expect("all servers have the new setting", on_hosts(f"{PSQL} 'SHOW max_connections'"), ["300"] * 3)
     expect("the primary has moved once", promotions(admin), [*earlier, "switchover"])
 

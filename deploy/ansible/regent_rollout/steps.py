@@ -47,7 +47,7 @@ class Steps:
     def report(self, subject: str, lines: list[str]) -> None:
         for line in filter(None, lines):
             self.display(f"{subject}: {line}")
-            self.has_changed |= line.partition(" ")[0] not in ("keep", "note:")
+            self.has_changed |= line.partition(" ")[0] not in ("keep", "kept:", "note:")
 
     def change(self, subject: str, *command: str) -> None:
         self.report(subject, [" ".join(command)])
