@@ -175,6 +175,9 @@ failed_upgrades() {
     sql 'CREATE UNLOGGED TABLE cache AS SELECT 1'
     ends 6 'allow empty-unlogged.*public.cache' regent upgrade "$GROUP" --to 18 --yes
     sql 'DROP TABLE cache'
+    sql 'CREATE TABLE purged (id int GENERATED ALWAYS AS (1) STORED PRIMARY KEY); CREATE PUBLICATION regent_purge FOR TABLE purged'
+    ends 6 'public.purged would fail' regent upgrade "$GROUP" --to 18 --check
+    sql 'DROP TABLE purged'
     sql 'CREATE TABLE unfit (name regproc)'
     ends 6 'reg\* data types' regent upgrade "$GROUP" --to 18 --check
     grep -r unfit "$PGDATA.upgrade-log"

@@ -2,6 +2,7 @@
 
 use regent_core::log::review::{Difference, Review};
 
+use super::unfit;
 use crate::postgres::columns::Columns;
 use crate::postgres::error::PostgresError;
 use crate::postgres::unlogged::{self, ask};
@@ -18,6 +19,14 @@ const UNLOGGED: &str =
 where case when relpersistence <> 'u' or relnamespace::regnamespace::text = 'regent' then false
   when relkind = 'r' then pg_relation_size(oid) > 0
   when relkind = 'S' then pg_sequence_last_value(oid) is not null end order by 1";
+/// From this version on, a publication must have the generated columns of a replica identity. `pg_upgrade` leaves them out.
+const CHECKS_GENERATED: u32 = 18;
+const PURGED_WITH_GENERATED: &str = "select distinct format('%I.%s.%I', current_database(), relnamespace::regnamespace, relname)
+from pg_publication p join pg_publication_rel on prpubid = p.oid,
+  lateral (select prrelid union select relid from pg_partition_tree(prrelid)) as part (oid)
+  join pg_class c on c.oid = part.oid join pg_attribute on attrelid = c.oid
+where pubname = 'regent_purge' and relkind = 'r' and attgenerated <> '' and (relreplident = 'f' or exists (
+  select from pg_index where indexrelid = pg_get_replica_identity_index(c.oid) and attnum = any (indkey))) order by 1";
 const MOST_NAMES: usize = 5;
 
 impl Server {
@@ -55,6 +64,21 @@ impl Server {
             }
         }
         Ok(review)
+    }
+
+    pub(super) async fn expect_purged_tables_writable(&self, major: u32) -> Result<(), PostgresError> {
+        if major < CHECKS_GENERATED || self.version() >= CHECKS_GENERATED || self.running().is_none() {
+            return Ok(());
+        }
+        for database in self.names_in(&self.settings.database, unlogged::DATABASES).await? {
+            if let Some(table) = self.names_in(&database, PURGED_WITH_GENERATED).await?.first() {
+                return Err(unfit(format!(
+                    "updates of {table} would fail on PostgreSQL {major}, because its replica identity has a generated column. \
+                     Drop the publication regent_purge, and run the SQL from `regent-purge --print-sql` again after the upgrade"
+                )));
+            }
+        }
+        Ok(())
     }
 
     async fn names_in(&self, database: &str, question: &str) -> Result<Vec<String>, PostgresError> {

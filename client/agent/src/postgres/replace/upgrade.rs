@@ -45,6 +45,9 @@ impl Server {
             // Its record may name the directories that this upgrade makes.
             off_thread(move || elsewhere::remove_given_up(&data_dir).and_then(|()| expect_room(&data_dir)))
                 .await?;
+            if is_source {
+                self.expect_purged_tables_writable(major).await?;
+            }
             self.make_empty(&dir).await?;
             self.initialise_for(&new, &dir).await?;
             if is_source { self.run_pg_upgrade(&new, &dir, &["--check"]).await } else { Ok(()) }
