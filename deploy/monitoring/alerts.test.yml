@@ -206,6 +206,7 @@ tests:
       - { series: 'regent_dns_locations_loaded{cluster="prod", instance="ns1"}', values: 0+0x30 }
       - { series: 'regent_dns_nodes_silent_seconds{cluster="prod", instance="ns1"}', values: 0+60x30 }
       - { series: 'regent_purge_pending_seconds{cluster="prod", group="orders", cache="c"}', values: 0+60x30 }
+      - { series: 'regent_purge_table_problems{cluster="prod", group="orders"}', values: 1+0x30 }
       - { series: 'regent_purge_full_purges_total{cluster="prod", group="orders"}', values: 0+1x30 }
     promql_expr_test:
       - expr: *firing
@@ -219,4 +220,5 @@ tests:
           - { labels: '{alertname="RegentDnsStale", instance="ns1"}', value: 1 }
           - { labels: '{alertname="RegentPurgeStopped", group="orders", database="shop"}', value: 1 }
           - { labels: '{alertname="RegentPurgeDelayed", group="orders", cache="c"}', value: 1 }
+          - { labels: '{alertname="RegentPurgeMissesChanges", group="orders"}', value: 1 }
           - { labels: '{alertname="RegentPurgeFlushesOften", group="orders"}', value: 1 }

@@ -360,6 +360,16 @@ groups:
           documentation: docs/alerts.md#regentpurgedelayed
           runbook_url: 'https://{{ range printf "regent:runbook_node{cluster=%q}" $labels.cluster | query }}{{ .Labels.instance }}{{ end }}/#runbook/regentpurgedelayed'
 
+      - alert: RegentPurgeMissesChanges
+        expr: max by (cluster, group, database) (regent_purge_table_problems) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The purger cannot see all changes to database {{ $labels.database }} of {{ $labels.cluster }}/{{ $labels.group }}"
+          documentation: docs/alerts.md#regentpurgemisseschanges
+          runbook_url: 'https://{{ range printf "regent:runbook_node{cluster=%q}" $labels.cluster | query }}{{ .Labels.instance }}{{ end }}/#runbook/regentpurgemisseschanges'
+
       - alert: RegentPurgeFlushesOften
         expr: increase(regent_purge_full_purges_total[15m]) > 5
         for: 1m

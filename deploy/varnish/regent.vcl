@@ -39,6 +39,10 @@ sub vcl_backend_response {
 
 sub vcl_deliver {
     unset resp.http.xkey;
+    # Only a cache in front of this one needs the tags.
+    if (!req.http.X-Varnish && !req.http.Fastly-FF && !req.http.Surrogate-Capability) {
+        unset resp.http.Surrogate-Key;
+    }
     if (obj.hits > 0) {
         set resp.http.X-Cache = "hit";
     } else {

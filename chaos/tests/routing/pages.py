@@ -200,6 +200,8 @@ def start_all() -> Cluster:
 
 def planned_changes() -> None:
     start_all()
+    until("a cache in front gets the tags", lambda: "products:1" in curl("--head", "-H", "X-Varnish: 1", VARNISH + "1"))
+    assert "products:1" not in curl("--head", VARNISH + "1")
     drain_and_measure()
     switch_past_a_frozen_purger()
 
