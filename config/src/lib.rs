@@ -5,6 +5,7 @@
 //! has its place and, where one helps, an example. No problem contains the value of a key that may hold a
 //! secret.
 
+pub mod backup;
 mod fields;
 mod file;
 mod http;

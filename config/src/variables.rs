@@ -47,7 +47,7 @@ pub const AGENT: Keys = Keys {
         "http_listen",
         "http_token_file",
     ],
-    tables: &["postgres", "hooks", "clone", "tags", "labels", "fence"],
+    tables: &["postgres", "hooks", "clone", "tags", "labels", "fence", "backup"],
 };
 
 pub const PROXY: Keys = Keys {

@@ -6,7 +6,7 @@
 //! - `link`: the streams to the witnesses.
 //! - `observe`: what PostgreSQL is doing, and whether it commits.
 //! - `tasks`: what the core orders for PostgreSQL, one task at a time.
-//! - `upkeep`: slots, parameters, the archive, the replication role and the place of the lease file.
+//! - `upkeep`: slots, parameters, the archive, backups, the replication role and the place of the lease file.
 //! - `configuration`: the agent's own settings, and their changes.
 //! - `union`: links and shared tables, if the group is in a union.
 //! - `repair`: this instance's part in a restore or a major upgrade.
@@ -75,6 +75,7 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use upkeep::addresses::AddressKeeper;
+use upkeep::backups::BackupKeeper;
 use upkeep::group_parameters::{GroupParameters, ParameterSource};
 use upkeep::lease_place::LeasePlace;
 use upkeep::parameters::ParameterKeeper;
@@ -337,6 +338,7 @@ async fn run_agent(mut config: Config, local: Handle) -> Result<(), AgentError> 
     task::auxiliary("reload", reload::listen(hangups, in_force, monitor.clone()));
     let hooks = Hooks::new(&config);
     let addresses = AddressKeeper::start(server.clone(), monitor.clone(), configs.clone());
+    let backups = BackupKeeper::start(server.clone(), monitor.clone(), configs.clone());
     let union = union::start(server.clone(), monitor.clone(), configs.clone());
     let repairer = repair::Repairer::start(server.clone(), monitor.clone(), configs.clone());
     let tasks = Tasks::new(server.clone(), &config, hooks.clone(), events.clone(), monitor);
@@ -358,6 +360,7 @@ async fn run_agent(mut config: Config, local: Handle) -> Result<(), AgentError> 
         tasks,
         repairer,
         addresses,
+        backups,
         parameter_source,
         links,
         unanswered,
@@ -394,6 +397,7 @@ struct Shell {
     tasks: Tasks,
     repairer: repair::Repairer,
     addresses: AddressKeeper,
+    backups: BackupKeeper,
     parameter_source: ParameterSource,
     links: BTreeMap<NodeId, Link>,
     unanswered: Unanswered,
@@ -454,6 +458,7 @@ impl Shell {
             self.readings.set_health(|gate_until| self.agent.health(gate_until, now()));
             if !is_answer {
                 self.follow_lives();
+                self.backups.set_group(self.agent.group());
                 self.addresses.set_group(self.agent.group());
                 self.parameter_source.hear_witness(self.agent.group());
             }

@@ -25,6 +25,7 @@ pub(crate) struct Repairer {
     /// Dropping it cancels the work, which cleans up before the next begins.
     present: Option<(Duty, DropGuard)>,
     may_need_copy: Arc<AtomicBool>,
+    may_need_backup: Arc<AtomicBool>,
 }
 
 struct Worker {
@@ -43,6 +44,8 @@ impl Repairer {
         let worker = Worker { server, monitor, configs };
         let may_need_copy = Arc::new(AtomicBool::new(true));
         let is_copy_kept = may_need_copy.clone();
+        let may_need_backup = Arc::new(AtomicBool::new(true));
+        let is_backup_kept = may_need_backup.clone();
         task::auxiliary("repairs", async move {
             loop {
                 match timeout(TIDY_AGAIN, duties.recv()).await {
@@ -53,16 +56,23 @@ impl Repairer {
                         if let Err(error) = worker.server.remove_abandoned_copy().await {
                             warn_rarely(format!("an unfinished copy stays: {}", with_causes(&error)));
                         }
+                        if !is_backup_kept.load(Ordering::SeqCst)
+                            && let Err(error) = worker.server.remove_fetched_backup().await
+                        {
+                            warn_rarely(format!("a fetched backup stays: {}", with_causes(&error)));
+                        }
                     }
                 }
             }
         });
-        Repairer { queue, present: None, may_need_copy }
+        Repairer { queue, present: None, may_need_copy, may_need_backup }
     }
 
     /// Call this only when the agent's record is on disk.
     pub fn follow(&mut self, agent: &Agent) {
         self.may_need_copy.store(agent.may_need_copy(), Ordering::SeqCst);
+        let may_restore = agent.group().is_none_or(|group| group.repairs.active().is_some());
+        self.may_need_backup.store(may_restore, Ordering::SeqCst);
         let duty = agent.duty();
         self.present.take_if(|(present, _)| Some(&*present) != duty.as_ref());
         if let (None, Some(duty), Some(group)) = (&self.present, duty, agent.group())
@@ -107,6 +117,10 @@ impl Worker {
         Ok(match &duty.job {
             Job::ReportCopy => Outcome::Copied,
             Job::Compare(plan) => {
+                if let Plan::Restore { directory: None, target_time, .. } = plan {
+                    let repository = self.configs.borrow().repository();
+                    server.fetch_backup(repository, target_time.as_deref(), ticket, &live, cancel).await?;
+                }
                 Outcome::Compared(server.compare_replacement(plan, ticket, &live, cancel).await?)
             }
             Job::Check { major, is_source } => {

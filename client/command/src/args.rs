@@ -252,7 +252,7 @@ pub enum Command {
         /// The group.
         group: GroupName,
     },
-    /// Continue from a restored backup (point-in-time recovery). The group and its settings stay.
+    /// Restore a backup (point-in-time recovery), or rehearse that. The group and its settings stay.
     Restore(RestoreArgs),
     /// Upgrade a group to a new PostgreSQL major version with pg_upgrade.
     Upgrade(UpgradeArgs),

@@ -20,6 +20,15 @@ pub fn parse(text: &str, now: SystemTime) -> Result<SystemTime, String> {
     Ok(moment)
 }
 
+/// A time with a zone, as this command or PostgreSQL prints it, in a form that `recovery_target_time` accepts.
+pub fn recovery_target(text: &str) -> Option<String> {
+    let text = text.trim().replace(" UTC", "Z").replacen(' ', "T", 1);
+    let time = rfc3339(&text).or_else(|| rfc3339(&format!("{text}:00")))?;
+    let since = time.duration_since(UNIX_EPOCH).ok()?;
+    let utc = regent_status::words::time(since.as_secs() * 1_000).strip_suffix(".000Z")?.replace('T', " ");
+    Some(format!("{utc}.{:06}+00", since.subsec_micros()))
+}
+
 /// The seconds since midnight.
 fn of_day(text: &str) -> Option<u64> {
     let digits = |part: &str| part.len() == 2 && part.bytes().all(|c| c.is_ascii_digit());

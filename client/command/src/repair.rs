@@ -5,7 +5,7 @@ use super::args::span;
 use super::exit::Exit;
 use super::planned_change::{Confirmation, PlannedChange};
 use super::print::{Failure, Outcome};
-use super::voters;
+use super::{moment, voters};
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use regent_client::{Error, VoterQuery};
 use regent_core::ids::{GroupName, InstanceName, Revision};
@@ -13,6 +13,7 @@ use regent_core::log::repair::{Plan, Replacement, Request, Stage};
 use regent_core::log::replication::Policy;
 use regent_core::log::review::{Consent, Difference};
 use regent_core::log::state::Group;
+use regent_core::log::tags::never_promoted;
 use regent_core::message::Role;
 use regent_proto::api::{GroupStatus, InstanceStatus};
 use regent_status::view::GroupView;
@@ -41,12 +42,14 @@ pub struct ReinitArgs {
 pub struct RestoreArgs {
     /// The group.
     group: GroupName,
-    /// The instance whose host has the backup. It becomes the primary.
-    #[arg(required_unless_present = "cancel")]
+    /// The instance that recovers the backup and becomes the primary. Default: the primary, or a standby for a rehearsal.
     instance: Option<InstanceName>,
-    /// The unpacked backup on that host: an absolute path on the file system of data_dir. It is recovered in place, then moved.
-    #[arg(long, value_name = "DIRECTORY", required_unless_present = "cancel", value_parser = absolute)]
+    /// A backup that you have unpacked on that host, on the file system of data_dir. It is recovered in place, then moved. Default: the agent fetches one.
+    #[arg(long, value_name = "DIRECTORY", requires = "instance", value_parser = absolute)]
     from: Option<String>,
+    /// Only fetch, recover and check a backup, then delete the copy. The group is not changed.
+    #[arg(long, conflicts_with = "from")]
+    rehearse: bool,
     /// Stop recovery at this time, such as '2026-11-23 14:00:00+00'. Default: the backup's own target, or the end of the WAL.
     #[arg(long, value_name = "TIMESTAMP", value_parser = NonEmptyStringValueParser::new())]
     target_time: Option<String>,
@@ -144,17 +147,25 @@ impl PlannedChange<'_, '_> {
     }
 
     pub async fn restore(mut self, args: RestoreArgs) -> Outcome {
-        let RestoreArgs { group, instance, from, target_time, allow, yes, control } = args;
-        let (Some(source), Some(directory), false) = (instance, from, control.cancel) else {
+        let RestoreArgs { group, instance, from, rehearse, target_time, allow, yes, control } = args;
+        if control.cancel {
             return self.cancel_replacement(&group, false).await;
-        };
+        }
+        let target_time = target_time.map(|time| recovery_target(time, from.is_some())).transpose()?;
+        let plan = Plan::Restore { directory: from, target_time, is_rehearsal: rehearse };
         let group = self.client.repairs(&group).await?;
-        let plan = Plan::Restore { directory: Some(directory), target_time, is_rehearsal: false };
-        // Afterwards, the same command may mean a backup that was unpacked anew.
         let status = self.repair_status(&group.name).await?;
+        let Some(source) = instance.or_else(|| default_source(&group, &status, &plan)) else {
+            return Err(Failure::Refused(format!(
+                "no agent that could restore group {} reports: start one first",
+                group.name
+            )));
+        };
+        // Afterwards, the same command may mean a backup that was unpacked anew.
         let mut present = status.instances.iter().filter(|one| is_heard(one) && !group.lets_go_of(&one.name));
         let is_copying = present.any(|one| group.has_replaced_data(&one.name));
         if let Some(last) = &group.repairs.replacement
+            && !rehearse
             && (&last.source, &last.plan, last.stage, is_copying) == (&source, &plan, Stage::Done, true)
         {
             let goal = Goal::Replacement(last.ticket);
@@ -163,7 +174,7 @@ impl PlannedChange<'_, '_> {
             )?;
             return self.follow_repair(group, &goal, control.wait).await;
         }
-        let consent = Consent { is_confirmed: yes, allowed: allow.into_iter().collect() };
+        let consent = Consent { is_confirmed: yes || rehearse, allowed: allow.into_iter().collect() };
         self.replace(group, source, plan, consent, control.wait).await
     }
 
@@ -234,6 +245,11 @@ impl PlannedChange<'_, '_> {
         consent: &Consent,
         refusal: &Error,
     ) -> Result<Group, Failure> {
+        if plan.needs_review() {
+            return Err(Failure::Refused(format!(
+                "a restore without --from needs all nodes and the agent upgraded: {refusal}"
+            )));
+        }
         let warning = if matches!(refusal, Error::Outdated { instances, .. } if instances.contains(&source)) {
             format!(
                 "Warning: the agent of {source} is not upgraded, so NOTHING is compared with the live group."
@@ -254,7 +270,9 @@ impl PlannedChange<'_, '_> {
         let Some(review) = &replacement.review else { return Ok(()) };
         let mut lines = Vec::new();
         lines.extend(review.reached.iter().map(|point| format!("Recovered to: {point}")));
-        lines.extend(review.discarded.iter().map(|what| format!("To discard:   {what}")));
+        if !replacement.plan.is_rehearsal() {
+            lines.extend(review.discarded.iter().map(|what| format!("To discard:   {what}")));
+        }
         // The failure names the others.
         for kind in replacement.allowed() {
             lines.extend(review.unexpected.get(&kind).map(|why| format!("Allowed:      {why}")));
@@ -370,6 +388,31 @@ fn is_heard(instance: &InstanceStatus) -> bool {
     instance.heard.is_some_and(|heard| heard < SILENCE)
 }
 
+/// With an unpacked backup, PostgreSQL reads the time itself, but knows no `Z` while it starts.
+fn recovery_target(text: String, is_unpacked: bool) -> Result<String, Failure> {
+    if is_unpacked && !text.ends_with('Z') {
+        return Ok(text);
+    }
+    moment::recovery_target(&text).ok_or_else(|| Failure::Usage(format!(
+"--target-time: expected a time with a zone, like 2026-11-23T14:00:00Z or '2026-11-23 15:00:00+01', got {text:?}")))
+}
+
+/// The same command follows a restore that is under way. A rehearsal spares the primary.
+fn default_source(group: &Group, status: &GroupStatus, plan: &Plan) -> Option<InstanceName> {
+    let begun = group.repairs.active().filter(|active| active.plan == *plan).map(|active| &active.source);
+    let able = status
+        .instances
+        .iter()
+        .filter(|one| is_heard(one) && !group.lets_go_of(&one.name) && !never_promoted(group, &one.name));
+    let best = able.max_by_key(|one| {
+        let is_primary = status.primary.as_ref() == Some(&one.name);
+        // A host that has just failed still counts as heard.
+        let is_fresh = one.heard.is_some_and(|heard| heard < group.terms.suspicion);
+        (begun == Some(&one.name), is_fresh, is_primary != plan.is_rehearsal(), one.place)
+    });
+    best.map(|one| one.name.clone())
+}
+
 fn is_needed_for_commits(status: &GroupStatus, name: &InstanceName) -> bool {
     let terms = &status.group.terms;
     let streaming: Vec<_> = status.instances.iter().filter(|one| one.streaming && is_heard(one)).collect();
@@ -399,6 +442,9 @@ fn describe(group: &Group, source: &InstanceName, plan: &Plan) -> String {
     let mut text = match plan {
         Plan::Upgrade { major, is_check: true } => {
             return format!("{name}: check every host for PostgreSQL {major}. The database is not changed.");
+        }
+        Plan::Restore { is_rehearsal: true, .. } => {
+            return format!("{name}: fetch and recover a backup on {source}. The database is not changed.");
         }
         Plan::Upgrade { major, .. } => format!(
             "{name}: check every host, then upgrade {source} to PostgreSQL {major}.\n\
@@ -440,7 +486,10 @@ const KEPT: &str =
 fn judge_replacement(group: &Group, status: &GroupStatus, last: &Replacement) -> State {
     let next_steps = match (last.stage, &last.plan) {
         (Stage::Failed, _) => return State::Failed(last.to_string()),
-        (Stage::Done, Plan::Upgrade { is_check: true, .. }) => return State::Finished(last.to_string()),
+        (Stage::Done, Plan::Upgrade { is_check: true, .. } | Plan::Restore { is_rehearsal: true, .. }) => {
+            return State::Finished(last.to_string());
+        }
+        (Stage::Done, Plan::Restore { directory: None, .. }) => "The agent takes a new full backup.",
         (Stage::Done, Plan::Restore { .. }) => "Take a new backup now.",
         (Stage::Done, Plan::Upgrade { .. }) => {
             "Now run `vacuumdb --all --analyze-in-stages` and take a new backup: see docs/upgrade.md."

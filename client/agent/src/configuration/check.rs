@@ -158,6 +158,13 @@ pub(crate) async fn look(config: &Config, server: &Server, known: bool) -> Vec<F
             found.push(Finding::Hint(format!("the parameters are not checked: {}", with_causes(&error))))
         }
     }
+    // Storage that hangs must not hold up a reload. The status reports it.
+    if let Some(repository) = config.repository()
+        && let Ok(Err(error)) =
+            tokio::time::timeout(Duration::from_secs(5), Box::pin(server.check_backups(&repository))).await
+    {
+        found.push(fault("backup", with_causes(&error)));
+    }
     if let Some(library) = server.missing_gate() {
         let what = format!(
             "PostgreSQL would not start without the gate, and there is no {}: install it with `make -C \

@@ -2,9 +2,11 @@
 
 use crate::fence::Place;
 use crate::hooks::HooksConfig;
+use crate::postgres::backrest::Repository;
 use crate::postgres::{ConnectionParameters, Gate, PostgresError, RunAs, Secret, Settings};
 use nix::unistd::{Uid, User};
 use regent_client::{Client, Error, Options};
+use regent_config::backup::Backup;
 use regent_config::{Document, Examples, HttpListen, Places, Problem, Problems, variables};
 use regent_core::agent::{OnRewindFailure, PROBE_TIMEOUT};
 use regent_core::ids::{GroupName, InstanceName, NodeId, RegionName};
@@ -95,6 +97,8 @@ pub struct Config {
     pub hooks: HooksConfig,
     /// The operator's own program that makes new replicas, instead of `pg_basebackup`.
     pub clone: Option<CloneConfig>,
+    /// Backups and a WAL archive through pgBackRest.
+    pub(crate) backup: Option<Backup>,
     #[serde(default)]
     pub fence: FenceConfig,
     /// Where the agent answers HTTP. Default: on the addresses of PostgreSQL, and port 8008.
@@ -345,8 +349,38 @@ impl Config {
         document.override_by_variables(&variables::AGENT, variables)?;
         let mut config: Config = document.read()?;
         config.places = document.places();
-        let problems = config.problems();
+        let mut problems = config.problems();
+        problems.extend(config.add_archive());
         if problems.is_empty() { Ok(config) } else { Err(Problems(problems)) }
+    }
+
+    pub(crate) fn repository(&self) -> Option<Repository> {
+        Some(Repository {
+            table: self.backup.clone()?,
+            cluster: self.cluster.clone(),
+            stanza: self.group.to_string(),
+        })
+    }
+
+    /// Sets the parameters that backups need, and returns the problems of their table.
+    fn add_archive(&mut self) -> Vec<Problem> {
+        let Some(repository) = self.repository() else { return Vec::new() };
+        let settings = self.settings();
+        let mut problems: Vec<Problem> = repository
+            .table
+            .problems()
+            .into_iter()
+            .map(|(key, what)| self.places.problem(key, what))
+            .collect();
+        for name in regent_core::postgres::setup::ARCHIVE_PARAMETERS {
+            if settings.parameter(name).is_some() {
+                let what = "[backup] manages the WAL archive: remove one of them";
+                problems.push(self.places.problem(&format!("postgres.parameters.{name}"), what));
+            }
+        }
+        let parameters = repository.parameters(&settings.data_dir);
+        self.postgres.parameters.extend(parameters.map(|(name, value)| (name.to_owned(), value)));
+        problems
     }
 
     /// What the types cannot express.

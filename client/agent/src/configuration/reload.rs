@@ -172,6 +172,7 @@ fn differences(present: &Config, new: &mut Config) -> Differences {
         routes,
         hooks,
         clone,
+        backup,
         fence,
         http_listen,
         http_token_file,
@@ -206,6 +207,7 @@ fn differences(present: &Config, new: &mut Config) -> Differences {
     found.apply("labels", &present.labels, labels);
     found.apply("routes", &present.routes, routes);
     found.apply("hooks", &present.hooks, hooks);
+    found.apply("backup", &present.backup, backup);
     found.apply("clone", &present.clone, clone);
     let present = &present.postgres;
     let PostgresConfig {

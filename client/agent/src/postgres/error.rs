@@ -13,6 +13,9 @@ pub enum PostgresError {
     /// Why a restore or an upgrade cannot go on.
     #[error("{0}")]
     NoReplacement(String),
+    /// Why pgBackRest cannot do its work.
+    #[error("{0}")]
+    Backup(String),
     #[error(
         "no room for {}: its file system is down to the reserve of {} MiB. Free some space, for example of old \
          *.replaced-TIME directories or an unpacked backup",

@@ -15,8 +15,9 @@
 //! - No call blocks its thread. Waiting for a stuck server has a limit; a copy may take as long as it makes
 //!   progress.
 //!
-//! Archives belong to the operator (`restore_command` in `parameters`).
+//! Archives belong to the operator (`restore_command` in `parameters`), unless `backrest` is configured.
 
+pub(crate) mod backrest;
 mod columns;
 mod configuration;
 mod copy;

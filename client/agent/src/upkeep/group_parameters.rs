@@ -101,6 +101,10 @@ impl GroupParameters {
                 settings.parameters.insert(name.clone(), value.clone());
             }
         }
+        // Bounds what the loss of all hosts costs a quiet database.
+        if config.backup.is_some() && settings.parameter("archive_timeout").is_none() {
+            settings.parameters.insert("archive_timeout".to_owned(), "60".to_owned());
+        }
         Ok(settings)
     }
 

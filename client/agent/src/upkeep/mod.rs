@@ -2,6 +2,7 @@
 
 pub(crate) mod addresses;
 pub(crate) mod archive;
+pub(crate) mod backups;
 pub(crate) mod group_parameters;
 pub(crate) mod lease_place;
 pub(crate) mod parameters;

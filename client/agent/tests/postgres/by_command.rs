@@ -21,6 +21,7 @@ fn restores() -> String {
         "test $REGENT_GROUP.$REGENT_INSTANCE = orders.b || exit 9; echo '10% done'; \
          PGPASSWORD=\"it's \\\\ secret\" {bin}/pg_basebackup -D \"$REGENT_DATA_DIR\" -h $REGENT_UPSTREAM_HOST \
          -p $REGENT_UPSTREAM_PORT -U regent_replication --write-recovery-conf --checkpoint=fast && echo '100% done' && \
+         chmod g+s \"$REGENT_DATA_DIR\" && \
          echo \"recovery_target = 'immediate'\" >> \"$REGENT_DATA_DIR/postgresql.auto.conf\""
     )
 }

@@ -13,6 +13,7 @@ use regent_core::agent::{Event, Observation, Supply, Upstream};
 use regent_core::ids::InstanceName;
 use regent_core::message::Role;
 use regent_core::postgres::archive::Archive;
+use regent_core::postgres::backup::Backups;
 use regent_core::postgres::setup::{Setup, SharedParameters};
 use regent_core::status::ProblemKind;
 use regent_core::time::Time;
@@ -85,6 +86,10 @@ pub(crate) enum About {
     Certificates,
     /// A gate that an upgrade has replaced on disk.
     Gate,
+    /// A failure of pgBackRest.
+    Backup,
+    BackupAge,
+    BackupSharing,
 }
 
 impl About {
@@ -102,6 +107,9 @@ impl About {
             About::Nodes => ProblemKind::NodeWithoutPromise,
             About::Reach => ProblemKind::StandbyUnreachable,
             About::Copies => ProblemKind::CopyStreams,
+            About::Backup => ProblemKind::BackupFailed,
+            About::BackupAge => ProblemKind::BackupOverdue,
+            About::BackupSharing => ProblemKind::BackupNotShared,
             About::Gate => ProblemKind::ProgramReplaced,
             About::Certificates => ProblemKind::PostgresCertificateExpires,
         }
@@ -138,6 +146,7 @@ struct Facts {
     /// The free space on the disk, in bytes.
     room: Option<u64>,
     promotion_io: Duration,
+    backups: Option<Backups>,
     /// Why the agent's record or the data directory cannot be written, if that is so.
     unwritable: Option<String>,
     /// How the server of that process is set up.
@@ -263,6 +272,14 @@ impl Monitor {
         self.facts.locked().archive = archive;
     }
 
+    pub fn set_backups(&self, backups: Option<Backups>) {
+        self.facts.locked().backups = backups;
+    }
+
+    pub fn backups(&self) -> Option<Backups> {
+        self.facts.locked().backups.clone()
+    }
+
     pub fn has_archive(&self) -> bool {
         self.facts.locked().archive.is_some()
     }
@@ -373,8 +390,10 @@ async fn watch_setup(server: Arc<Server>, monitor: Arc<Monitor>) {
         // Taken first, so that a setup which says that parameters were tried has read the files with them.
         let shared = monitor.facts.locked().shared.clone();
         if let Some((pid, setup)) = server.setup(&mut memory).await {
+            let backups = monitor.backups();
             let promotion_io = monitor.facts.locked().promotion_io;
-            monitor.facts.locked().setup = Some((pid, Box::new(Setup { shared, promotion_io, ..setup })));
+            monitor.facts.locked().setup =
+                Some((pid, Box::new(Setup { shared, promotion_io, backups, ..setup })));
         }
         tokio::time::sleep(SETUP_INTERVAL).await;
     }

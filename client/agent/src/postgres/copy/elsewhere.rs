@@ -111,7 +111,7 @@ fn copy_all(from: &Path, to: &Path, owner: Option<RunAs>) -> Result<(), Postgres
 
 /// Makes an empty directory for a copy, in the place of the present one. It is on record until the copy has
 /// taken its place.
-fn make(settings: &Settings, present: &Path) -> Result<PathBuf, PostgresError> {
+pub(crate) fn make(settings: &Settings, present: &Path) -> Result<PathBuf, PostgresError> {
     let name = present.file_name().unwrap_or_default();
     let was_copied = name.as_encoded_bytes().starts_with(PREFIX.as_bytes());
     let parent = present.parent().filter(|_| was_copied).unwrap_or(present);

@@ -29,7 +29,7 @@ use crate::postgres::{
 /// Holds the target time of the recovery, for an attempt that finds it finished.
 const TARGET_FILE: &str = "regent.target";
 const TARGET_TIME: &str = "recovery_target_time";
-const TARGET_TIMELINE: &str = "recovery_target_timeline";
+pub(super) const TARGET_TIMELINE: &str = "recovery_target_timeline";
 /// Without an archive, recovery ends with the WAL in the backup.
 const NO_ARCHIVE: &str = "false";
 
@@ -255,7 +255,7 @@ impl Backup<'_> {
     }
 
     /// A parameter as the backup has it, unless it is empty.
-    fn setting(&self, name: &str) -> Result<Option<String>, PostgresError> {
+    pub fn setting(&self, name: &str) -> Result<Option<String>, PostgresError> {
         let mut found = conf::read_if_there(&self.main_file())?;
         for file in [config::FIXED_FILE, own::AUTO_FILE] {
             found.extend(conf::read_if_there(&self.dir.join(file))?);

@@ -87,7 +87,7 @@ impl Server {
         Some(Live { is_primary: in_recovery == "f", archived, ..live })
     }
 
-    pub(super) async fn own_control_file(&self, system_id: u64, segment: u64) -> Option<Live> {
+    pub(crate) async fn own_control_file(&self, system_id: u64, segment: u64) -> Option<Live> {
         let found = directory::inspect(self.data_dir(), &self.binaries, self.settings.run_as).await;
         let Ok(Directory::Cluster(own)) = found else { return None };
         (own.system_id == system_id)
@@ -95,7 +95,7 @@ impl Server {
     }
 
     /// Release 1.0.0 has not recorded the databases that it replaced, but their directories may still be there.
-    pub(super) fn has_had(&self, group: &LiveGroup, system_id: u64) -> bool {
+    pub(crate) fn has_had(&self, group: &LiveGroup, system_id: u64) -> bool {
         let kept = place::replaced(self.data_dir()).unwrap_or_default();
         let mut controls =
             kept.iter().filter_map(|dir| std::fs::read(dir.join(directory::CONTROL_FILE)).ok());

@@ -5,6 +5,7 @@ mod archive;
 mod backup;
 mod dropped;
 mod evidence;
+mod fetch;
 mod journal;
 mod live;
 mod trace;
@@ -32,7 +33,7 @@ use super::tool::Said;
 use super::{Mode, Server, Settings, config, configure, directory, lockfile, log, place};
 
 /// Names the repair for which a directory is complete. It moves with the directory.
-const MARK: &str = "regent.prepared";
+pub(super) const MARK: &str = "regent.prepared";
 /// How long a server whose data is no longer needed gets to shut down cleanly.
 const STOP_PATIENCE: Duration = Duration::from_secs(30);
 
@@ -152,7 +153,8 @@ impl Server {
             Plan::Restore { directory: Some(directory), .. } => {
                 place::behind_links(&Path::new(directory).components().collect::<PathBuf>())
             }
-            _ => place::unfinished(self.data_dir()),
+            Plan::Restore { directory: None, .. } => self.fetched_dir(),
+            Plan::Upgrade { .. } => place::unfinished(self.data_dir()),
         }
     }
 

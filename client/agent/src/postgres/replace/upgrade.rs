@@ -50,6 +50,7 @@ impl Server {
             }
             self.make_empty(&dir).await?;
             self.initialise_for(&new, &dir).await?;
+            Box::pin(self.expect_backups_of(major, &dir)).await?;
             if is_source { self.run_pg_upgrade(&new, &dir, &["--check"]).await } else { Ok(()) }
         });
         let checked = until_canceled(cancel, checking).await;

@@ -21,6 +21,7 @@ use super::service::digest;
 use super::session::Session;
 use super::wal::failover_slots;
 use super::{Directory, Server, Settings, capacity, role};
+use crate::postgres::backrest::without_own_path;
 use crate::postgres::columns::Columns;
 
 /// The functions for the replay fail if a promotion ends in the same moment. Then there is no answer.
@@ -110,13 +111,14 @@ impl Server {
             next_capacity: next.unwrap_or(capacity),
             replay,
             access,
-            archive_parameters: archive_parameters(&row, filed.as_ref()),
+            archive_parameters: archive_parameters(&row, filed.as_ref(), &self.settings),
             missing_rights,
             proxies,
             subscribers,
             failover_slots,
             last_archived: last_archived(&row),
-            lacks_archive: row.column::<Vec<String>>("archive").first().is_some_and(|mode| mode == "off"),
+            lacks_archive: row.column::<Vec<String>>("archive").first().is_some_and(|mode| mode == "off")
+                && self.settings.parameter("archive_mode") != Some("on"),
             // Other parts of the agent know these.
             backups: None,
             shared: None,
@@ -224,12 +226,14 @@ fn read_address(address: String, netmask: Option<&str>) -> Address {
 }
 
 /// A digest for each of the [`ARCHIVE_PARAMETERS`]; 0 if the value is not known.
-fn archive_parameters(row: &Row, filed: Option<&BTreeMap<String, String>>) -> [u64; 4] {
+fn archive_parameters(row: &Row, filed: Option<&BTreeMap<String, String>>, settings: &Settings) -> [u64; 4] {
     // A standby runs with a `restore_command` of the agent, which calls the operator's.
     let restore = filed.map(|filed| filed.get("restore_command").cloned().unwrap_or_default());
     let running: Vec<String> = row.column("archive");
     let mut values = running.into_iter().map(Some).chain([restore]);
-    ARCHIVE_PARAMETERS.map(|_| values.next().flatten().map_or(0, |value| digest(&value)))
+    ARCHIVE_PARAMETERS.map(|_| {
+        values.next().flatten().map_or(0, |value| digest(&without_own_path(&value, &settings.data_dir)))
+    })
 }
 
 #[cfg(test)]

@@ -113,6 +113,13 @@ impl Tool {
         self
     }
 
+    pub(crate) fn without_variables(mut self, prefix: &str) -> Self {
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with(prefix)) {
+            self.command.env_remove(name);
+        }
+        self
+    }
+
     pub(crate) fn in_directory(mut self, dir: &Path) -> Self {
         self.command.current_dir(dir);
         self
