@@ -6,6 +6,7 @@ use toml_edit::{Key, Value};
 
 const SECRET: &str = "backup.secret";
 const AUTHORITY: &str = "backup.ca";
+pub const FILES: [&str; 2] = [SECRET, AUTHORITY];
 
 #[derive(Deserialize)]
 #[serde(transparent)]

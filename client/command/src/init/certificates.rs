@@ -119,11 +119,15 @@ fn copy(
     for program in host.programs() {
         let name = cluster.certificate(host, program).map_err(invalid)?;
         let (certificate, key) = authority.files(&name);
-        if read(&etc.join(format!("{name}.key"))).ok() == Some(read(&key)?) {
-            has_changed |= write(&etc.join(format!("{name}.pem")), &read(&certificate)?, PRIVATE)?;
+        if let (Ok(own), Ok(newest), Ok(text)) =
+            (read(&etc.join(format!("{name}.key"))), read(&key), read(&certificate))
+            && own == newest
+        {
+            has_changed |= write(&etc.join(format!("{name}.pem")), &text, PRIVATE)?;
         } else {
             session.remark(&format!(
-                "regent: warning: {} lacks the newest key of {name}, so it keeps its certificate: run `regent init FILE`",
+                "regent: warning: {} lacks the newest key of {name}, or pki/ lacks its files, so the old certificate \
+                 stays: run `regent init FILE`",
                 etc.display()
             ))?;
         }

@@ -1,5 +1,6 @@
 //! The mistakes in a cluster file that its types cannot express.
 
+use super::backup::Backup;
 use super::cluster::{Cluster, Host, Layout, Program};
 use super::{access, databases, edge, overrides, sizing, survival};
 use ipnet::IpNet;
@@ -74,6 +75,9 @@ impl Check<'_> {
                 "postgres",
                 format!("expected a major version from {oldest} to 18, got {}", cluster.postgres),
             );
+        }
+        for (key, what) in cluster.backup.iter().flat_map(Backup::problems) {
+            self.report(key, what);
         }
         for name in &cluster.proxy_names {
             let names = Names { hosts: vec![name.clone()], common_name: None };

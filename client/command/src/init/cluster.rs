@@ -1,6 +1,7 @@
 //! The cluster file, and the names that follow from it.
 
 use super::access::Rule;
+use super::backup::Backup;
 use super::databases::{Database, Role};
 use super::edge::{Dns, Purge};
 use super::sizing::Memory;
@@ -67,6 +68,7 @@ pub struct Cluster {
     pub databases: Vec<Database>,
     #[serde(default)]
     pub access: Vec<Rule>,
+    pub backup: Option<Backup>,
     // These tables are copied from `source`, which has kept their types.
     pub dns: Option<Dns>,
     pub purge: Option<Purge>,

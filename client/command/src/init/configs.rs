@@ -1,6 +1,7 @@
 //! The configuration files of a host. [`check`](super::check) has validated every name and address in them, so none
 //! needs escaping.
 
+use super::backup::Backup;
 use super::cluster::{Cluster, Host, Layout, Program};
 use super::{access, edge, sizing};
 use toml_edit::{DocumentMut, Item, TableLike, TomlError};
@@ -144,6 +145,7 @@ ssl_key_file = "/etc/regent/{certificate}.key"
         text +=
             &format!("\n[tags]\nno_promote = true\nreplicate_from = \"{}\"\n", cluster.instance_on(upstream));
     }
+    text.extend(cluster.backup.iter().map(Backup::agent_table));
     text
 }
 

@@ -156,25 +156,29 @@ fn database_steps(Database { name, owner, .. }: &Database) -> String {
 }
 
 fn extension_steps(Database { name, extensions, .. }: &Database) -> String {
-    // The database's owner may have set another search path or role for it.
-    let mut text = format!("{}SET ROLE NONE;\nSET search_path = public;\n", connect_if_exists(name));
+    let mut text = connect_if_exists(name);
     for extension in extensions {
         text += &step(
             &format!("pg_extension WHERE extname = '{extension}'"),
             &format!("database {name} has the extension {extension}"),
-            &format!("CREATE EXTENSION \"{extension}\" CASCADE"),
+            &format!(
+                "BEGIN; SET LOCAL search_path = public; CREATE EXTENSION \"{extension}\" CASCADE; COMMIT"
+            ),
         );
     }
     text + "\\endif\n"
 }
 
-/// Opens an `\if`, which the caller ends.
+/// Opens an `\if`, which the caller ends. It overrides defaults that the database's owner can set.
 pub fn connect_if_exists(database: &str) -> String {
     format!(
         r#"
 SELECT EXISTS (SELECT FROM pg_catalog.pg_database WHERE datname = '{database}') AS has_database \gset
 \if :has_database
 \connect "{database}"
+SET ROLE NONE;
+SET search_path = pg_catalog;
+SET default_transaction_read_only = off;
 "#
     )
 }

@@ -60,7 +60,7 @@ impl Purge {
 \set ON_ERROR_STOP on
 \set QUIET on
 {connect}\encoding UTF8
-SET ROLE NONE;
+SET search_path = public;
 {setup}ALTER ROLE regent_purge PASSWORD '{verifier}';
 COMMIT;
 \else

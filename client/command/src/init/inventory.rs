@@ -3,37 +3,17 @@
 
 use super::cluster::{Cluster, Host, Program};
 use regent_config::HttpListen;
-use regent_core::ids::BadName;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-pub fn ansible(cluster: &Cluster) -> Result<String, BadName> {
-    let mut hosts = BTreeMap::new();
-    for host in &cluster.hosts {
-        hosts.insert(host.name(), host_variables(cluster, host)?);
-    }
-    let groups: BTreeMap<_, _> =
-        cluster.first_primaries().into_iter().map(|(group, host)| (group, host.name())).collect();
-    let variables = json!({
-        "regent_cluster": cluster.name,
-        "regent_postgres": cluster.postgres,
-        "regent_port": cluster.postgres_port(),
-        "regent_layout": cluster.layout,
-        "regent_groups": groups,
-        "regent_backup": cluster.source.contains_key("backup"),
-    });
-    Ok(format!("{:#}\n", json!({ "regent": { "vars": variables, "hosts": hosts } })))
+pub fn ansible(cluster: &Cluster) -> String {
+    let hosts: BTreeMap<_, _> =
+        cluster.hosts.iter().map(|host| (host.name(), host_variables(cluster, host))).collect();
+    format!("{:#}\n", json!({ "regent": { "vars": { "regent_layout": cluster.layout }, "hosts": hosts } }))
 }
 
-fn host_variables(cluster: &Cluster, host: &Host) -> Result<Value, BadName> {
-    let certificates =
-        host.programs().map(|program| cluster.certificate(host, program)).collect::<Result<Vec<_>, _>>()?;
-    let mut variables = json!({
-        "ansible_host": host.address,
-        "regent_region": host.region,
-        "regent_programs": host.programs().map(Program::name).collect::<Vec<_>>(),
-        "regent_certificates": certificates,
-    });
+fn host_variables(cluster: &Cluster, host: &Host) -> Value {
+    let mut variables = json!({ "ansible_host": host.address });
     if let Some(id) = host.node {
         variables["regent_node"] = id.into();
     }
@@ -41,7 +21,7 @@ fn host_variables(cluster: &Cluster, host: &Host) -> Result<Value, BadName> {
         variables["regent_group"] = cluster.group_of(host).into();
         variables["regent_instance"] = cluster.instance_on(host.name()).into();
     }
-    Ok(variables)
+    variables
 }
 
 /// For `file_sd_configs`, with the labels that the alerts need.

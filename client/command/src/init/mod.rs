@@ -10,6 +10,7 @@
 //! All but the first two follow from the cluster file and `pki/`, so an interrupted run can be repeated.
 
 mod access;
+mod backup;
 mod certificates;
 mod check;
 mod cluster;
@@ -68,7 +69,7 @@ impl<'a> HostView<'a> {
 pub fn run(file: &Path, dir: Option<PathBuf>, session: &mut Session<'_>) -> Outcome {
     let cluster = Cluster::load(file)?;
     let dir = dir.unwrap_or_else(|| file.with_file_name(&cluster.name));
-    let output = Output::prepare(&cluster, &dir, session)?;
+    let output = Output::prepare(&cluster, file, &dir, session)?;
     let hosts = cluster.hosts.iter().map(|host| output.write_host(host)).collect::<Result<Vec<_>, _>>()?;
     output.write_admin_files()?;
     if let Some(previous) = &output.previous {
@@ -110,12 +111,14 @@ struct Output<'a> {
     previous: Option<Cluster>,
     dir: &'a Path,
     pki: PathBuf,
+    backup_files: Vec<(&'static str, String)>,
 }
 
 impl<'a> Output<'a> {
     /// Checks the file against itself and earlier runs. Only then does it create certificates and secrets.
     fn prepare(
         cluster: &'a Cluster,
+        file: &Path,
         dir: &'a Path,
         session: &mut Session<'_>,
     ) -> Result<Output<'a>, Failure> {
@@ -145,12 +148,14 @@ impl<'a> Output<'a> {
         for warning in check::check(cluster, previous.as_ref(), &issued)? {
             session.remark(&format!("regent: warning: {warning}"))?;
         }
+        let backup_files =
+            cluster.backup.as_ref().map_or(Ok(Vec::new()), |backup| backup.files(file)).map_err(invalid)?;
 
         let authority = authority.map_or_else(|| Authority::init(&pki, &cluster.name), Ok)?;
         secrets::create(cluster, &pki)?;
         certificates::issue(&authority, cluster, previous.as_ref())?;
         certificates::renew_due(&authority, cluster, session)?;
-        Ok(Output { cluster, previous, dir, pki })
+        Ok(Output { cluster, previous, dir, pki, backup_files })
     }
 
     /// The contents of the host's `/etc/regent`. It gets only the secrets of its own programs.
@@ -173,6 +178,9 @@ impl<'a> Output<'a> {
             let config = configs::render(self.cluster, host, program, &certificate).map_err(invalid)?;
             files.insert(format!("{}.toml", program.name()), config);
             files.insert(format!("{}.token", program.name()), read(&self.pki.join(TOKEN))?);
+        }
+        if host.runs(Program::Agent) {
+            files.extend(self.backup_files.iter().map(|(name, text)| ((*name).to_owned(), text.clone())));
         }
         Ok(files)
     }
@@ -206,7 +214,9 @@ impl<'a> Output<'a> {
     /// Whether a file in a host's `etc/` can be made again. Others are the administrator's.
     fn is_generated(&self, name: &str) -> bool {
         let stem = name.strip_suffix(".toml").or(name.strip_suffix(".token"));
-        self.pki.join(name).is_file() || Program::ALL.iter().any(|program| stem == Some(program.name()))
+        self.pki.join(name).is_file()
+            || backup::FILES.contains(&name)
+            || Program::ALL.iter().any(|program| stem == Some(program.name()))
     }
 
     fn write_admin_files(&self) -> Result<(), Failure> {
@@ -227,7 +237,7 @@ impl<'a> Output<'a> {
             ("create-groups", scripts::create_groups(self.cluster), EXECUTABLE),
             ("proxy-role.sql", scripts::proxy_role(&secrets::verifier(&pki.join(PROXY_PASSWORD))?), PRIVATE),
             ("database.sql", databases::script(self.cluster, &pki)?, PRIVATE),
-            ("inventory.json", inventory::ansible(self.cluster).map_err(invalid)?, PRIVATE),
+            ("inventory.json", inventory::ansible(self.cluster), PRIVATE),
             ("prometheus-targets.json", inventory::prometheus(self.cluster), PRIVATE),
             (APPLIED, self.cluster.source.to_string(), PRIVATE),
         ] {

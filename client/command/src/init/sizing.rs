@@ -56,8 +56,8 @@ pub fn parameters(cluster: &Cluster, host: &Host) -> String {
         ("effective_cache_size", megabytes / 4 * 3),
         // Each autovacuum worker may take as much.
         ("maintenance_work_mem", (megabytes / 16).min(2048)),
-        // Two sorts in each connection fill a quarter of the memory.
-        ("work_mem", (megabytes / 8 / max_connections(cluster)).clamp(1, 256)),
+        // Two sorts in each connection fill a quarter of the memory. The least is PostgreSQL's default.
+        ("work_mem", (megabytes / 8 / max_connections(cluster)).clamp(4, 256)),
         // More would lengthen crash recovery, and the size of the disk is not known.
         ("max_wal_size", (megabytes / 4).clamp(1024, 8192)),
     ] {

@@ -94,7 +94,10 @@ async fn each_key_reaches_its_programs_and_a_second_run_changes_nothing() {
     let dir = temporary.path();
     let keys = "memory = '16GB'\npool_size = 20\nroles = [{ name = 'app' }]\nnode.http_listen = 7409\n\
                 access = [{ action = 'allow', roles = ['app'], networks = ['10.9.0.0/16'] }]";
-    let text = with_edge(keys).replace("node = 2", "node = 2, memory = '1.5 GiB'");
+    let backup =
+        "backup = { s3_url = 'https://s3.example/b', s3_region = 'r', s3_key = 'k', s3_secret_file = 's3' }";
+    fs::write(dir.join("s3"), "secret").unwrap();
+    let text = with_edge(&format!("{keys}\n{backup}")).replace("node = 2", "node = 2, memory = '1.5 GiB'");
     assert_eq!(init(dir, &text).await.err, "");
     for (host, buffers) in [("east", "4096MB"), ("west", "384MB")] {
         let agent = config(dir, host, "agent");
@@ -102,6 +105,11 @@ async fn each_key_reaches_its_programs_and_a_second_run_changes_nothing() {
         assert_eq!(agent["postgres"]["parameters"]["wal_level"].as_str(), Some("logical"));
         assert_eq!(agent["postgres"]["networks"].to_string().trim(), r#"["10.1.0.1/32", "10.2.0.1/32"]"#);
     }
+    assert_eq!(
+        config(dir, "west", "agent")["backup"]["s3_secret_file"].as_str(),
+        Some("/etc/regent/backup.secret")
+    );
+    assert_eq!(read(dir, "hosts/west/etc/backup.secret"), "secret\n");
     let proxy = config(dir, "east", "proxy");
     assert_eq!(proxy["pool_size"].as_integer(), Some(20));
     assert_eq!(proxy["access"][0]["networks"][0].as_str(), Some("10.9.0.0/16"));
