@@ -1,4 +1,5 @@
 """Builds the image, and runs the services of the Compose file from it with the commands of docs/containers.md.
+Then runs the pods of the Helm chart.
 
 systemd-nspawn takes the place of the container engine. Arguments: the system from get-debian, and a directory of packages.
 """
@@ -6,13 +7,25 @@ systemd-nspawn takes the place of the container engine. Arguments: the system fr
 import json
 import shlex
 import sys
+import threading
+import tomllib
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
 from machines import ROOT, Failed, Machine, commands, connect, expect, isolated, overlay, promotions, run, shell, until
+from pods import HELM, Pod, hosts_file, render
 
 DEBIAN, PACKAGES = map(Path, sys.argv[1:])
 SOURCES = ROOT / "deploy/container"
+CACHE = "10.0.0.254"
+EDGE = f"""
+dns = {{ zone = "geo.shop.example", name_servers = ["ns1.shop.example"], groups = ["orders"] }}
+purge = {{ database = "shop", tables = ["kept"], caches = [{{ kind = "varnish", url = "http://{CACHE}:6081/" }}] }}
+hosts = [
+    {{ name = "dns-b", address = "dns-b", region = "b", run = ["dns"] }},
+    {{ name = "purge-b", address = "purge-b", region = "b", run = ["purge"] }},
+"""
 
 
 def buildah(*arguments: str | Path) -> str:
@@ -35,6 +48,7 @@ def build_image() -> tuple[Path, Any]:
 class Compose:
     def __init__(self) -> None:
         image, self.config = build_image()
+        self.image = image
         model = run("docker-compose", "-f", SOURCES / "compose.yaml", "--profile=admin", "config", "--format=json")
         self.services = json.loads(model)["services"]
         self.user = self.config["User"].partition(":")[0]
@@ -95,9 +109,14 @@ class Compose:
         expect("its log is in the output", "database system is shut down" in container.console.read_text(), True)
 
 
-def test() -> None:
-    compose = Compose()
-    compose.start("admin", "sleep", "infinity")
+class Cache(BaseHTTPRequestHandler):
+    def do_PURGE(self) -> None:
+        self.send_response_only(200)
+        self.send_header("Regent-Purged", "0")
+        self.end_headers()
+
+
+def compose_file(compose: Compose) -> None:
     for command in commands("containers.md", "Docker Compose"):
         compose.follow(command)
     psql = "psql 'postgresql://app:change-me@proxy-a:6432/shop?sslmode=verify-full&sslrootcert=pki/ca.pem' -Atc"
@@ -109,6 +128,72 @@ def test() -> None:
         compose.admin("regent status --wait 60s")
     expect("stopping the primary is a switchover", promotions(compose.admin)[1:], ["switchover"])
     expect("the row is there", compose.admin(f"{psql} 'TABLE kept'"), "7")
+    for name in compose.running.keys() - {"admin"}:
+        run("kill", "-KILL", compose.running[name].first_process())
+
+
+def start_pods(compose: Compose) -> dict[str, Pod]:
+    """Those of the chart's cluster file, a name server and a purger."""
+    cluster = (HELM / "cluster.toml").read_text().replace("hosts = [\n", EDGE)
+    Path("config.volume/pods.toml").write_text(cluster)
+    compose.admin("regent init pods.toml --dir shop")
+    shell("cp config.volume/shop/admin.env config.volume")
+    programs = {
+        host["name"]: host.get("run", ["node"])[0].replace("postgres", "agent") for host in tomllib.loads(cluster)["hosts"]
+    }
+    objects = render({"hosts": [{"name": name, "program": program} for name, program in programs.items()]})
+    pods = [
+        Pod(item, f"10.0.0.{index}", compose.image, compose.config["Env"], Path("config.volume/shop/hosts"))
+        for index, item in enumerate(objects, 100)
+        if item["kind"] == "StatefulSet"
+    ]
+    for root in [compose.roots["admin"], *(pod.root for pod in pods)]:
+        (root / "etc/hosts").write_text(hosts_file(objects, pods))
+    for pod in pods:
+        pod.start()
+    return {pod.name: pod for pod in pods}
+
+
+def chart(compose: Compose) -> None:
+    shell(f"ip address add {CACHE}/24 dev switch")
+    threading.Thread(target=ThreadingHTTPServer((CACHE, 6081), Cache).serve_forever, daemon=True).start()
+    pods = start_pods(compose)
+    compose.admin("shop/create-groups")
+    compose.admin("regent status --wait 60s")
+    for script in ["proxy-role", "database", "purge"]:
+        pods["db-a-0"].execute(f"psql -v ON_ERROR_STOP=1 <config.volume/shop/{script}.sql")
+    password = Path("config.volume/shop/pki/role.app.password").read_text().strip()
+
+    def query(address: str, sql: str) -> str:
+        url = f"postgresql://app:{password}@{address}/shop?sslmode=verify-full&sslrootcert=shop/pki/ca.pem"
+        return compose.admin(shlex.join(["psql", url, "-Atc", sql]))
+
+    until("the shared name is verified", lambda: query("proxy.shop.svc:6432", "CREATE TABLE kept (id int PRIMARY KEY)"))
+    for pod in pods.values():
+        until(f"{pod.name} is ready", pod.is_ready)
+    until("causal reads use a standby", lambda: query("proxy-b:6433", "SELECT pg_is_in_recovery()") == "t")
+    pods["db-b-0"].execute("psql -c 'SELECT pg_wal_replay_pause()'")
+    query("proxy-a:6432", "INSERT INTO kept VALUES (1)")
+    expect("a causal read sees a write through another proxy", query("proxy-b:6433", "TABLE kept"), "1")
+    pods["db-b-0"].execute("psql -c 'SELECT pg_wal_replay_resume()'")
+    compose.admin("regent status --wait 60s")
+
+    machine = [pods[name] for name in ["db-a-0", "node-1-0", "proxy-a-0"]]
+    for pod in machine:
+        pod.kill()
+    until("writes go on without a machine", lambda: query("proxy.shop.svc:6432", "INSERT INTO kept VALUES (2)"))
+    for pod in machine:
+        pod.start()
+    for pod in pods.values():
+        until(f"{pod.name} is ready again", pod.is_ready)
+    expect("the pods have survived the loss of a machine", query("proxy-a:6432", "SELECT sum(id) FROM kept"), "3")
+
+
+def test() -> None:
+    compose = Compose()
+    compose.start("admin", "sleep", "infinity")
+    compose_file(compose)
+    chart(compose)
 
 
 isolated(test)

@@ -13,10 +13,15 @@ hosts:
   - { name: db-b, program: agent }
   - { name: db-c, program: agent }
   - { name: proxy-a, program: proxy }
+  # An optional host is left out if the first host has a Secret and it has none, as with the cluster file of 1.0.0.
+  - { name: proxy-b, program: proxy, optional: true }
+  - { name: proxy-c, program: proxy, optional: true }
 
 # Empty for the default class.
 storageClass: ""
 tolerations: []
+# A class above that of the applications keeps them from preempting their database.
+priorityClassName: ""
 
 node:
   storage: 2Gi
@@ -26,6 +31,8 @@ node:
 agent:
   # Leave room for two copies: a data directory is moved aside only when its replacement is complete.
   storage: 20Gi
+  # The size of /dev/shm, such as 1Gi. A parallel query that needs more then fails, instead of exhausting the pod's memory.
+  sharedMemory: ""
   # Set no CPU limit. When queries use up the quota, the kernel stops the whole container, agent included. The
   # lease then expires, and a load spike becomes a failover.
   resources:
@@ -35,3 +42,13 @@ proxy:
   storage: 1Gi
   resources:
     requests: { cpu: 250m, memory: 256Mi }
+
+dns:
+  storage: 1Gi
+  resources:
+    requests: { cpu: 100m, memory: 256Mi }
+
+purge:
+  storage: 1Gi
+  resources:
+    requests: { cpu: 100m, memory: 256Mi }

@@ -1,15 +1,18 @@
-{{- range list "node" "agent" "proxy" }}
+{{- $counts := dict }}
+{{- range include "regent.hosts" $ | fromJsonArray }}{{ $counts = set $counts .program (add1 (get $counts .program)) }}{{ end }}
+{{- range $program, $count := $counts }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ $.Release.Name }}-{{ . }}
+  name: {{ $.Release.Name }}-{{ $program }}
 spec:
   {{- /* maxUnavailable would not count a StatefulSet whose only pod is gone. */}}
-  {{- $program := . }}
-  {{- $count := 0 }}
-  {{- range $.Values.hosts }}{{ if eq .program $program }}{{ $count = add1 $count }}{{ end }}{{ end }}
-  minAvailable: {{ max 0 (sub $count 1) }}
+  minAvailable: {{ sub $count 1 }}
+  {{- if eq $program "purge" }}
+  # One unreachable cache makes all purgers unready.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  {{- end }}
   selector:
-    matchLabels: {{ include "regent.labels" (list $.Release .) }}
+    matchLabels: {{ include "regent.labels" (list $.Release $program) }}
 {{- end }}

@@ -1,7 +1,10 @@
 {{- /* One StatefulSet for each host: a node that loses its volume needs a new ID, so an ordinal cannot be the ID. */}}
-{{- range .Values.hosts }}
+{{- range include "regent.hosts" $ | fromJsonArray }}
 {{- $program := get (include "regent.programs" $ | fromYaml) .program }}
-{{- $values := get $.Values .program }}
+{{- /* With --reuse-values, the values that 1.0.0 did not have are missing. */}}
+{{- $values := get $.Values .program | default $.Values.proxy }}
+{{- $existing := lookup "apps/v1" "StatefulSet" $.Release.Namespace .name }}
+{{- $spread := dig "spec" "template" "spec" "topologySpreadConstraints" (list dict) $existing | first }}
 {{- $labels := include "regent.labels" (list $.Release .program .name) }}
 ---
 apiVersion: apps/v1
@@ -28,10 +31,23 @@ spec:
       imagePullSecrets: {{ toJson $.Values.imagePullSecrets }}
       tolerations: {{ toJson $.Values.tolerations }}
       nodeSelector: {{ toJson (.nodeSelector | default dict) }}
+      {{- with $.Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels: {{ include "regent.labels" (list $.Release .program) }}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
+          # A host of 1.0.0 keeps ScheduleAnyway, because its volume may tie it to a shared machine.
+          whenUnsatisfiable: {{ $spread.whenUnsatisfiable | default "DoNotSchedule" }}
+          nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels: {{ include "regent.labels" (list $.Release .program) }}
       securityContext:
@@ -42,6 +58,9 @@ spec:
         # Otherwise each mount makes the data directory group-writable, and PostgreSQL refuses it.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
+        {{- if eq .program "dns" }}
+        sysctls: [{ name: net.ipv4.ip_unprivileged_port_start, value: "53" }]
+        {{- end }}
       containers:
         - name: {{ .program }}
           image: {{ required "set image to the one that you have built: see docs/containers.md" $.Values.image | quote }}
@@ -49,6 +68,11 @@ spec:
           {{- if eq .program "agent" }}
           env:
             - { name: PGHOST, value: /var/lib/regent/postgres.socket }
+          {{- else if eq .program "proxy" }}
+          # A draining proxy refuses logins, so the Service has to drop it first.
+          lifecycle:
+            preStop:
+              exec: { command: [sleep, "5"] }
           {{- end }}
           ports:
             {{- range $name, $port := $program.ports }}
@@ -56,7 +80,11 @@ spec:
             {{- end }}
           # There is no liveness probe: failing it would restart PostgreSQL, and Regent handles a hung process itself.
           readinessProbe:
+            {{- if $program.readiness }}
             httpGet: { path: {{ $program.readiness }}, port: http }
+            {{- else }}
+            tcpSocket: { port: dns }
+            {{- end }}
             periodSeconds: 2
           resources: {{ toJson $values.resources }}
           securityContext:
@@ -73,7 +101,7 @@ spec:
         # PostgreSQL accepts a key that root owns with mode 0640 at most.
         - { name: config, secret: { secretName: {{ quote .name }}, defaultMode: 0440 } }
         - { name: lease, emptyDir: { medium: Memory } }
-        - { name: shm, emptyDir: { medium: Memory } }
+        - { name: shm, emptyDir: { medium: Memory{{ with $values.sharedMemory }}, sizeLimit: {{ quote . }}{{ end }} } }
         - { name: tmp, emptyDir: {} }
   volumeClaimTemplates:
     - metadata: { name: data }
