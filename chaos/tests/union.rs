@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test ends where it cannot go on")]
 
+#[path = "union/backup.rs"]
+mod backup;
 #[path = "union/bench.rs"]
 mod bench;
 #[path = "union/commands.rs"]

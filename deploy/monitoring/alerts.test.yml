@@ -222,3 +222,21 @@ tests:
           - { labels: '{alertname="RegentPurgeDelayed", group="orders", cache="c"}', value: 1 }
           - { labels: '{alertname="RegentPurgeMissesChanges", group="orders"}', value: 1 }
           - { labels: '{alertname="RegentPurgeFlushesOften", group="orders"}', value: 1 }
+
+  - name: an old backup and a stuck archive raise alerts, and an idle archive does not
+    interval: 1m
+    input_series:
+      - *members
+      - *majority
+      - *primary
+      - { series: 'regent_node_problem_details{cluster="prod", kind="backup_overdue", group="orders"}', values: 1+0x30 }
+      - { series: 'regent_node_archive_age_seconds{cluster="prod", group="orders"}', values: 0+60x30 }
+      - { series: 'regent_node_archive_waiting_files{cluster="prod", group="orders"}', values: 1+0x30 }
+      - { series: 'regent_node_archive_age_seconds{cluster="prod", group="idle"}', values: 0+60x30 }
+      - { series: 'regent_node_archive_waiting_files{cluster="prod", group="idle"}', values: 0+0x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="RegentBackupFails", group="orders", kind="backup_overdue"}', value: 1 }
+          - { labels: '{alertname="RegentArchiveLags", group="orders"}', value: 1 }

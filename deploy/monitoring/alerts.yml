@@ -113,6 +113,26 @@ groups:
           documentation: docs/alerts.md#regentarchivefails
           runbook_url: 'https://{{ range printf "regent:runbook_node{cluster=%q}" $labels.cluster | query }}{{ .Labels.instance }}{{ end }}/#runbook/regentarchivefails'
 
+      - alert: RegentArchiveLags
+        expr: min by (cluster, group) (regent_node_archive_age_seconds > 600 and regent_node_archive_waiting_files > 0)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.cluster }}{{ with $labels.group }}/{{ . }}{{ end }} has archived no WAL for {{ $value | humanizeDuration }}"
+          documentation: docs/alerts.md#regentarchivelags
+          runbook_url: 'https://{{ range printf "regent:runbook_node{cluster=%q}" $labels.cluster | query }}{{ .Labels.instance }}{{ end }}/#runbook/regentarchivelags'
+
+      - alert: RegentBackupFails
+        expr: regent:problem_details{kind=~"backup_failed|backup_overdue|backup_not_shared"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backups of {{ $labels.cluster }}{{ with $labels.group }}/{{ . }}{{ end }} need attention: {{ $labels.kind }}"
+          documentation: docs/alerts.md#regentbackupfails
+          runbook_url: 'https://{{ range printf "regent:runbook_node{cluster=%q}" $labels.cluster | query }}{{ .Labels.instance }}{{ end }}/#runbook/regentbackupfails'
+
       - alert: RegentDiskFills
         expr: regent:problem_details{kind=~"disk_full|disk_low|wal_kept"}
         for: 1m

@@ -58,7 +58,7 @@ pub struct Machine {
     pub address: SocketAddr,
     pub agent: ServiceId,
     seen: Vec<SocketAddr>,
-    dir: PathBuf,
+    pub dir: PathBuf,
 }
 
 pub struct Stage {

@@ -3,6 +3,7 @@
 
 mod admission;
 mod away;
+mod backups;
 mod cascade;
 mod checks;
 mod command;

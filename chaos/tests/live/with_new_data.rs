@@ -12,10 +12,10 @@ use regent_chaos::demo::setup;
 
 use super::stage::{HOME, LONG, alone};
 
-struct Admin {
-    cluster: Cluster,
+pub(super) struct Admin {
+    pub(super) cluster: Cluster,
     /// Variables and functions for each step.
-    script: String,
+    pub(super) script: String,
 }
 
 impl Admin {
@@ -31,7 +31,7 @@ impl Admin {
         Ok(Admin { cluster, script })
     }
 
-    async fn step(&self, region: usize, name: &str) -> anyhow::Result<()> {
+    pub(super) async fn step(&self, region: usize, name: &str) -> anyhow::Result<()> {
         let start = Instant::now();
         let dir = self.cluster.run_dir().region(region).join(name);
         self.cluster.run_dir().make(&dir)?;
@@ -47,13 +47,27 @@ impl Admin {
         Ok(())
     }
 
+    /// The agents find the gate of another version by the number in its path.
+    pub(super) fn use_numbered_gate(&mut self) -> anyhow::Result<()> {
+        let gate = std::env::var("REGENT_TEST_GATE")
+            .context("REGENT_TEST_GATE names the gate of the old version")?;
+        let usual = self.cluster.run_dir().gate().display().to_string();
+        for region in 0..self.cluster.instances() {
+            let path = self.cluster.run_dir().region(region).join("agent.toml");
+            fs::write(&path, fs::read_to_string(&path)?.replace(&usual, &gate))?;
+            self.cluster.terminate_process(region, Process::Agent)?;
+            self.cluster.start_processes(region)?;
+        }
+        Ok(())
+    }
+
     fn crash_agent(&mut self, region: usize) -> anyhow::Result<()> {
         self.cluster.kill_process(region, Process::Agent)?;
         self.cluster.start_processes(region)
     }
 }
 
-fn administer(steps: impl AsyncFnOnce(&mut Admin) -> anyhow::Result<()>) {
+pub(super) fn administer(steps: impl AsyncFnOnce(&mut Admin) -> anyhow::Result<()>) {
     let test = Box::pin(async {
         let mut admin = Admin::start().await?;
         let result = steps(&mut admin).await;
@@ -98,16 +112,8 @@ fn a_point_in_time_is_restored_despite_a_crash_and_a_lost_region() {
 #[ignore = "needs PostgreSQL 17 and 18: deploy/test major"]
 fn postgres_is_upgraded_after_failed_attempts() {
     administer(async |admin| {
-        let gate =
-            std::env::var("REGENT_TEST_GATE").context("REGENT_TEST_GATE names the gate of version 17")?;
-        let usual = admin.cluster.run_dir().gate().display().to_string();
         admin.step(HOME, "check_finds_wrong_gate").await?;
-        for region in 0..admin.cluster.instances() {
-            let path = admin.cluster.run_dir().region(region).join("agent.toml");
-            fs::write(&path, fs::read_to_string(&path)?.replace(&usual, &gate))?;
-            admin.cluster.terminate_process(region, Process::Agent)?;
-            admin.cluster.start_processes(region)?;
-        }
+        admin.use_numbered_gate()?;
         admin.everywhere("own_settings").await?;
         admin.step(HOME, "failed_upgrades").await?;
         admin.step(HOME, "begin_upgrade").await?;

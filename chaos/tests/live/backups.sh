@@ -1,0 +1,148 @@
+# shellcheck shell=bash
+# The steps of backups.rs. They use the functions of with_new_data.sh.
+
+shows() { [[ $(regent status "$GROUP" "${@:2}" 2>&1 || true) =~ $1 ]]; }
+has_backup() { shows "\"last\": *\\{[^}]*\"label\": *\"[^\"]*$1\"" -o json; }
+last_backup() { regent status "$GROUP" -o json | python3 -c 'import json, sys; print(json.load(sys.stdin)["groups"][0]["backups"]["last"]["label"])'; }
+has_new_backup() { local label; label=$(last_backup) && [[ $label == *$1 && $label != "$(cat "$SHARED/label")" ]]; }
+on_primary() { sql "$1" "$PRIMARY"; }
+has_items() { [[ $(on_primary 'SELECT count(*) FROM item') == "$1" ]]; }
+restore_item() { regent restore "$GROUP" --target-time "$(cat "$REPOSITORY/time")" "$@"; }
+
+has_no_backups() {
+    eventually ends 0 'note: .*no backups are configured' regent status "$GROUP"
+    ends 6 'no \[backup\] table' regent restore "$GROUP" --rehearse
+    ends 2 'with a zone' regent restore "$GROUP" --rehearse --target-time '2026-11-23 14:00:00'
+}
+
+restarts_with_archive() {
+    eventually answers "SELECT pending_restart FROM pg_settings WHERE name = 'archive_mode'" t
+    regent pause "$GROUP"
+    pg_ctl restart -l "$DIR/server.log"
+}
+
+resumes() {
+    regent resume "$GROUP"
+    writes
+}
+
+drops_after_backup() {
+    eventually has_backup F
+    regent status "$GROUP" --wait 30s
+    last_backup >"$SHARED/label"
+    on_primary 'CREATE TABLE item AS SELECT generate_series(1, 1000) AS id'
+    date -u +%FT%T.%6NZ >"$REPOSITORY/time"
+    on_primary 'DROP TABLE item; CREATE TABLE later ()'
+    eventually sql 'TABLE later'
+}
+
+gets_item_back() {
+    eventually on_primary 'TABLE later'
+    restore_item --yes
+    has_items 1000
+    eventually has_new_backup F
+}
+
+rehearses() {
+    ends 6 'no backup ended before' regent restore "$GROUP" --rehearse --target-time '2020-01-01 00:00:00+01'
+    shows 'restorable from ([^ ;]+Z)'
+    ends 0 'has succeeded' regent restore "$GROUP" "$INSTANCE" --rehearse --target-time "${BASH_REMATCH[1]}"
+    ends 0 'Recovered to.*has succeeded' regent restore "$GROUP" "$INSTANCE" --rehearse
+    on_primary 'TABLE later'
+    eventually test ! -e "$PGDATA.restore.unfinished"
+}
+
+starts_s3() {
+    openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -addext subjectAltName=DNS:localhost -keyout key.pem -out "$SHARED/s3.pem" 2>/dev/null
+    echo '{"identities": [{"name": "test", "credentials": [{"accessKey": "test", "secretKey": "s3cret"}], "actions": ["Admin"]}]}' >s3.json
+    echo mistyped >"$SHARED/s3.secret"
+    local options=() name
+    for name in {s3,filer,master,volume}.port{,.grpc}; do options+=("-$name=${PORTS[${#options[@]}]}"); done
+    "$WEED" -logtostderr server -dir="$DIR" -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -master.volumeSizeLimitMB=64 -volume.max=32 \
+        -s3 -s3.config=s3.json -s3.key.file=key.pem -s3.cert.file="$SHARED/s3.pem" -s3.port.iceberg=0 \
+        -s3.localSocket="$DIR/s3" -filer.localSocket="$DIR/filer" "${options[@]}" >weed.log 2>&1 &
+    echo $! >"$SHARED/s3.pid"
+    local request=(curl -sS --noproxy '*' --max-time 5 --retry 60 --retry-delay 1 --retry-all-errors)
+    "${request[@]}" -f -X POST "http://127.0.0.1:${PORTS[2]}/buckets/backups/"
+    "${request[@]}" --cacert "$SHARED/s3.pem" "https://localhost:${PORTS[0]}/"
+}
+
+corrects_the_secret() {
+    eventually ends 1 'backups fail.*403' regent status "$GROUP"
+    ends 1 '' shows mistyped
+    echo s3cret >"$SHARED/s3.secret"
+}
+
+freezes_s3() { kill -STOP "$(cat "$SHARED/s3.pid")"; }
+
+fails_over_without_s3() {
+    eventually on_primary 'INSERT INTO later DEFAULT VALUES'
+    ((SECONDS < 5))
+    kill -CONT "$(cat "$SHARED/s3.pid")"
+}
+
+follows_the_schedule() {
+    eventually has_backup D
+    eventually shows 'not shared with'
+    eventually regent switchover "$GROUP" --to "$INSTANCE" --yes
+    eventually grep 'the backup is complete' "$PGHOST/agent.log"
+    chmod a-w "$REPOSITORY"/*/backup/*
+    eventually shows backup_failed -o json
+    eventually shows backup_overdue -o json
+    chmod u+w "$REPOSITORY"/*/backup/*
+}
+
+# The standbys share this host, and would write into the same tablespace.
+adds_tablespace() {
+    for standby in us-west eu-west; do regent instance stop "$GROUP" "$GROUP-$standby"; done
+    mkdir "$DIR/space"
+    sql "CREATE TABLESPACE space LOCATION '$DIR/space'"
+    sql 'CREATE TABLE apart TABLESPACE space AS SELECT 1'
+}
+
+takes_over_from_lost_group() {
+    eventually shows 'never had'
+    ends 6 'allow other-database' regent restore "$GROUP" --yes
+    last=$(ls "$REPOSITORY"/*/backup/*)
+    restore_item --yes --allow other-database
+    has_items 1000
+    eventually ends 1 '' lists "$last"
+    regent status "$GROUP" --wait 40s
+}
+
+lists() { [[ $(ls "$REPOSITORY"/*/backup/*) == "$1" ]]; }
+
+restores_tablespace() {
+    eventually has_backup F
+    local before
+    before=$(readlink "$PGDATA"/pg_tblspc/*)
+    sql 'INSERT INTO apart VALUES (2)'
+    regent restore "$GROUP" --rehearse
+    eventually ends 1 '' compgen -G "$before/regent-*"
+    regent restore "$GROUP" --yes
+    eventually test ! -e "$PGDATA.restore.unfinished.elsewhere"
+    answers 'SELECT count(*) FROM apart' 2
+    [[ $(readlink "$PGDATA"/pg_tblspc/*) == "$before"/regent-* ]]
+}
+
+stops_primary() {
+    regent pause "$GROUP"
+    pg_ctl stop
+}
+
+upgrades() {
+    # Release 2.55 is the first that knows PostgreSQL 18.
+    if [[ $(pgbackrest version) < 'pgBackRest 2.55' ]]; then
+        ends 6 'pgBackRest cannot back up PostgreSQL 18' regent upgrade "$GROUP" --to 18 --check
+    fi
+    regent upgrade "$GROUP" --to 15 --yes
+    eventually has_new_backup F
+    regent restore "$GROUP" --rehearse
+    regent status "$GROUP" --wait 30s
+}
+
+is_rolled_back() {
+    eventually answers "SELECT current_setting('server_version_num')::int / 10000" 14
+    regent restore "$GROUP" --rehearse
+    regent status "$GROUP" --wait 30s
+}
