@@ -89,7 +89,8 @@ fn s3_serves_a_restore_and_holds_up_no_failover() {
         }
         admin.cluster.kill_region(HOME)?;
         admin.step(1, "fails_over_without_s3").await?;
-        admin.step(1, "gets_item_back").await
+        admin.step(1, "gets_item_back").await?;
+        admin.step(2, "stops_s3").await
     });
 }
 

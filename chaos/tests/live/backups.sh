@@ -53,18 +53,24 @@ rehearses() {
 }
 
 starts_s3() {
-    openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -addext subjectAltName=DNS:localhost -keyout key.pem -out "$SHARED/s3.pem" 2>/dev/null
+    openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -addext subjectAltName=DNS:localhost -keyout "$SHARED/s3.key" -out "$SHARED/s3.pem" 2>/dev/null
     echo '{"identities": [{"name": "test", "credentials": [{"accessKey": "test", "secretKey": "s3cret"}], "actions": ["Admin"]}]}' >s3.json
     echo mistyped >"$SHARED/s3.secret"
     local options=() name
     for name in {s3,filer,master,volume}.port{,.grpc}; do options+=("-$name=${PORTS[${#options[@]}]}"); done
     "$WEED" -logtostderr server -dir="$DIR" -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -master.volumeSizeLimitMB=64 -volume.max=32 \
-        -s3 -s3.config=s3.json -s3.key.file=key.pem -s3.cert.file="$SHARED/s3.pem" -s3.port.iceberg=0 \
+        -s3 -s3.config=s3.json -s3.key.file="$SHARED/s3.key" -s3.cert.file="$SHARED/s3.pem" -s3.port.iceberg=0 \
         -s3.localSocket="$DIR/s3" -filer.localSocket="$DIR/filer" "${options[@]}" >weed.log 2>&1 &
     echo $! >"$SHARED/s3.pid"
     local request=(curl -sS --noproxy '*' --max-time 5 --retry 60 --retry-delay 1 --retry-all-errors)
     "${request[@]}" -f -X POST "http://127.0.0.1:${PORTS[2]}/buckets/backups/"
     "${request[@]}" --cacert "$SHARED/s3.pem" "https://localhost:${PORTS[0]}/"
+}
+
+# SeaweedFS has no option for the place of these sockets.
+stops_s3() {
+    kill -KILL "$(cat "$SHARED/s3.pid")"
+    for port in "${PORTS[@]}"; do rm -f /tmp/seaweedfs-*-grpc-"$port".sock; done
 }
 
 corrects_the_secret() {
