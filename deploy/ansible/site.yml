@@ -55,13 +55,9 @@
     - name: Restart PostgreSQL where needed, one instance at a time
       regent: { step: restart_postgres }
       run_once: true
-      register: regent_restarts
 
-    - name: Create roles and databases
-      regent: { step: sql, host: "{{ item }}" }
-      delegate_to: "{{ item }}"
-      loop: "{{ regent_restarts.primaries }}"
-      run_once: true
+    - name: Create roles and databases on each primary
+      regent: { step: sql }
 
     - name: Check that no new problem is left
       regent: { step: finish }

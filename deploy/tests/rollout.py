@@ -29,6 +29,10 @@ class Decisions(unittest.TestCase):
         self.add(Problem("archive_fails", "orders", PRIMARY))
         self.assertEqual(decide.in_order(self.status, HOSTS), HOSTS)
 
+    def test_a_host_that_gains_a_program_follows_the_primary(self) -> None:
+        witness = Host("witness", 4, "orders", "orders-witness", plan={"enable": ["regent-agent"]})
+        self.assertEqual(decide.in_order(self.status, [witness, *HOSTS])[-1], witness)
+
     def test_a_limit_rises_on_standbys_first_and_falls_on_the_primary_first(self) -> None:
         self.group["instances"][0]["pending_restart"] = ["max_connections"]
         self.assertEqual(decide.restarts(self.group, ALL, [WEST], decide.lowers_limit(self.group)), [PRIMARY, WEST])
@@ -50,9 +54,9 @@ class Decisions(unittest.TestCase):
         hosts = [Host(name, proxy=f"eu {name}") for name in ("db-1", "db-10", "x" * 50)]
         self.assertEqual(list(decide.problems(self.status, hosts)), [Problem("proxy_missing", proxy="eu db-10")])
 
-    def test_home_is_the_first_member_of_a_union(self) -> None:
-        union = {"regions": {"a": "x-a", "b": "x-b", "c": "x-c"}, "home": "b", "states": {"a": "active", "c": "copying"}}
-        self.assertEqual(decide.members([union]), ["x-b", "x-a"])
+    def test_a_region_that_still_copies_has_not_joined_its_union(self) -> None:
+        union = {"regions": {"a": "x-a", "b": "x-b", "c": "x-c"}, "states": {"a": "active", "c": "copying"}}
+        self.assertEqual([decide.has_joined(union, f"x-{region}") for region in "abcd"], [True, True, False, False])
 
     def test_only_a_new_problem_stops_a_run_and_also_the_next_one(self) -> None:
         self.enterContext(patch.object(Cluster, "status", return_value=self.status))

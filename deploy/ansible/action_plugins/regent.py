@@ -18,9 +18,8 @@ from regent_rollout.steps import Steps
 class ActionModule(ActionBase):  # type: ignore[misc]
     def run(self, tmp: None = None, task_vars: Any = None) -> dict[str, Any]:
         super().run(tmp, task_vars)
-        name = self._task.args.get("host", task_vars["inventory_hostname"])
         try:
-            steps = Steps(name, task_vars, self.execute, self._display.display)
+            steps = Steps(task_vars["inventory_hostname"], task_vars, self.execute, self._display.display)
             result = getattr(steps, self._task.args["step"])() or {}
         except (Stop, OSError) as error:
             return {"failed": True, "msg": str(error).splitlines()}

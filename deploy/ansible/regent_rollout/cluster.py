@@ -41,8 +41,9 @@ class Cluster:
                 return group
         raise Stop(f"group {name} does not exist any more: see `regent status`")
 
-    def union_members(self) -> list[str]:
-        return decide.members(json.loads(self.run("regent", "union", "status", "-o", "json", accepted=(0, 1))))
+    def is_in_union(self, group: str | None) -> bool:
+        unions = json.loads(self.run("regent", "union", "status", "-o", "json", accepted=(0, 1)))
+        return any(decide.has_joined(union, group) for union in unions)
 
     def can_switch_over(self, group: str) -> bool:
         """Whether a switchover is possible and harmless. A remark says, for example, that subscribers lose their slots."""

@@ -8,7 +8,15 @@ Json = dict[str, Any]
 
 # Differences between instances, which are expected until all have the change.
 DRIFT = frozenset(
-    {"other_settings", "other_archive", "clients_kept_out", "software_missing", "replication_role", "agent_outdated"}
+    {
+        "other_settings",
+        "other_archive",
+        "backup_not_shared",
+        "clients_kept_out",
+        "software_missing",
+        "replication_role",
+        "agent_outdated",
+    }
 )
 # A standby needs at least its primary's value of these.
 LIMITS = frozenset(
@@ -90,10 +98,15 @@ def is_new(status: Json, host: Host) -> bool:
 
 
 def in_order(status: Json, hosts: Collection[Host]) -> list[Host]:
-    """Primaries come last. But a host with a problem comes first, because this run may bring the correction."""
+    """Primaries come last. But a host with a problem comes first, because this run may bring the correction.
+
+    One that gains a program follows all others, which may have to admit it.
+    """
     found = [problem for problem in problems(status, hosts) if problem.kind not in DRIFT]
     primaries = {group["primary"] for group in status["groups"]} - {None}
-    return sorted(hosts, key=lambda host: (not any(one.concerns(host) for one in found), host.instance in primaries))
+    return sorted(
+        hosts, key=lambda host: ("enable" in host.plan, not any(one.concerns(host) for one in found), host.instance in primaries)
+    )
 
 
 def missing_voters(status: Json, node: int | None) -> set[int]:
@@ -119,10 +132,6 @@ def restarts(group: Json, chosen: Collection[str | None], outdated: Collection[s
     return sorted(due, key=lambda name: (name == group["primary"]) != is_lowering)
 
 
-def members(unions: list[Json]) -> list[str]:
-    """The groups that have joined a union. Home comes first, because schema changes begin there."""
-    groups = []
-    for union in unions:
-        active = [region for region in union["regions"] if union.get("states", {}).get(region, "active") == "active"]
-        groups += [(region != union.get("home"), union["regions"][region]) for region in active]
-    return [group for _, group in sorted(groups)]
+def has_joined(union: Json, group: str | None) -> bool:
+    states = union.get("states", {})
+    return any(member == group and states.get(region, "active") == "active" for region, member in union["regions"].items())

@@ -15,6 +15,8 @@ from .decide import Json
 Execute = Callable[[str, bytes], str]
 
 UNPACK = """set -e; dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; trap 'exit 1' HUP INT PIPE TERM; cd "$dir"; tar -xmof -"""
+# Keeps password verifiers out of the server's log.
+UNLOGGED = "-c log_statement=none -c log_min_duration_statement=-1 -c log_min_error_statement=panic"
 
 
 def config(directory: Path, host: str, program: str) -> Json:
@@ -52,7 +54,8 @@ class Remote:
         login = ["-h", socket, "-p", str(postgres["port"]), "-U", postgres.get("superuser", "postgres"), "-d", "postgres"]
         # A terse error does not quote its statement, which may set a password.
         psql = ["psql", "-XAtq", "-vON_ERROR_STOP=1", "-vVERBOSITY=terse", *login, *options, "-f", "-"]
-        return self.execute(f"cd / && PGCLIENTENCODING=UTF8 runuser -u postgres -- {shlex.join(psql)}", sql.encode()).splitlines()
+        command = ["runuser", "-u", "postgres", "--", "env", "PGCLIENTENCODING=UTF8", f"PGOPTIONS={UNLOGGED}", *psql]
+        return self.execute(f"cd / && {shlex.join(command)}", sql.encode()).splitlines()
 
     def set_up_role(self, role: str, script: str, is_check: bool) -> list[str]:
         """Runs a script unless it has run. The role's comment records that, and so follows failovers and restores."""
@@ -65,6 +68,7 @@ class Remote:
         if self.psql(f"SELECT shobj_description(to_regrole('{role}'), 'pg_authid')") == [comment]:
             return []
         if not is_check:
-            self.psql(file.read_text())
+            if waiting := [line for line in self.psql(file.read_text()) if line.startswith("waiting:")]:
+                return waiting
             self.psql(f"COMMENT ON ROLE {role} IS '{comment}'")
         return [f"changed: run {script}"]

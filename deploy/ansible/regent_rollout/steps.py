@@ -47,7 +47,7 @@ class Steps:
     def report(self, subject: str, lines: list[str]) -> None:
         for line in filter(None, lines):
             self.display(f"{subject}: {line}")
-            self.has_changed |= line.partition(" ")[0] not in ("keep", "kept:", "note:")
+            self.has_changed |= line.partition(" ")[0] not in ("keep", "kept:", "note:", "waiting:")
 
     def change(self, subject: str, *command: str) -> None:
         self.report(subject, [" ".join(command)])
@@ -73,6 +73,9 @@ class Steps:
         if is_empty and len(self.hosts) == len(self.inventory):
             return {"is_first": True, "running": [], "new": list(self.inventory)}
         try:
+            # What an expiry has caused is about to pass, and must not be excused for the whole run.
+            if not self.is_check and any("renew" in host.plan for host in self.hosts):
+                self.cluster.run("regent", "status", "--wait", "30s", accepted=(0, 1))
             status = self.cluster.status()
         except Stop as error:
             advice = "The first run needs all hosts: leave out --limit." if is_empty else "Start the nodes, or use `setup`."
@@ -132,24 +135,14 @@ class Steps:
                 )
         self.change("cluster", "./create-groups")
 
-    def restart_postgres(self) -> Json:
+    def restart_postgres(self) -> None:
+        for group in self.groups():
+            self.restart_group(group)
+
+    def groups(self) -> list[Json]:
         if self.is_check and self.variables["regent_run"]["is_first"]:
-            return {"primaries": []}
-        groups = list(dict.fromkeys(host.group for host in self.inventory.values() if host.group))
-        for group in self.cluster.status()["groups"]:
-            if group["name"] in groups:
-                self.restart_group(group)
-        status = self.cluster.status()
-        primaries = {group["name"]: group["primary"] for group in status["groups"]}
-        hosts = {host.instance: host.name for host in self.hosts if host.instance}
-        names = []
-        members = self.cluster.union_members() if self.is_union else []
-        for name in sorted(groups, key=(members + groups).index):
-            if primaries.get(name) in hosts:
-                names.append(hosts[primaries[name]])
-            else:
-                self.report(name, ["note: roles and databases are skipped, because none of these hosts is the primary"])
-        return {"primaries": names}
+            return []
+        return [group for group in self.cluster.status()["groups"] if any(host.group == group["name"] for host in self.hosts)]
 
     def restart_group(self, group: Json) -> None:
         name = group["name"]
@@ -177,10 +170,13 @@ class Steps:
             group = self.cluster.group(name)
 
     def sql(self) -> None:
+        host = self.inventory[self.name]
+        if host.instance is None or all(group["primary"] != host.instance for group in self.groups()):
+            return
         self.report(self.name, self.remote.set_up_role("regent_proxy", "proxy-role.sql", self.is_check))
         options = ["-vcheck=on"] if self.is_check else []
         self.report(self.name, self.remote.psql((self.directory / "database.sql").read_text(), *options))
-        if not self.is_union or self.inventory[self.name].group in self.cluster.union_members():
+        if not self.is_union or self.cluster.is_in_union(host.group):
             self.report(self.name, self.remote.set_up_role("regent_purge", "purge.sql", self.is_check))
         elif (self.directory / "purge.sql").exists():
             self.report(self.name, ["note: for the purger, run the playbook again when this region is in the union"])

@@ -43,7 +43,7 @@ choose() {
     esac
 }
 
-values() { grep -soE "\b($1)[\"']? *=.*" "$2" | tr -d ' ' | sort; }
+values() { grep -soE "(^|[{,]) *[\"']?($1)[\"']? *=.*" "$2" | tr -d ' ' | sort; }
 differs_in() { [ "$(values "$1" "$config")" != "$(values "$1" "$etc/$config")" ]; }
 
 check_files() {
