@@ -77,7 +77,7 @@ WITH RECURSIVE publication AS MATERIALIZED (
         SELECT relreplident = 'f' OR count(*) > 0 AS has_identity,
             coalesce(array_agg(attname) FILTER (WHERE attgenerated::text IN ('', generated)), '{}') AS sent,
             bool_or(attgenerated::text NOT IN ('', generated)) AS has_unsent
-        FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND (relreplident = 'f' OR attnum = ANY ((
+        FROM pg_attribute WHERE attrelid = tree.oid AND attnum > 0 AND NOT attisdropped AND (relreplident = 'f' OR attnum = ANY ((
             SELECT (indkey::int2[])[0:indnkeyatts - 1] FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indimmediate
                 AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END LIMIT 1)::int2[]))
     ) identity
@@ -88,6 +88,8 @@ SELECT nspname AS schema_name, relname AS table_name, (nspname, relname) IN (SEL
     min(p.oid::regclass::text || CASE
         WHEN p.oid = root AND (relkind NOT IN ('r', 'p') OR relpersistence <> 'p' OR root < 16384)
             THEN ' cannot be published. Make it an ordinary, logged table'
+        WHEN p.oid = root AND membership IN (SELECT oid FROM pg_publication_rel r WHERE jsonb_strip_nulls(to_jsonb(r)) ?| '{prqual, prattrs}')
+            THEN ' had a row filter or column list. The purger will publish it whole'
         WHEN relkind = 'r' AND NOT has_identity
             THEN ' has no replica identity. Give it a primary key that is not deferrable, or REPLICA IDENTITY FULL'
         WHEN relkind = 'r' AND has_unsent
@@ -96,7 +98,7 @@ SELECT nspname AS schema_name, relname AS table_name, (nspname, relname) IN (SEL
     min(p.oid::regclass::text || CASE
         WHEN relkind = 'f' OR relkind = 'r' AND relpersistence <> 'p' THEN ' writes no WAL here. Detach it, or make it an ordinary, logged table'
         WHEN is_detaching THEN ' is being detached. If that was interrupted, run DETACH PARTITION with FINALIZE'
-        WHEN p.oid = root AND root IN (SELECT oid FROM wanted) AND root IN (SELECT oid FROM tree WHERE oid <> tree.root)
+        WHEN p.oid = root AND root = ANY (ARRAY(SELECT oid FROM wanted INTERSECT SELECT oid FROM tree WHERE oid <> tree.root))
             THEN ' is a partition, and has the tags of its root. Use those, and remove it with regent_purge.forget()'
     END) AS gap
 FROM tables t LEFT JOIN parts p ON root = t.oid GROUP BY nspname, relname, t.oid, membership, key

@@ -99,6 +99,15 @@ async fn a_purger_starts_before_its_table_and_reports_what_it_cannot_see() {
     run(&client, &setup("p")).await;
     until_status(&purger, HEALTHY).await;
 
+    if major_version() >= 15 {
+        run(
+            &client,
+            "ALTER TABLE p ADD v int; ALTER PUBLICATION regent_purge SET TABLE p (v); DELETE FROM p",
+        )
+        .await;
+        eventually("it is published whole", async || state(&client).await == "published").await;
+    }
+
     run(&client, "SELECT regent_purge.forget('p')").await;
     until_status(&purger, "no table is published").await;
 }
