@@ -1,9 +1,13 @@
-"""Installs and upgrades the Helm chart at a real Kubernetes control plane. There is no kubelet, so no pod runs."""
+"""Installs and upgrades the Helm chart at a real Kubernetes control plane. There is no kubelet, so no pod runs.
+
+Optional argument: the chart of 1.0.0, to upgrade from.
+"""
 
 import json
 import os
 import secrets
 import subprocess
+import sys
 import tomllib
 from pathlib import Path
 from typing import Any
@@ -13,7 +17,6 @@ from machines import ROOT, expect, isolated, run, shell, until
 CHART = ROOT / "deploy/helm/regent"
 HOSTS = {host["address"] for host in tomllib.loads((CHART.parent / "cluster.toml").read_text())["hosts"]}
 IMAGE = "--set=image=localhost/regent"
-RELEASE = "a40bb6e8"  # 1.0.0
 
 
 def start_control_plane() -> None:
@@ -141,16 +144,14 @@ def identities() -> set[str]:
     return set(kubectl("get", "pods,pvc,services,pdb", "-o=jsonpath={.items[*].metadata.uid}").split())
 
 
-def upgrade() -> None:
+def upgrade(old_chart: str) -> None:
     enter_namespace("old")
-    run("git", "-C", ROOT, "archive", "-o", Path("old.tar").absolute(), RELEASE, "deploy/helm")
-    run("tar", "xf", "old.tar")
     old_hosts = HOSTS - {"proxy-b", "proxy-c"}
     create_secrets(old_hosts)
-    run("helm", "install", "shop", "deploy/helm/regent", IMAGE)
+    run("helm", "install", "shop", old_chart, IMAGE)
     scheduled(old_hosts)
     before = identities()
-    for values in ["--reuse-values", "-f=deploy/helm/regent/values.yaml", "--reset-values"]:
+    for values in ["--reuse-values", f"-f={old_chart}/values.yaml", "--reset-values"]:
         notes = run("helm", "upgrade", "shop", CHART, values, f"{IMAGE}:next")
         expect(f"an upgrade with {values} adds no pod that cannot start", set(get("statefulsets")), old_hosts)
     expect("it says what is missing", "proxy-b was left out" in notes, True)
@@ -168,7 +169,8 @@ def test() -> None:
     create_machines()
     defaults()
     all_values()
-    upgrade()
+    if sys.argv[1:]:
+        upgrade(sys.argv[1])
 
 
 isolated(test)

@@ -4,7 +4,6 @@
 {{- /* With --reuse-values, the values that 1.0.0 did not have are missing. */}}
 {{- $values := get $.Values .program | default $.Values.proxy }}
 {{- $existing := lookup "apps/v1" "StatefulSet" $.Release.Namespace .name }}
-{{- $spread := dig "spec" "template" "spec" "topologySpreadConstraints" (list dict) $existing | first }}
 {{- $labels := include "regent.labels" (list $.Release .program .name) }}
 ---
 apiVersion: apps/v1
@@ -45,8 +44,8 @@ spec:
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          # A host of 1.0.0 keeps ScheduleAnyway, because its volume may tie it to a shared machine.
-          whenUnsatisfiable: {{ $spread.whenUnsatisfiable | default "DoNotSchedule" }}
+          # The first placement decides where the volume is. Later, that may tie the pod to a shared machine.
+          whenUnsatisfiable: {{ if $existing }}ScheduleAnyway{{ else }}DoNotSchedule{{ end }}
           nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels: {{ include "regent.labels" (list $.Release .program) }}
