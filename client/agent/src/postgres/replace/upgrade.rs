@@ -40,14 +40,14 @@ impl Server {
         self.expect_replaceable()?;
         let dir = check_dir(self.data_dir());
         let checking = Box::pin(async {
+            if is_source {
+                self.expect_purged_tables_writable(major).await?;
+            }
             let new = self.with_version(major).await?;
             let data_dir = self.data_dir().to_owned();
             // Its record may name the directories that this upgrade makes.
             off_thread(move || elsewhere::remove_given_up(&data_dir).and_then(|()| expect_room(&data_dir)))
                 .await?;
-            if is_source {
-                self.expect_purged_tables_writable(major).await?;
-            }
             self.make_empty(&dir).await?;
             self.initialise_for(&new, &dir).await?;
             Box::pin(self.expect_backups_of(major, &dir)).await?;
