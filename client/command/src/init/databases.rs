@@ -135,7 +135,7 @@ fn role_steps(role: &Role, pki: &Path) -> Result<String, Failure> {
     }
     let option = if role.can_log_in() { "LOGIN" } else { "NOLOGIN" };
     text += &step(
-        &format!("{row} AND rolcanlogin = {}", role.can_log_in()),
+        &format!("{row} HAVING coalesce(bool_or(rolcanlogin), false) = {}", role.can_log_in()),
         &format!("role {name} has {option}"),
         &format!("ALTER ROLE \"{name}\" {option}"),
     );
@@ -157,16 +157,20 @@ fn database_steps(Database { name, owner, .. }: &Database) -> String {
 
 fn extension_steps(Database { name, extensions, .. }: &Database) -> String {
     let mut text = connect_if_exists(name);
+    // With `check`, the database may not exist yet.
+    let mut plan = String::new();
     for extension in extensions {
+        let change = format!("database {name} has the extension {extension}");
+        plan += &format!("\\echo 'changed: {change}'\n");
         text += &step(
             &format!("pg_extension WHERE extname = '{extension}'"),
-            &format!("database {name} has the extension {extension}"),
+            &change,
             &format!(
                 "BEGIN; SET LOCAL search_path = public; CREATE EXTENSION \"{extension}\" CASCADE; COMMIT"
             ),
         );
     }
-    text + "\\endif\n"
+    format!("{text}\\else\n{plan}\\endif\n")
 }
 
 /// Opens an `\if`, which the caller ends. It overrides defaults that the database's owner can set.

@@ -246,11 +246,9 @@ async fn the_sql_can_be_repeated_and_takes_nothing_away() {
     let server = Server::start_unfenced("wal_level = logical\npassword_encryption = 'scram-sha-256'").await;
     psql(&server, dir, &["-c", "CREATE ROLE old LOGIN PASSWORD 'in use'"]);
     let plan = psql(&server, dir, &["-v", "check=on", "-f", "database.sql"]);
+    assert!(plan.ends_with("changed: database shop has the extension citext"), "{plan}");
     assert!(psql(&server, dir, &["-f", "purge.sql"]).starts_with("waiting:"));
-    assert_eq!(
-        psql(&server, dir, &["-f", "database.sql"]),
-        plan + "\nchanged: database shop has the extension citext"
-    );
+    assert_eq!(psql(&server, dir, &["-f", "database.sql"]), plan);
     assert_eq!(
         psql(&server, dir, &["-f", "database.sql"]),
         "kept: the password of role old, which may differ from pki/role.old.password"
