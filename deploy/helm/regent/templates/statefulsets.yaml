@@ -67,6 +67,9 @@ spec:
           {{- if eq .program "agent" }}
           env:
             - { name: PGHOST, value: /var/lib/regent/postgres.socket }
+          {{- else if eq .program "dns" }}
+          env:
+            - { name: REGENT_STATE_DIR, value: /var/lib/regent }
           {{- else if eq .program "proxy" }}
           # A draining proxy refuses logins, so the Service has to drop it first.
           lifecycle:
