@@ -86,7 +86,7 @@ async fn a_proxy_that_cannot_log_in_is_unhealthy_and_keeps_its_sessions() {
 
 #[tokio::test]
 async fn a_proxy_is_unhealthy_while_only_its_old_connections_work() {
-    let lab = Lab::start(&[]).await;
+    let mut lab = Lab::start(&[]).await;
     let mut session = lab.raw(STRONG).await;
     lab.proxy.reload(config("upstream_parameters.sslmode = 'require'", "hold = '500ms'")).unwrap();
     assert_ne!(code(lab.log_in(STRONG, "").await), "ok");
@@ -99,7 +99,7 @@ async fn a_proxy_is_unhealthy_while_only_its_old_connections_work() {
 
 #[tokio::test]
 async fn a_proxy_is_unhealthy_while_its_certificate_is_expired() {
-    let lab = Lab::start(&[]).await;
+    let mut lab = Lab::start(&[]).await;
     let file = lab.servers[0].dir.path().join("proxy.pem");
     let key = rcgen::KeyPair::generate().unwrap();
     for (year, is_healthy) in [(2001, false), (2999, true)] {
