@@ -21,14 +21,14 @@ impl Admin {
         fs::write(&path, format!("{}\n[backup]\n{table}\n", fs::read_to_string(&path)?))?;
         let pid = self.cluster.pid(region, Process::Agent).context("the agent does not run")?;
         kill(Pid::from_raw(pid.try_into()?), Signal::SIGHUP)?;
-        self.step(region, "restarts_with_archive").await
+        self.step(region, "awaits_restart").await
     }
 
-    /// The primary comes last, so that no standby archives less than it.
     async fn configure_all(&self, tables: [&str; 3]) -> anyhow::Result<()> {
-        for (region, table) in tables.into_iter().enumerate().rev() {
+        for (region, table) in tables.into_iter().enumerate() {
             self.configure(region, table).await?;
         }
+        self.everywhere("restarts_in_place").await?;
         self.step(HOME, "resumes").await
     }
 
@@ -110,7 +110,10 @@ fn the_schedule_follows_a_switchover_and_faults_are_reported() {
 fn a_rehearsed_backup_rebuilds_a_lost_cluster() {
     let repository = repository();
     with_backups(&repository, async |admin, table| {
-        admin.configure_all([table; 3]).await?;
+        for region in 0..3 {
+            admin.configure(region, table).await?;
+        }
+        admin.step(HOME, "restarts_group").await?;
         admin.step(1, "drops_after_backup").await?;
         admin.step(2, "rehearses").await
     });
@@ -126,6 +129,7 @@ fn a_tablespace_is_fetched_beside_the_live_one() {
     with_backups(&repository(), async |admin, table| {
         admin.step(HOME, "adds_tablespace").await?;
         admin.configure(HOME, table).await?;
+        admin.step(HOME, "restarts_in_place").await?;
         admin.step(HOME, "resumes").await?;
         admin.step(HOME, "restores_tablespace").await
     });

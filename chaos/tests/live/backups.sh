@@ -15,8 +15,15 @@ has_no_backups() {
     ends 2 'with a zone' regent restore "$GROUP" --rehearse --target-time '2026-11-23 14:00:00'
 }
 
-restarts_with_archive() {
-    eventually answers "SELECT pending_restart FROM pg_settings WHERE name = 'archive_mode'" t
+awaits_restart() { eventually answers "SELECT pending_restart FROM pg_settings WHERE name = 'archive_mode'" t; }
+
+restarts_group() {
+    eventually shows '(archive_mode.*){3}' -o json
+    regent restart "$GROUP" --yes
+}
+
+# Unlike `regent restart`, this keeps the primary where it is, and works with an archive that fails.
+restarts_in_place() {
     regent pause "$GROUP"
     pg_ctl restart -l "$DIR/server.log"
 }
@@ -89,7 +96,10 @@ fails_over_without_s3() {
 
 follows_the_schedule() {
     eventually has_backup D
-    eventually shows 'not shared with'
+    # As after a move to other storage, the third instance has left a mark here.
+    for marks in "$REPOSITORY"/*.instances; do echo old >"$marks/$GROUP-eu-west"; done
+    eventually shows "not shared with $GROUP-eu-west"
+    eventually shows "not shared with $GROUP-us-east"
     eventually regent switchover "$GROUP" --to "$INSTANCE" --yes
     eventually grep 'the backup is complete' "$PGHOST/agent.log"
     chmod a-w "$REPOSITORY"/*/backup/*

@@ -40,7 +40,7 @@ impl Admin {
         result
     }
 
-    async fn everywhere(&self, name: &str) -> anyhow::Result<()> {
+    pub(super) async fn everywhere(&self, name: &str) -> anyhow::Result<()> {
         for region in 0..self.cluster.instances() {
             self.step(region, name).await?;
         }

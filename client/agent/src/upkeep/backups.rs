@@ -10,6 +10,7 @@ use regent_core::log::repair::{Plan, Replacement};
 use regent_core::log::state::Group;
 use regent_core::time::on_wall_clock;
 use regent_runtime::task;
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -21,6 +22,9 @@ const LOOK: Duration = Duration::from_secs(60);
 /// Lets a promotion finish before any program starts.
 const SOON: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(900);
+
+/// The mark of each instance, and since when it has been so.
+type Marks = BTreeMap<String, (Option<String>, Instant)>;
 
 /// Tells the tasks about the group.
 pub(crate) struct BackupKeeper(watch::Sender<Option<Group>>);
@@ -236,11 +240,29 @@ impl Work<'_> {
         }
     }
 
+    /// A mark that stands still is in a copy of the directory. Only the primary concludes that: a standby may have
+    /// outlived the others.
+    fn unseen(&self, marks: &mut Marks, found: Vec<(String, Option<String>)>) -> Vec<String> {
+        let earlier = std::mem::take(marks);
+        let mut missing = Vec::new();
+        for (name, mark) in found {
+            let since = match earlier.get(&name) {
+                Some((same, since)) if *same == mark => *since,
+                _ => Instant::now(),
+            };
+            if (mark.is_none() || self.situation.is_primary) && since.elapsed() > self.interval() * 2 {
+                missing.push(name.clone());
+            }
+            marks.insert(name, (mark, since));
+        }
+        missing
+    }
+
     /// Looks for the marks of the primary and the failover candidates. NFS may hide a new file for a minute.
     async fn watch_sharing(&self, groups: &watch::Receiver<Option<Group>>) {
         let repository = &self.situation.repository;
         let Some(directory) = &repository.table.directory else { return };
-        let mut last_shared = Instant::now();
+        let mut marks = Marks::new();
         loop {
             sleep(self.interval() / 10).await;
             let names = groups
@@ -249,12 +271,9 @@ impl Work<'_> {
                 .flat_map(|group| group.primary.iter().chain(&group.succession))
                 .map(ToString::to_string)
                 .collect();
-            let warning = match self.server.without_mark(repository, names).await {
-                Ok(missing) if missing.is_empty() => {
-                    last_shared = Instant::now();
-                    String::new()
-                }
-                Ok(_) if last_shared.elapsed() < self.interval() * 2 => continue,
+            let found = self.server.exchange_marks(repository, names).await;
+            let warning = match found.map(|found| self.unseen(&mut marks, found)) {
+                Ok(missing) if missing.is_empty() => String::new(),
                 Ok(missing) => format!(
                     "its backup directory {directory} is not shared with {}: mount the same storage on all hosts",
                     missing.join(", ")

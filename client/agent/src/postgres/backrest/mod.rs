@@ -105,21 +105,23 @@ impl Server {
         })
     }
 
-    /// Those of these instances that have left no mark in the backup directory, as this host sees it.
-    pub(crate) async fn without_mark(
+    /// Renews this instance's mark in the backup directory, and reads those of these instances.
+    pub(crate) async fn exchange_marks(
         &self,
         repository: &Repository,
-        mut names: Vec<String>,
-    ) -> Result<Vec<String>, PostgresError> {
+        names: Vec<String>,
+    ) -> Result<Vec<(String, Option<String>)>, PostgresError> {
         let Some(dir) = repository.marks() else { return Ok(Vec::new()) };
         let own = dir.join(&self.settings.instance);
         let owner = self.settings.run_as;
         off_thread(move || {
             // Another agent may make it at the same moment.
             files::make_directory(&dir, owner).or_else(|_| files::make_directory(&dir, owner))?;
-            files::write_if_different(&own, "", owner)?;
-            names.retain(|name| !dir.join(name).exists());
-            Ok(names)
+            files::write_whole(&own, &super::place::stamp(), owner)?;
+            Ok(names
+                .iter()
+                .map(|name| (name.clone(), std::fs::read_to_string(dir.join(name)).ok()))
+                .collect())
         })
         .await
     }
