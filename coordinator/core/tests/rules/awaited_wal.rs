@@ -17,7 +17,7 @@ fn promoted_at(vote: u64, primary_end: u64, answers: &[(u64, u64, u64)]) -> u64 
     for ms in 0..5000 {
         let now = zero + Duration::from_millis(ms);
         for &(_, held, length) in answers.iter().filter(|answer| answer.0 == ms) {
-            let source = name("c");
+            let source = names(&["c"]).remove(0);
             progress.add(&source, held, length > 0, now);
             end += length;
         }
