@@ -190,34 +190,38 @@ def fresh_certificates() -> int:
     return answers.count("will not expire")
 
 
-def renew() -> None:
+def renew_after_expiry() -> None:
     expect("the timer is set", admin("systemctl is-active regent-renew@root-shop.timer"), "active")
     admin("systemctl stop regent-renew@root-shop.timer")
+    age_certificates(400)
+    admin(f"if regent status || psql {url('eu-west')} -c ''; then exit 1; fi")
+    admin(RENEW)
+    until("all programs serve the renewed certificates", lambda: fresh_certificates() == 12)
+    settle()
+    say("ok: the timer replaces expired certificates")
+
+
+def renew() -> None:
+    """The programs replace their connections during the next minute. The three loads go on for longer."""
     edit('1i agent.postgres.parameters.work_mem = "9MB"')
     others = f"{PROCESSES}; {FILES} | grep -vE '/(node|agent|reader)[.].*[.]pem '"
     before = on_hosts(others)
+    earlier = promotions(admin)
     handshakes = logins("eu-west")
     age_certificates(300)
     admin(RENEW)
     until("all programs serve the renewed certificates", lambda: fresh_certificates() == 12)
     handshakes.finish()
     expect("the timer delivers nothing else, and restarts nothing", on_hosts(others), before)
-    for name in HOSTS:
-        loads[name].finish()
+    expect("the renewal causes no failover", promotions(admin), earlier)
     edit("1d")
-    age_certificates(400)
-    admin(f"if regent status || psql {url('eu-west')} -c ''; then exit 1; fi")
-    admin(RENEW)
-    until("all proxies serve again", lambda: all(query(name, "SELECT 1") for name in HOSTS))
-    settle()
-    say("ok: the timer also replaces expired certificates")
-    loads.update({name: Load(name) for name in HOSTS})
 
 
 def change_settings() -> None:
     before = on_hosts(f"{PROCESSES}; {FILES}")
     earlier = promotions(admin)
     edit("1i max_connections = 300")
+    edit('1i agent.log_format = "json"')
     edit(r's/^roles = \[/&{ name = "other" }, /')
     text = "it's {{ 6 * 7 }} $(id) "
     edit(f'1i agent.postgres.parameters.log_line_prefix = "{text}%m"')
@@ -227,6 +231,8 @@ def change_settings() -> None:
     role = "SELECT rolname FROM pg_roles WHERE rolname LIKE 'o%'"
     expect("--check creates no role", query("us-east", role), "")
     play()
+    logged = on_hosts("journalctl -u regent-agent -o cat | grep -c '^{' || true")
+    expect("the agents have a setting that needs their restart", "0" in logged, False)
     expect("the role exists", query("us-east", role), "other")
     expect("a value stays text", query("us-east", "SHOW log_line_prefix"), f"{text}%m")
     expect("all servers have the new setting", on_hosts(f"{PSQL} 'SHOW max_connections'"), ["300"] * 3)
@@ -247,13 +253,14 @@ def stop_at_problem() -> None:
 
 def add_host() -> None:
     before = on_hosts(PROCESSES)
-    edit('/^]/i { region = "warsaw", address = "192.0.2.40", node = 4, run = ["postgres", "proxy"], edge_of = "eu-west" },')
+    edit('/^]/i { region = "warsaw", address = "192.0.2.40", node = 4, run = ["postgres", "proxy"] },')
     machines["warsaw"].shell("rm /usr/bin/python3*")
     play("-e packages=/srv/upgrade/packages")
     expect("the new host, which has no Python, is a standby", machines["warsaw"].shell(f"{PSQL} 'SHOW in_hot_standby'"), "on")
     expect("its proxy serves", query("warsaw", "SELECT 1"), "1")
     expect("its node has joined", [node["id"] for node in status()["nodes"]], [1, 2, 3, 4])
     expect("the other hosts restart nothing", on_hosts(PROCESSES), before)
+    admin("regent drain warsaw")  # so that the primary stays on the three hosts
 
 
 def look_for_secrets() -> None:
@@ -360,6 +367,7 @@ def restore_dropped_table() -> None:
 
 def purge() -> None:
     host = machines["warsaw"]
+    until("it has the restored database", lambda: host.shell(f"{PSQL} 'TABLE written LIMIT 1' shop"))
     admin(f"regent instance stop orders orders-{host.name}")
     files = "find /etc/regent /var/lib/postgresql/orders/base /var/lib/regent -maxdepth 2 | sort"
     before = set(host.shell(files).split())
@@ -371,14 +379,15 @@ def purge() -> None:
 def test() -> None:
     create_machines()
     install()
+    renew_after_expiry()
     start_load()
-    set_up_again()
     renew()
+    set_up_again()
     change_settings()
     stop_at_problem()
     upgrade()
-    switch_from_manual_installation()
     add_host()
+    switch_from_manual_installation()
     look_for_secrets()
     power_off_primary()
     restore_dropped_table()
