@@ -62,6 +62,7 @@ class Pod:
         options = ["--read-only", "--console=pipe", "--no-new-privileges=yes", f"--user={self.user}"]
         options += [f"--setenv={variable}" for variable in self.environment]
         for mount in self.container["volumeMounts"]:
+            (self.root / mount["mountPath"].lstrip("/")).mkdir(exist_ok=True)
             source = Path(self.name, mount["name"]).absolute()
             options.append(f"--bind{'-ro' if mount.get('readOnly') else ''}={source}:{mount['mountPath']}")
         self.machine = Machine(self.name, self.root, *options, *self.container["command"])

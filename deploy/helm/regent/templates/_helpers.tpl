@@ -14,6 +14,7 @@ proxy:
 dns:
   # Its /healthz fails while any one name is down, which is no reason to stop answering for the others.
   command: regent-dns
+  volume: /var/lib/regent/dns
   ports: { dns: 53, http: 6482 }
 purge:
   command: regent-purge

@@ -67,9 +67,6 @@ spec:
           {{- if eq .program "agent" }}
           env:
             - { name: PGHOST, value: /var/lib/regent/postgres.socket }
-          {{- else if eq .program "dns" }}
-          env:
-            - { name: REGENT_STATE_DIR, value: /var/lib/regent }
           {{- else if eq .program "proxy" }}
           # A draining proxy refuses logins, so the Service has to drop it first.
           lifecycle:
@@ -95,7 +92,7 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: config, mountPath: /etc/regent, readOnly: true }
-            - { name: data, mountPath: /var/lib/regent }
+            - { name: data, mountPath: {{ $program.volume | default "/var/lib/regent" }} }
             - { name: lease, mountPath: /run/regent }
             - { name: shm, mountPath: /dev/shm }
             - { name: tmp, mountPath: /tmp }
