@@ -25,7 +25,7 @@ restarts_group() {
 # Unlike `regent restart`, this keeps the primary where it is, and works with an archive that fails.
 restarts_in_place() {
     regent pause "$GROUP"
-    pg_ctl restart -l "$DIR/server.log"
+    if answers 'SELECT pg_is_in_recovery()' t; then pg_ctl stop; else pg_ctl restart -l "$DIR/server.log"; fi
 }
 
 resumes() {

@@ -66,8 +66,7 @@ struct Situation {
     is_primary: bool,
     system_id: Option<u64>,
     former_systems: Vec<u64>,
-    /// That of the last restore, upgrade or forced failover.
-    first_timeline: u32,
+    replaced: Option<Revision>,
 }
 
 impl Inputs {
@@ -81,7 +80,7 @@ impl Inputs {
             is_primary: *self.primary.borrow() && group.is_some_and(|group| leads(group, &config.instance)),
             system_id: group.and_then(|group| group.system_id),
             former_systems: group.map(|group| group.repairs.former_systems.clone()).unwrap_or_default(),
-            first_timeline: group.and_then(first_timeline).unwrap_or(0),
+            replaced: group.map(|group| group.repairs.replaced),
         })
     }
 
@@ -101,10 +100,6 @@ fn leads(group: &Group, me: &InstanceName) -> bool {
     group.primary.as_ref() == Some(me)
         && !group.repairs.is_sealed
         && !group.repairs.active().is_some_and(Replacement::is_upgrading)
-}
-
-fn first_timeline(group: &Group) -> Option<u32> {
-    group.timeline_of(group.history.iter().rfind(|change| change.intervention.is_some())?.epoch)
 }
 
 async fn keep(server: Arc<Server>, monitor: Arc<Monitor>, mut inputs: Inputs) {
@@ -166,7 +161,7 @@ impl Work<'_> {
 
     /// Returns the time until the next round.
     async fn round(&self) -> Result<Duration, PostgresError> {
-        let Situation { repository, is_primary, system_id, first_timeline, .. } = self.situation;
+        let Situation { repository, is_primary, system_id, .. } = self.situation;
         let mut catalog = self.server.read_catalog(repository).await?;
         let system_id = system_id.unwrap_or_default();
         let Some(own) = Box::pin(self.server.own_control_file(system_id, 1)).await else {
@@ -179,11 +174,8 @@ impl Work<'_> {
             return Ok(self.interval());
         }
         self.prepare_stanza(&catalog, system_id).await?;
-        match catalog.due(
-            repository.table.schedule(),
-            own.wal.timeline().min(*first_timeline),
-            unix_seconds(),
-        ) {
+        let first_timeline = self.server.first_timeline_since_restore(own.wal.timeline()).await?;
+        match catalog.due(repository.table.schedule(), first_timeline, unix_seconds()) {
             None => Ok(self.interval()),
             // `archive_mode` waits for a restart, which the status shows.
             Some(_) if !self.monitor.has_archive() => Ok(SOON * 3),

@@ -67,6 +67,13 @@ impl Server {
         self.open_backup(dir).await?.leave_trace(lease).await
     }
 
+    /// All timelines from this one up to `own` came after the last restore.
+    pub(crate) async fn first_timeline_since_restore(&self, own: u32) -> Result<u32, PostgresError> {
+        let dir = self.data_dir().to_owned();
+        let history = files::off_thread(move || Ok(history_in(&dir, own))).await?;
+        Ok(history.lines().rev().find_map(Trace::parse).map_or(1, |trace| own.min(trace.timeline + 1)))
+    }
+
     /// Fails if the upstream comes from a restore that the agent has not heard of. A rewind would destroy the old data,
     /// which the copy after a restore keeps. `logged` is the newest timeline according to the agent's state of the log.
     pub(crate) async fn expect_no_unheard_restore(
