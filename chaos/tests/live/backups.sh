@@ -48,6 +48,7 @@ gets_item_back() {
     restore_item --yes
     has_items 1000
     eventually has_new_backup F
+    ends 1 '' shows 'has stepped down'
 }
 
 rehearses() {
