@@ -33,6 +33,10 @@ class Decisions(unittest.TestCase):
         witness = Host("witness", 4, "orders", "orders-witness", plan={"enable": ["regent-agent"]})
         self.assertEqual(decide.in_order(self.status, [witness, *HOSTS])[-1], witness)
 
+    def test_only_a_group_without_a_standby_may_lack_a_failover_candidate(self) -> None:
+        hosts = [*HOSTS, Host("a", group="single"), Host("b", group="single", is_edge=True), Host("witness")]
+        self.assertEqual(decide.inherent(hosts), {Problem("no_heir", "single")})
+
     def test_a_limit_rises_on_standbys_first_and_falls_on_the_primary_first(self) -> None:
         self.group["instances"][0]["pending_restart"] = ["max_connections"]
         self.assertEqual(decide.restarts(self.group, ALL, [WEST], decide.lowers_limit(self.group)), [PRIMARY, WEST])

@@ -17,9 +17,10 @@ class Stop(Exception):
 
 
 class Cluster:
-    def __init__(self, directory: Path, patience: float) -> None:
+    def __init__(self, directory: Path, patience: float, inherent: Collection[Problem] = ()) -> None:
         self.directory = directory
         self.patience = patience
+        self.inherent = inherent
         # It outlives a run that stops. Otherwise the next one would accept the problem, and spread its cause.
         self.known_file = directory / "known-problems.json"
 
@@ -61,6 +62,7 @@ class Cluster:
     def settle(self, hosts: Collection[Host], ignored: Collection[str], quiet_seconds: float) -> None:
         """Waits until there has been no new problem for `quiet_seconds`. Copying a database may take any time."""
         known = {Problem(*one) for one in json.loads(self.known_file.read_text())} if self.known_file.exists() else set()
+        known.update(self.inherent)
         quiet_since = time.monotonic()
         deadline = quiet_since + self.patience
         while True:

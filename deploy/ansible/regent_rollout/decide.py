@@ -34,6 +34,7 @@ class Host:
     instance: str | None = None
     # The proxy's region and name, with a space between them.
     proxy: str | None = None
+    is_edge: bool = False
     # The objects of each verb that `setup --check` has printed.
     plan: dict[str, list[str]] = field(default_factory=dict)
 
@@ -86,6 +87,12 @@ def problems(status: Json, hosts: Iterable[Host]) -> dict[Problem, str]:
         if host.proxy and not has_proxy(status, host):
             found[Problem("proxy_missing", proxy=host.proxy)] = f"the proxy of {host.name} does not report"
     return found
+
+
+def inherent(hosts: Collection[Host]) -> set[Problem]:
+    """What the cluster file asks for: a group with a single server, as in a small union, has no failover candidate."""
+    groups = [host.group for host in hosts if host.group and not host.is_edge]
+    return {Problem("no_heir", group) for group in groups if groups.count(group) == 1}
 
 
 def is_new(status: Json, host: Host) -> bool:

@@ -31,9 +31,9 @@ class Steps:
         patience = str(own.get("patience", 120))
         if not patience.isdecimal():
             raise Stop(f"patience is {patience}: give a number of seconds, such as 120")
-        self.cluster = Cluster(self.directory, int(patience))
         self.remote = Remote(self.directory, str(name), execute)
         self.inventory = {str(one): self.describe(str(one)) for one in variables["groups"]["regent"]}
+        self.cluster = Cluster(self.directory, int(patience), decide.inherent(self.inventory.values()))
         # Fewer with --limit.
         self.hosts = [host for host in self.inventory.values() if host.name in variables["ansible_play_hosts_all"]]
 
@@ -41,8 +41,9 @@ class Steps:
         own = self.variables["hostvars"][name]
         keys = config(self.directory, name, "proxy")
         proxy = f"{keys['region']} {keys['name']}" if keys else None
+        is_edge = config(self.directory, name, "agent").get("tags", {}).get("no_promote") is True
         plan = own.get("regent_plan", {}).get("steps", {})
-        return Host(name, own.get("regent_node"), own.get("regent_group"), own.get("regent_instance"), proxy, plan)
+        return Host(name, own.get("regent_node"), own.get("regent_group"), own.get("regent_instance"), proxy, is_edge, plan)
 
     def report(self, subject: str, lines: list[str]) -> None:
         for line in filter(None, lines):
