@@ -8,6 +8,7 @@ import re
 import shlex
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -325,11 +326,23 @@ def upgrade() -> None:
         handshakes = logins(name)
         play(f"-e packages=/srv/upgrade/packages --limit {name}")
         handshakes.finish()
-        loads[name] = Load(name)
         expect(f"all programs of {name} are restarted", set(before) & set(machines[name].shell(PROCESSES).split()), set())
+        result = machines[name].shell("for verb in stop 'show -P Result' start; do systemctl $verb regent-proxy; done")
+        expect("a proxy that has taken over stops without being killed", result, "success")
+        until("the proxy is back", partial(query, name, "SELECT 1"))
+        loads[name] = Load(name)
     upgrade_by_hand(last)
     until("the notes are gone", lambda: "was replaced" not in settle())
     expect("all hosts have the same packages", len(set(on_hosts("dpkg-query -W '*regent*'"))), 1)
+
+
+def power_off_standby() -> None:
+    host = machines["warsaw"]
+    host.shell("systemctl poweroff --no-block")
+    host.process.wait(120)
+    expect("a standby stops cleanly with its machine", (host.root / "var/lib/postgresql/orders/postmaster.pid").exists(), False)
+    boot(host.name, host.root)
+    settle()
 
 
 def power_off_primary() -> None:
@@ -389,6 +402,7 @@ def test() -> None:
     add_host()
     switch_from_manual_installation()
     look_for_secrets()
+    power_off_standby()
     power_off_primary()
     restore_dropped_table()
     purge()

@@ -1,6 +1,8 @@
 //! Why this agent is told to end: it alone restarts, or PostgreSQL ends as well. The core decides what has to
 //! happen before.
 
+use crate::postgres::{Mode, Server};
+use crate::with_causes;
 use regent_core::agent::{Event, Leaving};
 use regent_runtime::signal::Signals;
 use regent_runtime::task;
@@ -14,6 +16,8 @@ use tokio::task::JoinHandle;
 
 /// How long systemd may take to say what it does.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// For the shutdown checkpoint. With a switchover before it, this fits into a grace period of two minutes.
+const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 /// Programs that are the first process of a container, and end with the one that they have started.
 const CONTAINER_INITS: [&str; 5] = ["catatonit", "docker-init", "dumb-init", "podman-init", "tini"];
 
@@ -32,6 +36,23 @@ pub(super) fn watch(mut stop: Signals, events: mpsc::Sender<Event>) -> JoinHandl
             stop.recv().await;
         }
     })
+}
+
+/// Stops PostgreSQL cleanly. A primary has handed over by now, if it could.
+pub(super) async fn stop_postgres(server: &Server) {
+    let mut stop = Signals::stop();
+    tokio::select! {
+        () = stop.recv() => {}
+        stopped = server.stop(Mode::Fast, STOP_TIMEOUT) => match stopped {
+            Ok(_) => tracing::info!("PostgreSQL is stopped, because its machine or container ends"),
+            Err(error) => tracing::error!("cannot stop PostgreSQL: {}", with_causes(&error)),
+        },
+    }
+}
+
+/// Unlike [`reason`], this never guesses.
+pub(super) async fn is_machine_stopping() -> bool {
+    is_systemd_service() && ask_systemd("systemctl").await == Some(Leaving::Shutdown)
 }
 
 /// Needs no D-Bus: see sd_booted(3) and systemd.exec(5).

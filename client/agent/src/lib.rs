@@ -378,6 +378,9 @@ async fn run_agent(mut config: Config, local: Handle) -> Result<(), AgentError> 
     let result = shell.run(first, ended).await;
     if let Some(container) = container {
         container.finish(&server).await;
+    } else if leaving::is_machine_stopping().await {
+        // systemd's last SIGTERM asks for a smart shutdown, which can wait until systemd kills the server.
+        leaving::stop_postgres(&server).await;
     }
     result
 }

@@ -7,14 +7,9 @@ mod server_log;
 pub use init::fork_from_init;
 pub(crate) use init::has_own_init;
 
-use crate::postgres::{Mode, Server};
-use crate::{Config, with_causes};
-use regent_runtime::signal::Signals;
+use crate::Config;
+use crate::postgres::Server;
 use server_log::{Forwarder, Retention};
-use std::time::Duration;
-
-/// For the shutdown checkpoint. With a switchover before it, this fits into a grace period of two minutes.
-const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(crate) struct MainProcess {
     log: Forwarder,
@@ -26,16 +21,8 @@ impl MainProcess {
         MainProcess { log: Forwarder::start(config.settings().log_file, retention) }
     }
 
-    /// Stops PostgreSQL cleanly. A primary has handed over by now, if it could.
     pub async fn finish(self, server: &Server) {
-        let mut stop = Signals::stop();
-        tokio::select! {
-            () = stop.recv() => {}
-            stopped = server.stop(Mode::Fast, STOP_TIMEOUT) => match stopped {
-                Ok(_) => tracing::info!("PostgreSQL is stopped, and the container ends"),
-                Err(error) => tracing::error!("cannot stop PostgreSQL: {}", with_causes(&error)),
-            },
-        }
+        crate::leaving::stop_postgres(server).await;
         self.log.finish().await;
     }
 }
