@@ -35,7 +35,8 @@ class Decisions(unittest.TestCase):
 
     def test_only_a_group_without_a_standby_may_lack_a_failover_candidate(self) -> None:
         hosts = [*HOSTS, Host("a", group="single"), Host("b", group="single", is_edge=True), Host("witness")]
-        self.assertEqual(decide.inherent(hosts), {Problem("no_heir", "single")})
+        self.assertEqual(decide.inherent(hosts, False), {Problem("no_heir", "single")})
+        self.assertEqual(decide.inherent(HOSTS, True), {Problem("majority_at_risk", "orders")})
 
     def test_a_limit_rises_on_standbys_first_and_falls_on_the_primary_first(self) -> None:
         self.group["instances"][0]["pending_restart"] = ["max_connections"]

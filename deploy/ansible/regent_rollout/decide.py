@@ -89,10 +89,13 @@ def problems(status: Json, hosts: Iterable[Host]) -> dict[Problem, str]:
     return found
 
 
-def inherent(hosts: Collection[Host]) -> set[Problem]:
-    """What the cluster file asks for: a group with a single server, as in a small union, has no failover candidate."""
+def inherent(hosts: Collection[Host], is_union: bool) -> set[Problem]:
+    """What the file asks for: a single server has no failover candidate, and a future union's group votes in one region."""
     groups = [host.group for host in hosts if host.group and not host.is_edge]
-    return {Problem("no_heir", group) for group in groups if groups.count(group) == 1}
+    found = {Problem("no_heir", group) for group in groups if groups.count(group) == 1}
+    if is_union:
+        found |= {Problem("majority_at_risk", group) for group in groups}
+    return found
 
 
 def is_new(status: Json, host: Host) -> bool:

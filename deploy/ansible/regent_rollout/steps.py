@@ -33,7 +33,7 @@ class Steps:
             raise Stop(f"patience is {patience}: give a number of seconds, such as 120")
         self.remote = Remote(self.directory, str(name), execute)
         self.inventory = {str(one): self.describe(str(one)) for one in variables["groups"]["regent"]}
-        self.cluster = Cluster(self.directory, int(patience), decide.inherent(self.inventory.values()))
+        self.cluster = Cluster(self.directory, int(patience), decide.inherent(self.inventory.values(), self.is_union))
         # Fewer with --limit.
         self.hosts = [host for host in self.inventory.values() if host.name in variables["ansible_play_hosts_all"]]
 
