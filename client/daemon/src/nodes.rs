@@ -144,7 +144,7 @@ impl Nodes {
             tasks.extend(source.node.follow_revocations(self.tls.clone()));
             tasks.push(spawn(
                 "status of a node",
-                source.clone().follow(groups.to_vec(), unions.to_vec(), observe.clone()),
+                source.clone().follow(self.tls.clone(), groups.to_vec(), unions.to_vec(), observe.clone()),
             ));
         }
         tasks
@@ -183,12 +183,22 @@ impl Source {
     }
 
     async fn follow(
-        self,
+        mut self,
+        tls: Option<Tls>,
         groups: Vec<GroupName>,
         unions: Vec<UnionName>,
         observe: impl Fn(Overview, Unions, Duration),
     ) {
+        let mut shown_expiry = tls.as_ref().map(Tls::expires_unix_ms);
         loop {
+            // A node warns of the old certificate until a new connection shows it the renewed one.
+            let expiry = tls.as_ref().map(Tls::expires_unix_ms);
+            if expiry != shown_expiry
+                && let Ok(client) = Node::client(std::slice::from_ref(&self.node), tls.as_ref())
+            {
+                self.client = client;
+                shown_expiry = expiry;
+            }
             let unions = Box::pin(self.ask_unions(&unions)).await;
             let members = unions.values().flat_map(|routes| &routes.members).map(|member| &member.group);
             let groups: Vec<_> =
