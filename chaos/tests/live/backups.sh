@@ -19,7 +19,7 @@ awaits_restart() { eventually answers "SELECT pending_restart FROM pg_settings W
 
 restarts_group() {
     eventually shows '(archive_mode.*){3}' -o json
-    regent restart "$GROUP" --yes
+    for region in eu-west us-west us-east; do eventually regent restart "$GROUP-$region" --yes; done
 }
 
 # Unlike `regent restart`, this keeps the primary where it is, and works with an archive that fails.

@@ -49,7 +49,7 @@ async fn back_up(stage: &Stage) -> anyhow::Result<()> {
     )?;
     kill(Pid::from_raw(stage.cluster.service_pid(machine.agent)?.try_into()?), Signal::SIGHUP)?;
     expect_status(stage, "archive_mode").await?;
-    stage.succeed("restart shop-us-east --yes").await?;
+    stage.succeed("restart shop-us-east-a --yes").await?;
     expect_status(stage, "restorable from").await
 }
 
