@@ -82,11 +82,19 @@ impl Node {
         client.map_err(|error| error.to_string())
     }
 
-    /// Keeps the revocation lists current.
+    /// Keeps the revocation lists current. It reconnects after a renewal, because the node warns of the old
+    /// certificate until it has seen the new one.
     pub fn follow_revocations(&self, tls: Option<Tls>) -> Option<Task> {
         let dialer = Dialer::new(tls);
         let target = dialer.to(&self.address, LIMITS, self.id.map(NodeId)).ok()?;
-        follow_revocations(&dialer, target.connect_lazily())
+        let mut follower = Some(follow_revocations(&dialer, target.connect_lazily())?);
+        let mut renewals = target.renewals();
+        Some(spawn("renewed certificates", async move {
+            while let Some(channel) = renewals.next().await {
+                drop(follower);
+                follower = follow_revocations(&dialer, channel);
+            }
+        }))
     }
 }
 
@@ -144,7 +152,7 @@ impl Nodes {
             tasks.extend(source.node.follow_revocations(self.tls.clone()));
             tasks.push(spawn(
                 "status of a node",
-                source.clone().follow(self.tls.clone(), groups.to_vec(), unions.to_vec(), observe.clone()),
+                source.clone().follow(groups.to_vec(), unions.to_vec(), observe.clone()),
             ));
         }
         tasks
@@ -183,22 +191,12 @@ impl Source {
     }
 
     async fn follow(
-        mut self,
-        tls: Option<Tls>,
+        self,
         groups: Vec<GroupName>,
         unions: Vec<UnionName>,
         observe: impl Fn(Overview, Unions, Duration),
     ) {
-        let mut shown_expiry = tls.as_ref().map(Tls::expires_unix_ms);
         loop {
-            // A node warns of the old certificate until a new connection shows it the renewed one.
-            let expiry = tls.as_ref().map(Tls::expires_unix_ms);
-            if expiry != shown_expiry
-                && let Ok(client) = Node::client(std::slice::from_ref(&self.node), tls.as_ref())
-            {
-                self.client = client;
-                shown_expiry = expiry;
-            }
             let unions = Box::pin(self.ask_unions(&unions)).await;
             let members = unions.values().flat_map(|routes| &routes.members).map(|member| &member.group);
             let groups: Vec<_> =
