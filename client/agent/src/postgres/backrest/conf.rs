@@ -10,13 +10,12 @@ use crate::postgres::replace::MARK;
 use crate::postgres::settings::sibling;
 use crate::postgres::{Settings, files};
 
-const DEFAULTS: [(&str, &str); 7] = [
+const DEFAULTS: [(&str, &str); 6] = [
     ("compress-type", "zst"),
     ("log-level-console", "off"),
     ("log-level-file", "off"),
     ("log-level-stderr", "warn"),
     ("repo1-bundle", "y"),
-    ("repo1-retention-full-type", "time"),
     ("start-fast", "y"),
 ];
 
@@ -61,10 +60,9 @@ impl Repository {
             ("lock-path", plain(&home.join("lock"))),
             ("log-path", plain(&home)),
             ("spool-path", plain(&home.join("spool"))),
-            ("repo1-retention-full", self.table.schedule().keep.div_ceil(DAY_S).to_string()),
         ]);
         global.extend(self.storage()?);
-        global.extend(self.table.options.iter().map(|(name, value)| (name.as_str(), value.clone())));
+        global.extend(chosen_options(&self.table));
         let instance = [
             ("pg1-path", plain(&settings.data_dir)),
             ("pg1-socket-path", plain(&settings.socket_dir)),
@@ -124,6 +122,29 @@ impl Repository {
     }
 }
 
+/// The retention, and the operator's own options.
+fn chosen_options(table: &Backup) -> BTreeMap<&str, String> {
+    let mut options = BTreeMap::new();
+    // The operator's own number counts backups, as it does in pgBackRest.
+    if !table.options.contains_key("repo1-retention-full") {
+        options.insert("repo1-retention-full-type", "time".to_owned());
+        options.insert("repo1-retention-full", table.schedule().keep.div_ceil(DAY_S).to_string());
+    }
+    // Without a cipher, pgBackRest ignores the passphrase.
+    if table.options.contains_key("repo1-cipher-pass") {
+        options.insert("repo1-cipher-type", "aes-256-cbc".to_owned());
+    }
+    for (name, value) in &table.options {
+        let value = match value.as_str() {
+            "true" => "y",
+            "false" => "n",
+            other => other,
+        };
+        options.insert(name.as_str(), value.to_owned());
+    }
+    options
+}
+
 /// pgBackRest refuses a path with `//`.
 fn plain(path: &Path) -> String {
     path.components().collect::<PathBuf>().display().to_string()
@@ -145,4 +166,25 @@ fn quoted_file(data_dir: &Path) -> String {
 /// A command as it is compared with those of instances with other data directories.
 pub(crate) fn without_own_path(command: &str, data_dir: &Path) -> String {
     command.replace(&quoted_file(data_dir), "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn own_options_do_what_they_appear_to() {
+        for (name, value, asked, expected) in [
+            ("process-max", "2", "repo1-retention-full-type", Some("time")),
+            ("repo1-retention-full", "2", "repo1-retention-full-type", None),
+            ("process-max", "2", "repo1-cipher-type", None),
+            ("repo1-cipher-pass", "a phrase", "repo1-cipher-type", Some("aes-256-cbc")),
+            ("archive-async", "true", "archive-async", Some("y")),
+            ("start-fast", "false", "start-fast", Some("n")),
+        ] {
+            let mut table = Backup::default();
+            table.options.insert(name.to_owned(), value.to_owned());
+            assert_eq!(chosen_options(&table).get(asked).map(String::as_str), expected, "{name}");
+        }
+    }
 }
