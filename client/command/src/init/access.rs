@@ -31,6 +31,23 @@ impl Rule {
         let lists = [("roles", &self.roles), ("databases", &self.databases), ("networks", &self.networks)];
         lists.into_iter().filter_map(|(key, list)| Some((key, list.as_ref()?)))
     }
+
+    /// Whether it matches every login that `other` does.
+    fn covers(&self, other: &Rule) -> bool {
+        self.lists().all(|(key, own)| {
+            other.lists().any(|(other_key, items)| {
+                other_key == key && items.iter().all(|item| own.iter().any(|wide| contains(wide, item)))
+            })
+        })
+    }
+}
+
+/// Compares two networks, or two names.
+fn contains(wide: &str, narrow: &str) -> bool {
+    match (wide.parse::<IpNet>(), narrow.parse::<IpNet>()) {
+        (Ok(wide), Ok(narrow)) => wide.contains(&narrow),
+        _ => wide == narrow,
+    }
 }
 
 pub fn proxy_tables(cluster: &Cluster) -> String {
@@ -79,6 +96,13 @@ pub fn check(check: &mut Check<'_>) {
     }
     check_enforcement(check);
     for (index, rule) in cluster.access.iter().enumerate() {
+        if let Some(earlier) = cluster.access[..index].iter().position(|earlier| earlier.covers(rule)) {
+            let what = format!(
+                "this rule never applies, because rule {} matches first: move it up, or remove it",
+                earlier + 1
+            );
+            check.warn(&format!("access.{index}.action"), what);
+        }
         for (key, list) in rule.lists() {
             let path = format!("access.{index}.{key}");
             if list.is_empty() || list.iter().any(|item| item == "all") {

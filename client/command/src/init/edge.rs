@@ -3,7 +3,7 @@
 use super::check::Check;
 use super::cluster::{Cluster, Layout, Program};
 use super::databases::{check_name, connect_if_exists};
-use super::secrets::PURGE_SECRET;
+use super::secrets::{PURGE_SECRET, UNRECORDED};
 use serde::Deserialize;
 use toml_edit::{DocumentMut, Item, Value};
 
@@ -61,7 +61,7 @@ impl Purge {
 \set QUIET on
 {connect}\encoding UTF8
 SET search_path = public;
-{setup}ALTER ROLE regent_purge PASSWORD '{verifier}';
+{setup}{UNRECORDED}ALTER ROLE regent_purge PASSWORD '{verifier}';
 COMMIT;
 \else
 \echo 'waiting: nothing is purged until you create the database {database} and run this again'

@@ -2,6 +2,7 @@
 
 use super::cluster::{Cluster, Host, Layout, Program};
 use super::configs::NODE_PORT;
+use super::secrets::UNRECORDED;
 use std::path::Path;
 
 pub fn setup(cluster: &Cluster, host: &Host) -> String {
@@ -53,7 +54,7 @@ pub fn create_groups(cluster: &Cluster) -> String {
 /// The same as `regent-proxy --print-sql`, which the administrator's machine need not have.
 pub fn proxy_role(verifier: &str) -> String {
     format!(
-        "{}ALTER ROLE regent_proxy PASSWORD '{verifier}';\n",
+        "{}{UNRECORDED}ALTER ROLE regent_proxy PASSWORD '{verifier}';\n",
         include_str!("../../../proxy/src/setup.sql")
     )
 }

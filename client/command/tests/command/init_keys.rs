@@ -182,6 +182,10 @@ async fn what_does_less_than_it_seems_to_gets_a_warning() {
     let pools = with(
         "pool_size = 20\nroles = [{ name = 'a' }, { name = 'b' }]\ndatabases = [{ name = 'a' }, { name = 'b' }]",
     );
+    let wide = "{ action = 'allow', networks = ['10.0.0.0/8'] }";
+    let narrow = "{ action = 'reject', roles = ['a'], networks = ['10.9.0.0/16'] }";
+    let statistics = "databases = [{ name = 'a', extensions = ['pg_stat_statements'] }]\n\
+                      agent.postgres.parameters.shared_preload_libraries";
     for (text, warning) in [
         (with(""), None),
         (FILE.replace("node = 3 }", fourth), Some("region east leaves 2 of 4 nodes")),
@@ -201,6 +205,10 @@ async fn what_does_less_than_it_seems_to_gets_a_warning() {
             Some("role b can connect to none"),
         ),
         (with("access = [{ action = 'allow', networks = ['192.0.2.0/24'] }]"), Some("no client can connect")),
+        (with(&format!("access = [{wide}, {narrow}]")), Some("rule 1 matches first")),
+        (with(&format!("access = [{narrow}, {wide}]")), None),
+        (with(&format!("{statistics} = 'auto_explain'")), Some("is not loaded")),
+        (with(&format!("{statistics} = 'auto_explain,pg_stat_statements'")), None),
     ] {
         let dir = tempfile::tempdir().unwrap();
         let ran = init(dir.path(), &text).await;
@@ -243,7 +251,12 @@ async fn the_sql_can_be_repeated_and_takes_nothing_away() {
     let keys = "roles = [{ name = 'App-1', member_of = ['user', 'pg_monitor'] }, { name = 'user', login = false }, { name = 'old' }]\n\
                 databases = [{ name = 'shop', owner = 'App-1', extensions = ['citext'] }]";
     init(dir, &with_edge(keys)).await.expect_message(Exit::Ok, "");
-    let server = Server::start_unfenced("wal_level = logical\npassword_encryption = 'scram-sha-256'").await;
+    let settings = "wal_level = logical\npassword_encryption = 'scram-sha-256'\nlog_statement = ddl";
+    let mut server = Server::start_unfenced(settings).await;
+    let gate = psql(&server, dir, &["-c", "SHOW shared_preload_libraries"]);
+    server.set(&format!("shared_preload_libraries = 'pg_stat_statements,{gate}'"));
+    server.restart();
+    server.connect().await;
     psql(&server, dir, &["-c", "CREATE ROLE old LOGIN PASSWORD 'in use'"]);
     let plan = psql(&server, dir, &["-v", "check=on", "-f", "database.sql"]);
     assert!(plan.ends_with("changed: database shop has the extension citext"), "{plan}");
@@ -259,6 +272,11 @@ async fn the_sql_can_be_repeated_and_takes_nothing_away() {
         psql(&server, dir, &["-d", "shop", "-c", "SELECT tablename FROM pg_publication_tables"]),
         r"it's\ :x"
     );
+
+    psql(&server, dir, &["-f", "proxy-role.sql", "-c", "CREATE EXTENSION pg_stat_statements"]);
+    for record in [server.log(), psql(&server, dir, &["-c", "SELECT query FROM pg_stat_statements"])] {
+        assert!(record.contains("CREATE ROLE old") && !record.contains("SCRAM-SHA-256$4096"), "{record}");
+    }
 
     init(dir, FILE).await.expect_message(Exit::Ok, "");
     assert_eq!(psql(&server, dir, &["-f", "database.sql"]), "");
