@@ -25,3 +25,18 @@ fn moments_in_all_spellings() {
     }
     assert!(parse("2026-03-01T02:00:00Z", now).unwrap_err().contains("is in the past"));
 }
+
+#[test]
+fn a_recovery_target_needs_a_zone_and_is_sent_in_utc() {
+    for text in [
+        "2026-03-01T03:00:00.250Z",
+        "2026-03-01 04:00:00.25+01",
+        "2026-02-28 21:30:00.25-05:30",
+        "2026-03-01 03:00:00.25 UTC",
+    ] {
+        assert_eq!(source::recovery_target(text).as_deref(), Some("2026-03-01 03:00:00.250000+00"), "{text}");
+    }
+    for text in ["", "noon", "2026-03-01", "2026-03-01 03:00:00", "1970-01-01 00:00:00+01"] {
+        assert_eq!(source::recovery_target(text), None, "{text}");
+    }
+}
