@@ -9,7 +9,7 @@ use regent_core::leader::parameters::pending_restart;
 use regent_core::leader::succession::lag_bytes;
 use regent_core::leader::view::GroupView;
 use regent_core::log::state::{Group, State};
-use regent_core::message::KernelFence;
+use regent_core::message::{KernelFence, Step};
 use regent_core::postgres::service::parameter::Value;
 use regent_core::status::{millis_until, troubles};
 use regent_core::time::Time;
@@ -142,7 +142,11 @@ impl Look<'_> {
             instances: self.group.instances.keys().map(|name| self.instance(name)).collect(),
             forecast: primary.map(|_| self.forecast()),
             troubles: troubles(&problems),
-            switching: self.view().switching().map(|known| self.switching(known)),
+            switching: self
+                .view()
+                .switching()
+                .filter(|known| !self.is_void(known))
+                .map(|known| self.switching(known)),
             problems,
             round_trips: Some(round_trips(self.group, self.view(), self.now).collect()),
         }
@@ -159,6 +163,15 @@ impl Look<'_> {
             held: known.held.map(waited),
             over: known.passed.is_some() || (known.held.is_none() && !known.step.under_way()),
         }
+    }
+
+    /// A primary that is stopped for a restore hands over to nobody, and then leads again.
+    fn is_void(&self, known: &regent_core::planned::switchover::Switching) -> bool {
+        let report = self.view().fresh(self.group, &known.from, self.now);
+        let is_unanswered = known.step == Step::Released && known.passed.is_none();
+        is_unanswered
+            && !self.group.repairs.replaced.is_zero()
+            && report.is_some_and(|report| report.writable)
     }
 
     fn promised_by(&self) -> Vec<NodeId> {

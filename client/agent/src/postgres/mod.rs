@@ -126,8 +126,6 @@ pub struct Server {
     changing: std::sync::Arc<Mutex<()>>,
     /// True while histories are fetched from an upstream.
     takes_histories: AtomicBool,
-    /// The postmaster that a restore has stopped. That stop asks for no switchover.
-    replaced_pid: std::sync::Mutex<Option<i32>>,
     /// Held while `postmaster.pid` is read: on a disk that hangs, one thread waits for it and not more.
     reads_lock: Arc<Mutex<()>>,
     /// The streams from this server at the last observation.
@@ -167,7 +165,6 @@ impl Server {
             opening: session::Opening::default(),
             changing: Default::default(),
             takes_histories: AtomicBool::new(false),
-            replaced_pid: Default::default(),
             reads_lock: Arc::default(),
             streams: Default::default(),
             near_receivers: Default::default(),

@@ -22,7 +22,6 @@ use std::time::Duration;
 use regent_core::ids::Revision;
 use regent_core::log::repair::{Database, Plan};
 use regent_core::log::review::Review;
-use regent_proto::lock::Lock;
 use tokio_util::sync::CancellationToken;
 
 use super::configuration::own_files;
@@ -115,9 +114,7 @@ impl Server {
                 return Err(unfit(format!("the prepared directory {} is gone: put it back", dir.display())));
             }
             lockfile::refuse_running(&dir)?;
-            *self.replaced_pid.locked() = self.postmaster_pid();
             self.stop(Mode::Fast, STOP_PATIENCE).await?;
-            *self.replaced_pid.locked() = None;
             self.ensure_unused().await?;
             if let Plan::Restore { .. } = plan {
                 Box::pin(self.trace_restore(&dir, group.lease)).await?;

@@ -66,11 +66,7 @@ impl Server {
             Ok(lock)
         });
         match tokio::time::timeout(DISK_ANSWERS, look).await {
-            Ok(Ok(Some(lock))) => {
-                lock.stopping
-                    && *self.replaced_pid.locked() != Some(lock.pid)
-                    && self.postmaster_pid() == Some(lock.pid)
-            }
+            Ok(Ok(Some(lock))) => lock.stopping && self.postmaster_pid() == Some(lock.pid),
             _ => false,
         }
     }
