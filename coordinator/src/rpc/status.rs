@@ -169,9 +169,7 @@ impl Look<'_> {
     fn is_void(&self, known: &regent_core::planned::switchover::Switching) -> bool {
         let report = self.view().fresh(self.group, &known.from, self.now);
         let is_unanswered = known.step == Step::Released && known.passed.is_none();
-        is_unanswered
-            && !self.group.repairs.replaced.is_zero()
-            && report.is_some_and(|report| report.writable)
+        is_unanswered && self.group.repairs.replaced.0 > 0 && report.is_some_and(|report| report.writable)
     }
 
     fn promised_by(&self) -> Vec<NodeId> {
