@@ -1,6 +1,8 @@
 //! The agent beside a PostgreSQL server. It parses the command line, then runs the library's loop, or adopts
 //! or releases a server.
 
+mod build_gate;
+
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use regent_agent::adoption::{AdoptionError, Plan, adopt, release};
@@ -51,6 +53,8 @@ enum Command {
         #[arg(long)]
         yes: bool,
     },
+    /// Compile the gate and install it into PostgreSQL. Needs make, a C compiler and the server headers.
+    BuildGate(build_gate::Options),
     /// The process that the agent starts to pass on WAL after a failover.
     #[command(hide = true)]
     Relay {
@@ -80,6 +84,10 @@ fn main() -> ExitCode {
             priority::apply_to_session();
             relay::run(libraries.as_deref());
             return ExitCode::SUCCESS;
+        }
+        Some(Command::BuildGate(options)) => {
+            return build_gate::run(options)
+                .map_or_else(|error| fail(&format!("{error:#}"), 1), |()| ExitCode::SUCCESS);
         }
         Some(Command::StandIn) => {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -142,7 +150,7 @@ fn main() -> ExitCode {
         Some(Command::Release { yes, .. }) => {
             ended(runtime.block_on(release(&config, yes, &mut |done| println!("{done}"))))
         }
-        Some(Command::Relay { .. } | Command::StandIn) => ExitCode::SUCCESS, // it has run already
+        Some(Command::BuildGate(_) | Command::Relay { .. } | Command::StandIn) => ExitCode::SUCCESS, // it has run already
     }
 }
 

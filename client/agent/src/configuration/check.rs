@@ -167,8 +167,8 @@ pub(crate) async fn look(config: &Config, server: &Server, known: bool) -> Vec<F
     }
     if let Some(library) = server.missing_gate() {
         let what = format!(
-            "PostgreSQL would not start without the gate, and there is no {}: install it with `make -C \
-             client/gate install`, or name its file",
+            "PostgreSQL would not start without the gate, and there is no {}: install it with `regent-agent \
+             build-gate`, or name its file",
             library.display()
         );
         found.push(fault("postgres.gate_library", what));

@@ -9,6 +9,7 @@
 mod agent_slots;
 mod archive;
 mod buffer;
+mod build_gate;
 mod by_command;
 mod certificates;
 mod closed_archive;
