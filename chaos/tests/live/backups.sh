@@ -45,7 +45,8 @@ drops_after_backup() {
 
 gets_item_back() {
     eventually on_primary 'TABLE later'
-    restore_item --yes
+    ends 0 '.*is restored' restore_item --yes
+    [[ ${BASH_REMATCH[0]} != *'psql failed'* ]]
     has_items 1000
     eventually has_new_backup F
     ends 1 '' shows 'has stepped down'

@@ -24,6 +24,8 @@ use tokio::time::{Instant, sleep};
 const POLL: Duration = Duration::from_millis(200);
 /// An agent that has not reported for this long is taken to be down.
 const SILENCE: Duration = Duration::from_secs(10);
+/// Standbys try to copy a new primary before it listens, and report that failure until their next attempt.
+const RETRY_PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
 pub struct ReinitArgs {
@@ -314,6 +316,7 @@ impl PlannedChange<'_, '_> {
         let start = Instant::now();
         let mut shown = String::new();
         let mut is_review_shown = false;
+        let mut quiet_until = start;
         loop {
             if let (Goal::Replacement(ticket), Some(last)) = (goal, &group.repairs.replacement)
                 && last.ticket == *ticket
@@ -328,7 +331,17 @@ impl PlannedChange<'_, '_> {
             }
             let state = match self.repair_status(&group.name).await {
                 Ok(status) if status.group.revision < group.revision => State::Running(shown.clone()),
-                Ok(status) => judge(&group, &status, goal),
+                Ok(mut status) => {
+                    if matches!(goal, Goal::Replacement(_))
+                        && (group.repairs.active().is_some() || !status.leased)
+                    {
+                        quiet_until = Instant::now() + RETRY_PATIENCE;
+                    }
+                    if Instant::now() < quiet_until {
+                        hide_copy_troubles(&group, &mut status);
+                    }
+                    judge(&group, &status, goal)
+                }
                 Err(error) => State::Running(error.to_string()),
             };
             match state {
@@ -462,6 +475,14 @@ fn describe(group: &Group, source: &InstanceName, plan: &Plan) -> String {
         text += &format!("\nIn mode {}, commits wait for those copies.", group.terms.mode);
     }
     text
+}
+
+fn hide_copy_troubles(group: &Group, status: &mut GroupStatus) {
+    for instance in &mut status.instances {
+        if group.repairs.outdated.contains_key(&instance.name) {
+            instance.trouble.clear();
+        }
+    }
 }
 
 fn judge(group: &Group, status: &GroupStatus, goal: &Goal) -> State {
