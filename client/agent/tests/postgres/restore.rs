@@ -131,6 +131,8 @@ async fn a_target_is_reached_or_named_as_missed() {
     sql(&site.server, "insert into t values (1)").await;
     let with_row = site.now().await;
     archived(&site.server, 2).await;
+    let error = site.compare(&site.unpack("future", Some("2999-01-01")), 1).await.unwrap_err().to_string();
+    assert!(error.contains("target was not reached") && error.contains("last completed"), "{error}");
     let early = site.unpack("early", Some("2001-02-03 04:05"));
     let first = site.unpack("first", Some(&after_backup));
     let discarded = site.unpack("discarded", Some(&with_row));

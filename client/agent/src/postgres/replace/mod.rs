@@ -240,6 +240,16 @@ impl Server {
         let tool = self.tool("postgres").args(["--single", "-D"]).arg(dir).args(modest).args(arguments);
         let mut progress = |line: &str| tracing::info!("{}: {line}", dir.display());
         match tool.arg(&self.settings.database).input(statements).run_with_progress(&mut progress).await {
+            Err(PostgresError::Tool { output, .. })
+                if output.contains("recovery ended before configured") =>
+            {
+                Err(unfit(format!(
+                    "the target was not reached, because the archive returned no commit after it. Give an earlier \
+                     target, or none to replay the whole archive. If later commits exist, check the archive. With \
+                     --from, unpack the backup again. PostgreSQL says: {}",
+                    last_words(&output)
+                )))
+            }
             Err(PostgresError::Tool { output, .. }) => {
                 Err(unfit(format!("PostgreSQL {} does not start: {}", self.version(), last_words(&output))))
             }
