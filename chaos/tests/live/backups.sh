@@ -45,11 +45,15 @@ drops_after_backup() {
 
 gets_item_back() {
     eventually on_primary 'TABLE later'
+    local discarded
+    discarded=$(date -u +%FT%T.%6NZ)
     ends 0 '.*is restored' restore_item --yes
     [[ ${BASH_REMATCH[0]} != *'psql failed'* ]]
     has_items 1000
     eventually has_new_backup F
     ends 1 '' shows 'has stepped down'
+    on_primary 'CREATE TABLE after_restore ()'
+    ends 6 'target-timeline=N.*--from' regent restore "$GROUP" --target-time "$discarded" --yes
 }
 
 rehearses() {

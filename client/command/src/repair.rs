@@ -506,6 +506,14 @@ const KEPT: &str =
 
 fn judge_replacement(group: &Group, status: &GroupStatus, last: &Replacement) -> State {
     let next_steps = match (last.stage, &last.plan) {
+        (Stage::Failed, Plan::Restore { directory: None, .. })
+            if last.failure.as_ref().is_some_and(|why| why.contains("recovery_target_timeline =")) =>
+        {
+            return State::Failed(format!(
+                "{last}. To unpack with that timeline, run `pgbackrest restore --target-timeline=N`, then \
+                 `regent restore` with --from: see docs/backup.md#unexpected-results"
+            ));
+        }
         (Stage::Failed, _) => return State::Failed(last.to_string()),
         (Stage::Done, Plan::Upgrade { is_check: true, .. } | Plan::Restore { is_rehearsal: true, .. }) => {
             return State::Finished(last.to_string());
