@@ -95,7 +95,8 @@ fn shutting_down(code: &str) -> Notice {
 pub fn setup_sql(password: Option<&str>) -> String {
     let last = match password {
         Some(password) => {
-            format!("ALTER ROLE {ROLE} PASSWORD '{}';", regent_proto::scram::verifier(password))
+            let unrecorded = include_str!("unrecorded.sql");
+            format!("{unrecorded}ALTER ROLE {ROLE} PASSWORD '{}';", regent_proto::scram::verifier(password))
         }
         None => format!(
             "-- REGENT_PASSWORD was not set. Give the role a password, in psql with: \\password {ROLE}"

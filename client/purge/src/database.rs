@@ -16,6 +16,7 @@ SELECT current_setting('wal_level'), pg_is_in_recovery(), current_setting('regen
 FROM pg_database WHERE datname = current_database()";
 
 const SETUP: &str = include_str!("setup.sql");
+const UNRECORDED: &str = include_str!("../../proxy/src/unrecorded.sql");
 
 /// Functions in a schema of another owner must not run with this role's rights.
 const INSTALLED: &str = "
@@ -33,7 +34,7 @@ WHERE usename = session_user AND datname = current_database() AND pid <> pg_back
 /// The SQL that creates the role and publishes the tables. It has the verifier of the password, not the password.
 pub fn setup_sql(tables: &[String], password: Option<&str>) -> String {
     let last = match password.map(regent_proto::scram::verifier) {
-        Some(verifier) => format!("ALTER ROLE regent_purge PASSWORD '{verifier}';"),
+        Some(verifier) => format!("{UNRECORDED}ALTER ROLE regent_purge PASSWORD '{verifier}';"),
         None => "-- REGENT_PASSWORD was not set, so the role's password stays as it is.".to_owned(),
     };
     let tables = escape_literal(&serde_json::json!(tables).to_string());

@@ -16,12 +16,7 @@ pub const PURGE_PASSWORD: &str = "purge.password";
 /// The token for Varnish.
 pub const PURGE_SECRET: &str = "purge.secret";
 /// For each connection that sets a password.
-pub const UNRECORDED: &str = "-- Password verifiers stay out of the log and the statistics.
-SET log_statement = none;
-SET log_min_duration_statement = -1;
-SET log_min_error_statement = panic;
-SET pg_stat_statements.track_utility = off;
-";
+pub const UNRECORDED: &str = include_str!("../../../proxy/src/unrecorded.sql");
 
 pub fn names(cluster: &Cluster) -> Vec<String> {
     let mut names = vec![TOKEN, REPLICATION_PASSWORD, LINK_PASSWORD, PROXY_PASSWORD];

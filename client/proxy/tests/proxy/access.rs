@@ -177,6 +177,8 @@ async fn only_the_proxy_reads_verifiers_and_none_of_a_role_that_can_become_a_sup
         );
         assert_eq!(lab.admin(0, &sql).await, expected, "{attribute}");
     }
+    let tracking = setup_sql(Some("secret")) + "SHOW pg_stat_statements.track_utility";
+    assert_eq!(lab.admin(0, &tracking).await, "off");
 }
 
 #[tokio::test]

@@ -15,6 +15,7 @@ async fn until(client: &Client, condition: &str) {
 #[tokio::test]
 async fn each_kind_of_change_purges_its_tags_and_no_others() {
     let (server, client) = primary().await;
+    until(&client, "current_setting('pg_stat_statements.track_utility') = 'off'").await;
     let cache = Mock::start("varnish").await;
     let _purger = start(config(&server, NEVER, &[&cache]), &view(&server, 1).await);
     cache.expect(EVERYTHING).await;

@@ -163,9 +163,10 @@ impl Server {
         let changed = async {
             let (client, driver) = login::dial(&self.settings).await?;
             // With this, a statement that fails is not logged either, and a union does not replicate it.
-            let silent = "set log_min_error_statement = panic; set synchronous_commit = local; \
-                set log_statement = none; set pg_stat_statements.track_utility = off; \
-                set session_replication_role = replica";
+            let silent = concat!(
+                include_str!("../../../../proxy/src/unrecorded.sql"),
+                "set synchronous_commit = local; set session_replication_role = replica"
+            );
             let done = async {
                 client.batch_execute(silent).await?;
                 client.batch_execute(&format!("begin read write; {}; commit", statements.join("; "))).await
