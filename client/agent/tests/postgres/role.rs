@@ -66,6 +66,7 @@ async fn a_new_password_reaches_the_role_when_no_standby_needs_the_old_one() {
     assert_eq!(is_current(&a).await, Some(false));
     until("the standby has the role as it is now", || async { is_current(&new_b).await == Some(true) }).await;
     assert!(b.ask(&at(&a)).await.is_err());
+    assert_eq!(new_b.query_upstream(&at(&a), "select 1").await.unwrap(), "1");
     assert!(new_b.ask(&at(&a)).await.is_ok() && !new_b.uses_former_password());
     new_b.follow(&at(&a)).await.unwrap();
     sql(&a, "select pg_terminate_backend(pid) from pg_stat_replication").await;

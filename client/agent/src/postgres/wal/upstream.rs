@@ -61,17 +61,17 @@ const QUESTION: &str = "select system_identifier, pg_is_in_recovery(), \
 impl Server {
     /// Queries the facts of the upstream, within a few seconds.
     pub async fn ask(&self, upstream: &Upstream) -> Result<UpstreamFacts, PostgresError> {
-        let mut said = self.query_upstream(upstream, QUESTION).await;
+        let mut said = self.query_tool(upstream, QUESTION).run().await;
         if said.is_err()
             && let Some(former) = self.replace_former_password(None)
         {
             // The group may have the configured password by now.
-            said = self.query_upstream(upstream, QUESTION).await;
+            said = self.query_tool(upstream, QUESTION).run().await;
             if said.is_err() {
                 self.replace_former_password(Some(former));
             }
         }
-        let said = said?;
+        let said = said?.stdout.trim().to_owned();
         read(&said).ok_or_else(|| PostgresError::Upstream {
             upstream: upstream.clone(),
             what: format!("expected four facts, got {said:?}"),
@@ -89,21 +89,26 @@ impl Server {
     }
 
     /// Runs a statement on the upstream, and returns the result as text.
-    pub(crate) async fn query_upstream(
-        &self,
-        upstream: &Upstream,
-        question: &str,
-    ) -> Result<String, PostgresError> {
-        let said = self
-            .upstream_tool("psql")
+    pub async fn query_upstream(&self, upstream: &Upstream, question: &str) -> Result<String, PostgresError> {
+        let mut said = self.query_tool(upstream, question).run().await;
+        // The role may just have got the configured password. A refused login names the role in every language.
+        let user = self.settings.replication_user.as_str();
+        if matches!(&said, Err(PostgresError::Tool { output, .. }) if output.contains(user))
+            && self.uses_former_password()
+            && let Some(password) = &self.settings.replication_password
+        {
+            said = self.query_tool(upstream, question).env("PGPASSWORD", &password.0).run().await;
+        }
+        Ok(said?.stdout.trim().to_owned())
+    }
+
+    fn query_tool(&self, upstream: &Upstream, question: &str) -> Tool {
+        self.upstream_tool("psql")
             .env("PGOPTIONS", OPTIONS)
             .args(["--no-psqlrc", "--no-align", "--tuples-only", "--no-password", "--dbname"])
             .arg(hostaddr::add(&conninfo::of_program(&self.settings, upstream, Some("postgres"))))
             .args(["--command", question])
             .timeout(Duration::from_secs(10))
-            .run()
-            .await?;
-        Ok(said.stdout.trim().to_owned())
     }
 
     /// Calls `each` with the flushed position of this standby, again and again, until that fails or the
