@@ -323,7 +323,7 @@ def upgrade() -> None:
         before = machines[name].shell(PROCESSES).split()
         # The restart of a proxy closes its sessions, but must refuse no login.
         loads[name].finish()
-        handshakes = logins(name)
+        handshakes = Load(name, "--connect -R 30")
         play(f"-e packages=/srv/upgrade/packages --limit {name}")
         handshakes.finish()
         expect(f"all programs of {name} are restarted", set(before) & set(machines[name].shell(PROCESSES).split()), set())
