@@ -15,7 +15,8 @@ fn a_failover_under_load_is_measured() {
         return skip(&why.to_string());
     }
     let file = tempfile::NamedTempFile::new().unwrap();
-    let args = "bench busy --case behind --trials 1 --sessions 4 --pool-size 4 --scale 1 --warm-up 1 --json";
+    // TCP BBR remembers the setup's short links for 10 s. Until then, the lag can exceed the WAL buffer.
+    let args = "bench busy --case behind --trials 1 --sessions 4 --pool-size 4 --scale 1 --warm-up 12 --json";
     let mut command = Command::new(env!("CARGO_BIN_EXE_regent-chaos"));
     let output = command.args(args.split(' ')).arg(file.path()).output().unwrap();
     let text = printed(&output);
