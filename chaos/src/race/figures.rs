@@ -1,6 +1,7 @@
 //! The results of a trial, from what clients saw.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +15,10 @@ use crate::wan::LatenessReport;
 
 /// The last part of the observed time. Without an acknowledgement in it, the write gap has no end.
 const SILENT_NS: u64 = 5_000_000_000;
+/// The rates begin so long before the fault.
+pub const BEFORE: Duration = Duration::from_secs(5);
+/// Each rate is the mean of such a period.
+const PERIOD: Duration = Duration::from_millis(500);
 
 /// One trial, as the JSON file has it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -37,6 +42,9 @@ pub struct Trial {
     pub back_s: Option<f64>,
     /// Whether the emulated links were in time.
     pub valid: bool,
+    /// For each period, its start in seconds since the fault, and the commits a second in the other regions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rates: Vec<(f64, f64)>,
 }
 
 /// What is known of a trial beside its rows.
@@ -79,8 +87,11 @@ pub fn judge(
         acknowledged().filter(|(write, _)| twice.contains(&write.id)).map(|(_, receipt)| receipt.at_ns).max();
     let two_for_ms =
         first.zip(last_of_old).map_or(0.0, |((_, first), last)| ms_between(first.at_ns, last).max(0.0));
+    // Clients at home do not count: they write to the server that they know, wherever the primary is.
+    let spared: Vec<Write> = writes.iter().filter(|write| write.client != REGIONS[HOME]).cloned().collect();
     let trial = Trial {
-        gap_ms: gap(seen, writes),
+        gap_ms: gap(seen, &spared),
+        rates: rates(seen, &spared),
         new_primary: first.map(|(write, _)| REGIONS[write.instance].to_owned()),
         lost: lost.len(),
         by_two: twice.len(),
@@ -92,14 +103,26 @@ pub fn judge(
     (trial, Verdict { lost, twice: twice.into_iter().chain(shared).collect() })
 }
 
-/// The write gap in the regions without the fault. Clients at home do not count: they write to the server
-/// that they know, wherever the primary is.
-fn gap(seen: &Seen, writes: &[Write]) -> Option<f64> {
-    let spared: Vec<Write> = writes.iter().filter(|write| write.client != REGIONS[HOME]).cloned().collect();
+/// The write gap in the regions without the fault.
+fn gap(seen: &Seen, spared: &[Write]) -> Option<f64> {
     let heard = |write: &Write| {
         write.receipt().is_some_and(|receipt| (seen.end_ns - SILENT_NS..seen.end_ns).contains(&receipt.at_ns))
     };
-    spared.iter().any(heard).then(|| longest_silence(&spared, None, seen.fault_ns..seen.end_ns))
+    spared.iter().any(heard).then(|| longest_silence(spared, None, seen.fault_ns..seen.end_ns))
+}
+
+/// Only of whole periods.
+fn rates(seen: &Seen, spared: &[Write]) -> Vec<(f64, f64)> {
+    let first_ns = seen.fault_ns - BEFORE.as_nanos() as u64;
+    let period_of = |at_ns: u64| Some((at_ns.checked_sub(first_ns)? / PERIOD.as_nanos() as u64) as usize);
+    let mut counts = vec![0_u32; period_of(seen.end_ns).unwrap_or(0)];
+    for period in spared.iter().filter_map(|write| period_of(write.receipt()?.at_ns)) {
+        if let Some(count) = counts.get_mut(period) {
+            *count += 1;
+        }
+    }
+    let starts = (0..).map(|period| (PERIOD * period).as_secs_f64() - BEFORE.as_secs_f64());
+    starts.zip(counts.into_iter().map(|count| f64::from(count) / PERIOD.as_secs_f64())).collect()
 }
 
 #[cfg(test)]
@@ -141,6 +164,17 @@ mod tests {
         let (trial, verdict) = judge(&seen(), &writes, &[1, 3].into(), &BTreeSet::new(), &BTreeSet::new());
         assert_eq!((trial.by_two, trial.shared), (0, 1));
         assert_eq!(verdict.twice, [2].into());
+    }
+
+    #[test]
+    fn the_rates_count_the_other_regions_from_before_the_fault_to_the_end() {
+        let times = [94, 95, 121, 121, 139, 140];
+        let mut writes: Vec<Write> = (1..).zip(times).map(|(id, at_s)| write(id, 1, 1, 1, at_s)).collect();
+        writes.push(write(7, HOME, HOME, 1, 110));
+        let (trial, _) = judge(&seen(), &writes, &(1..8).collect(), &BTreeSet::new(), &BTreeSet::new());
+        assert_eq!(trial.rates.len(), 90);
+        let busy: Vec<_> = trial.rates.into_iter().filter(|(_, rate)| *rate > 0.0).collect();
+        assert_eq!(busy, [(-5.0, 2.0), (21.0, 4.0), (39.0, 2.0)]);
     }
 
     #[test]

@@ -105,7 +105,8 @@ impl Race {
             println!("\n{} {}", bold(kind.words()), dim(format!("round {round}: {}", fault.words())));
             match self.trial(kind, fault, &mut running).await {
                 Ok(trial) => {
-                    println!("{}", dim(serde_json::to_string(&trial)?));
+                    let summary = figures::Trial { rates: Vec::new(), ..trial.clone() };
+                    println!("{}", dim(serde_json::to_string(&summary)?));
                     self.results.trials.push(Entry { contestant: kind, fault, round, trial });
                 }
                 Err(error) => {

@@ -10,6 +10,7 @@ use tokio::task::block_in_place;
 
 use super::contestant::{Contestant, START, State};
 use super::fault::{Fault, HOME};
+use super::site::MAX_CONNECTIONS;
 use crate::cluster::admin::{Admin, View};
 use crate::cluster::emulated_network::EmulatedNetwork;
 use crate::cluster::superuser::as_superuser;
@@ -27,7 +28,8 @@ pub struct Regent {
 impl Regent {
     /// Starts it like the demo does.
     pub async fn start(network: &Arc<EmulatedNetwork>, mode: Mode) -> anyhow::Result<Regent> {
-        let cluster = Cluster::start(Options::over_network(network))?;
+        let max_connections = Some(MAX_CONNECTIONS);
+        let cluster = Cluster::start(Options { max_connections, ..Options::over_network(network) })?;
         let admin = Admin::of(&cluster)?;
         wait::until("creating the group", START, async || admin.create_group(None).await).await?;
         if mode != Terms::default().mode {

@@ -30,6 +30,9 @@ const COMMAND_REGION: usize = 2;
 /// The time limit for a command, in seconds.
 const PATIENCE_S: &str = "60";
 
+/// The writers of both regions, and those that they have given up.
+pub const MAX_CONNECTIONS: u32 = 500;
+
 /// Settings that every server gets, beside those that Regent gives its own servers.
 const COMMON: [(&str, &str); 4] = [
     ("fsync", "on"),
@@ -40,8 +43,10 @@ const COMMON: [(&str, &str); 4] = [
 ];
 
 /// The settings of every server: see `docs/internals/race.md`. Each contestant chooses its own `wal_level`.
-pub fn settings() -> impl Iterator<Item = (&'static str, &'static str)> {
-    COMMON.into_iter().chain(defaults()).filter(|(name, _)| *name != "wal_level")
+pub fn settings() -> impl Iterator<Item = (&'static str, String)> {
+    let fixed = COMMON.into_iter().chain(defaults()).filter(|(name, _)| *name != "wal_level");
+    let connections = ("max_connections", MAX_CONNECTIONS.to_string());
+    fixed.map(|(name, value)| (name, value.to_owned())).chain([connections])
 }
 
 pub struct Site {

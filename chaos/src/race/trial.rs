@@ -17,17 +17,19 @@ use crate::history::History;
 use crate::terminal::Progress;
 use crate::wait::Wait;
 use crate::workload::stubborn::Known;
-use crate::workload::{Account, Clients, Table, Workload};
+use crate::workload::{Account, Clients, Pace, Table, Workload};
 
 /// The time until all is well, after a start or after the last fault.
 const CALM: Duration = Duration::from_secs(240);
-/// Rows that must be acknowledged before the fault. A trial with idle clients shows nothing.
-const WARM: usize = 150;
+/// Rows that must be acknowledged before the fault. They take longer than [`super::figures::BEFORE`] and the logins.
+const WARM: usize = 2400;
 const WARMING: Duration = Duration::from_secs(60);
 const FROZEN: Duration = Duration::from_secs(60);
 /// The clients write for this long after the first row of a new primary, and after the end of a freeze. So
 /// writes that an old primary still acknowledges are seen.
 const AFTERWARDS: Duration = Duration::from_secs(10);
+/// A lost region is watched for at least this long, so that the rates of all contestants cover the same time.
+const CHARTED: Duration = Duration::from_secs(45);
 /// Clients that had no acknowledgement for this long still wait.
 const STILL: Duration = Duration::from_secs(1);
 /// If writes have continued as before for this long, the contestant will not react to the fault.
@@ -135,7 +137,7 @@ impl RunningContestant {
         };
         let clients = (0..NUMBER).filter(|region| *region != HOME).map(there).collect();
         let before = self.history.acknowledged();
-        let following = Workload::start(clients, &self.account, &self.history);
+        let following = Workload::start_at(Pace::BUSY, clients, &self.account, &self.history);
         let stubborn = Workload::start_stubborn(at_home, &self.account, &self.history);
         let wait = Wait::up_to(WARMING).every_ms(100);
         if wait.repeat(async || self.history.acknowledged() - before, |rows| *rows >= WARM).await < WARM {
@@ -167,6 +169,7 @@ impl RunningContestant {
             let over = match (fault, resumed) {
                 (Fault::Frozen, None) => false,
                 (Fault::Frozen, Some(resumed)) => resumed.elapsed() > AFTERWARDS,
+                (Fault::Region, _) => written_on && start.elapsed() > CHARTED,
                 _ => {
                     written_on
                         || (fault.may_change_nothing() && since.is_none() && start.elapsed() > UNNOTICED)

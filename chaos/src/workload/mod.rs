@@ -49,15 +49,21 @@ pub struct Pace {
     rows: Duration,
     /// The time between two questions to an instance.
     asking: Duration,
+    /// In each region.
+    sessions: usize,
 }
 
 impl Pace {
     /// Measures a write gap to about 10 ms.
-    pub const FINE: Pace = Pace { rows: PACE, asking: ASKING };
+    pub const FINE: Pace = Pace { rows: PACE, asking: ASKING, sessions: SESSIONS };
+    /// As fine, from as many sessions as an application has. Each has a connection to every server.
+    pub const BUSY: Pace = Pace { rows: Duration::from_secs(1), sessions: 100, ..Pace::FINE };
     /// Several rows in every lease, and no more than unoptimised programs can carry on two processors.
-    pub const STEADY: Pace = Pace { rows: Duration::from_millis(40), asking: Duration::from_millis(60) };
+    pub const STEADY: Pace =
+        Pace { rows: Duration::from_millis(40), asking: Duration::from_millis(60), ..Pace::FINE };
     /// Enough for limits of a second. It leaves processor time for clients with new connections.
-    pub const COARSE: Pace = Pace { rows: Duration::from_millis(100), asking: Duration::from_millis(80) };
+    pub const COARSE: Pace =
+        Pace { rows: Duration::from_millis(100), asking: Duration::from_millis(80), ..Pace::FINE };
 }
 
 /// The writers of one region, and what they need.
@@ -89,7 +95,7 @@ impl Workload {
             let asking: Vec<Connection> =
                 instances.iter().map(|address| Connection::new(*address, account)).collect();
             spawn(&mut tasks, &stop, session::find_primary(asking, primary, pace.asking));
-            for number in 0..SESSIONS {
+            for number in 0..pace.sessions {
                 let connections =
                     instances.iter().map(|address| Connection::new(*address, account)).collect();
                 let session = session::Session {
@@ -101,7 +107,7 @@ impl Workload {
                     stop: stop.clone(),
                 };
                 // The sessions start at different times, so that together they write evenly.
-                tasks.spawn(session.run(pace.rows, pace.rows * number as u32 / SESSIONS as u32));
+                tasks.spawn(session.run(pace.rows, pace.rows * number as u32 / pace.sessions as u32));
             }
         }
         Workload { stop, tasks }

@@ -36,9 +36,13 @@ impl Session {
         let connections: Vec<Arc<Connection>> =
             std::mem::take(&mut self.connections).into_iter().map(Arc::new).collect();
         let mut pace = interval(period);
-        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // Sessions that an outage has held up together keep their phases.
+        pace.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let stop = self.stop.clone();
-        let mut keepers: JoinSet<()> = connections.iter().cloned().map(keep_connected).collect();
+        let mut keepers: JoinSet<()> = connections
+            .iter()
+            .map(|connection| keep_connected(connection.clone(), period.max(RETRY_PAUSE)))
+            .collect();
         while stop.run_until_cancelled(pace.tick()).await.is_some() {
             let Some(target) = *self.primary.borrow_and_update() else { continue };
             self.write(&connections[target], target).await;
@@ -102,11 +106,11 @@ fn receipt(row: &SimpleQueryRow, at_ns: u64) -> Option<Receipt> {
 }
 
 /// Keeps a connection open.
-async fn keep_connected(connection: Arc<Connection>) {
+async fn keep_connected(connection: Arc<Connection>, pause: Duration) {
     loop {
         // A write sees the error itself. This loop only tries again.
         let _ = connection.connect().await;
-        sleep(RETRY_PAUSE).await;
+        sleep(pause).await;
     }
 }
 
