@@ -4,6 +4,7 @@ It needs root. Its network namespace has only loopback, and its PID namespace en
 """
 
 import argparse
+import json
 import os
 import shutil
 import sys
@@ -12,7 +13,7 @@ from pathlib import Path
 
 import names
 import pages
-from lab import run
+from lab import figures, run
 
 PARTS = {
     "answers": names.answers,
@@ -28,6 +29,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("programs", type=Path, help="such as target/release")
     parser.add_argument("part", choices=PARTS)
+    parser.add_argument("--json", type=lambda name: Path(name).resolve(), help="write the figures to this file as well")
     arguments = parser.parse_args()
     if "ROUTING_IS_ISOLATED" not in os.environ:
         namespaces = ["unshare", "--net", "--ipc", "--pid", "--fork", "--kill-child", "--mount-proc"]
@@ -51,6 +53,8 @@ def main() -> None:
     os.environ["PATH"] = f"{directory}:{os.environ['PATH']}"
     print(f"{arguments.part}: after a failure, the logs are in {directory}")
     PARTS[arguments.part]()
+    if arguments.json:
+        arguments.json.write_text(json.dumps(figures))
     shutil.rmtree(directory, ignore_errors=True)
 
 

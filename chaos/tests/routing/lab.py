@@ -9,6 +9,12 @@ ROOT = Path(__file__).resolve().parents[3]
 REGIONS = ["us-east", "us-west", "eu-west"]
 TOKEN = "a-token-for-this-test-only"
 Process = subprocess.Popen[bytes]
+# What --json writes: the values of each figure.
+figures: dict[str, list[float]] = {}
+
+
+def note(figure: str, *values: float) -> None:
+    figures.setdefault(figure, []).extend(values)
 
 
 def run(*command: str | Path, check: bool = True) -> str:

@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 from statistics import median
 
-from lab import REGIONS, ROOT, Process, run, start, until, until_logged, write
+from lab import REGIONS, ROOT, Process, note, run, start, until, until_logged, write
 
 API = "api.geo.shop.example"
 REGENT = "192.0.2.54"
@@ -161,6 +161,8 @@ def outage() -> None:
         back = until_answer(REGENT, EUROPE)
         until_answer(UNBOUND, EUROPE)
         print(f"{fault.name}: authoritative {authoritative:.2f} s, Unbound {resolved:.2f} s, back after {back:.2f} s")
+        note(f"{fault.name} authoritative", authoritative)
+        note(f"{fault.name} resolved", resolved)
         # Unbound counts whole seconds, so it keeps an answer for up to a second beyond its TTL.
         assert authoritative < 1.5 and resolved < (5 if fault == signal.SIGKILL else 5.5) and back >= 5
 
@@ -173,7 +175,9 @@ def gdnsd_recipe() -> None:
     drain.unlink()
     until_answer(GDNSD, EUROPE)
     europe.kill()
-    print(f"gdnsd: a killed entry point is out after {until_answer(GDNSD, EAST):.1f} s")
+    seconds = until_answer(GDNSD, EAST)
+    print(f"gdnsd: a killed entry point is out after {seconds:.1f} s")
+    note("SIGKILL authoritative", seconds)
 
 
 def cpu_seconds(process: Process) -> float:
@@ -203,4 +207,6 @@ def speed() -> None:
         rates[address].append(round(int(answered[1]) / (cpu_seconds(servers[address]) - before)))
     ratio = median(rates[REGENT]) / median(rates[GDNSD])
     print(f"answers per CPU second: regent-dns {rates[REGENT]}, gdnsd {rates[GDNSD]}; ratio of medians {ratio:.2f}")
+    note("regent-dns", *rates[REGENT])
+    note("gdnsd", *rates[GDNSD])
     assert ratio >= 0.5

@@ -19,7 +19,7 @@ from socketserver import StreamRequestHandler, ThreadingTCPServer
 import names
 import psycopg2
 from cluster import HOSTS, NODES, Cluster, connect, tls
-from lab import ROOT, TOKEN, Process, curl, run, start, until, until_logged, write
+from lab import ROOT, TOKEN, Process, curl, note, run, start, until, until_logged, write
 from psycopg2.extensions import cursor
 
 WRITES = 10_000
@@ -175,6 +175,8 @@ def judge(writer: Future[None]) -> None:
     delay = max(seen.result()[1] for seen in late.values())
     print(f"stale at replay: {len(control)} of {len(early)}")
     print(f"stale {BOUND - 0.25} s after replay: {len(stale)} of {len(late)}, requested at most {delay:.2f} s late")
+    note("at replay", len(control), len(early))
+    note("at the bound", len(stale), len(late))
     assert control and not stale, stale
     assert delay < 0.25, "the machine was too busy to judge the bound"
     assert cached == primary.column("SELECT version FROM products ORDER BY id")

@@ -15,5 +15,5 @@ async fn each_group_of_a_lost_region_gets_a_new_primary() {
     let (calm, loss) = (&figures.calm, &figures.loss);
     let said = serde_json::to_string(&figures).unwrap();
     assert_eq!((calm.leased, loss.replaced_ms.len(), loss.waiting, loss.others), (6, 2, 0, 4), "{said}");
-    assert!(calm.renewals_per_s > 0.0, "{said}");
+    assert!(calm.renewals_per_s > 0.0 && calm.node_rss_mb > 1.0 && calm.node_disk_mb > 0.01, "{said}");
 }

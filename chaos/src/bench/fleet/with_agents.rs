@@ -1,5 +1,6 @@
 //! What happens to the leases of many groups, first in calm, then when a region is lost.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -13,8 +14,8 @@ use super::{ANSWER, Plan, client, ms_per_s, used_by_nodes};
 use crate::bench::idle::used;
 use crate::bench::report::{Row, quantile};
 use crate::clock::now_ns;
-use crate::cluster::Cluster;
 use crate::cluster::topology::REGIONS;
+use crate::cluster::{Cluster, Process, processes};
 use crate::played_agents::group;
 use crate::terminal::Progress;
 use crate::wait;
@@ -53,6 +54,10 @@ pub struct Calm {
     pub renewed_in_time_percent: f64,
     /// Of each node, by region.
     pub nodes_cpu_ms_per_s: Vec<f64>,
+    /// The resident memory of the largest node, at the end.
+    pub node_rss_mb: f64,
+    /// The largest data directory of a node, at the end.
+    pub node_disk_mb: f64,
     /// Of the played agents of each region.
     pub agents_cpu_ms_per_s: Vec<f64>,
     /// Of the emulated links, which run in the harness.
@@ -79,6 +84,8 @@ impl Row for Figures {
             ("never", loss.waiting.to_string()),
             ("others broken", format!("{} of {}", loss.broken, loss.others)),
             ("longest ms", format!("{:.0}", loss.longest_break_ms)),
+            ("node, MB: memory", format!("{:.0}", calm.node_rss_mb)),
+            ("disk", format!("{:.1}", calm.node_disk_mb)),
             ("cpu ms/s: nodes", sum(&calm.nodes_cpu_ms_per_s)),
             ("agents", sum(&calm.agents_cpu_ms_per_s)),
             ("links", format!("{:.0}", calm.links_cpu_ms_per_s)),
@@ -164,10 +171,26 @@ async fn watch_renewals(
         renewals_per_s: all as f64 / elapsed.as_secs_f64(),
         renewed_in_time_percent: 100.0 * in_time as f64 / all.max(1) as f64,
         nodes_cpu_ms_per_s: per_s(&before.0, &after.0),
+        node_rss_mb: largest_mb(cluster, node_rss)?,
+        node_disk_mb: largest_mb(cluster, node_disk)?,
         agents_cpu_ms_per_s: per_s(&before.1, &after.1),
         links_cpu_ms_per_s: ms_per_s(before.2, after.2, elapsed),
         links_late_ms,
     })
+}
+
+fn largest_mb(cluster: &Cluster, bytes: fn(&Cluster, usize) -> anyhow::Result<u64>) -> anyhow::Result<f64> {
+    (0..cluster.regions()).try_fold(0.0, |most, region| Ok((bytes(cluster, region)? as f64 / 1e6).max(most)))
+}
+
+fn node_rss(cluster: &Cluster, region: usize) -> anyhow::Result<u64> {
+    Ok(used(cluster.pid(region, Process::Node).context("a node does not run")?)?.rss)
+}
+
+fn node_disk(cluster: &Cluster, region: usize) -> anyhow::Result<u64> {
+    let dir = cluster.data_dir(region).with_file_name("node");
+    let line = processes::output(Command::new("du").args(["-s", "-B1"]).arg(dir), "du")?;
+    Ok(line.split('\t').next().unwrap_or_default().parse()?)
 }
 
 async fn overloaded_nodes(cluster: &Cluster) -> anyhow::Result<usize> {

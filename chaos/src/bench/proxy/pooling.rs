@@ -35,6 +35,9 @@ pub struct Figure {
     value: f64,
     /// The measurements behind a ratio.
     detail: String,
+    /// The same as numbers: the median transactions a second of its two sides.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tps: Option<[f64; 2]>,
 }
 
 impl Row for Figure {
@@ -53,7 +56,8 @@ pub async fn measure(args: &Args) -> anyhow::Result<Vec<Figure>> {
     let [_, proxy, _] = local.fronts;
     let sessions = local.open_sessions(proxy, args.sessions).await?;
     let name = format!("MB for {} idle clients", sessions.len());
-    let mut figures = vec![Figure { name, value: used(proxy.pid)?.rss as f64 / 1e6, detail: String::new() }];
+    let mut figures =
+        vec![Figure { name, value: used(proxy.pid)?.rss as f64 / 1e6, detail: String::new(), tps: None }];
     drop(sessions);
     for script in ["select-only", "tpcb-like"] {
         for protocol in ["simple", "prepared"] {
@@ -104,6 +108,7 @@ async fn compare(local: &Local, script: &str, protocol: &str, args: &Args) -> an
             name: format!("{script}, {protocol}: {name}"),
             value: super::throughput::median_ratio(one, other),
             detail: format!("{first:.0} and {second:.0} tps"),
+            tps: Some([first, second]),
         })
     });
     Ok(figures.collect())
@@ -142,5 +147,6 @@ async fn short_connections() -> anyhow::Result<Figure> {
         name: "round trips to connect, query and disconnect".to_owned(),
         value: median / f64::from(DISTANCE_MS),
         detail: format!("{median:.0} ms, {DISTANCE_MS} ms from the primary"),
+        tps: None,
     })
 }
