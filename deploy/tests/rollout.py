@@ -75,5 +75,14 @@ class Decisions(unittest.TestCase):
         with self.assertRaisesRegex(Stop, "problem:\norders-eu-west does not stream\nCorrect"):
             cluster.settle(HOSTS, DRIFT, 0)
 
+    def test_what_a_union_can_fix_only_after_its_upgrade_counts_only_at_the_end(self) -> None:
+        self.enterContext(patch.object(Cluster, "status", return_value=self.status))
+        cluster = Cluster(Path(self.enterContext(tempfile.TemporaryDirectory())), patience=0)
+        self.add(Problem("union_table_outdated", "orders"))
+        self.add(Problem("union_numbers_collide", "orders"))
+        cluster.settle(HOSTS, DRIFT, 0)
+        with self.assertRaisesRegex(Stop, "union_table_outdated\nunion_numbers_collide"):
+            cluster.settle(HOSTS, (), 0)
+
 
 unittest.main()

@@ -16,6 +16,9 @@ DRIFT = frozenset(
         "software_missing",
         "replication_role",
         "agent_outdated",
+        # A new agent finds these in a union of 1.0.0, and their fixes need all instances upgraded.
+        "union_table_outdated",
+        "union_numbers_collide",
     }
 )
 # A standby needs at least its primary's value of these.
