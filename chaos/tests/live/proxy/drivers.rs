@@ -4,6 +4,7 @@
 //! It prints each committed number, and `retry` after SQLSTATE 40001. Any other error ends it. Most take their name
 //! from a setting of the session, so a lost setting or a hidden reconnect is an error as well.
 
+mod fraiseql;
 mod graphql;
 mod reads;
 
