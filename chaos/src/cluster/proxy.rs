@@ -61,7 +61,8 @@ impl Cluster {
         strong: SocketAddr,
         mut keys: MoreKeys,
     ) -> anyhow::Result<Proxy> {
-        let program = self.run.add_program(&self.programs, "regent-proxy")?;
+        self.run.add_program(&self.programs, "regent-proxy")?;
+        let program = self.run.program_of(region, "regent-proxy");
         for group in groups {
             self.create_proxy_role(group, &program).await?;
         }

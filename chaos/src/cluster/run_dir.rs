@@ -84,12 +84,18 @@ impl Programs {
         Ok(Programs { bin_dir, gate, postgres_bin: postgres_bin()? })
     }
 
+    /// Releases before 1.0.0 have none.
+    pub fn has_proxy(&self) -> bool {
+        self.bin_dir.join("regent-proxy").exists()
+    }
+
     /// Copies the programs and the gate into `dir`. Existing files are replaced, not overwritten: running
     /// processes go on with the old ones.
-    fn install(&self, dir: &Path) -> anyhow::Result<()> {
+    fn install(&self, dir: &Path, further: Option<&str>) -> anyhow::Result<()> {
         fs::create_dir_all(dir)?;
-        let programs = ["regentd", "regent-agent", "regent"].map(|name| (self.bin_dir.join(name), name));
-        for (from, name) in programs.into_iter().chain([(self.gate.clone(), GATE)]) {
+        let names = ["regentd", "regent-agent", "regent"].into_iter().chain(further);
+        let programs = names.map(|name| (self.bin_dir.join(name), name));
+        for (from, name) in programs.chain([(self.gate.clone(), GATE)]) {
             let new = dir.join(format!("{name}.new"));
             copy_program(&from, &new)?;
             fs::rename(new, dir.join(name))?;
@@ -155,7 +161,7 @@ impl RunDir {
         let cleanup =
             command.spawn().context("cannot start regent-chaos reap, which cleans up after the run")?;
         let run = RunDir { path, leases, user: user()?, cleanup, keep: false, _held: held };
-        programs.install(&run.path.join("bin"))?;
+        programs.install(&run.path.join("bin"), None)?;
         for region in 0..regions {
             run.make(&run.region(region))?;
             run.make(&run.lease_dir(region))?;
@@ -188,7 +194,8 @@ impl RunDir {
 
     /// Gives a region programs and a gate of its own, or replaces them.
     pub fn install(&self, region: usize, programs: &Programs) -> anyhow::Result<()> {
-        programs.install(&self.region(region).join("bin"))
+        let proxy = programs.has_proxy().then_some("regent-proxy");
+        programs.install(&self.region(region).join("bin"), proxy)
     }
 
     /// The path of a program for a region: its own one, if it has one.

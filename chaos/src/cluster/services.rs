@@ -3,12 +3,19 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Child;
+use std::process::{Child, Command};
+use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use super::topology::REGIONS;
 use super::{Cluster, processes};
+use crate::wait::Wait;
+
+/// A proxy drains for up to 30 s.
+const STOPPING: Wait = Wait::up_to(Duration::from_secs(60)).every_ms(5);
 
 pub struct Service {
     pub region: usize,
@@ -46,6 +53,28 @@ impl Cluster {
     /// [`Cluster::start_services`] starts it again.
     pub fn kill_service(&mut self, id: ServiceId) {
         processes::end(&mut self.services[id.0].process);
+    }
+
+    /// Sends a signal, and waits until the service exits with 0. [`Cluster::start_services`] starts it again.
+    pub async fn stop_service(&mut self, id: ServiceId, signal: Signal) -> anyhow::Result<()> {
+        let Supervised { service, process, .. } = &mut self.services[id.0];
+        let child = process.as_mut().with_context(|| format!("{} is not running", service.name))?;
+        kill(Pid::from_raw(child.id() as i32), signal)?;
+        let what = format!("{} exits after {signal}", service.name);
+        STOPPING.until_true(&what, async || Ok(child.try_wait()?.is_some())).await?;
+        let status = child.wait()?;
+        *process = None;
+        ensure!(status.success(), "{what}: {status}");
+        Ok(())
+    }
+
+    /// Runs a service's command line with a further flag, such as `--check`. Returns the output if it exits with 0.
+    pub fn run_service(&self, id: ServiceId, flag: &str) -> anyhow::Result<String> {
+        let service = &self.services[id.0].service;
+        let mut command = self.service_command(service)?;
+        let output = command.arg(flag).current_dir(self.run.region(service.region)).output()?;
+        ensure!(output.status.success(), "{} {flag}: {}", service.name, processes::printed(&output));
+        Ok(String::from_utf8(output.stdout)?)
     }
 
     pub fn service_pid(&self, id: ServiceId) -> anyhow::Result<u32> {
@@ -92,9 +121,14 @@ impl Cluster {
         Ok(())
     }
 
-    fn spawn_service(&self, service: &Service) -> anyhow::Result<Child> {
+    fn service_command(&self, service: &Service) -> anyhow::Result<Command> {
         let mut command = self.region_command(service.region, &service.program)?;
         command.args(&service.args).envs(service.variables.iter().cloned());
+        Ok(command)
+    }
+
+    fn spawn_service(&self, service: &Service) -> anyhow::Result<Child> {
+        let command = self.service_command(service)?;
         let log = processes::append(&self.log_path(service))?;
         let region = self.run.region(service.region);
         let own = region.join(&service.name);

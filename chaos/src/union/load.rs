@@ -35,8 +35,21 @@ pub struct Account {
     pub deadlocks: u32,
     /// A region that was removed with unsent writes. Any of its writes may be a rejected one.
     pub salvaged: Option<usize>,
+    /// Whether writers use proxies, which answer with 40001 when they have moved a session.
+    pub has_proxies: bool,
+    /// Every error of a statement, and every refused login.
+    pub failures: Vec<Failure>,
     /// Errors that no fault explains, and violations of causal order.
     surprises: Vec<String>,
+}
+
+#[derive(Debug)]
+pub struct Failure {
+    /// Of the transaction, if it was a write.
+    pub token: Option<i64>,
+    /// `None` if the connection was lost.
+    pub code: Option<SqlState>,
+    pub event: String,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -205,7 +218,7 @@ impl Shared {
         let mut client = None;
         while stop.run_until_cancelled(ticks.tick()).await.is_some() && !stop.is_cancelled() {
             if client.is_none() {
-                client = connect(&config).await.ok();
+                client = connect(&config).await.inspect_err(|error| self.note_login(region, error)).ok();
             }
             if let Some(session) = &client
                 && timeout(ANSWER, self.transact(session, region, &mut random)).await != Ok(true)
@@ -220,7 +233,8 @@ impl Shared {
         let token = region as i64 * TOKENS + self.transactions.fetch_add(1, Ordering::Relaxed);
         let (statements, trace) = self.mix.draw(token, self.start.elapsed().as_secs(), random);
         if let Err(error) = session.batch_execute(&statements).await {
-            return self.note_error(region, &statements, &error, trace.is_none_or(Trace::is_contested));
+            let is_contested = trace.is_none_or(Trace::is_contested);
+            return self.note_error(region, Some(token), &statements, &error, is_contested);
         }
         self.account.locked().receipts.insert(token, Receipt { trace, at_ns: now_ns() });
         self.record(&format!("{} ok: {statements}", REGIONS[region]));
@@ -239,26 +253,45 @@ impl Shared {
                 }
                 true
             }
-            Err(error) => self.note_error(region, UNCAUSED, &error, false),
+            Err(error) => self.note_error(region, None, UNCAUSED, &error, false),
+        }
+    }
+
+    fn note_login(&self, region: usize, error: &anyhow::Error) {
+        if let Some(refusal) = error.downcast_ref().and_then(Error::as_db_error) {
+            let event = format!("{} {}: a login", REGIONS[region], refusal.message());
+            self.record(&event);
+            let code = Some(refusal.code().clone());
+            self.account.locked().failures.push(Failure { token: None, code, event });
         }
     }
 
     /// Returns whether the session is still of use.
-    fn note_error(&self, region: usize, statements: &str, error: &Error, is_contested: bool) -> bool {
+    fn note_error(
+        &self,
+        region: usize,
+        token: Option<i64>,
+        statements: &str,
+        error: &Error,
+        is_contested: bool,
+    ) -> bool {
         let message = error.as_db_error().map_or("no answer", |error| error.message());
         let event = format!("{} {message}: {statements}", REGIONS[region]);
         self.record(&event);
+        let mut account = self.account.locked();
+        account.failures.push(Failure { token, code: error.code().cloned(), event: event.clone() });
         match error.code().map(|code| (&code.code()[..2], code)) {
             // No connection, no lease, a server that stops, or a region that may not do this now.
             None | Some(("08" | "25" | "57", _)) => return false,
             Some(("23", _)) if is_contested => {}
             // A proxy has moved the session.
-            Some((_, &SqlState::T_R_SERIALIZATION_FAILURE)) if self.mix == Mix::Payments => {}
+            Some((_, &SqlState::T_R_SERIALIZATION_FAILURE))
+                if self.mix == Mix::Payments || account.has_proxies => {}
             // Migrations lock several tables, so this happens on a single server too.
             Some((_, &SqlState::T_R_DEADLOCK_DETECTED)) if self.mix == Mix::Ordinary => {
-                self.account.locked().deadlocks += 1
+                account.deadlocks += 1
             }
-            Some(_) => self.account.locked().surprises.push(event),
+            Some(_) => account.surprises.push(event),
         }
         true
     }
@@ -281,7 +314,7 @@ impl Shared {
             {
                 // An attempt without an answer may have taken the number.
                 let is_repeated = error.as_db_error().is_some_and(|error| error.table() == Some("migration"));
-                self.note_error(region, "the next migration", error, is_repeated);
+                self.note_error(region, None, "the next migration", error, is_repeated);
             }
             if let Ok(Ok(())) = outcome {
                 stop.run_until_cancelled(sleep(pause)).await;

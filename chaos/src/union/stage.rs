@@ -11,6 +11,7 @@ use crate::wait::Wait;
 use anyhow::{Context, ensure};
 use nix::sys::signal::Signal;
 use regent_client::{GroupName, GroupStatus};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -66,6 +67,8 @@ pub struct Stage {
     pub machines: Vec<Machine>,
     /// The regions that belong to the union now.
     pub members: Vec<usize>,
+    /// By region: the latest proxy, and how an application connects to it.
+    pub proxies: BTreeMap<usize, (ServiceId, Config)>,
     groups: Vec<Group>,
 }
 
@@ -151,7 +154,7 @@ impl Stage {
                 });
             }
         }
-        Ok(Stage { cluster, machines, members: ALL.to_vec(), groups })
+        Ok(Stage { cluster, machines, members: ALL.to_vec(), proxies: BTreeMap::new(), groups })
     }
 
     async fn prepare_groups(&self, layout: &Layout) -> anyhow::Result<()> {
@@ -188,7 +191,9 @@ impl Stage {
     /// Returns how an application connects to it.
     pub async fn add_proxy(&mut self, region: usize) -> anyhow::Result<Config> {
         let proxy = Box::pin(self.cluster.add_union_proxy(UNION, &self.groups, region)).await?;
-        Ok(format!("postgresql://app:app@{}/{UNION}", proxy.strong).parse()?)
+        let config: Config = format!("postgresql://app:app@{}/{UNION}", proxy.strong).parse()?;
+        self.proxies.insert(region, (proxy.service, config.clone()));
+        Ok(config)
     }
 
     pub fn start_machine(&mut self, index: usize) -> anyhow::Result<()> {
