@@ -8,8 +8,9 @@ use anyhow::{Context, bail};
 
 use super::contestant::{Contestant, State, until};
 use super::fault::{Fault, HOME};
-use super::figures::{Seen, Trial, judge};
+use super::figures::{BEFORE, Seen, Trial, judge};
 use super::site::NUMBER;
+use crate::bench::proxy::CHEAP_VERIFIER;
 use crate::clock::{ms_between, now_ns};
 use crate::cluster::emulated_network::EmulatedNetwork;
 use crate::cluster::topology::REGIONS;
@@ -21,8 +22,8 @@ use crate::workload::{Account, Clients, Pace, Table, Workload};
 
 /// The time until all is well, after a start or after the last fault.
 const CALM: Duration = Duration::from_secs(240);
-/// Rows that must be acknowledged before the fault. They take longer than [`super::figures::BEFORE`] and the logins.
-const WARM: usize = 2400;
+/// Rows that must be acknowledged before the fault. Meanwhile, the sessions log in.
+const WARM: usize = 1500;
 const WARMING: Duration = Duration::from_secs(60);
 const FROZEN: Duration = Duration::from_secs(60);
 /// The clients write for this long after the first row of a new primary, and after the end of a freeze. So
@@ -62,6 +63,7 @@ impl RunningContestant {
         let mut running = RunningContestant { contestant, network, account, history, lost, twice };
         running.calm(fault).await?;
         running.contestant.as_superuser(HOME, &Table::let_in(&running.account))?;
+        running.contestant.as_superuser(HOME, &format!("ALTER ROLE demo PASSWORD '{CHEAP_VERIFIER}'"))?;
         Ok(running)
     }
 
@@ -69,6 +71,7 @@ impl RunningContestant {
     pub async fn run(&mut self, fault: Fault, limit: Duration) -> anyhow::Result<Trial> {
         self.calm(fault).await?;
         let (following, stubborn) = self.start_writers().await?;
+        tokio::time::sleep(BEFORE).await;
         let old = self.history.newest_timeline();
         self.network.wan().forget_lateness();
         let fault_ns = now_ns();

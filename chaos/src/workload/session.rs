@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use tokio_postgres::SimpleQueryRow;
 use tokio_util::sync::CancellationToken;
 
@@ -32,10 +32,11 @@ pub(super) struct Session {
 
 impl Session {
     pub async fn run(mut self, period: Duration, phase: Duration) {
+        let start = Instant::now() + phase;
         sleep(phase).await;
         let connections: Vec<Arc<Connection>> =
             std::mem::take(&mut self.connections).into_iter().map(Arc::new).collect();
-        let mut pace = interval(period);
+        let mut pace = interval_at(start, period);
         // Sessions that an outage has held up together keep their phases.
         pace.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let stop = self.stop.clone();

@@ -17,7 +17,7 @@ use crate::workload::{Account, PlainSession};
 
 /// The SCRAM verifier of the password `demo` with one iteration. All clients share this machine, and their key
 /// derivation would take the CPU time of the servers.
-const CHEAP_VERIFIER: &str = "SCRAM-SHA-256$1:cmVnZW50LWJlbmNobWFyaw==$\
+pub const CHEAP_VERIFIER: &str = "SCRAM-SHA-256$1:cmVnZW50LWJlbmNobWFyaw==$\
     x/J8XFkNFXSHPUF2maAMaMjRZbRgeTLdmL8ObDv+kjw=:RaA7BZRuq6TV+ec2W8AK/awKO5lmVYeAuDMszDaKSYQ=";
 const SCALE: u32 = 10;
 

@@ -21,6 +21,7 @@ use super::report;
 use crate::cluster::emulated_network::EmulatedNetwork;
 use crate::cluster::topology::RoundTrips;
 use crate::live::open_files;
+pub(crate) use local::CHEAP_VERIFIER;
 pub(super) use local::make_logins_cheap;
 
 /// The parameters that `docs/clients.md` recommends for a host list.
