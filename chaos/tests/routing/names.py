@@ -173,11 +173,16 @@ def gdnsd_recipe() -> None:
     drain = write("state/admin_state", "geoip/regions/eu-west => DOWN\n")
     print(f"gdnsd: drained after {until_answer(GDNSD, EAST):.1f} s")
     drain.unlink()
-    until_answer(GDNSD, EUROPE)
-    europe.kill()
-    seconds = until_answer(GDNSD, EAST)
-    print(f"gdnsd: a killed entry point is out after {seconds:.1f} s")
-    note("SIGKILL authoritative", seconds)
+    for _ in range(3):
+        until_answer(GDNSD, EUROPE)
+        # Any moment between two checks.
+        time.sleep(random.uniform(0, 2))
+        europe.kill()
+        seconds = until_answer(GDNSD, EAST)
+        print(f"gdnsd: a killed entry point is out after {seconds:.1f} s")
+        note("SIGKILL authoritative", seconds)
+        europe.wait()
+        europe = entry_point(EUROPE)
 
 
 def cpu_seconds(process: Process) -> float:
