@@ -1,5 +1,5 @@
 //! `regent-chaos bench union`: a union beside [pglogical](super::speed), and a shared table beside a plain one.
-//! `docs/benchmarks.md` has the method.
+//! `docs/internals/measurements.md` has the method.
 
 use super::demo::RATE;
 use super::figures;

@@ -1,5 +1,5 @@
 //! What happens to one group when regions or links are lost: the rules of `docs/modes.md`, with the times of
-//! [`regent_core::budget`]. Where there is no formula, the measurements of `docs/benchmarks.md` stand in.
+//! [`regent_core::budget`]. Where there is no formula, measurements stand in: see `docs/internals/planner.md`.
 
 use crate::design::{Condition, Damage, Design, Group, Layout, Member, Pair, distinct, pair};
 use crate::network::{BETWEEN_ZONES, Network};

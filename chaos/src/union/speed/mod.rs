@@ -1,4 +1,5 @@
-//! The same pgbench load on a union and on a pglogical mesh, one after the other. `docs/benchmarks.md` has the method.
+//! The same pgbench load on a union and on a pglogical mesh, one after the other. The method is in
+//! `docs/internals/measurements.md`.
 //!
 //! [`regent`] and [`pglogical`] each set up a [`site`], on which the [`cases`] run. Most are a [`window`] of steady load,
 //! during which [`cpu`] and [`lag`] measure.

@@ -36,7 +36,7 @@ fn after(text: &str, event: &str) -> Loss {
     times(&plan(&design, &DATA, TODAY)).what_if[0].clone()
 }
 
-/// The medians are those of `docs/benchmarks.md`.
+/// The medians are those of `docs/internals/planner.md`.
 #[test]
 fn recovery_times_are_within_a_fifth_of_the_measured_ones() {
     let table = [
