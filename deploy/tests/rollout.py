@@ -84,5 +84,16 @@ class Decisions(unittest.TestCase):
         with self.assertRaisesRegex(Stop, "union_table_outdated\nunion_numbers_collide"):
             cluster.settle(HOSTS, (), 0)
 
+    def test_so_does_what_an_old_node_cannot_name_unless_it_is_of_an_instance(self) -> None:
+        self.enterContext(patch.object(Cluster, "status", return_value=self.status))
+        cluster = Cluster(Path(self.enterContext(tempfile.TemporaryDirectory())), patience=0)
+        self.add(Problem("other", "orders"))
+        cluster.settle(HOSTS, DRIFT, 0)
+        with self.assertRaises(Stop):
+            cluster.settle(HOSTS, (), 0)
+        self.add(Problem("other", "orders", "orders-eu-west"))
+        with self.assertRaises(Stop):
+            cluster.settle(HOSTS, DRIFT, 0)
+
 
 unittest.main()

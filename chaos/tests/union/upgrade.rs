@@ -282,10 +282,10 @@ async fn until_well(stage: &Stage) -> anyhow::Result<()> {
         let status: Value =
             serde_json::Deserializer::from_str(&text).into_iter().next().context("no status")??;
         for found in status["problem_details"].as_array().into_iter().flatten() {
-            ensure!(
-                found["degree"] == "note" || LASTING.iter().any(|kind| found["kind"] == *kind),
-                "{found}"
-            );
+            // To a node or command of 1.0.0, the second kind is `other`.
+            let is_lasting = LASTING.iter().any(|kind| found["kind"] == *kind)
+                || found["text"].as_str().is_some_and(|text| text.contains("regent union convert"));
+            ensure!(found["degree"] == "note" || is_lasting, "{found}");
         }
         Ok(())
     })

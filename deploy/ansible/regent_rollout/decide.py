@@ -19,6 +19,8 @@ DRIFT = frozenset(
         # A new agent finds these in a union of 1.0.0, and their fixes need all instances upgraded.
         "union_table_outdated",
         "union_numbers_collide",
+        # A node or command of 1.0.0 cannot name those two.
+        "other_of_group",
     }
 )
 # A standby needs at least its primary's value of these.
@@ -81,7 +83,9 @@ def problems(status: Json, hosts: Iterable[Host]) -> dict[Problem, str]:
     found = {}
     for one in status.get("problem_details", []):
         if one["degree"] == "problem":
-            found[Problem(one["kind"], one["group"], one["instance"], one["node"])] = one["text"]
+            is_unnamed = one["kind"] == "other" and one["group"] and not one["instance"]
+            kind = "other_of_group" if is_unnamed else one["kind"]
+            found[Problem(kind, one["group"], one["instance"], one["node"])] = one["text"]
     accounted = {name for name, one in instances(status).items() if one["role"] == "primary" or one["streaming"]}
     accounted |= {name for group in status["groups"] for name in group.get("stopped_instances", [])}
     for host in hosts:
