@@ -19,8 +19,8 @@ use std::time::Duration;
 const USUAL_ROUND_TRIP: Duration = Duration::from_millis(150);
 /// The default of `max_slot_wal_keep_size`, in bytes.
 pub const WAL_KEPT: f64 = (4_u64 << 30) as f64;
-/// From "Many groups" in `docs/internals/measurements.md`.
-const GROUPS_FOR_A_CORE: usize = 500;
+/// From "Nodes and agents" in `docs/benchmarks.md`.
+const GROUPS_FOR_A_CORE: usize = 400;
 
 /// What differs from the defaults. A group that runs has its terms already.
 pub fn settings(design: &Design, network: &Network, courses: &[&Course]) -> Vec<String> {

@@ -82,7 +82,7 @@ fn the_topology_of_a_union_decides_its_lag_and_what_the_loss_of_the_hub_does() {
         assert_eq!(plan.settings.concat().contains("--hub us-east-1"), !keys.contains("mesh"));
         assert_eq!(cost(&plan, &format!("{links} rented links")), f64::from(links * 100));
         // A hub sends each spoke its own writes and those of the other spoke.
-        assert_eq!(plan.network[0].usual.unwrap().round(), if needs_hub { 8.8e6 } else { 4.4e6 });
+        assert_eq!(plan.network[0].usual.unwrap().round(), if needs_hub { 8e6 } else { 4e6 });
     }
 }
 
