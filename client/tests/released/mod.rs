@@ -37,6 +37,7 @@ macro_rules! readable {
 }
 
 mod v1_0;
+mod v1_1;
 
 structs! {
     Assignment: Clone, Eq, Debug {
