@@ -21,6 +21,9 @@ use fault::Fault;
 use regent_core::log::replication::{Mode, Policy};
 pub use trial::Trials;
 
+/// How often a single trial is repeated while it is inconclusive.
+const REPEATS: usize = 2;
+
 pub struct Plan {
     pub round_trips: RoundTrips,
     pub mode: Mode,
@@ -37,7 +40,7 @@ pub struct Plan {
     pub uses_proxies: bool,
 }
 
-/// Returns whether every trial was good.
+/// Returns whether every trial was good, other than those that were repeated.
 pub async fn run(mut plan: Plan) -> anyhow::Result<bool> {
     report::title(&plan);
     // An installation from before the proxy has only the other programs.
@@ -72,6 +75,18 @@ async fn run_trials(plan: &Plan, trials: &mut Trials) -> anyhow::Result<bool> {
             measured.push(trial);
         }
     }
+    // A series keeps its slow trials, or its figures would be too good.
+    let mut superseded = 0;
+    while superseded < REPEATS
+        && let [only] = &measured[superseded..]
+        && only.is_inconclusive()
+    {
+        println!("\nThis machine was too busy to measure the write gap, so the trial is repeated.");
+        let trial = trials.run(only.fault).await?;
+        report::trial(&trial);
+        measured.push(trial);
+        superseded += 1;
+    }
     if measured.len() > 1 {
         report::table(&measured);
         report::rows_of_all(&measured);
@@ -80,5 +95,5 @@ async fn run_trials(plan: &Plan, trials: &mut Trials) -> anyhow::Result<bool> {
         let text = serde_json::to_string_pretty(&report::figures(plan, &measured))?;
         std::fs::write(path, text + "\n").with_context(|| format!("cannot write {}", path.display()))?;
     }
-    Ok(measured.iter().all(figures::Trial::good))
+    Ok(measured[superseded..].iter().all(figures::Trial::good))
 }
