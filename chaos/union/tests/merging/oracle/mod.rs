@@ -31,8 +31,9 @@ const UNFINISHED: &str = "select coalesce(
     (select min(concat('an index waits: ', name, ': ', error)) from regent.pending_index),
     (select min('a batch waits') from regent.heads(regent.progress())),
     (select min('a write is unsent') from regent.outbox))";
-/// With one client, no write has a conflict.
+/// With one client, no write has a conflict. The note on CPU cost is due after large writes to tables without a key.
 const PROBLEMS: &str = "select 'problem: ' || text from regent.problems()
+        where text !~ 'in SQL instead of C.*table without a key'
     union all select 'a write was rejected in ' || table_name from regent.rejection";
 
 /// Makes a query for the statements that give another server the same next numbers.
