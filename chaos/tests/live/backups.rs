@@ -63,7 +63,8 @@ fn one_command_gets_a_table_back_after_the_primary_is_lost() {
         admin.configure_all([table; 3]).await?;
         admin.step(1, "drops_after_backup").await?;
         admin.cluster.kill_region(HOME)?;
-        admin.step(1, "gets_item_back").await
+        admin.step(1, "gets_item_back").await?;
+        admin.step(1, "refuses_discarded_time").await
     });
 }
 
@@ -90,6 +91,7 @@ fn s3_serves_a_restore_and_holds_up_no_failover() {
         admin.cluster.kill_region(HOME)?;
         admin.step(1, "fails_over_without_s3").await?;
         admin.step(1, "gets_item_back").await?;
+        admin.step(1, "refuses_discarded_time").await?;
         admin.step(2, "stops_s3").await
     });
 }
@@ -143,7 +145,9 @@ fn a_major_upgrade_is_followed_and_rolled_back() {
         admin.use_numbered_gate()?;
         admin.step(HOME, "resumes").await?;
         admin.configure_all([table; 3]).await?;
-        for step in ["drops_after_backup", "upgrades", "gets_item_back", "is_rolled_back"] {
+        for step in
+            ["drops_after_backup", "upgrades", "gets_item_back", "is_rolled_back", "undoes_the_rollback"]
+        {
             admin.step(1, step).await?;
         }
         Ok(())

@@ -45,16 +45,17 @@ drops_after_backup() {
 
 gets_item_back() {
     eventually on_primary 'TABLE later'
-    local discarded
-    discarded=$(date -u +%FT%T.%6NZ)
+    date -u +%FT%T.%6NZ >"$SHARED/discarded"
     ends 0 '.*is restored' restore_item --yes
     [[ ${BASH_REMATCH[0]} != *'psql failed'* ]]
     has_items 1000
     eventually has_new_backup F
     ends 1 '' shows 'has stepped down'
     on_primary 'CREATE TABLE after_restore ()'
-    ends 6 'target-timeline=N.*--from' regent restore "$GROUP" --target-time "$discarded" --yes
 }
+
+restore_discarded() { regent restore "$GROUP" --target-time "$(cat "$SHARED/discarded")" --yes; }
+refuses_discarded_time() { ends 6 'target-timeline=N.*--from' restore_discarded; }
 
 rehearses() {
     ends 6 'no backup ended before' regent restore "$GROUP" --rehearse --target-time '2020-01-01 00:00:00+01'
@@ -167,4 +168,10 @@ is_rolled_back() {
     eventually answers "SELECT current_setting('server_version_num')::int / 10000" 14
     regent restore "$GROUP" --rehearse
     regent status "$GROUP" --wait 30s
+}
+
+# The new version has its own archive, where no later timeline hides that time.
+undoes_the_rollback() {
+    restore_discarded
+    [[ $(on_primary "SELECT current_setting('server_version_num')::int / 10000, to_regclass('later'), to_regclass('item')") == '15|later|' ]]
 }
