@@ -84,14 +84,17 @@ class Decisions(unittest.TestCase):
         with self.assertRaisesRegex(Stop, "union_table_outdated\nunion_numbers_collide"):
             cluster.settle(HOSTS, (), 0)
 
-    def test_so_does_what_an_old_node_cannot_name_unless_it_is_of_an_instance(self) -> None:
+    def test_so_it_does_if_an_old_node_cannot_name_it(self) -> None:
         self.enterContext(patch.object(Cluster, "status", return_value=self.status))
         cluster = Cluster(Path(self.enterContext(tempfile.TemporaryDirectory())), patience=0)
-        self.add(Problem("other", "orders"))
+        for part in decide.UNNAMED:
+            self.assertIn(part, "".join(file.read_text() for file in Path("client/union/sql").rglob("*.sql")))
+            self.add(Problem("other", "orders"))
+            self.status["problem_details"][-1]["text"] = f"orders: union shop: {part}"
         cluster.settle(HOSTS, DRIFT, 0)
         with self.assertRaises(Stop):
             cluster.settle(HOSTS, (), 0)
-        self.add(Problem("other", "orders", "orders-eu-west"))
+        self.add(Problem("other", "orders"))
         with self.assertRaises(Stop):
             cluster.settle(HOSTS, DRIFT, 0)
 

@@ -19,10 +19,14 @@ DRIFT = frozenset(
         # A new agent finds these in a union of 1.0.0, and their fixes need all instances upgraded.
         "union_table_outdated",
         "union_numbers_collide",
-        # A node or command of 1.0.0 cannot name those two.
-        "other_of_group",
     }
 )
+# A node or command of 1.0.0 calls the last two `other`, so only these parts of their texts tell them.
+UNNAMED = {
+    "identifies its rows by": "union_table_outdated",
+    "sends values through casts": "union_table_outdated",
+    "the same numbers in all regions": "union_numbers_collide",
+}
 # A standby needs at least its primary's value of these.
 LIMITS = frozenset(
     {"max_connections", "max_worker_processes", "max_wal_senders", "max_prepared_transactions", "max_locks_per_transaction"}
@@ -83,8 +87,8 @@ def problems(status: Json, hosts: Iterable[Host]) -> dict[Problem, str]:
     found = {}
     for one in status.get("problem_details", []):
         if one["degree"] == "problem":
-            is_unnamed = one["kind"] == "other" and one["group"] and not one["instance"]
-            kind = "other_of_group" if is_unnamed else one["kind"]
+            kinds = (kind for part, kind in UNNAMED.items() if one["kind"] == "other" and part in one["text"])
+            kind = next(kinds, one["kind"])
             found[Problem(kind, one["group"], one["instance"], one["node"])] = one["text"]
     accounted = {name for name, one in instances(status).items() if one["role"] == "primary" or one["streaming"]}
     accounted |= {name for group in status["groups"] for name in group.get("stopped_instances", [])}
