@@ -18,8 +18,10 @@ use crate::alerts::ALERTS;
 
 const DASHBOARD: &str = include_str!("../../../../deploy/monitoring/dashboard.json");
 /// This cluster has no archive, union, DNS server or purger, and its proxy has no clients.
-const ABSENT: [&str; 8] = [
+const ABSENT: [&str; 10] = [
     "regent_agent_archive",
+    "regent_node_archive",
+    "regent_node_backup",
     "regent_node_union",
     "regent_dns",
     "regent_purge",
