@@ -62,6 +62,7 @@ fn one_command_gets_a_table_back_after_the_primary_is_lost() {
         admin.step(HOME, "has_no_backups").await?;
         admin.configure_all([table; 3]).await?;
         admin.step(1, "drops_after_backup").await?;
+        admin.step(1, "exports_backup_metrics").await?;
         admin.cluster.kill_region(HOME)?;
         admin.step(1, "gets_item_back").await?;
         admin.step(1, "refuses_discarded_time").await

@@ -43,6 +43,15 @@ drops_after_backup() {
     eventually sql 'TABLE later'
 }
 
+# exports METRIC PATTERN
+exports() { get "$NODE/metrics" | grep -Ex "regent_node_$1\{group=\"$GROUP\"} $2"; }
+
+exports_backup_metrics() {
+    eventually exports backup_age_seconds '[0-9]{1,2}(\.[0-9]+)?'
+    eventually exports archive_age_seconds '[0-9]{1,2}(\.[0-9]+)?'
+    eventually exports archive_waiting_files '0(\.0)?'
+}
+
 gets_item_back() {
     eventually on_primary 'TABLE later'
     date -u +%FT%T.%6NZ >"$SHARED/discarded"

@@ -26,8 +26,12 @@ impl Admin {
             (0..3).map(|region| format!("https://{}", cluster.http(region, Process::Agent))).collect();
         let functions =
             fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/live/with_new_data.sh"))?;
-        let script =
-            format!("PROXY='{}' AGENTS=({}); {functions}", account.url(&[proxy.strong]), agents.join(" "));
+        let script = format!(
+            "PROXY='{}' AGENTS=({}) NODE=https://{}; {functions}",
+            account.url(&[proxy.strong]),
+            agents.join(" "),
+            cluster.http(1, Process::Node)
+        );
         Ok(Admin { cluster, script })
     }
 

@@ -23,7 +23,8 @@ ends() {
 
 writes() { eventually sql 'SELECT pg_current_xact_id()' "$PROXY"; }
 streams() { answers "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'" 2; }
-api() { curl -fsS --cacert "$REGENT_TLS_CA" --cert "$REGENT_TLS_CERT" --key "$REGENT_TLS_KEY" "${AGENTS[1]}$1"; }
+get() { curl -fsS --cacert "$REGENT_TLS_CA" --cert "$REGENT_TLS_CERT" --key "$REGENT_TLS_KEY" "$1"; }
+api() { get "${AGENTS[1]}$1"; }
 
 reinit() {
     ends 6 'is the primary' regent instance reinit "$GROUP" "$GROUP-us-east"
