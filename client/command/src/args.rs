@@ -564,8 +564,9 @@ pub(super) fn span(text: &str) -> Result<Duration, String> {
 }
 
 /// A flag with an optional value takes the next word for it.
-fn optional_span(text: &str) -> Result<Duration, String> {
-    span(text).map_err(|_| "expected a time from 1ms to 1h. A group comes before this flag".to_owned())
+pub(super) fn optional_span(text: &str) -> Result<Duration, String> {
+    span(text)
+        .map_err(|_| "expected a time from 1ms to 1h. A group or union comes before this flag".to_owned())
 }
 
 fn pause(text: &str) -> Result<Duration, String> {

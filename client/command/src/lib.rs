@@ -53,3 +53,30 @@ async fn parse_and_run(args: Vec<OsString>, mut session: Session<'_>) -> Exit {
     session.format = args.output;
     commands::run(args, &mut session).await.unwrap_or_else(|failure| session.failed(&failure))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    /// Nothing is run: the addresses in the manual are examples.
+    #[test]
+    fn the_commands_in_the_manual_parse() {
+        let mut manual = String::new();
+        for entry in fs::read_dir(regent_test_support::root().join("docs")).unwrap() {
+            let path = entry.unwrap().path();
+            if path.extension().is_some_and(|ending| ending == "md") {
+                manual += &fs::read_to_string(path).unwrap().replace("\\\n", "");
+            }
+        }
+        let lines = manual.split("```").filter_map(|block| block.strip_prefix("sh\n")).flat_map(str::lines);
+        let commands: Vec<&str> = lines.map(str::trim).filter(|line| line.starts_with("regent ")).collect();
+        assert!(commands.len() > 50, "only {} commands were found", commands.len());
+        for command in commands {
+            let words = shlex::split(command).expect(command);
+            if let Err(error) = Args::try_parse_from(words.iter().take_while(|word| *word != ">")) {
+                panic!("{command}\n{error}");
+            }
+        }
+    }
+}

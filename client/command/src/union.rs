@@ -7,7 +7,7 @@ mod members;
 mod rejected;
 mod tables;
 
-use super::args::span;
+use super::args::{optional_span, span};
 use super::exit::Exit;
 use super::planned_change::PlannedChange;
 use super::print::{Failure, Outcome, Session};
@@ -53,8 +53,9 @@ pub enum UnionCommand {
     Status {
         /// Show only this union.
         union: Option<UnionName>,
-        /// Wait up to this long until there are no problems, and all rows and schema changes have arrived.
-        #[arg(long, value_name = "SPAN", value_parser = span)]
+        /// Wait up to this long until there are no problems, and all schema changes and rows have arrived, except
+        /// rows of the last few seconds. Default: 5m.
+        #[arg(long, value_name = "SPAN", value_parser = optional_span, num_args = 0..=1, default_missing_value = "5m")]
         wait: Option<Duration>,
         /// Show every table and every problem of a large union.
         #[arg(long)]
