@@ -151,6 +151,7 @@ mod on_stage {
         }
 
         stage.until_calm().await?;
+        Box::pin(super::proxy::a_groups_proxy_learns_of_the_union(stage)).await?;
         Box::pin(super::proxy::sessions_leave_a_drained_region_with_their_writes(stage)).await?;
         says(stage, &format!("drain {}", REGIONS[0]), 0, "shop-us-east: stays in us-east").await?;
         says(stage, "group delete shop-us-west --yes", 6, "regent union delete shop").await?;

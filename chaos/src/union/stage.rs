@@ -69,7 +69,7 @@ pub struct Stage {
     pub members: Vec<usize>,
     /// By region: the latest proxy, and how an application connects to it.
     pub proxies: BTreeMap<usize, (ServiceId, Config)>,
-    groups: Vec<Group>,
+    pub groups: Vec<Group>,
 }
 
 #[derive(Debug)]

@@ -33,3 +33,11 @@ pub async fn sessions_leave_a_drained_region_with_their_writes(stage: &mut Stage
     stage.succeed(&format!("undrain {}", REGIONS[1])).await?;
     Ok(())
 }
+
+pub async fn a_groups_proxy_learns_of_the_union(stage: &mut Stage) -> anyhow::Result<()> {
+    let proxy = stage.cluster.add_proxy_for(&stage.groups[1], 1).await?;
+    let log = stage.cluster.service_log(proxy.service)?;
+    ensure!(log.contains("database shop is in a union"), "{log}");
+    stage.cluster.remove_service(proxy.service);
+    Ok(())
+}

@@ -4,7 +4,7 @@ use crate::config::Config;
 use crate::group::Group;
 use crate::{Shared, now};
 use futures::stream::{FuturesUnordered, StreamExt};
-use regent_client::{Client, GroupName, GroupStatus, Mode, RegionName};
+use regent_client::{Client, GroupName, GroupStatus, Mode, Overview};
 use regent_proto::transport::warn_rarely;
 use regent_proxy_core::topology::{HEARTBEAT, Member, Roster};
 use regent_runtime::lock::Lock;
@@ -40,7 +40,8 @@ pub(crate) async fn ask_all(
 }
 
 async fn ask(client: &Client, config: &Config, group: &GroupName) -> Result<(Roster, Mode), String> {
-    let status = client.status(std::slice::from_ref(group)).await.map_err(|error| error.to_string())?;
+    let overview = client.overview(std::slice::from_ref(group)).await.map_err(|error| error.to_string())?;
+    let status = &overview.status;
     if let Some(cluster) = config.cluster.as_ref().filter(|cluster| **cluster != status.cluster) {
         return Err(format!(
             "expected nodes of the cluster {cluster}, got those of {}. Check the keys cluster and nodes",
@@ -48,10 +49,10 @@ async fn ask(client: &Client, config: &Config, group: &GroupName) -> Result<(Ros
         ));
     }
     let group = status.groups.first().ok_or("the nodes do not know this group")?;
-    Ok((roster(group, &status.drained, config), group.group.terms.mode))
+    Ok((roster(group, &overview, config), group.group.terms.mode))
 }
 
-fn roster(status: &GroupStatus, drained: &[RegionName], config: &Config) -> Roster {
+fn roster(status: &GroupStatus, overview: &Overview, config: &Config) -> Roster {
     let group = &status.group;
     // No read or login depends on the edge of another region, which need not even be reachable from here.
     let relevant = group.instances.iter().filter(|(name, instance)| {
@@ -61,7 +62,7 @@ fn roster(status: &GroupStatus, drained: &[RegionName], config: &Config) -> Rost
     let members = relevant.map(|(name, instance)| {
         let is_leaving = group.stopped.contains(name)
             || group.removed.contains(name)
-            || drained.contains(&instance.region);
+            || overview.status.drained.contains(&instance.region);
         let member = Member {
             address: config.routes.get(name.as_str()).unwrap_or(&instance.address).clone(),
             is_local: instance.region == config.region,
@@ -80,6 +81,12 @@ fn roster(status: &GroupStatus, drained: &[RegionName], config: &Config) -> Rost
         members: members.collect(),
         primary: status.primary.as_ref().map(|name| (name.as_str().into(), status.epoch.0)),
         candidates: candidates.map(|name| name.as_str().into()).collect(),
+        union_databases: overview
+            .processes_of(&group.name)
+            .union_database
+            .iter()
+            .map(|name| name.as_str().into())
+            .collect(),
     }
 }
 
@@ -98,6 +105,15 @@ pub(crate) async fn follow(group: Arc<Group>) {
                 nearest = asked.start + index..asked.start + index + 1;
                 if logged_mode.replace(mode) != Some(mode) {
                     tracing::info!("group {}: the replication mode is {mode}", group.name);
+                }
+                if let Some(database) = roster.union_databases.first()
+                    && !group.topology().roster().shares(database)
+                {
+                    tracing::info!(
+                        "group {}: database {} is in a union, so its commits in flight get 08007 in a failover",
+                        group.name,
+                        String::from_utf8_lossy(database)
+                    );
                 }
                 group.waits_for_standbys.store(mode != Mode::Async, Relaxed);
                 group.set_roster(roster);

@@ -14,6 +14,7 @@ use regent_runtime::lock::Lock;
 use regent_runtime::version;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -72,6 +73,11 @@ impl Group {
             instances: Mutex::default(),
             writes: Mutex::default(),
         }
+    }
+
+    /// Whether commits in this database may reach other regions, even if the configuration lists no union.
+    pub fn shares(&self, database: &[u8]) -> bool {
+        self.is_in_union.load(Relaxed) || self.topology().roster().shares(database)
     }
 
     pub fn config(&self) -> GroupConfig {

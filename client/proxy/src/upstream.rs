@@ -92,7 +92,7 @@ impl Link {
             if place.is_some() {
                 startup.set("regent_proxy.offer", "on");
             }
-            if !group.is_in_union.load(Relaxed) {
+            if !group.shares(account.startup.database()) {
                 startup.set("regent_proxy.answers", "on");
             }
             if let Some(tier) = account.tier.get() {

@@ -17,7 +17,8 @@ async fn calls(client: Client) -> Result<(), Error> {
 
 fn fields() {
     readable! { any::<Processes>() => postgres_versions: BTreeMap<InstanceName, String>,
-    last_archived: Option<ArchivedWal>, backups: Option<Backups>, promotion_io: Duration }
+    last_archived: Option<ArchivedWal>, backups: Option<Backups>, promotion_io: Duration,
+    union_database: Option<String> }
     readable! { any::<ArchivedWal>() => file: String, at_unix_ms: u64 }
     readable! { Backups::default() => last: Option<Backup>, oldest: Option<Backup>, is_running: bool }
     readable! { any::<Backup>() => label: String, finished_unix_ms: u64, bytes: u64 }

@@ -67,6 +67,7 @@ pub fn overview(knowledge: &Knowledge, groups: &[GroupName], now: Time) -> Overv
         processes.backups = regent_core::postgres::backup::reported(group, view, now).cloned();
         let candidate = group.succession.first().and_then(|name| view.setup(name));
         processes.promotion_io = candidate.map(|setup| setup.promotion_io).unwrap_or_default();
+        processes.union_database = state.union_of(&group.name).map(|union| union.database.clone());
         processes.proxies = view.proxies(group, now).to_vec();
         overview.processes.insert(group.name.clone(), processes);
     }

@@ -37,6 +37,8 @@ pub struct Processes {
     pub backups: Option<Backups>,
     /// How long its disk would delay the promotion of the first standby in the succession; zero if it is not known.
     pub promotion_io: Duration,
+    /// The database that the group shares in a union. Nodes before 1.1.0 do not name it.
+    pub union_database: Option<String>,
 }
 
 impl From<Status> for Overview {
@@ -55,6 +57,7 @@ impl Overview {
             last_archived: None,
             backups: None,
             promotion_io: Duration::ZERO,
+            union_database: None,
         };
         self.processes.get(group).unwrap_or(&NONE)
     }

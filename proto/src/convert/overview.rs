@@ -21,6 +21,7 @@ impl From<Overview> for v1::Status {
             to.last_archived = processes.last_archived.clone().map(Into::into);
             to.backups = processes.backups.clone().map(Into::into);
             to.promotion_io_us = micros(processes.promotion_io);
+            to.union_database.clone_from(&processes.union_database);
             for (to, instance) in to.instances.iter_mut().zip(&status.instances) {
                 to.version = processes.agent_versions.get(&instance.name).cloned().unwrap_or_default();
                 to.postgres_version =
@@ -45,6 +46,11 @@ impl TryFrom<v1::Status> for Overview {
                 last_archived: nested("groups.last_archived", group.last_archived.take())?,
                 backups: nested("groups.backups", group.backups.take())?,
                 promotion_io: estimate(group.promotion_io_us),
+                union_database: group
+                    .union_database
+                    .take()
+                    .map(|name| text("groups.union_database", name))
+                    .transpose()?,
                 ..Processes::default()
             };
             of_groups.push((versions, of_postgres, rest));

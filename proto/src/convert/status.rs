@@ -108,6 +108,7 @@ impl From<GroupStatus> for v1::GroupStatus {
             last_archived: None,
             backups: None,
             promotion_io_us: 0,
+            union_database: None,
             forecast: status.forecast.map(Into::into),
             troubles: status.troubles,
             switching: status.switching.map(Into::into),

@@ -42,6 +42,8 @@ pub(crate) enum Mutant {
     LateCommitIgnored,
     /// Sessions return to a region that has not caught up.
     LaggingRegionChosen,
+    /// On a group's port, a statement runs again although another region of its union may have it.
+    UnlistedUnionIgnored,
     /// Each client of a pooled connection counts its answers from zero, and so finds the markers of others.
     CountStartsAgain,
     /// A connection returns to its pool with a client's temporary tables.

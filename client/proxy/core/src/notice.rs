@@ -93,6 +93,12 @@ impl Notice {
             .fatal()
     }
 
+    pub fn unknown_outcome_in_union() -> Notice {
+        let why = "In a union, a commit that the next server lacks can still arrive from another region.";
+        let hint = "Reconnect. Run it again only if it is idempotent, even if you cannot see its effect now.";
+        Notice { hint: hint.to_owned(), ..Notice::unknown_outcome(why) }
+    }
+
     pub fn cannot_move(why: impl Into<String>) -> Notice {
         let message = "terminating connection because its server is gone and the session cannot move";
         Notice::error("57P01", message, "Reconnect, and set up the session again.").with_detail(why).fatal()
@@ -122,7 +128,8 @@ impl Notice {
 
     pub fn lost_commit(position: Position) -> Notice {
         let message = format!("a commit of this session at {position} was lost in a failover");
-        let hint = "`regent history GROUP` shows the lost WAL. The modes sync and quorum lose no acknowledged commit.";
+        let hint = "`regent history GROUP` shows the lost WAL. The modes sync and quorum lose no acknowledged commit. \
+                    In a union, it can still arrive from another region.";
         Notice { severity: Severity::Warning, ..Notice::error("RG001", message, hint) }
     }
 }

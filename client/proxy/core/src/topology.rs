@@ -9,7 +9,7 @@ use crate::mutant::{self, Mutant};
 use crate::position::{Lineage, Position};
 use crate::reads::Freshness;
 use crate::session::Admission;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,6 +37,8 @@ pub struct Roster {
     pub primary: Option<(Name, u64)>,
     /// The likely next primaries, best first.
     pub candidates: Vec<Name>,
+    /// Those that the group shares or has shared in a union.
+    pub union_databases: BTreeSet<Vec<u8>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -68,6 +70,11 @@ pub struct Observation {
 }
 
 impl Roster {
+    /// Whether a commit in this database can arrive from another region after the primary has called it absent.
+    pub fn shares(&self, database: &[u8]) -> bool {
+        self.union_databases.contains(database) && !mutant::on(Mutant::UnlistedUnionIgnored)
+    }
+
     /// An address can lead to another server, such as a restored backup of the same database.
     pub fn check_identity(
         &self,
@@ -236,7 +243,9 @@ impl Topology {
             self.servers.entry(name.clone()).or_insert(Server { retired: Some(now), ..Server::default() });
         }
         self.has_changed |= self.roster.members != roster.members;
-        self.roster = Roster { system: roster.system.or(self.roster.system), ..roster };
+        // A node that names no union may be behind or of an older release, and a deleted union's links outlast it.
+        let union_databases = &roster.union_databases | &self.roster.union_databases;
+        self.roster = Roster { system: roster.system.or(self.roster.system), union_databases, ..roster };
     }
 
     pub fn lowest_epoch(&self) -> u64 {

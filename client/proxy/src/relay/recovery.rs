@@ -27,7 +27,8 @@ impl Relay {
         let is_exposed = self.session.side() != Some(Side::Reader) && !self.session.is_idle();
         let settings = &self.session.reports().settings;
         self.router.anticipate((is_exposed && self.session.pins().is_none()).then_some(settings));
-        if self.group.topology().ready().is_some() || self.group.is_in_union.load(Relaxed) {
+        let has_primary = self.group.topology().ready().is_some();
+        if has_primary || self.group.shares(self.router.account.startup.database()) {
             self.early_question = None;
         } else if let (Ok(Some(doubt)), Some(link)) =
             (self.session.doubt(), self.router.link(self.session.side()))
@@ -89,10 +90,9 @@ impl Relay {
     }
 
     async fn find_outcome(&mut self, item: Item) -> Result<Outcome, Failure> {
-        if self.group.is_in_union.load(Relaxed) {
+        if self.group.shares(self.router.account.startup.database()) {
             count(&self.group.statistics.outcomes, "unknown");
-            let why = "In a union, a commit that the next server lacks can still arrive from another region.";
-            return Err(Notice::unknown_outcome(why).into());
+            return Err(Notice::unknown_outcome_in_union().into());
         }
         let early = self.early_question.take().filter(|(earlier, _)| *earlier == item);
         let mut verdict = match early.and_then(|(_, mut verdict)| verdict.try_recv().ok()) {

@@ -87,6 +87,7 @@ pub fn roster(addresses: impl IntoIterator<Item = SocketAddr>) -> Roster {
         members: members.collect(),
         primary: Some(("a".into(), 1)),
         candidates: vec!["b".into()],
+        union_databases: Default::default(),
     }
 }
 

@@ -128,3 +128,25 @@ async fn sessions_leave_a_silent_region_and_learn_what_is_in_doubt() {
     assert_eq!(writer.sql(PLACE).await, "=far0 SELECT ZI");
     assert_eq!(union.proxy.status()["healthy"], true);
 }
+
+#[tokio::test]
+async fn a_groups_port_repeats_no_write_that_another_region_may_have() {
+    for (shared, answer, rows) in [("postgres", "08007 closed", ""), ("other", "INSERT ZI", "1")] {
+        let lab = Lab::start(&[""]).await;
+        let mut listed = roster(lab.networks.iter().map(|network| network.address));
+        listed.union_databases.insert(shared.into());
+        let mut writer = lab.raw(STRONG).await;
+        lab.proxy.set_roster("g", listed);
+        lab.stop_replication().await;
+        let blocker = lab.servers[0].connect().await;
+        blocker.batch_execute("SELECT pg_advisory_lock(1)").await.unwrap();
+        writer.send(&query("INSERT INTO t SELECT 1 FROM pg_advisory_xact_lock(1)")).await;
+        lab.until_waiting(0, "advisory", 1).await;
+        lab.networks[0].is_frozen.send_replace(true);
+        blocker.batch_execute("SELECT pg_advisory_unlock(1)").await.unwrap();
+        lab.until(0, "count(*) = 1 FROM t").await;
+        lab.promote().await;
+        assert_eq!(writer.answer().await, answer);
+        assert_eq!(lab.rows(1).await, rows);
+    }
+}

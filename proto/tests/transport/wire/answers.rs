@@ -228,6 +228,7 @@ fn the_status() {
             running: true,
         }),
         promotion_io_us: 45_000,
+        union_database: Some("shop".into()),
         proxies: vec![v1::Proxy { name: "app-1".into(), sessions: 3, ..Default::default() }],
         group: Some(group()),
         epoch: 8,

@@ -16,7 +16,12 @@ pub fn roster() -> Topology {
     });
     let mut topology = Topology::default();
     topology.set_roster(
-        Roster { system: Some(7), members: members.into(), primary: None, candidates: vec!["b".into()] },
+        Roster {
+            system: Some(7),
+            members: members.into(),
+            candidates: vec!["b".into()],
+            ..Roster::default()
+        },
         ms(0),
     );
     topology
@@ -134,4 +139,15 @@ fn a_candidate_that_is_named_twice_does_not_displace_the_second() {
     let candidates = ["a", "b", "b", "c"].map(Into::into).into();
     topology.set_roster(Roster { candidates, ..topology.roster().clone() }, ms(2));
     assert_eq!(NAMES.map(|name| topology.is_likely_successor(&name.into())), [false, true, true]);
+}
+
+#[test]
+pub fn a_database_stays_shared_once_a_node_has_said_so() {
+    let mut topology = healthy();
+    let plain = topology.roster().clone();
+    assert!(!plain.shares(b"shop"));
+    topology.set_roster(Roster { union_databases: ["shop".into()].into(), ..plain.clone() }, ms(2));
+    topology.set_roster(plain, ms(3));
+    assert!(topology.roster().shares(b"shop"));
+    assert!(!topology.roster().shares(b"other"));
 }
