@@ -1,5 +1,6 @@
 //! Tokens, causal order and the gate's joins. `batches.txt` has more cases. `REGENT_TEST_SEEDS` is the number of runs.
 
+use crate::differential::begins_batch;
 use crate::regions::{ALL, Kind, Regions, answer};
 use crate::server::Server;
 use rand::rngs::StdRng;
@@ -153,11 +154,16 @@ async fn compare_applies(kind: Kind) {
             let [from, to] = ALL.choose_multiple_array(&mut random).unwrap();
             assert_eq!(regions.sql(random.random_range(1..=3), &random_statement(&mut random)).await, "");
             let rows = regions.take(from, to).await;
-            crate::regions::apply(&regions.region(to).worker, &rows).await;
             let agent = regions.region(to).agent.client();
-            let joined = answer(agent, &format!("begin; {ONLY_JOINS}; {RESULT}; rollback")).await;
-            assert!(joined.contains("\"row\""), "{joined}");
-            assert_eq!(answer(agent, RESULT).await, joined, "seed {seed}, step {step}");
+            // Concurrent batches of two writers may be applied in either order, and a loss records the row of its moment.
+            let is_only_writer =
+                answer(agent, "select count(*) from regent.heads(regent.progress())").await == "0";
+            for delivery in rows.chunk_by(|_, next| is_only_writer || !begins_batch(next)) {
+                crate::regions::apply(&regions.region(to).worker, delivery).await;
+                let joined = answer(agent, &format!("begin; {ONLY_JOINS}; {RESULT}; rollback")).await;
+                assert!(joined.contains("\"row\""), "{joined}");
+                assert_eq!(answer(agent, RESULT).await, joined, "seed {seed}, step {step}");
+            }
         }
         regions.heal().await;
         assert_eq!(regions.differences().await, [""; 0], "seed {seed}");

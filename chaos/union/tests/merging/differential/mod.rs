@@ -25,6 +25,10 @@ const SKEWED_WRITE: &str =
     create function regent.clock() returns bigint return regent.true_clock() + 86400000000;
     reset session_replication_role; {writes}; set local session_replication_role = replica;
     drop function regent.clock; alter function regent.true_clock rename to clock";
+/// With a BEFORE trigger, an UPDATE that names a unique column waits even for the FOR KEY SHARE of a foreign key. C has
+/// no statement, and need not wait. Both wait for this stronger lock.
+const STRENGTHEN_LOCKS: &str = "select from parent where xmax <> '0'
+    and exists (select from pg_trigger where (tgrelid, tgname) = ('parent'::regclass, '~regent')) for share";
 const HANDLED: &str = "select step, total from regent.code_paths where fallback_reason is null order by step";
 
 struct Run<'a> {
@@ -135,6 +139,10 @@ impl Run<'_> {
         let writes = format!("set local role app; {writes}; reset role");
         compare(&self.regions.region(region).application, &writes, &mut self.handled).await;
         if holds_locks && is_current {
+            // A transaction that has failed after a savepoint still has its earlier locks.
+            if self.regions.sql(region, STRENGTHEN_LOCKS).await.starts_with("ERROR: ") {
+                self.regions.sql(region, "rollback").await;
+            }
             self.carry(third, region).await;
         }
         if self.random.random_bool(0.2) {
@@ -174,7 +182,7 @@ impl Run<'_> {
     }
 }
 
-fn begins_batch(row: &str) -> bool {
+pub fn begins_batch(row: &str) -> bool {
     row.parse::<Value>().unwrap()["content"]["part"] == 1
 }
 
