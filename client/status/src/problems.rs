@@ -1,6 +1,8 @@
 //! What is wrong in a cluster, in the order in which people should read it.
 
+use crate::outlook::is_heard;
 use regent_core::ids::InstanceName;
+use regent_core::message::Role;
 use regent_core::status::{Degree, Form, Problem, ProblemKind, texts};
 use regent_proto::api::{GroupStatus, Status};
 
@@ -40,5 +42,11 @@ pub fn of_instance(status: &GroupStatus, instance: &InstanceName) -> Vec<String>
 pub fn is_settled(status: &Status) -> bool {
     let may_last =
         all(status).iter().any(|note| matches!(note.kind, ProblemKind::NoStream | ProblemKind::StandbyLags));
-    is_healthy(status) && !may_last
+    is_healthy(status) && !may_last && !status.groups.iter().any(has_old_primary)
+}
+
+/// A failover is over before the last report of the old primary is old enough to be a problem.
+fn has_old_primary(status: &GroupStatus) -> bool {
+    let mut others = status.instances.iter().filter(|other| Some(&other.name) != status.primary.as_ref());
+    others.any(|other| other.role == Some(Role::Primary) && is_heard(other))
 }

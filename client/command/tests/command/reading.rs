@@ -338,6 +338,15 @@ async fn an_instance_that_was_the_primary_is_not_shown_as_one() {
 }
 
 #[tokio::test]
+async fn status_waits_for_an_old_primary_before_its_silence_is_a_problem() {
+    let mut status = healthy();
+    status.groups[0].primary = "orders-us-west".into();
+    let node = node_with(status).await;
+    assert_eq!(regent(&node, &["status"]).await.exit, Exit::Ok);
+    assert_eq!(regent(&node, &["status", "--wait", "1ms"]).await.exit, Exit::Unwell);
+}
+
+#[tokio::test]
 async fn status_waits_until_there_is_no_problem() {
     let node = node_with(troubled()).await;
     let ran = regent(&node, &["status", "--wait", "300ms"]).await;
