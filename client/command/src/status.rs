@@ -114,7 +114,7 @@ pub async fn wait(
             Err(error) if !may_pass(&error) => return Err(error.into()),
             last if Instant::now() >= deadline => {
                 print(&last?, session)?;
-                let what = "the status above still has a problem, or a standby that has no stream or lags";
+                let what = "the status above still has a problem, or an instance that lags or is no streaming standby yet";
                 session.remark(&format!("regent: after {}, {what}", span(limit)))?;
                 return Ok(Exit::Unwell);
             }
