@@ -16,6 +16,7 @@
 #include "miscadmin.h"
 #include "storage/ipc.h"
 #include "tcop/utility.h"
+#include "utils/resowner.h"
 
 #include "union/ddl.h"
 #include "gate.h"
@@ -80,7 +81,10 @@ static void
 before_commit(void)
 {
 	if (!proc_exit_inprogress)
+	{
 		repeat_refusal();
+		repeat_cancel();
+	}
 	reread_before_commit();
 	lastval_at_end(true);
 	seal_schema_changes();
@@ -95,6 +99,7 @@ before_commit(void)
 		require_lease("commit");
 		commit_begins();
 		mark_commit();
+		note_hidden();
 	}
 	note_wal();
 	if (commits_are_gated())
@@ -169,6 +174,14 @@ at_subtransaction_event(SubXactEvent event, SubTransactionId own, SubTransaction
 	note_channel(NULL, true);	/* an UNLISTEN may be undone */
 }
 
+/* Other sessions learn of a commit's changes to the catalog only after XACT_EVENT_COMMIT. */
+static void
+at_release(ResourceReleasePhase phase, bool is_commit, bool is_top_level, void *arg)
+{
+	if (phase == RESOURCE_RELEASE_LOCKS && is_top_level)
+		note_visible();
+}
+
 /*
  * Reads by clients of a primary are gated.  A client of a standby did not ask for
  * the newest state, unless the proxy took it for the primary.  For a parallel
@@ -186,6 +199,7 @@ reads_are_gated(void)
 static void
 before_read(void)
 {
+	repeat_cancel();
 	note_busy(true);
 	note_read();
 	if (TransactionStartedDuringRecovery() && reads_need_primary())
@@ -236,6 +250,7 @@ gate_ProcessUtility(PlannedStmt *pstmt, const char *queryString,
 	bool		is_tracked = is_proxied() && context != PROCESS_UTILITY_SUBCOMMAND;
 	ProcessUtility_hook_type next = prev_ProcessUtility ? prev_ProcessUtility : standard_ProcessUtility;
 
+	repeat_cancel();
 	note_busy(true);
 	is_in_block |= is_transaction_command(pstmt->utilityStmt, TRANS_STMT_BEGIN) ||
 		is_transaction_command(pstmt->utilityStmt, TRANS_STMT_START);
@@ -263,6 +278,9 @@ gate_ProcessUtility(PlannedStmt *pstmt, const char *queryString,
 	{
 		require_lease("commit prepared");
 		commit_begins();
+		/* There it fails, and the transaction may stay open. */
+		if (!IsSubTransaction())
+			note_hidden();
 		wait_instead_of_postgres();
 	}
 
@@ -282,6 +300,7 @@ gate_ProcessUtility(PlannedStmt *pstmt, const char *queryString,
 		repeat_refusal();
 	if (commit_prepared && commits_are_gated())
 	{
+		note_visible();
 		commit_ends(flushed_here());
 		/* A cancel must not turn a durable commit into an error. */
 		HOLD_INTERRUPTS();
@@ -360,4 +379,5 @@ look_hooks(void)
 	ProcessUtility_hook = gate_ProcessUtility;
 	RegisterXactCallback(at_transaction_event, NULL);
 	RegisterSubXactCallback(at_subtransaction_event, NULL);
+	RegisterResourceReleaseCallback(at_release, NULL);
 }

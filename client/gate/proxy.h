@@ -8,6 +8,7 @@
  *	position.c		regent.position and regent.lineage
  *	reports.c		the messages before ReadyForQuery
  *	tiers.c			strong, causal and eventual, and what each refuses
+ *	hidden.c		a causal transaction waits for commits that a standby has shown
  *	refusals.c		exception handlers cannot hide a refusal
  *	pins.c			session state that cannot move
  *	leftovers.c		when temporary objects and channels are gone
@@ -92,6 +93,16 @@ extern void refuse_if_read_only(const char *what);
 extern void refuse_causal_pin(const char *what);
 extern bool is_from_login(GucSource source);
 extern void define_tiers(void);
+
+/* ---------- hidden.c ---------- */
+
+extern Size hidden_size(void);
+extern void hidden_startup(void);
+extern void note_hidden(void);
+extern void note_visible(void);
+extern void hidden_before_message(char type, const char **body, size_t *length);
+extern void end_failed_wait(void);
+extern void repeat_cancel(void);
 
 /* ---------- refusals.c ---------- */
 

@@ -100,6 +100,7 @@ request_shmem(void)
 	RequestAddinShmemSpace(add_size(MAXALIGN(sizeof(Counters)), MAXALIGN(bound_size())));
 	RequestAddinShmemSpace(callers_size());
 	RequestAddinShmemSpace(sessions_size());
+	RequestAddinShmemSpace(hidden_size());
 	RequestAddinShmemSpace(fallbacks_size());
 	RequestAddinShmemSpace(bells_size());
 	RequestNamedLWLockTranche("regent_gate", 1);
@@ -123,6 +124,7 @@ startup_shmem(void)
 	}
 	callers_startup();
 	sessions_startup();
+	hidden_startup();
 	fallbacks_startup();
 	bound_startup();
 	bells_startup();

@@ -187,6 +187,7 @@ put_message(char type, const char *body, size_t length)
 		return socket_methods->putmessage(type, body, length);
 	if ((type == 'D' || type == 'd') && has_unsent_refusal())
 		return 0;
+	hidden_before_message(type, &body, &length);
 	check_description(type, body, length);
 	answer_before_message(type, body, length);
 	if (has_committed)
@@ -202,6 +203,8 @@ put_message(char type, const char *body, size_t length)
 	result = socket_methods->putmessage(type, body, length);
 	if (is_pooled && type == 'E')
 		end_failed_handover();
+	if (type == 'E')
+		end_failed_wait();
 	return result;
 }
 

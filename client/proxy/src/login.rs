@@ -290,7 +290,16 @@ impl Login {
     ) -> Result<Side, Failure> {
         let hold = router.hold();
         let demand = Demand { tier: self.port, after: None, hash: 0, is_failed: false };
-        let want = Want { demand, settings: None, pin: None, bytes: 0, avoided: Vec::new(), handover: &[] };
+        let is_causal = self.port == Tier::Causal;
+        let want = Want {
+            demand,
+            is_causal,
+            settings: None,
+            pin: None,
+            bytes: 0,
+            avoided: Vec::new(),
+            handover: &[],
+        };
         if router.account.secret.is_some()
             && let Some(primary) = self.judge(standing)
         {

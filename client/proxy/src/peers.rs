@@ -1,5 +1,5 @@
-//! The other proxies of the region. A causal read asks each of them for its required position first, so that it sees
-//! what an application has written through any of them.
+//! The other proxies of the region. A causal transaction asks each of them for its positions first, so that it sees
+//! what an application has written or read through any of them.
 
 use crate::group::Group;
 use crate::scram::Secret;
@@ -10,6 +10,7 @@ use regent_proto::transport::warn_rarely;
 use regent_proxy_core::Time;
 use regent_proxy_core::frame::{message, split_string};
 use regent_proxy_core::position::Position;
+use regent_proxy_core::reads::Known;
 use regent_proxy_core::startup::Startup;
 use regent_runtime::lock::Lock;
 use std::collections::BTreeMap;
@@ -31,7 +32,7 @@ pub(crate) const WARM_UP: Duration = Duration::from_millis(500);
 const INTERVAL: Duration = Duration::from_millis(100);
 const PATIENCE: Duration = Duration::from_secs(2);
 
-type Answer = oneshot::Sender<Option<Position>>;
+type Answer = oneshot::Sender<Option<Known>>;
 
 /// Its task ends when this is dropped.
 #[derive(Clone)]
@@ -59,10 +60,14 @@ impl Peers {
         }
     }
 
-    /// The required position of each peer, as of some time after this call began; `None` for a silent one.
-    pub async fn ask(&self) -> Vec<Option<Position>> {
+    /// The positions of each peer, as of some time after this call began; `None` for a silent one.
+    pub async fn ask(&self) -> Vec<Option<Known>> {
         let peers: Vec<Peer> = self.0.locked().values().cloned().collect();
         futures::future::join_all(peers.into_iter().map(Peer::ask)).await
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.locked().is_empty()
     }
 
     pub fn silent(&self) -> Vec<String> {
@@ -76,7 +81,7 @@ impl Peers {
 }
 
 impl Peer {
-    async fn ask(self) -> Option<Position> {
+    async fn ask(self) -> Option<Known> {
         if self.is_silent.load(Relaxed) {
             return None;
         }
@@ -107,7 +112,7 @@ impl Caller {
         }
     }
 
-    async fn position(&mut self) -> Option<Position> {
+    async fn position(&mut self) -> Option<Known> {
         let began = now();
         let refused = self.refused.take();
         match timeout(PATIENCE, self.call()).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
@@ -124,7 +129,7 @@ impl Caller {
                     ));
                 }
                 self.refused = Some(began);
-                Some(Position::default())
+                Some(Known::default())
             }
             Err(failure) => {
                 warn_rarely(format!(
@@ -137,14 +142,17 @@ impl Caller {
         }
     }
 
-    async fn call(&mut self) -> Result<Option<Position>, Failure> {
+    async fn call(&mut self) -> Result<Option<Known>, Failure> {
         let mut wire = match self.wire.take() {
             Some(wire) => wire,
             None => self.connect().await?,
         };
         let reply = wire.query(self.group.name.as_str()).await?;
         self.wire = Some(wire);
-        Ok(reply.rows.first().and_then(|text| Position::parse(text)))
+        // A proxy of 1.0.0 sends only the required position, which is never the lower one.
+        let [required, shown] =
+            [reply.rows.first(), reply.rows.last()].map(|row| row.and_then(|text| Position::parse(text)));
+        Ok(required.zip(shown).map(|(required, shown)| Known { required, shown }))
     }
 
     /// SCRAM with channel binding proves each proxy to the other, so no certificate is checked.
@@ -167,10 +175,13 @@ pub(crate) async fn answer(peer: &mut Wire, groups: &[Arc<Group>]) -> Result<(),
     peer.send(&ready).await?;
     while let (b'Q', body) = peer.receive().await? {
         let group = groups.iter().find(|group| group.name.as_str().as_bytes() == split_string(&body).0);
-        let position = group.map_or(Some(Position::default()), |group| group.topology().required(&[]));
-        let text = position.map(|position| position.to_string()).unwrap_or_default();
-        let row = message(b'D', &[&[0, 1], &(text.len() as u32).to_be_bytes(), text.as_bytes()]);
-        peer.send(&[&row[..], &ready].concat()).await?;
+        let known = group.map_or(Some(Known::default()), |group| group.topology().known(&[]));
+        let row = |text: &str| message(b'D', &[&[0, 1], &(text.len() as u32).to_be_bytes(), text.as_bytes()]);
+        let rows = match known {
+            Some(known) => [known.required, known.shown].map(|position| row(&position.to_string())).concat(),
+            None => row(""),
+        };
+        peer.send(&[&rows[..], &ready].concat()).await?;
     }
     Ok(())
 }

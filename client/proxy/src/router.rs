@@ -35,6 +35,8 @@ const FAIL_TRANSACTION: &str = "BEGIN; SHOW \"regent-proxy: this transaction was
 #[derive(Clone)]
 pub(crate) struct Want<'a> {
     pub demand: Demand,
+    /// Whether the session is causal, even if this transaction needs the primary.
+    pub is_causal: bool,
     /// `None` at login, where the session takes those of its first server.
     pub settings: Option<&'a str>,
     /// The connection that the session cannot leave, and why.
@@ -73,6 +75,8 @@ pub(crate) struct Router {
     /// The last second in which its class has counted it as busy.
     pub busy_second: Option<u64>,
     pub ticket: Option<Ticket>,
+    /// The region's shown position when it last chose a server for a causal session.
+    pub shown: Option<Position>,
     /// A login at the likely next primary. It takes several round trips, and survives the promotion.
     advance: Option<(Name, Opening)>,
     seed: u64,
@@ -95,6 +99,7 @@ impl Router {
             began: Time::ZERO,
             busy_second: None,
             ticket: None,
+            shown: None,
             advance: None,
             seed: rand::random(),
             shuns_standbys_until: Time::ZERO,
@@ -280,11 +285,13 @@ impl Router {
     pub async fn choose(&mut self, want: &Want<'_>) -> Result<Option<Choice>, Notice> {
         let Demand { tier, after, .. } = want.demand;
         let is_causal = tier == Tier::Causal;
-        let peers = if is_causal { Box::pin(self.group.peers.ask()).await } else { Vec::new() };
+        let peers = if want.is_causal { Box::pin(self.group.peers.ask()).await } else { Vec::new() };
         let limit = if tier == Tier::Eventual { self.group.config().max_staleness } else { None };
         let topology = self.group.topology();
+        let known = topology.known(&peers).filter(|_| want.is_causal);
+        self.shown = known.map(|known| known.shown);
         let required =
-            if is_causal { topology.required(&peers).and_then(|own| after.max(Some(own))) } else { after };
+            if is_causal { known.and_then(|known| after.max(Some(known.required))) } else { after };
         if let Some((side, pins)) = want.pin {
             let link = self.links[side as usize]
                 .as_ref()

@@ -49,7 +49,7 @@ fn play(session: &mut Session, line: &[u8], id: u64) -> Result<(), Notice> {
             session.recover(outcome, None)?;
         }
     }
-    let admission = Admission { is_open: true, position: Some(Position::default()) };
+    let admission = Admission { is_open: true, position: Some(Position::default()), shown: None };
     while let Next::Route(demand) = session.forward(admission)? {
         let gate = if id.is_multiple_of(2) { Gate::Reports } else { Gate::ChecksDescriptions };
         session.attach(if demand.tier == Tier::Strong { Side::Primary } else { Side::Reader }, id, gate);

@@ -36,6 +36,8 @@ pub(crate) enum Mutant {
     OldObservationCounts,
     /// The positions of the other proxies are ignored.
     PeersIgnored,
+    /// The primary is taken to show every commit that a standby has shown.
+    PrimaryShowsAll,
     /// A proxy that has just started requires no position.
     StartRequiresNothing,
     /// Nobody waits for a commit in a region that the port has already left.

@@ -1,7 +1,8 @@
 //! Which server answers a causal or an eventual read.
 //!
 //! The *required position* is the highest position that any client of this proxy has written or seen. A causal read
-//! needs a standby that has reached it, and those of the region's other proxies.
+//! needs a standby that has reached it, and those of the region's other proxies. The primary hides a commit until it is
+//! confirmed, so there a causal transaction needs the *shown position*: the highest that a client has seen on a standby.
 
 use crate::Time;
 use crate::mutant::{self, Mutant};
@@ -19,8 +20,16 @@ const HOPELESS_LAG: Duration = Duration::from_secs(1);
 /// The longest that a causal read waits for a standby, however far the primary is.
 const LONGEST_WAIT: Duration = Duration::from_millis(50);
 
+/// How far the clients of some proxies have got.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Known {
+    pub required: Position,
+    pub shown: Position,
+}
+
 pub(crate) struct Freshness {
     required: Position,
+    shown: Position,
     /// Positions up to this time are unknown, because a proxy that had them has ended. Any later answer of the primary
     /// covers them.
     unknown_until: Option<Time>,
@@ -35,6 +44,7 @@ impl Default for Freshness {
         let unknown_until = (!mutant::on(Mutant::StartRequiresNothing)).then_some(Time::ZERO);
         Freshness {
             required: Position::default(),
+            shown: Position::default(),
             unknown_until,
             is_overlapping: false,
             samples: VecDeque::new(),
@@ -54,6 +64,7 @@ impl Freshness {
     pub fn sample(&mut self, position: Position, asked: Time) {
         if self.unknown_until.take_if(|until| asked > *until).is_some() {
             self.raise(position);
+            self.shown = self.shown.max(position);
         }
         self.samples.truncate(self.samples.partition_point(|(earlier, _)| *earlier < position));
         self.samples.push_back((position, asked));
@@ -83,6 +94,14 @@ impl Topology {
         self.freshness.raise(position);
     }
 
+    /// The same, from a standby.
+    pub fn show(&mut self, position: Position) {
+        self.require(position);
+        if !mutant::on(Mutant::PrimaryShowsAll) {
+            self.freshness.shown = self.freshness.shown.max(position);
+        }
+    }
+
     /// Clients may have learned of unknown positions before `now`, for example through a proxy that has ended.
     pub fn miss_positions(&mut self, now: Time) {
         self.freshness.unknown_until = Some(now);
@@ -94,14 +113,17 @@ impl Topology {
         self.miss_positions(now);
     }
 
-    /// The position that a causal read needs, given the peers' answers. `None` if any of them is unknown.
-    pub fn required(&self, peers: &[Option<Position>]) -> Option<Position> {
-        let own = (self.freshness.unknown_until.is_none() && !self.freshness.is_overlapping)
-            .then_some(self.freshness.required)?;
+    /// The positions that a causal transaction needs, given the peers' answers. `None` if any of them is unknown.
+    pub fn known(&self, peers: &[Option<Known>]) -> Option<Known> {
+        let Freshness { required, shown, unknown_until, is_overlapping, .. } = self.freshness;
+        let own = (unknown_until.is_none() && !is_overlapping).then_some(Known { required, shown })?;
         if mutant::on(Mutant::PeersIgnored) {
             return Some(own);
         }
-        peers.iter().try_fold(own, |highest, peer| Some(highest.max((*peer)?)))
+        peers.iter().try_fold(own, |highest, peer| {
+            let Known { required, shown } = (*peer)?;
+            Some(Known { required: highest.required.max(required), shown: highest.shown.max(shown) })
+        })
     }
 
     /// Whether a read on a connection that was established at `connected` sees `required`. A standby can restart at

@@ -225,7 +225,7 @@ impl Topology {
     /// For a connection to this server. Another server's position could lie behind the markers of its commits.
     pub fn admission(&self, name: &Name) -> Admission {
         let position = if self.primary() == Some(name) { self.position } else { None };
-        Admission { is_open: self.ready() == Some(name), position }
+        Admission { is_open: self.ready() == Some(name), position, shown: None }
     }
 
     /// Whether a connection that was opened at this time may still carry bytes.

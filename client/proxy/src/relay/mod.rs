@@ -75,7 +75,9 @@ pub(crate) struct Relay {
 }
 
 impl Relay {
-    pub fn new(client: Wire, session: Session, router: Router, cancel: Cancel) -> Relay {
+    pub fn new(client: Wire, session: Session, mut router: Router, cancel: Cancel) -> Relay {
+        // The login has asked the peers before the first request arrived.
+        router.shown = None;
         let group = router.group.clone();
         let changes = WatchStream::new(group.changes.subscribe());
         let attempt = Attempt::default();
@@ -195,6 +197,8 @@ impl Relay {
     }
 
     fn forward(&mut self) -> Result<Next, Notice> {
+        // Nothing has entered `from_client` since the router asked the peers.
+        let shown = self.router.shown.take();
         let is_draining = self.group.shared.is_draining();
         if is_draining && self.session.is_idle() && self.session.from_client.is_empty() {
             return Err(crate::shutting_down("57P01"));
@@ -217,11 +221,19 @@ impl Relay {
         let mut admission =
             link.map_or_else(Admission::default, |link| self.group.topology().admission(&link.instance.name));
         admission.is_open &= !must_yield && self.router.seat.as_ref().is_none_or(|seat| seat.is_open());
+        let is_causal = self.session.reports().tier == Tier::Causal;
+        if is_causal {
+            let own = || self.group.topology().known(&[]).map(|known| known.shown);
+            admission.shown = if self.group.peers.is_empty() { own() } else { shown };
+        }
         loop {
             let next = self.session.forward(admission)?;
             let Next::Route(demand) = next else { return Ok(next) };
             // The usual case needs no routing: the session is at the primary, and stays there.
             let is_at_primary = admission.is_open && self.session.side() == Some(Side::Primary);
+            if is_causal && admission.shown.is_none() {
+                return Ok(next);
+            }
             if !is_at_primary || demand.tier != Tier::Strong || demand.is_failed || self.attempt.is_returned {
                 return Ok(next);
             }
@@ -279,6 +291,9 @@ impl Relay {
         }
         if let Some(position) = self.session.take_learned() {
             self.group.topology().require(position);
+        }
+        if let Some(position) = self.session.take_shown() {
+            self.group.topology().show(position);
         }
         while let Some(code) = self.session.take_code() {
             count(&self.group.statistics.errors, code);
@@ -366,6 +381,7 @@ impl Relay {
         let handover = &if demand.is_failed { self.session.handover() } else { Vec::new() };
         let want = Want {
             demand,
+            is_causal: self.session.reports().tier == Tier::Causal,
             settings: Some(settings),
             pin,
             bytes: self.session.from_client.len(),

@@ -4,7 +4,7 @@ use crate::lab::*;
 use crate::raw::*;
 use crate::server::{Server, eventually};
 use regent_proxy::Proxy;
-use regent_proxy_core::frame::query;
+use regent_proxy_core::frame::{message, query};
 use serde_json::json;
 
 const LATEST: &str = "SELECT max(v) FROM t";
@@ -71,6 +71,155 @@ async fn the_proxies_of_a_region_share_their_writes() {
     let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     lab.proxy.reload(config(&format!("peers = ['{}']", frozen.local_addr().unwrap()), "")).unwrap();
     assert_eq!(reader.sql(WHERE).await, "=a SELECT ZI");
+}
+
+/// From now on, a commit on the primary waits for a standby that does not exist, unless its session waives that.
+async fn require_absent_standby(lab: &Lab) {
+    lab.servers[0].set("synchronous_standby_names = 'absent'\nsynchronous_commit = local");
+    lab.until(0, "current_setting('synchronous_standby_names') = 'absent'").await;
+    // The checkpointer tells the backends.
+    lab.admin(0, "CHECKPOINT").await;
+}
+
+/// Commits a row that the standby shows and the primary hides.
+async fn hide(lab: &Lab, row: usize) {
+    let writer = lab.servers[0].connect().await;
+    let mut sql = format!("INSERT INTO t VALUES ({row})");
+    if row.is_multiple_of(2) {
+        writer.batch_execute(&format!("BEGIN; {sql}; PREPARE TRANSACTION 'x'")).await.unwrap();
+        sql = "COMMIT PREPARED 'x'".to_owned();
+    }
+    writer.batch_execute("SET synchronous_commit = on").await.unwrap();
+    tokio::spawn(async move { writer.batch_execute(&sql).await });
+    lab.until_waiting(0, "SyncRep", 1).await;
+    lab.catch_up().await;
+}
+
+async fn reveal(lab: &Lab) {
+    lab.admin(0, "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'").await;
+}
+
+/// Until it is one of `count` sessions that wait in the gate.
+async fn until_held_back(lab: &Lab, session: &mut Raw, count: usize) {
+    tokio::select! {
+        answer = session.answer() => panic!("the primary has answered without the commit: {answer}"),
+        () = lab.until_waiting(0, "Extension", count) => {}
+    }
+}
+
+async fn until_shown(reader: &mut Raw, row: usize) {
+    let sql = format!("SELECT max(v) || ({WHERE}) FROM t");
+    until_at(reader, "b").await;
+    eventually("the standby shows it", async || reader.sql(&sql).await == format!("={row}b SELECT ZI")).await;
+}
+
+#[tokio::test]
+async fn the_primary_hides_no_commit_that_a_standby_has_shown() {
+    let lab = Lab::start(&[""]).await;
+    require_absent_standby(&lab).await;
+    let mut reader = lab.raw(CAUSAL).await;
+    let mut row = 0;
+    hide(&lab, row).await;
+    reveal(&lab).await;
+    let peers = format!("peers = ['{}']", lab.port(STRONG));
+    for settings in [None, Some(peers.clone()), Some(peers + "\npool_size = 1")] {
+        let other = settings.map(|settings| Proxy::start(config(&settings, "")).unwrap());
+        let proxy = other.as_ref().unwrap_or(&lab.proxy);
+        lab.introduce(proxy).await;
+        until_status(proxy, "/silent_peers", json!([])).await;
+        // Its first snapshot is its only one, and it always runs on the primary.
+        let options = "-c default_transaction_isolation=serializable";
+        let mut session = Raw::connect_with(proxy.addresses()[CAUSAL], options).await;
+        // On a busy machine the peer may count as silent for a moment.
+        let options = format!("{options} -c statement_timeout=500");
+        let mut impatient = Raw::connect_with(proxy.addresses()[CAUSAL], &options).await;
+        assert_eq!(session.ask(&synced(&[parse("s", LATEST)])).await, "1 ZI");
+        for (request, expected) in [
+            (query(LATEST), &["=ROW SELECT ZI"][..]),
+            (synced(&[execute("s")]), &["2 =ROW SELECT ZI"]),
+            (query(&format!("BEGIN; {LATEST}; COMMIT")), &["BEGIN =ROW SELECT COMMIT ZI"]),
+            (query(&format!("UPDATE t SET v = v WHERE v = ({LATEST}) RETURNING v")), &["=ROW UPDATE ZI"]),
+            (query(LATEST).repeat(2), &["=ROW SELECT ZI"; 2]),
+        ] {
+            row += 1;
+            hide(&lab, row).await;
+            let before = format!("={} SELECT ZI", row - 1);
+            eventually("nobody waits for what nobody has seen", async || {
+                impatient.sql(LATEST).await == before
+            })
+            .await;
+            until_shown(&mut reader, row).await;
+            session.send(&request).await;
+            until_held_back(&lab, &mut session, 1).await;
+            reveal(&lab).await;
+            for expected in expected {
+                assert_eq!(session.answer().await, expected.replace("ROW", &row.to_string()));
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_the_start_of_a_transaction_waits_for_a_hidden_commit_and_can_be_cancelled() {
+    let lab = Lab::start(&[""]).await;
+    require_absent_standby(&lab).await;
+    let mut open = lab.raw(CAUSAL).await;
+    let mut session = lab.raw(CAUSAL).await;
+    let mut impatient = Raw::connect_with(lab.port(CAUSAL), "-c statement_timeout=200").await;
+    assert_eq!(open.sql("BEGIN").await, "BEGIN ZT");
+    // asyncpg prepares like this, and may execute much later.
+    session.send(&[parse("s", "INSERT INTO t SELECT max(v) + 1 FROM t"), message(b'H', &[])].concat()).await;
+    while session.receive().await.unwrap().0 != b'1' {}
+    let mut failed = lab.raw(STRONG).await;
+    failed.sql("BEGIN; SAVEPOINT s").await;
+    assert_eq!(failed.sql("COMMIT PREPARED 'none'").await, "25001 ZE", "and nobody waits for it");
+    hide(&lab, 1).await;
+    until_shown(&mut lab.raw(CAUSAL).await, 1).await;
+
+    open.send(&query("SELECT 1").repeat(2)).await;
+    assert_eq!([open.answer().await, open.answer().await], ["=1 SELECT ZT"; 2]);
+    for sql in ["INSERT INTO t VALUES (7)", "INSERT INTO of_a_hidden_commit VALUES (7)"] {
+        assert_eq!(impatient.sql(sql).await, "57014 ZI", "{sql}");
+    }
+    assert!(impatient.texts.contains("waits for the confirmation"), "{}", impatient.texts);
+    for (request, expected) in [(synced(&[execute("s")]), "2 57014 ZI"), (query("BEGIN"), "57014 ZI")] {
+        session.send(&request).await;
+        until_held_back(&lab, &mut session, 1).await;
+        cancel(lab.port(CAUSAL), session.key).await;
+        assert_eq!(session.answer().await, expected);
+    }
+    reveal(&lab).await;
+    assert_eq!(session.ask(&synced(&[execute("s")])).await, "2 INSERT ZI");
+    assert_eq!(lab.rows(0).await, "1 2");
+}
+
+#[tokio::test]
+async fn the_primary_runs_no_older_function_than_a_standby_has() {
+    let lab = Lab::start(&[""]).await;
+    let define = |row| format!("CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT {row}'");
+    lab.admin(0, &define(1)).await;
+    lab.servers[0].set("regent.commit_wait = 60s");
+    lab.until(0, "current_setting('regent.commit_wait') = '1min'").await;
+    let mut session =
+        Raw::connect_with(lab.port(CAUSAL), "-c default_transaction_isolation=serializable").await;
+    assert_eq!(session.sql("SELECT f()").await, "=1 SELECT ZI");
+    // At the gate a commit is visible, but the caches of other sessions do not know of it.
+    let lease = lab.servers[0].lease();
+    lease.name_places(["c"]);
+    let mut confirm = lease.read().confirm;
+    confirm.0[0] = 1;
+    lease.set_confirm(confirm);
+    let writer = lab.servers[0].connect().await;
+    tokio::spawn(
+        async move { writer.batch_execute(&format!("{}; INSERT INTO t VALUES (2)", define(2))).await },
+    );
+    until_shown(&mut lab.raw(CAUSAL).await, 2).await;
+    lab.until_waiting(0, "Extension", 1).await;
+    session.send(&query("SELECT f()")).await;
+    until_held_back(&lab, &mut session, 2).await;
+    confirm.0[0] = 0;
+    lease.set_confirm(confirm);
+    assert_eq!(session.answer().await, "=2 SELECT ZI");
 }
 
 #[tokio::test]

@@ -66,7 +66,7 @@ impl Transaction {
 pub enum Gate {
     Silent,
     Reports,
-    /// It also reads a lost row again.
+    /// It also reads a lost row again, and waits for the shown position.
     ChecksDescriptions,
 }
 
@@ -117,6 +117,8 @@ pub struct Session {
     position: Option<Position>,
     /// The same for strong reads.
     learned: Option<Position>,
+    /// The same for reads on a standby.
+    shown: Option<Position>,
     parameters: parameters::Parameters,
     /// Messages that precede the next answer.
     corrections: Vec<u8>,
@@ -159,6 +161,7 @@ impl Session {
             shows_commits,
             position: None,
             learned: None,
+            shown: None,
             parameters: parameters::Parameters::default(),
             corrections: Vec::new(),
             owed_error: None,
@@ -278,6 +281,11 @@ impl Session {
     /// The same for a strong read, which no other region of a union has to wait for.
     pub fn take_learned(&mut self) -> Option<Position> {
         self.learned.take()
+    }
+
+    /// The same for a read on a standby.
+    pub fn take_shown(&mut self) -> Option<Position> {
+        self.shown.take()
     }
 
     /// The SQLSTATE of an error or warning that the proxy has sent, for metrics.

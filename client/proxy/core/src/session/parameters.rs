@@ -1,10 +1,10 @@
 //! `ParameterStatus` messages: the gate's reports, and the settings that drivers follow.
 
 use super::Session;
-use crate::Tier;
 use crate::frame::{message, split_string, two_strings};
 use crate::mutant::{self, Mutant};
 use crate::position::Position;
+use crate::{Side, Tier};
 
 /// The bodies of the messages about values that a rollback restores.
 pub(super) struct Parameters {
@@ -57,6 +57,9 @@ impl Session {
                 if let Some(exchange) = self.flights.front_mut() {
                     exchange.evidence.take_report(value);
                 }
+            }
+            b"regent.seen" | b"regent.learned" if self.side == Some(Side::Reader) => {
+                self.shown = self.shown.max(Position::parse(value));
             }
             b"regent.seen" => self.position = self.position.max(Position::parse(value)),
             b"regent.learned" => self.learned = self.learned.max(Position::parse(value)),

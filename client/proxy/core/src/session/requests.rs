@@ -6,10 +6,13 @@ use crate::frame::{Frame, LONGEST_KEPT};
 use crate::notice::Notice;
 use crate::position::Position;
 use crate::sql::Kind;
+use crate::statements::Step;
 use crate::{Side, Tier};
 
 /// The most pipelined exchanges in flight. Further ones wait in the client's socket.
 const MOST_FLIGHTS: usize = 4096;
+/// The name of the statement that tells the gate the shown position. The client may still need its unnamed one.
+const SHOWN: &[u8] = b"regent.shown";
 
 /// The state of the primary when messages are forwarded.
 #[derive(Clone, Copy, Debug, Default)]
@@ -17,6 +20,8 @@ pub struct Admission {
     /// Whether new transactions may start there.
     pub is_open: bool,
     pub position: Option<Position>,
+    /// For a causal session: the region's shown position, as of some time after these messages arrived.
+    pub shown: Option<Position>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,8 +150,17 @@ impl Session {
             || self.side == Some(Side::Primary) && admission.is_open && self.flights.len() < MOST_FLIGHTS
     }
 
+    /// Whether the last exchange may start a causal transaction on a primary whose gate can wait (`hidden.c`).
+    fn may_lack_shown(&self) -> bool {
+        self.reports.tier == Tier::Causal
+            && self.side == Some(Side::Primary)
+            && self.gate == Gate::ChecksDescriptions
+            && (self.flights.len() > 1 || self.transaction == Transaction::Idle)
+    }
+
     /// Returns whether the next message could be sent.
     fn send(&mut self, admission: Admission) -> Result<bool, Notice> {
+        let may_lack_shown = self.may_lack_shown();
         let (Some(frame), Some(mut exchange)) =
             (Frame::of_client(&self.from_client)?, self.flights.pop_back())
         else {
@@ -167,6 +181,12 @@ impl Session {
         // It may have paused for hours, and the gate reads only so much WAL.
         if exchange.is_paused() && !exchange.has_run() {
             exchange.since = admission.position.or(exchange.since);
+            if may_lack_shown && !matches!(frame.tag, b'H' | b'S') {
+                let shown = admission.shown.map(|shown| shown.to_string()).unwrap_or_default();
+                let text = format!("--regent.shown {shown}\0\0\0");
+                exchange.prepare(SHOWN, text.as_bytes(), Step::Hidden, context.to_server);
+                exchange.displace(SHOWN, context.to_server);
+            }
         }
         exchange.add(frame, &mut context);
         let trailer = context.trailer;

@@ -25,6 +25,8 @@ struct World {
     servers: [Wal; 3],
     started: [Time; 3],
     primary: usize,
+    /// How many of its records the primary shows. The others wait for confirmation.
+    confirmed: usize,
     /// The WAL of each primary when it was promoted.
     promotions: Vec<Wal>,
     proxies: [Topology; 2],
@@ -39,8 +41,13 @@ impl World {
         let proxy = self.random.random_range(0..2);
         let server = self.random.random_range(0..3);
         match self.random.random_range(0..100) {
-            0..15 => self.write(proxy),
+            0..8 => self.write(proxy),
+            8..15 => {
+                let wal = &mut self.servers[self.primary];
+                wal.push(end(wal).timeline);
+            }
             15..45 => self.observe(proxy, server),
+            66.. if server == self.primary => self.read_on_primary(proxy),
             _ if server == self.primary => {}
             45..60 => self.replay(server),
             60..62 => self.restart(server, self.servers[server].len().div_ceil(2)),
@@ -49,6 +56,7 @@ impl World {
                 let timeline = end(&self.servers[self.primary]).timeline + 1;
                 self.servers[server].push(timeline);
                 self.primary = server;
+                self.confirmed = self.servers[server].len();
                 self.promotions.push(self.servers[server].clone());
             }
             _ => self.read(proxy, server),
@@ -59,13 +67,18 @@ impl World {
         if self.proxies[proxy].primary().is_some_and(|name| **name == *NAMES[self.primary]) {
             let wal = &mut self.servers[self.primary];
             wal.push(end(wal).timeline);
+            self.confirmed = wal.len();
             self.expose(proxy, self.primary);
         }
     }
 
     fn expose(&mut self, proxy: usize, server: usize) {
         let wal = &self.servers[server];
-        self.proxies[proxy].require(end(wal));
+        if server == self.primary {
+            self.proxies[proxy].require(end(wal));
+        } else {
+            self.proxies[proxy].show(end(wal));
+        }
         self.exposed.extend((1..=wal.len()).map(|length| end(&wal[..length])));
         self.exposed.sort_unstable();
         self.exposed.dedup();
@@ -104,8 +117,8 @@ impl World {
 
     fn read(&mut self, proxy: usize, server: usize) {
         let topology = &self.proxies[proxy];
-        let Some(required) = topology.required(&[self.proxies[1 - proxy].required(&[])]) else { return };
-        if !topology.has_reached(NAMES[server], self.started[server], required) {
+        let Some(known) = topology.known(&[self.proxies[1 - proxy].known(&[])]) else { return };
+        if !topology.has_reached(NAMES[server], self.started[server], known.required) {
             return;
         }
         for record in &self.exposed {
@@ -117,6 +130,19 @@ impl World {
         }
         self.reads += 1;
         self.expose(proxy, server);
+    }
+
+    /// The gate waits for the commits up to the shown position, or else for all.
+    fn read_on_primary(&mut self, proxy: usize) {
+        let wal = &self.servers[self.primary];
+        let shown = self.proxies[proxy].known(&[self.proxies[1 - proxy].known(&[])]).map(|known| known.shown);
+        let shown = shown.unwrap_or(end(wal));
+        if shown.timeline == end(wal).timeline {
+            self.confirmed = self.confirmed.max(shown.lsn as usize);
+        }
+        for record in &self.exposed {
+            assert!(has(&wal[..self.confirmed], *record), "a read on the primary lacks {record}");
+        }
     }
 
     /// Nothing is promised about a lost record, even if another failover brings it back.
@@ -137,6 +163,7 @@ pub fn no_read_is_stale() {
             servers: [vec![1], vec![1], vec![1]],
             started: [Time::ZERO; 3],
             primary: 0,
+            confirmed: 1,
             promotions: Vec::new(),
             proxies: [roster(), roster()],
             exposed: Vec::new(),

@@ -12,7 +12,7 @@ use crate::mutant::{ACTIVE, Mutant};
 
 #[test]
 fn each_mutant_is_caught() {
-    let tests: [(Mutant, fn()); 24] = [
+    let tests: [(Mutant, fn()); 25] = [
         (Mutant::UnconfirmedRunsAgain, verdicts::only_a_lacking_commit_runs_again_early),
         (Mutant::LackingConfirmsItself, verdicts::only_a_lacking_commit_runs_again_early),
         (Mutant::CountStartsAgain, pools::a_doubt_covers_no_commit_of_a_former_client),
@@ -39,6 +39,7 @@ fn each_mutant_is_caught() {
         (Mutant::OldLineageTrusted, causal::no_read_is_stale),
         (Mutant::OldObservationCounts, causal::no_read_is_stale),
         (Mutant::PeersIgnored, causal::no_read_is_stale),
+        (Mutant::PrimaryShowsAll, causal::no_read_is_stale),
         (Mutant::StartRequiresNothing, causal::no_read_is_stale),
         (Mutant::UnlistedUnionIgnored, topology::a_database_stays_shared_once_a_node_has_said_so),
         (Mutant::LateCommitIgnored, union::a_drain_waits_for_all_commits_even_those_after_the_move),

@@ -13,7 +13,7 @@ fn session() -> Session {
 
 /// Returns the tags of the messages to the server.
 fn send(session: &mut Session, remains: Remains, bytes: &[u8]) -> String {
-    let admission = Admission { is_open: true, position: Some(Position::default()) };
+    let admission = Admission { is_open: true, position: Some(Position::default()), shown: None };
     session.from_client.push(bytes);
     assert!(matches!(session.forward(admission), Ok(Next::Route(_))));
     session.borrow(Side::Primary, 7, remains);

@@ -6,7 +6,7 @@ use crate::{Side, Tier};
 
 fn send(session: &mut Session, bytes: &[u8]) {
     session.from_client.push(bytes);
-    let admission = Admission { is_open: true, position: Some(Position::default()) };
+    let admission = Admission { is_open: true, position: Some(Position::default()), shown: None };
     while let Next::Route(_) = session.forward(admission).unwrap() {
         session.attach(Side::Primary, 1, Gate::Reports);
         session.admit();
