@@ -12,6 +12,8 @@
  */
 #include "postgres.h"
 
+#include <poll.h>
+
 #include "gate_port.h"
 
 #include "access/xlog.h"
@@ -34,8 +36,8 @@
 #define SHOWN "--regent.shown "
 #define CANCELLED "canceling statement while it waits for the confirmation of commits that a standby may have shown"
 
-/* Nothing signals that a commit has begun to wait for a lock. */
-#define LOCK_POLL_MS 20
+/* Nothing signals that a commit has begun to wait for a lock, or that the client has left. */
+#define POLL_MS 20
 
 #define NO_COMMIT PG_UINT64_MAX
 
@@ -94,6 +96,19 @@ shown_here(const char *text)
 	return shown.timeline == primary_timeline() ? Min(shown.lsn, flushed_here()) : InvalidXLogRecPtr;
 }
 
+/* Clients that give up and try again would otherwise use up max_connections. */
+static void
+end_if_abandoned(void)
+{
+	struct pollfd client = {.fd = MyProcPort->sock,.events = POLLRDHUP};
+
+	if (poll(&client, 1, 0) <= 0)
+		return;
+	ClientConnectionLost = true;
+	InterruptPending = true;
+	CHECK_FOR_INTERRUPTS();
+}
+
 /* After an error in a Parse, PostgreSQL would skip the client's Query and wait for a Sync.  So a cancel is put off. */
 static void
 wait_until_visible(XLogRecPtr shown)
@@ -102,7 +117,8 @@ wait_until_visible(XLogRecPtr shown)
 	for (int i = 0; i < MaxBackends && !is_cancelled; i++)
 		while (!is_cancelled && may_hide(i, shown))
 		{
-			ConditionVariableTimedSleep(&hidden[i].ended, LOCK_POLL_MS, PG_WAIT_EXTENSION);
+			if (ConditionVariableTimedSleep(&hidden[i].ended, POLL_MS, PG_WAIT_EXTENSION))
+				end_if_abandoned();
 			is_cancelled = QueryCancelPending;
 		}
 	ConditionVariableCancelSleep();
@@ -124,7 +140,8 @@ is_in_wait(void)
 void
 hidden_before_message(char type, const char **body, size_t *length)
 {
-	static const char fields[] = "SERROR\0VERROR\0C57014\0M" CANCELLED "\0";
+	static const char fields[] = "SERROR\0VERROR\0C57014\0M" CANCELLED "\0"
+		"HLook for a slow or lost synchronous standby with \"regent status\".\0";
 
 	if (type == '1' && is_in_wait())
 		wait_until_visible(is_in_block ? InvalidXLogRecPtr : shown_here(debug_query_string + strlen(SHOWN)));

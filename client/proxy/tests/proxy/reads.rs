@@ -188,6 +188,11 @@ async fn only_the_start_of_a_transaction_waits_for_a_hidden_commit_and_can_be_ca
         cancel(lab.port(CAUSAL), session.key).await;
         assert_eq!(session.answer().await, expected);
     }
+    let mut leaving = lab.raw(CAUSAL).await;
+    leaving.send(&query("INSERT INTO t VALUES (7)")).await;
+    until_held_back(&lab, &mut leaving, 1).await;
+    drop(leaving);
+    lab.until_waiting(0, "Extension", 0).await;
     reveal(&lab).await;
     assert_eq!(session.ask(&synced(&[execute("s")])).await, "2 INSERT ZI");
     assert_eq!(lab.rows(0).await, "1 2");
