@@ -51,7 +51,7 @@ typedef struct HiddenCommit
 static HiddenCommit *hidden = NULL;
 static HiddenCommit *own_commit = NULL;
 
-/* The wait was cancelled, and the client's request has yet to fail. */
+/* The wait was cancelled, and the client's transaction has yet to fail. */
 static bool is_cancelled = false;
 
 /* Before the commit record. */
@@ -151,7 +151,7 @@ hidden_before_message(char type, const char **body, size_t *length)
 		*body = fields;
 		*length = sizeof(fields);
 	}
-	if (type == 'E' || type == 'Z')
+	if (type == 'E' || (type == 'Z' && **body != 'T'))
 		is_cancelled = false;
 }
 
@@ -166,7 +166,7 @@ end_failed_wait(void)
 	}
 }
 
-/* Before any statement runs, and before a commit. */
+/* Before a statement runs, unless it begins or ends a transaction block, and before a commit. */
 void
 repeat_cancel(void)
 {

@@ -245,16 +245,20 @@ gate_ProcessUtility(PlannedStmt *pstmt, const char *queryString,
 	bool		is_failed_commit = IsAbortedTransactionBlockState() &&
 		(is_transaction_command(pstmt->utilityStmt, TRANS_STMT_COMMIT) ||
 		 is_transaction_command(pstmt->utilityStmt, TRANS_STMT_PREPARE));
+	bool		begins = is_transaction_command(pstmt->utilityStmt, TRANS_STMT_BEGIN) ||
+		is_transaction_command(pstmt->utilityStmt, TRANS_STMT_START);
+	bool		rolls_back = is_transaction_command(pstmt->utilityStmt, TRANS_STMT_ROLLBACK);
 	bool		reads = reads_beside_executor(pstmt->utilityStmt);
 	NodeTag		tag = nodeTag(pstmt->utilityStmt);
 	bool		is_tracked = is_proxied() && context != PROCESS_UTILITY_SUBCOMMAND;
 	ProcessUtility_hook_type next = prev_ProcessUtility ? prev_ProcessUtility : standard_ProcessUtility;
 
-	repeat_cancel();
+	/* Behind a failed BEGIN, pipelined statements would commit by themselves.  A failed COMMIT must end its block. */
+	if (!begins && !rolls_back && !is_transaction_command(pstmt->utilityStmt, TRANS_STMT_COMMIT))
+		repeat_cancel();
 	note_busy(true);
-	is_in_block |= is_transaction_command(pstmt->utilityStmt, TRANS_STMT_BEGIN) ||
-		is_transaction_command(pstmt->utilityStmt, TRANS_STMT_START);
-	if (is_transaction_command(pstmt->utilityStmt, TRANS_STMT_ROLLBACK))
+	is_in_block |= begins;
+	if (rolls_back)
 		forget_refusal();
 	if (is_tracked && restore_settings(pstmt->utilityStmt))
 		return;

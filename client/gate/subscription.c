@@ -14,17 +14,24 @@
  */
 #include "postgres.h"
 
+#include "access/xact.h"
 #include "access/xlog.h"
 #include "port/pg_bswap.h"
 #include "replication/logicalworker.h"
 #include "replication/walreceiver.h"
 
 #include "gate.h"
+#include "proxy.h"
 
 /* A standby status update: 'r', written, flushed, applied, time, reply requested. */
 #define STATUS_UPDATE 'r'
 #define FLUSHED_AT 9
 #define STATUS_LENGTH 34
+
+/* Data from the publisher: 'w', start, end, time, and the kind of change. */
+#define WAL_DATA 'w'
+#define CHANGE_AT 25
+#define COMMIT_PREPARED 'K'
 
 /* A position of the publisher, and the local WAL that must be confirmed before it is reported. */
 typedef struct Claim
@@ -42,6 +49,7 @@ static XLogRecPtr told = InvalidXLogRecPtr;
 
 static WalReceiverFunctionsType gated_functions;
 static walrcv_send_fn send_ungated = NULL;
+static walrcv_receive_fn receive_ungated = NULL;
 
 /* The worker claims to have flushed all that the publisher sent up to `remote`. */
 static void
@@ -107,6 +115,17 @@ gate_send(WalReceiverConn *conn, const char *buffer, int nbytes)
 	send_ungated(conn, gated, STATUS_LENGTH);
 }
 
+/* No hook precedes a worker's COMMIT PREPARED.  What it receives inside a transaction may be the rows of a COPY. */
+static int
+gate_receive(WalReceiverConn *conn, char **buffer, pgsocket *wait_fd)
+{
+	int			length = receive_ungated(conn, buffer, wait_fd);
+
+	if (length > CHANGE_AT && !IsTransactionState() && **buffer == WAL_DATA && (*buffer)[CHANGE_AT] == COMMIT_PREPARED)
+		note_hidden();
+	return length;
+}
+
 /*
  * Make an apply worker's messages pass through here.
  *
@@ -126,5 +145,7 @@ gate_subscription(void)
 	gated_functions = *WalReceiverFunctions;
 	send_ungated = gated_functions.walrcv_send;
 	gated_functions.walrcv_send = gate_send;
+	receive_ungated = gated_functions.walrcv_receive;
+	gated_functions.walrcv_receive = gate_receive;
 	WalReceiverFunctions = &gated_functions;
 }

@@ -2,7 +2,7 @@
 
 use crate::lab::*;
 use crate::raw::*;
-use crate::server::{Server, eventually};
+use crate::server::{Build, LONG, Server, eventually, until};
 use regent_proxy::Proxy;
 use regent_proxy_core::frame::{message, query};
 use serde_json::json;
@@ -182,11 +182,22 @@ async fn only_the_start_of_a_transaction_waits_for_a_hidden_commit_and_can_be_ca
         assert_eq!(impatient.sql(sql).await, "57014 ZI", "{sql}");
     }
     assert!(impatient.texts.contains("waits for the confirmation"), "{}", impatient.texts);
-    for (request, expected) in [(synced(&[execute("s")]), "2 57014 ZI"), (query("BEGIN"), "57014 ZI")] {
-        session.send(&request).await;
+    let insert = synced(&[execute("s")]);
+    let [begin, commit, rollback] = ["BEGIN", "COMMIT", "ROLLBACK"].map(query);
+    for (requests, expected) in [
+        (&[&insert][..], &["2 57014 ZI"][..]),
+        // JDBC sends its BEGIN together with the first statement.
+        (&[&begin, &insert, &commit], &["BEGIN ZT", "2 57014 ZE", "ROLLBACK ZI"]),
+        (&[&query("START TRANSACTION; SAVEPOINT s"), &rollback], &["START 57014 ZE", "ROLLBACK ZI"]),
+        (&[&begin, &commit], &["BEGIN ZT", "57014 ZI"]),
+        (&[&begin, &rollback], &["BEGIN ZT", "ROLLBACK ZI"]),
+    ] {
+        session.send(&requests.iter().flat_map(|request| request.to_vec()).collect::<Vec<_>>()).await;
         until_held_back(&lab, &mut session, 1).await;
         cancel(lab.port(CAUSAL), session.key).await;
-        assert_eq!(session.answer().await, expected);
+        for expected in expected {
+            assert_eq!(session.answer().await, *expected);
+        }
     }
     let mut leaving = lab.raw(CAUSAL).await;
     leaving.send(&query("INSERT INTO t VALUES (7)")).await;
@@ -196,6 +207,34 @@ async fn only_the_start_of_a_transaction_waits_for_a_hidden_commit_and_can_be_ca
     reveal(&lab).await;
     assert_eq!(session.ask(&synced(&[execute("s")])).await, "2 INSERT ZI");
     assert_eq!(lab.rows(0).await, "1 2");
+}
+
+#[tokio::test]
+async fn the_primary_hides_no_prepared_transaction_of_a_subscription_that_a_standby_has_shown() {
+    let lab = Lab::start(&[""]).await;
+    if lab.admin(0, "SELECT current_setting('server_version_num')::int >= 150000").await == "f" {
+        return; // Its subscriptions have no two-phase commit.
+    }
+    let publisher = Server::start_with(Build::Real, "wal_level = logical").await;
+    publisher.lease().open_until(1, until(LONG));
+    let writer = publisher.connect().await;
+    writer.batch_execute("CREATE PUBLICATION p FOR TABLE t").await.unwrap();
+    let from = format!("host={} user=postgres dbname=postgres", publisher.dir.path().display());
+    let options = "two_phase, copy_data = off, synchronous_commit = on";
+    lab.admin(0, &format!("CREATE SUBSCRIPTION s CONNECTION '{from}' PUBLICATION p WITH ({options})")).await;
+    writer.batch_execute("BEGIN; INSERT INTO t VALUES (1); PREPARE TRANSACTION 'x'").await.unwrap();
+    lab.until(0, "count(*) = 1 FROM pg_prepared_xacts").await;
+    lab.catch_up().await;
+    require_absent_standby(&lab).await;
+    writer.batch_execute("COMMIT PREPARED 'x'").await.unwrap();
+    until_shown(&mut lab.raw(CAUSAL).await, 1).await;
+
+    let options = "-c default_transaction_isolation=serializable";
+    let mut session = Raw::connect_with(lab.port(CAUSAL), options).await;
+    session.send(&query(LATEST)).await;
+    until_held_back(&lab, &mut session, 1).await;
+    reveal(&lab).await;
+    assert_eq!(session.answer().await, "=1 SELECT ZI");
 }
 
 #[tokio::test]
