@@ -54,10 +54,22 @@ static HiddenCommit *own_commit = NULL;
 /* The wait was cancelled, and the client's transaction has yet to fail. */
 static bool is_cancelled = false;
 
+/* A subscription's worker can end before the transaction of its commit has begun. */
+static void
+at_exit(int code, Datum arg)
+{
+	note_visible();
+}
+
 /* Before the commit record. */
 void
 note_hidden(void)
 {
+	static bool is_first = true;
+
+	if (is_first)
+		on_shmem_exit(at_exit, 0);
+	is_first = false;
 	own_commit = &hidden[MyProc - ProcGlobal->allProcs];
 	pg_atomic_exchange_u64(&own_commit->start, GetXLogInsertRecPtr());
 }
@@ -166,11 +178,11 @@ end_failed_wait(void)
 	}
 }
 
-/* Before a statement runs, unless it begins or ends a transaction block, and before a commit. */
+/* Before a function, a commit, and a statement that neither begins nor ends a transaction block. */
 void
 repeat_cancel(void)
 {
-	if (is_cancelled)
+	if (is_cancelled && !proc_exit_inprogress)
 		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED), errmsg(CANCELLED)));
 }
 

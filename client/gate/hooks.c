@@ -81,10 +81,8 @@ static void
 before_commit(void)
 {
 	if (!proc_exit_inprogress)
-	{
 		repeat_refusal();
-		repeat_cancel();
-	}
+	repeat_cancel();
 	reread_before_commit();
 	lastval_at_end(true);
 	seal_schema_changes();
@@ -364,6 +362,9 @@ gate_object_access(ObjectAccessType access, Oid classId, Oid objectId, int subId
 		note_dropped_relation(objectId);
 	if (access == OAT_POST_ALTER && classId == SubscriptionRelationId)
 		forget_attempts_of_link(objectId);
+	/* A FunctionCall message, as for large objects, passes no other hook. */
+	if (access == OAT_FUNCTION_EXECUTE)
+		repeat_cancel();
 	if (access == OAT_FUNCTION_EXECUTE && is_proxied())
 		pins_before_function(objectId);
 	if (access == OAT_FUNCTION_EXECUTE && is_pooled)

@@ -184,11 +184,13 @@ async fn only_the_start_of_a_transaction_waits_for_a_hidden_commit_and_can_be_ca
     assert!(impatient.texts.contains("waits for the confirmation"), "{}", impatient.texts);
     let insert = synced(&[execute("s")]);
     let [begin, commit, rollback] = ["BEGIN", "COMMIT", "ROLLBACK"].map(query);
+    let call_version = message(b'F', &[&89_u32.to_be_bytes(), &[0; 6]]);
     for (requests, expected) in [
         (&[&insert][..], &["2 57014 ZI"][..]),
         // JDBC sends its BEGIN together with the first statement.
         (&[&begin, &insert, &commit], &["BEGIN ZT", "2 57014 ZE", "ROLLBACK ZI"]),
         (&[&query("START TRANSACTION; SAVEPOINT s"), &rollback], &["START 57014 ZE", "ROLLBACK ZI"]),
+        (&[&begin, &call_version, &rollback], &["BEGIN ZT", "57014 ZE", "ROLLBACK ZI"]),
         (&[&begin, &commit], &["BEGIN ZT", "57014 ZI"]),
         (&[&begin, &rollback], &["BEGIN ZT", "ROLLBACK ZI"]),
     ] {
@@ -235,6 +237,24 @@ async fn the_primary_hides_no_prepared_transaction_of_a_subscription_that_a_stan
     until_held_back(&lab, &mut session, 1).await;
     reveal(&lab).await;
     assert_eq!(session.answer().await, "=1 SELECT ZI");
+
+    // The worker ends between receiving a commit and applying it. It has to catch up, or a keepalive would come first.
+    let stop_worker = async || {
+        lab.admin(0, "ALTER SUBSCRIPTION s DISABLE").await;
+        lab.admin(0, "SELECT pg_terminate_backend(pid) FROM pg_stat_subscription").await;
+        lab.until(0, "pid IS NULL FROM pg_stat_subscription").await;
+    };
+    stop_worker().await;
+    writer.batch_execute("BEGIN; INSERT INTO t VALUES (2); PREPARE TRANSACTION 'y'").await.unwrap();
+    writer.batch_execute("COMMIT PREPARED 'y'").await.unwrap();
+    lab.admin(0, "ALTER SUBSCRIPTION s ENABLE").await;
+    lab.until_waiting(0, "SyncRep", 1).await;
+    let is_sent = "SELECT count(*) = 1 FROM pg_stat_replication WHERE sent_lsn >= pg_current_wal_flush_lsn()";
+    eventually("it is sent", async || writer.query_one(is_sent, &[]).await.unwrap().get(0)).await;
+    stop_worker().await;
+    lab.admin(0, "INSERT INTO t VALUES (3)").await;
+    until_shown(&mut lab.raw(CAUSAL).await, 3).await;
+    assert_eq!(session.sql(LATEST).await, "=3 SELECT ZI");
 }
 
 #[tokio::test]
