@@ -5,6 +5,7 @@ use crate::Side;
 use crate::buffer::Buffer;
 use crate::frame::{Frame, message, split_string, two_strings};
 use crate::mutant::{self, Mutant};
+use crate::notice::Notice;
 use crate::position::Position;
 use crate::session::Evidence;
 use crate::sql::{self, Kind};
@@ -69,6 +70,17 @@ pub(crate) struct Exchange {
     pub has_failed: bool,
     /// Whether the first statement that it executes rolls the whole transaction back.
     pub starts_with_rollback: bool,
+    pub starts_with_begin: bool,
+    /// Whether another statement precedes its first `BEGIN`.
+    pub begins_late: bool,
+    /// Whether it has parsed or bound a `BEGIN` that it has not executed.
+    pub prepares_begin: bool,
+    /// Whether it refers to any statement but `BEGIN`, `COMMIT` and `ROLLBACK`.
+    pub has_work: bool,
+    /// Whether it executes a `SET` or the like.
+    pub may_set: bool,
+    /// The gate has failed it for a reason that a server without Regent does not have.
+    pub gate_error: Option<Box<Notice>>,
     /// The first half of the answer to a `Describe` of the proxy.
     pub parameter_types: Option<Vec<u8>>,
     /// The client's last message is held until the proxy has compared a description, because the gate cannot.
@@ -201,6 +213,8 @@ impl Exchange {
 
     fn refer_to(&mut self, statement: &Statement) {
         self.needs_server |= !matches!(statement.kind, Kind::Commit | Kind::Rollback);
+        self.has_work |= !matches!(statement.kind, Kind::Begin { .. } | Kind::Commit | Kind::Rollback);
+        self.prepares_begin |= matches!(statement.kind, Kind::Begin { .. });
         self.lacks_text |= statement.text.is_none();
         self.hash = statement.text.as_ref().map_or(0, |text| text.hash);
     }
@@ -339,6 +353,14 @@ impl Exchange {
         self.starts_with_rollback |= self.kinds.is_empty()
             && matches!(kind, Kind::Rollback | Kind::Script { .. })
             && sql::starts_with_rollback(text);
+        let parts = if matches!(kind, Kind::Script { .. }) { &sql::kinds(text)[..] } else { &[kind][..] };
+        if let Some(index) = parts.iter().position(|part| matches!(part, Kind::Begin { .. })) {
+            self.starts_with_begin |= index == 0 && self.kinds.is_empty();
+            self.begins_late |= !self.starts_with_begin;
+            self.prepares_begin = false;
+        }
+        self.may_set |= parts.contains(&Kind::Setting)
+            || parts.contains(&Kind::Query) && sql::contains(text, "set_config");
         match (&self.kinds[..], kind) {
             ([.., Kind::Query | Kind::Write, Kind::Query | Kind::Write], Kind::Query | Kind::Write) => {}
             (kinds, _) if kinds.len() < MOST_KINDS => self.kinds.push(kind),

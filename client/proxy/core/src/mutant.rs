@@ -16,6 +16,10 @@ pub(crate) enum Mutant {
     PartialCommitRepeated,
     /// A lost transaction is failed only once, and its `COMMIT` then gets no error.
     LossReportedOnce,
+    /// After a `BEGIN` that the proxy has failed, statements commit by themselves.
+    FailedBeginForgotten,
+    /// What is pipelined behind a `SET` that the proxy has failed runs without it.
+    FollowersRun,
     /// Behind an older gate, a statement runs although its result type has changed.
     DescriptionIgnored,
     /// A committed statement is answered with as many rows as have arrived.

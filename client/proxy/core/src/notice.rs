@@ -78,6 +78,14 @@ impl Notice {
         )
     }
 
+    pub fn unbegun() -> Notice {
+        Notice::error(
+            "40001",
+            "the transaction was rolled back because its BEGIN has failed",
+            "Nothing was committed. Roll back, and run the transaction again; this connection remains usable.",
+        )
+    }
+
     pub fn result_lost() -> Notice {
         Notice::error(
             "RG002",

@@ -65,10 +65,15 @@ pub(crate) fn split(text: &[u8]) -> Option<Vec<&[u8]>> {
 
 /// For a text that may have several statements, or of which only the beginning is known.
 pub(crate) fn script(text: &[u8]) -> Kind {
+    Kind::Script { may_begin: kinds(text).iter().any(|kind| matches!(kind, Kind::Begin { .. })) }
+}
+
+/// Those of a script's statements, as far as they can be told apart.
+pub(crate) fn kinds(text: &[u8]) -> Vec<Kind> {
     // In a function body, `BEGIN` starts no transaction.
     let before_bodies = text.split(|byte| *byte == b'$').next().unwrap_or_default();
     let parts = split(text).unwrap_or_else(|| before_bodies.split(|byte| *byte == b';').collect());
-    Kind::Script { may_begin: parts.iter().any(|part| matches!(classify(part), Kind::Begin { .. })) }
+    parts.into_iter().map(classify).collect()
 }
 
 /// Whether its first statement rolls the whole transaction back.

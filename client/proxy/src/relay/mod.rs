@@ -12,6 +12,7 @@ use crate::router::{PAUSE, Router, Want};
 use crate::statistics::{Destination, Presence, count};
 use crate::wire::{Failure, Wire};
 use futures::StreamExt;
+use regent_proxy_core::frame::LONGEST_KEPT;
 use regent_proxy_core::notice::{Notice, Severity};
 use regent_proxy_core::session::{Admission, Demand, Event, Next, Refusal, Session};
 use regent_proxy_core::topology::Name;
@@ -21,7 +22,7 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -409,10 +410,27 @@ impl Relay {
                     self.session.detach();
                 }
                 self.cancel.aim_at(self.router.link(self.session.side()).as_deref());
+                self.read_ahead()?;
                 self.session.reject(&error)?;
             }
         }
         Ok(())
+    }
+
+    /// Before a request fails: takes in what the client has sent meanwhile.
+    fn read_ahead(&mut self) -> io::Result<()> {
+        let cx = &mut Context::from_waker(Waker::noop());
+        let reading = poll_fn(|cx| {
+            while self.session.from_client.len() < LONGEST_KEPT {
+                ready!(self.client.poll_read(cx, &mut self.session.from_client))?;
+            }
+            Poll::Ready(Ok(()))
+        });
+        // Tokio would otherwise feign an empty socket once the task has had its share.
+        match pin!(tokio::task::unconstrained(reading)).poll(cx) {
+            Poll::Ready(result) => result,
+            Poll::Pending => Ok(()),
+        }
     }
 
     /// In a union, the router may have gone to another region.

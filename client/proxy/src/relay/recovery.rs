@@ -69,9 +69,13 @@ impl Relay {
         let veto =
             if self.cancel.take() { Some(Notice::cancelled()) } else { is_vetoed.then(Notice::rolled_back) };
         self.check_commit()?;
+        self.read_ahead()?;
         self.session.recover(outcome, veto)?;
         self.attempt.is_returned = self.session.wants_reread()
-            || had_work && self.session.is_idle() && !self.session.from_client.is_empty();
+            || had_work
+                && self.session.is_idle()
+                && !self.session.from_client.is_empty()
+                && !self.session.has_followers();
         self.attempt.has_lost_server = had_work && (has_started || self.attempt.has_lost_server);
         self.attempt.deadline = None;
         self.group.statistics.moved.fetch_add(1, Relaxed);

@@ -157,7 +157,7 @@ async fn a_closed_gate_repeats_only_what_has_committed_nothing() {
     until_status(&lab.proxy, "/waiting_sessions", 1).await;
 
     lab.proxy.reload(config("", "hold = '100ms'")).unwrap();
-    assert_eq!(block.sql("BEGIN").await, "57P03 ZI");
+    assert_eq!(block.sql("BEGIN").await, "57P03 ZE");
     lab.proxy.reload(config("", "")).unwrap();
     procedure.send(&query("INSERT INTO t VALUES (40)")).await;
     until_status(&lab.proxy, "/waiting_sessions", 2).await;
@@ -165,7 +165,7 @@ async fn a_closed_gate_repeats_only_what_has_committed_nothing() {
     until_status(&lab.proxy, "/waiting_sessions", 1).await;
     lab.servers[0].lease().open_until(2, until(LONG));
     assert_eq!(single.answer().await, "1 2 INSERT ZI");
-    assert_eq!(block.sql("SELECT 1").await, "=1 SELECT ZI");
+    assert_eq!(block.sql("ROLLBACK; SELECT 1").await, "ROLLBACK =1 SELECT ZI");
     assert_eq!(lab.rows(0).await, "1 2 3 20");
 }
 

@@ -6,6 +6,7 @@
 mod access;
 mod differential;
 mod early_logins;
+mod failed_requests;
 mod failover;
 mod lab;
 mod limits;

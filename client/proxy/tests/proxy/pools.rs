@@ -9,14 +9,14 @@ use regent_proxy_core::frame::query;
 
 const PID: &str = "SELECT pg_backend_pid()";
 
-async fn pooled(standbys: &[&str], size: usize) -> Lab {
+pub async fn pooled(standbys: &[&str], size: usize) -> Lab {
     let mut lab = Lab::start(standbys).await;
     lab.proxy = Proxy::start(config(&format!("pool_size = {size}"), "hold = '20s'")).unwrap();
     lab.introduce(&lab.proxy).await;
     lab
 }
 
-async fn until_connections(lab: &Lab, server: usize, count: usize) {
+pub async fn until_connections(lab: &Lab, server: usize, count: usize) {
     lab.until(server, &format!("count(*) = {count} FROM pg_stat_activity WHERE usename = 'raw'")).await;
 }
 

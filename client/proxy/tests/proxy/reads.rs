@@ -193,6 +193,8 @@ async fn only_the_start_of_a_transaction_waits_for_a_hidden_commit_and_can_be_ca
         (&[&begin, &call_version, &rollback], &["BEGIN ZT", "57014 ZE", "ROLLBACK ZI"]),
         (&[&begin, &commit], &["BEGIN ZT", "57014 ZI"]),
         (&[&begin, &rollback], &["BEGIN ZT", "ROLLBACK ZI"]),
+        (&[&query("SET work_mem = 99; BEGIN"), &insert, &commit], &["57014 ZE", "40001 ZE", "40001 ZI"]),
+        (&[&query("SET work_mem = 99; SET ROLE tenant"), &insert], &["57014 ZI", "57014 ZI"]),
     ] {
         session.send(&requests.iter().flat_map(|request| request.to_vec()).collect::<Vec<_>>()).await;
         until_held_back(&lab, &mut session, 1).await;

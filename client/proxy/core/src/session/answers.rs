@@ -4,7 +4,7 @@ use super::handover::Stage;
 use super::prepared::changed_result_type;
 use super::{Gate, Session, Transaction};
 use crate::exchange::Ending;
-use crate::frame::{Frame, field, split_string};
+use crate::frame::{Frame, field, message, split_string};
 use crate::notice::Notice;
 use crate::sql::Kind;
 use crate::statements::Step;
@@ -199,6 +199,10 @@ impl Session {
         }
         if let Some(exchange) = self.flights.front_mut() {
             exchange.awaits_description = false;
+            // A cancelled causal wait. PostgreSQL's own errors name their routine.
+            if field(body, b'C') == b"57014" && field(body, b'R').is_empty() {
+                exchange.gate_error = Some(Box::new(Notice::decode(body)));
+            }
         }
         match (refusal, self.flights.front()) {
             (_, Some(exchange)) if exchange.has_changed_type && frame.rest == 0 => {
@@ -241,6 +245,9 @@ impl Session {
         self.held.bytes -= self.held.tag_bytes;
         let error = Notice::rolled_back();
         self.pass_error(&error.encode());
+        if let Some(exchange) = self.flights.front_mut() {
+            exchange.gate_error = Some(Box::new(error.clone()));
+        }
         self.codes.push(error.code);
     }
 
@@ -278,7 +285,12 @@ impl Session {
                 self.pass_refusal(refusal, &error);
             }
         }
-        self.hold(frame.bytes);
+        let shown = if transaction == Transaction::Idle { self.after_gate_error() } else { transaction };
+        if shown == transaction {
+            self.hold(frame.bytes);
+        } else {
+            self.hold(&message(b'Z', &[&[shown.status()]]));
+        }
         self.release(0);
         // An unnamed statement that is too large to move would keep a pooled connection after its use.
         let is_burden = transaction == Transaction::Idle
@@ -294,7 +306,7 @@ impl Session {
         if transaction == Transaction::Idle {
             self.parameters.settle();
         }
-        self.transaction = transaction;
+        self.transaction = shown;
         None
     }
 }

@@ -1,7 +1,7 @@
 //! A session borrows a pooled connection, and gives it back. `docs/internals/pooling.md` has the argument.
 
 use super::requests::Mode;
-use super::{Connection, Event, Gate, Session};
+use super::{Connection, Event, Gate, Session, Transaction};
 use crate::Side;
 use crate::frame::{Frame, message, two_strings};
 use crate::mutant::{self, Mutant};
@@ -118,7 +118,8 @@ impl Session {
 
     /// Leaves the current connection, if another session can have it.
     pub fn give_back(&mut self) -> Option<Remains> {
-        let is_quiet = self.is_idle()
+        let is_quiet = self.flights.is_empty()
+            && matches!(self.transaction, Transaction::Idle | Transaction::Unbegun | Transaction::Abandoned)
             && self.input.mode != Mode::Admitted
             && self.input.rest + self.server_rest + self.to_server.len() + self.from_server.len() == 0;
         if !is_quiet || self.holds_connection() {

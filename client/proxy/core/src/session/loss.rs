@@ -221,7 +221,15 @@ impl Session {
                 exchange.kinds.iter().any(|kind| !matches!(kind, Kind::Begin { .. } | Kind::TwoPhase));
             exchange.copy.is_none() || is_vetoed && has_run
         });
-        self.fail_flights(last.map_or(0, |last| last + 1), &veto.unwrap_or_else(Notice::rolled_back));
+        let count = last.map_or(0, |last| last + 1);
+        let may_set = self.transaction == Transaction::Idle
+            && self.flights.range(..count).any(|exchange| exchange.may_set);
+        let error = veto.unwrap_or_else(Notice::rolled_back);
+        self.fail_flights(count, &error);
+        if may_set {
+            self.take_back();
+            self.fail_followers(&error, true);
+        }
     }
 
     fn fail_flights(&mut self, count: usize, error: &Notice) {
@@ -256,53 +264,16 @@ impl Session {
         self.from_client.push_front(&bytes);
     }
 
-    /// Answers the next exchange with an error, without sending it anywhere.
-    pub fn reject(&mut self, error: &Notice) -> Result<(), Notice> {
-        let (exchange, length) = self.preview()?;
-        self.discard(length);
-        let lost = self.has_committed().then(Notice::result_lost);
-        self.fail(&exchange, lost.as_ref().unwrap_or(error));
-        Ok(())
-    }
-
-    fn fail(&mut self, exchange: &Exchange, error: &Notice) {
-        let mut is_in_block = self.transaction.is_in_block();
-        // Clients do not roll back after a failed `BEGIN`. But what is pipelined behind one must not commit by itself.
-        let is_lone_begin = matches!(exchange.kinds[..], [Kind::Begin { .. }])
-            && exchange.is_complete()
-            && self.flights.is_empty()
-            && self.from_client.is_empty();
-        if !is_lone_begin {
-            exchange.commits(&mut is_in_block);
-        }
-        self.transaction = if is_in_block { Transaction::Abandoned } else { Transaction::Idle };
-        // `Close` cannot fail in PostgreSQL, so drivers may use the name again.
-        for step in &exchange.steps {
-            if let Step::Close(name) = step {
-                self.statements.apply(Step::Close(name.clone()), None);
-            }
-        }
-        if exchange.destroys_unnamed() {
-            self.statements.apply(Step::Close(Vec::new()), None);
-        }
-        self.warn();
-        if !exchange.has_failed {
-            self.say(error);
-        }
-        if exchange.is_complete() {
-            self.say_ready();
-        } else {
-            self.input.mode = Mode::Skipping;
-        }
-    }
-
-    /// Handles the next exchange of a transaction that no server has. `None` if it was answered.
+    /// Handles the next exchange of a transaction that no server has, or behind one that has failed. `None` if it has
+    /// made progress.
     pub(super) fn answer_without_server(&mut self) -> Result<Option<Next>, Notice> {
         let (exchange, length) = self.preview()?;
         if self.expects_more(&exchange) || !self.can_read_server() {
             return Ok(Some(Next::Wait));
         }
-        let is_simple = !exchange.needs_server
+        let is_unbegun = self.transaction == Transaction::Unbegun;
+        let is_simple = (!exchange.needs_server
+            || is_unbegun && exchange.prepares_begin && !exchange.has_work)
             && length <= self.from_client.len()
             && (exchange.steps.is_empty()
                 || self.statements.count() < MOST_STATEMENTS
@@ -316,16 +287,21 @@ impl Session {
                 let demand = Demand { tier: Tier::Strong, after: None, hash: 0, is_failed: false };
                 return Ok(Some(Next::Route(demand)));
             }
-            (Transaction::Committed { .. }, _) => self.reject(&Notice::result_lost())?,
+            (Transaction::Committed { .. }, _) => self.refuse(&Notice::result_lost())?,
             (_, [Kind::Rollback]) if is_simple => self.imitate(exchange, length, "ROLLBACK")?,
+            (Transaction::Unbegun, _) if exchange.starts_with_begin => self.transaction = Transaction::Idle,
+            (Transaction::Unbegun, _) if !exchange.starts_with_rollback => self.refuse(&Notice::unbegun())?,
             // The application may have ignored every error so far, so above all its `COMMIT` needs one.
-            (transaction, _)
+            (transaction @ (Transaction::Lost | Transaction::Abandoned), _)
                 if !exchange.starts_with_rollback
                     && (transaction == Transaction::Lost || !mutant::on(Mutant::LossReportedOnce)) =>
             {
-                self.reject(&Notice::rolled_back())?
+                self.refuse(&Notice::rolled_back())?
             }
             _ => {
+                if let Some(error) = self.followers.as_ref().map(|followers| followers.error.clone()) {
+                    return self.refuse(&error).map(|()| None);
+                }
                 let tier = if self.reports.tier == Tier::Eventual { Tier::Eventual } else { Tier::Strong };
                 return Ok(Some(Next::Route(Demand { tier, after: None, hash: 0, is_failed: true })));
             }

@@ -5,6 +5,7 @@
 //! usually leaves no half answer at the client.
 
 mod answers;
+mod failures;
 mod handover;
 mod loss;
 mod parameters;
@@ -41,6 +42,8 @@ enum Transaction {
     Lost,
     /// The client has been sent an error for it, which it may have ignored. No server has it.
     Abandoned,
+    /// The same, and it was its `BEGIN` that failed. So another `BEGIN` ends it too.
+    Unbegun,
     /// The next exchange that does anything was committed before its server was lost.
     Committed {
         is_in_block: bool,
@@ -52,7 +55,7 @@ impl Transaction {
         match self {
             Transaction::Idle | Transaction::Committed { is_in_block: false } => b'I',
             Transaction::Open | Transaction::Lost | Transaction::Committed { is_in_block: true } => b'T',
-            Transaction::Failed | Transaction::Abandoned => b'E',
+            Transaction::Failed | Transaction::Abandoned | Transaction::Unbegun => b'E',
         }
     }
 
@@ -124,6 +127,7 @@ pub struct Session {
     corrections: Vec<u8>,
     /// The answer to the next exchange, because the client waited for none when its implicit transaction was lost.
     owed_error: Option<Box<Notice>>,
+    followers: Option<Box<failures::Followers>>,
     /// Of the exchange in [`Transaction::Committed`], until it is sent.
     row_receipt: Option<String>,
     warning: Option<Notice>,
@@ -165,6 +169,7 @@ impl Session {
             parameters: parameters::Parameters::default(),
             corrections: Vec::new(),
             owed_error: None,
+            followers: None,
             row_receipt: None,
             warning: None,
             codes: Vec::new(),

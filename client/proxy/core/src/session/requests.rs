@@ -73,13 +73,14 @@ impl Session {
                 return Ok(Next::Wait);
             }
             self.stream_rest();
+            self.forget_followers();
             let Some(frame) = Frame::of_client(&self.from_client)? else { return Ok(Next::Wait) };
             let tag = frame.tag;
             let length = frame.bytes.len() + frame.rest;
             let is_continued = self.flights.back().is_some_and(|exchange| !exchange.is_complete());
             match tag {
                 b'X' => return Ok(Next::Terminate),
-                _ if self.input.mode == Mode::Skipping => self.skip(tag, length),
+                _ if self.input.mode == Mode::Skipping => self.skip()?,
                 b'd' | b'c' | b'f' => self.pass_copy_data(tag, length),
                 _ if is_continued => {
                     if !self.send(admission)? {
@@ -99,7 +100,7 @@ impl Session {
     /// Lets the next exchange go to the current connection.
     pub fn admit(&mut self) {
         self.input.mode = Mode::Admitted;
-        if matches!(self.transaction, Transaction::Lost | Transaction::Abandoned) {
+        if matches!(self.transaction, Transaction::Lost | Transaction::Abandoned | Transaction::Unbegun) {
             self.transaction = Transaction::Failed;
         }
         self.warn();
@@ -108,12 +109,14 @@ impl Session {
     /// `None` if it has made progress.
     fn start_exchange(&mut self, admission: Admission) -> Result<Option<Next>, Notice> {
         let is_admitted = std::mem::take(&mut self.input.mode) == Mode::Admitted;
+        self.check_followers()?;
         if let Some(error) = self.owed_error.take() {
-            return self.reject(&error).map(|()| None);
+            return self.refuse(&error).map(|()| None);
         }
         if self.flights.is_empty() && !is_admitted {
             match self.transaction {
                 Transaction::Open | Transaction::Failed => {}
+                Transaction::Idle if self.has_followers() => return self.answer_without_server(),
                 Transaction::Idle if self.prepares_begin() => {
                     let (exchange, length) = self.preview()?;
                     return self.imitate(exchange, length, "").map(|()| None);
@@ -125,7 +128,7 @@ impl Session {
             return Ok(Some(Next::Wait));
         }
         if self.has_committed() && !self.can_reread() {
-            return self.reject(&Notice::result_lost()).map(|()| None);
+            return self.refuse(&Notice::result_lost()).map(|()| None);
         }
         let mut exchange = Exchange::new(self.input.offset, admission.position);
         if self.send_handover() {
@@ -147,11 +150,14 @@ impl Session {
         // The server may need this `Sync` to finish a `COPY`.
         let ends_copy = self.flights.back().is_some_and(|exchange| exchange.copy_end == Some(Ending::Sync));
         ends_copy
-            || self.side == Some(Side::Primary) && admission.is_open && self.flights.len() < MOST_FLIGHTS
+            || self.side == Some(Side::Primary)
+                && admission.is_open
+                && self.flights.len() < MOST_FLIGHTS
+                && !self.may_fail_followers()
     }
 
     /// Whether the last exchange may start a causal transaction on a primary whose gate can wait (`hidden.c`).
-    fn may_lack_shown(&self) -> bool {
+    pub(super) fn may_lack_shown(&self) -> bool {
         self.reports.tier == Tier::Causal
             && self.side == Some(Side::Primary)
             && self.gate == Gate::ChecksDescriptions
@@ -219,14 +225,6 @@ impl Session {
         self.input.rest = length;
         self.input.is_rest_discarded = true;
         self.stream_rest();
-    }
-
-    fn skip(&mut self, tag: u8, length: usize) {
-        self.discard(length);
-        if tag == b'S' {
-            self.input.mode = Mode::Normal;
-            self.say_ready();
-        }
     }
 
     fn pass_copy_data(&mut self, tag: u8, length: usize) {

@@ -1,6 +1,7 @@
 //! The rules without servers. `client/proxy/tests` has the same scenarios with PostgreSQL.
 
 mod causal;
+mod failures;
 mod logins;
 mod pools;
 mod sessions;
@@ -12,7 +13,9 @@ use crate::mutant::{ACTIVE, Mutant};
 
 #[test]
 fn each_mutant_is_caught() {
-    let tests: [(Mutant, fn()); 25] = [
+    let tests: [(Mutant, fn()); 27] = [
+        (Mutant::FailedBeginForgotten, failures::nothing_commits_behind_a_failed_begin_however_it_is_split),
+        (Mutant::FollowersRun, failures::nothing_that_is_pipelined_behind_a_failed_setting_runs),
         (Mutant::UnconfirmedRunsAgain, verdicts::only_a_lacking_commit_runs_again_early),
         (Mutant::LackingConfirmsItself, verdicts::only_a_lacking_commit_runs_again_early),
         (Mutant::CountStartsAgain, pools::a_doubt_covers_no_commit_of_a_former_client),

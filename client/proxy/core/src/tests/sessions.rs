@@ -4,7 +4,7 @@ use crate::session::{Admission, Event, Gate, Next, Outcome, Refusal, Session};
 use crate::statements::Texts;
 use crate::{Side, Tier};
 
-fn send(session: &mut Session, bytes: &[u8]) {
+pub fn send(session: &mut Session, bytes: &[u8]) {
     session.from_client.push(bytes);
     let admission = Admission { is_open: true, position: Some(Position::default()), shown: None };
     while let Next::Route(_) = session.forward(admission).unwrap() {
@@ -13,14 +13,14 @@ fn send(session: &mut Session, bytes: &[u8]) {
     }
 }
 
-fn answer(session: &mut Session, messages: &[(u8, &str)]) -> Option<Event> {
+pub fn answer(session: &mut Session, messages: &[(u8, &str)]) -> Option<Event> {
     session.to_server.clear();
     messages.iter().for_each(|(tag, body)| session.from_server.push(&message(*tag, &[body.as_bytes()])));
     session.receive(true).unwrap()
 }
 
 /// The tags that the client gets, with SQLSTATEs for errors and the status for `ReadyForQuery`.
-fn output(session: &mut Session) -> String {
+pub fn output(session: &mut Session) -> String {
     let mut words = Vec::new();
     while let Some(frame) = Frame::of_server(session.output()).unwrap() {
         let word = match frame.tag {
@@ -306,7 +306,7 @@ fn statement_texts_are_shared_and_bounded() {
 #[test]
 fn a_rejected_exchange_leaves_a_failed_block_only_if_it_began_one() {
     for (sql, expected) in [
-        ("BEGIN", "57P03 ZI"),
+        ("BEGIN", "57P03 ZE"),
         ("SET x = 1; BEGIN; UPDATE", "57P03 ZE"),
         ("DO $$ DECLARE x int; BEGIN x := 1; END $$", "57P03 ZI"),
         ("SELECT ';', start_date", "57P03 ZI"),
