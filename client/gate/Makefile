@@ -3,7 +3,7 @@
 MODULE_big = regent_gate
 OBJS = regent_gate.o lease.o callers.o confirm.o bound.o origin.o restored.o start.o promotion.o commits.o agent_wal.o subscription.o link.o wait.o hooks.o read_only.o
 OBJS += position.o reports.o tiers.o pins.o settings.o sessions.o outcomes.o answers.o reread.o wal_scan.o
-OBJS += refusals.o descriptions.o defaults.o leftovers.o handover.o lastval.o plans.o progress.o hidden.o
+OBJS += refusals.o descriptions.o defaults.o leftovers.o handover.o lastval.o plans.o functions.o progress.o hidden.o
 sources := $(dir $(firstword $(MAKEFILE_LIST)))
 UNION_OBJS := $(patsubst $(sources)%.c,%.o,$(sort $(wildcard $(sources)union/*.c)))
 OBJS += $(UNION_OBJS)

@@ -29,7 +29,7 @@
 #include "proxy.h"
 
 /* The report has to fit into a startup packet of 10,000 bytes. */
-#define LONGEST_REPORT 4096
+#define LONGEST_DEFAULTS 4096
 
 /* NULL unless the proxy has asked. */
 const char *login_defaults = NULL;
@@ -95,21 +95,21 @@ present_defaults(void)
 static void
 report_defaults(List *defaults)
 {
-	static char text[SETTINGS_SIZE];
-	int			length = 0;
+	Encoded		report = {.limit = LONGEST_DEFAULTS};
 	ListCell   *cell;
 
 	foreach(cell, defaults)
 	{
 		Assignment *item = lfirst(cell);
 
-		if (!append_assignment(text, &length, item->name, item->value) || length > LONGEST_REPORT)
+		if (!append_assignment(&report, item->name, item->value))
 		{
+			free(report.text);
 			pin_by_defaults();
 			return;
 		}
 	}
-	login_defaults = text;
+	login_defaults = report.text != NULL ? report.text : "";
 }
 
 /* NULL keeps the value of the server's configuration. */

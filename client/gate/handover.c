@@ -20,6 +20,7 @@
 #include "commands/prepare.h"
 #include "libpq/libpq.h"
 #include "miscadmin.h"
+#include "storage/bufmgr.h"
 #include "storage/ipc.h"
 #include "tcop/tcopprot.h"
 #include "utils/acl.h"
@@ -49,6 +50,27 @@ static bool is_spoiled = false;
 /* The names of cursors WITH HOLD.  One that has failed is no pin, but exists until it is closed. */
 static List *cursors = NIL;
 
+/* A former client has allocated the buffers for temporary tables. */
+static bool has_inherited_buffers = false;
+
+static GucIntCheckHook check_temp_buffers_itself;
+
+/* The size has no effect on this connection, so the next handover replaces it. */
+static bool
+check_buffers(int *value, void **extra, GucSource source)
+{
+	return has_inherited_buffers || check_temp_buffers_itself(value, extra, source);
+}
+
+static void
+watch_buffers(void)
+{
+	struct config_int *setting = (struct config_int *) find_setting("temp_buffers");
+
+	check_temp_buffers_itself = setting->check_hook;
+	setting->check_hook = check_buffers;
+}
+
 /* At the end of the login.  Returns the value of regent.pool, or NULL. */
 const char *
 join_pool(void)
@@ -61,9 +83,11 @@ join_pool(void)
 #endif
 	if (!is_pooled)
 		return NULL;
-	watch_plans();
 	/* Otherwise one connection would accept any setting with this prefix, and the next refuse it. */
 	load_file("$libdir/plpgsql", false);
+	watch_plans();
+	watch_functions();
+	watch_buffers();
 	snprintf(text, sizeof(text), "%u/%u/%u", GetSessionUserId(), GetOuterUserId(), MyDatabaseId);
 	return text;
 }
@@ -83,16 +107,18 @@ has_cursors(void)
 const char *
 come_to_rest(void)
 {
-	static bool was_held = false;
-	bool		is_held = has_cursors() || is_spoiled || !allows_pooling || has_privileged_settings();
+	static char reported[sizeof("private ") + NAMEDATALEN] = "off";
+	char		present[sizeof(reported)];
+	bool		is_held = has_cursors() || is_spoiled || !allows_pooling || has_privileged_settings() || holds_resource();
 
 	is_at_rest = true;
 	if (!is_held && !has_pins())
 		note_resting(true);
-	if (is_held == was_held)
-		return NULL;
-	was_held = is_held;
-	return is_held ? "on" : "off";
+	if (is_held || unknown_state() == NULL)
+		strcpy(present, is_held ? "on" : "off");
+	else
+		snprintf(present, sizeof(present), "private %s", unknown_state());
+	return strcmp(present, reported) == 0 ? NULL : strcpy(reported, present);
 }
 
 void
@@ -100,16 +126,30 @@ pool_before_function(Oid function)
 {
 	is_spoiled |= function == 1599; /* setseed */
 	lastval_before_function(function);
-	if (function < FirstNormalObjectId)
-		return;
-	/* An extension may change a setting without SET. */
-	note_set();
 	plans_before_function(function);
+	classify_built_in(function);
+	/* An extension may change a setting without SET. */
+	if (function >= FirstNormalObjectId)
+		note_set();
+}
+
+static const char *
+option_named(List *options, const char *name, const char *fallback)
+{
+	ListCell   *cell;
+
+	foreach(cell, options)
+		if (strcmp(lfirst_node(DefElem, cell)->defname, name) == 0 && lfirst_node(DefElem, cell)->arg != NULL)
+			return defGetString(lfirst(cell));
+	return fallback;
 }
 
 void
 pool_before_utility(Node *stmt, bool is_top_level)
 {
+	plans_before_utility(nodeTag(stmt));
+	if (IsA(stmt, DoStmt))
+		classify_language(option_named(((DoStmt *) stmt)->args, "language", "plpgsql"));
 	if (IsA(stmt, DeclareCursorStmt) && (((DeclareCursorStmt *) stmt)->options & CURSOR_OPT_HOLD))
 	{
 		MemoryContext memory = MemoryContextSwitchTo(TopMemoryContext);
@@ -150,6 +190,13 @@ take_application(char *assignment)
 	return true;
 }
 
+/* The proxy sends the request to another connection. */
+static void
+retire(const char *reason)
+{
+	ereport(ERROR, (errcode(ERRCODE_ADMIN_SHUTDOWN), errmsg("terminating a pooled connection %s", reason)));
+}
+
 static void
 hand_over(void)
 {
@@ -159,12 +206,16 @@ hand_over(void)
 	char	   *last_value = strsep(&settings, " ");
 	char	   *application = strsep(&settings, " ");
 	bool		is_other = strcmp(client, present_client) != 0;
+	bool		is_used = present_client[0] != '\0';
 	bool		has_changed;
 
 	if (settings == NULL)
 		ereport(ERROR, (errcode(ERRCODE_PROTOCOL_VIOLATION), errmsg("invalid handover of a pooled connection")));
 	if (!note_resting(false))
-		ereport(ERROR, (errcode(ERRCODE_ADMIN_SHUTDOWN), errmsg("terminating a pooled connection to free its database")));
+		retire("to free its database");
+	if (is_other && unknown_state() != NULL)
+		retire(psprintf("because \"%s\" may have left state of another client in it", unknown_state()));
+	has_inherited_buffers |= is_other && NLocBuffer != 0;
 	strlcpy(present_client, client, sizeof(present_client));
 	take_lastval(last_value, is_other);
 	has_changed = take_application(application);
@@ -172,10 +223,15 @@ hand_over(void)
 	{
 		/* The former client's timeout has begun with this message. */
 		disable_timeout(STATEMENT_TIMEOUT, false);
-		take_settings(settings);
+		plans_before_replay();
+		take_settings(settings, is_used);
+		plans_after_replay();
 		has_changed = true;
 	}
-	discard_foreign_plans(is_other);
+	if (NLocBuffer != 0 && NLocBuffer != num_temp_buffers)
+		retire("because it has another size of temp_buffers than its client");
+	if (!hand_over_plans(is_other))
+		retire("because it has parsed functions under another standard_conforming_strings");
 	restart_reports(has_changed);
 }
 
@@ -207,17 +263,6 @@ end_failed_handover(void)
 }
 
 /* ---------- statements that need a database without connections ---------- */
-
-static const char *
-option_named(List *options, const char *name, const char *fallback)
-{
-	ListCell   *cell;
-
-	foreach(cell, options)
-		if (strcmp(lfirst_node(DefElem, cell)->defname, name) == 0 && lfirst_node(DefElem, cell)->arg != NULL)
-			return defGetString(lfirst(cell));
-	return fallback;
-}
 
 static const char *
 database_needed_alone(Node *stmt)
@@ -274,4 +319,5 @@ define_handover(void)
 	DefineCustomBoolVariable("regent_proxy.pooling", "Lets regent-proxy lend this session's connection to other clients.",
 							 NULL, &allows_pooling, true, PGC_USERSET, UNLISTED, NULL, NULL, NULL);
 	define_lastval();
+	define_functions();
 }

@@ -294,6 +294,8 @@ gate_ProcessUtility(PlannedStmt *pstmt, const char *queryString,
 
 	if (is_tracked)
 		pins_after_utility(tag);
+	if (is_pooled)
+		plans_after_utility(tag);
 	answer_after_utility(pstmt, qc);
 	if (commit_prepared)
 		wake_sealer();

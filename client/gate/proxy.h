@@ -17,7 +17,8 @@
  *	descriptions.c	the types of a prepared statement that has moved
  *	handover.c		a pooled connection passes to the next client
  *	lastval.c		lastval() follows the client
- *	plans.c			cached plans hold no constant of a former client
+ *	plans.c			caches pass on only under the same role and settings
+ *	functions.c		which functions may leave state in a pooled backend
  *	sessions.c		the proxied sessions of this server, in shared memory
  *	outcomes.c		commit markers, and whether a commit in flight took effect
  *	answers.c		the answer to such a commit
@@ -144,7 +145,24 @@ extern const char *changed_pins(bool is_idle);
 
 /* ---------- settings.c ---------- */
 
-#define SETTINGS_SIZE 8192
+/* A proxy reads messages of up to 256 KiB. */
+#define LONGEST_REPORT (192 * 1024)
+
+/* These two grow with malloc(), which raises no error. */
+typedef struct SettingList
+{
+	int			count;
+	int			capacity;
+	struct config_generic **items;
+} SettingList;
+
+typedef struct Encoded
+{
+	char	   *text;			/* NULL while it is empty */
+	size_t		length;
+	size_t		capacity;
+	size_t		limit;			/* of the length */
+} Encoded;
 
 typedef struct Assignment
 {
@@ -152,19 +170,23 @@ typedef struct Assignment
 	char	   *value;
 } Assignment;
 
-extern bool append_assignment(char *buffer, int *length, const char *name, const char *value);
+extern int	longest_settings;
+
+extern const SettingList *own_settings(void);
+extern bool append_assignment(Encoded *buffer, const char *name, const char *value);
 extern List *parse_assignments(char *text);
 extern void note_custom_name(const char *name);
 extern void note_custom_names(void);
 extern void note_set(void);
 extern void settings_before_commit(void);
 extern bool has_unreported_settings(void);
-extern const char *changed_settings(void);
+extern const char *changed_settings(bool is_login);
 extern bool restore_settings(Node *stmt);
 extern bool has_privileged_settings(void);
 extern bool are_present_settings(const char *text);
-extern void take_settings(char *text);
+extern void take_settings(char *text, bool is_used);
 extern void find_settings_list(void);
+extern void define_settings(void);
 
 /* ---------- handover.c ---------- */
 
@@ -192,9 +214,28 @@ extern void define_lastval(void);
 
 /* ---------- plans.c ---------- */
 
+extern void isolate_caches(void);
+extern void plans_before_replay(void);
+extern void plans_after_replay(void);
+extern bool hand_over_plans(bool is_other_client);
+extern void plans_before_utility(NodeTag statement);
+extern void plans_after_utility(NodeTag statement);
 extern void plans_before_function(Oid function);
-extern void discard_foreign_plans(bool is_other_client);
+extern void plans_before_call(Oid function, Oid language);
+extern bool knows_compiled_functions(void);
 extern void watch_plans(void);
+
+/* ---------- functions.c ---------- */
+
+#define IS_LISTED(name, names) is_listed(name, names, lengthof(names))
+
+extern bool is_listed(const char *name, const char *const *names, int count);
+extern const char *unknown_state(void);
+extern void classify_built_in(Oid function);
+extern void classify_language(const char *name);
+extern bool holds_resource(void);
+extern void watch_functions(void);
+extern void define_functions(void);
 
 /* ---------- sessions.c ---------- */
 

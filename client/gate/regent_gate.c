@@ -180,6 +180,7 @@ _PG_init(void)
 	define_progress();
 	define_tiers();
 	define_defaults();
+	define_settings();
 	define_handover();
 	define_sessions();
 	define_outcomes();

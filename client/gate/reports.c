@@ -4,7 +4,7 @@
  *
  * PostgreSQL has no hook there, so the gate wraps the function that sends
  * messages.  A report must never turn a commit into an error: nothing on this
- * path allocates memory or reads the catalog.
+ * path calls palloc() or reads the catalog.
  */
 #include "postgres.h"
 
@@ -60,17 +60,33 @@ note_commit(XLogRecPtr end)
 	has_read = false;
 }
 
-/* A NULL value means no change.  If sending fails, so does the message that follows. */
+/* If sending fails, so does the message that follows. */
+static void
+report_bytes(const char *name, const char *value, size_t length)
+{
+	static char body[NAMEDATALEN + LONGEST_REPORT];
+	char	   *start = stpcpy(body, name) + 1;
+
+	memcpy(start, value, length);
+	start[length] = '\0';
+	(void) socket_methods->putmessage('S', body, start - body + length + 1);
+}
+
+/* A NULL value means no change. */
 static void
 report(const char *name, const char *value)
 {
-	static char body[NAMEDATALEN + SETTINGS_SIZE];
-	char	   *end;
+	if (value != NULL)
+		report_bytes(name, value, strlen(value));
+}
 
-	if (value == NULL)
-		return;
-	end = stpcpy(stpcpy(body, name) + 1, value) + 1;
-	(void) socket_methods->putmessage('S', body, end - body);
+/* Only a proxy that joins the parts allows a longer value than one of them. */
+static void
+report_in_parts(const char *settings)
+{
+	for (; settings != NULL && strnlen(settings, LONGEST_REPORT + 1) > LONGEST_REPORT; settings += LONGEST_REPORT)
+		report_bytes("regent.settings_part", settings, LONGEST_REPORT);
+	report("regent.settings", settings);
 }
 
 void
@@ -132,7 +148,7 @@ report_settings(bool is_login, bool is_idle)
 		report("regent.after", after);
 	}
 	if (is_idle)
-		report("regent.settings", changed_settings());
+		report_in_parts(changed_settings(is_login));
 }
 
 /* At the end of a handover.  From here on, reports tell what the new client changes. */
@@ -140,12 +156,13 @@ void
 restart_reports(bool has_new_settings)
 {
 	last_commit = (Position) {0};
-	if (!has_new_settings)
-		return;
 #if PG_VERSION_NUM >= 140000
-	ReportChangedGUCOptions();
+	/* Also what a reload has changed, but a proxy of 1.1.0 would drop that here. */
+	if (has_new_settings || longest_settings > 0)
+		ReportChangedGUCOptions();
 #endif
-	report_settings(false, true);
+	if (has_new_settings)
+		report_settings(false, true);
 }
 
 static void

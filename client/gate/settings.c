@@ -12,15 +12,16 @@
 #include "miscadmin.h"
 #include "tcop/tcopprot.h"
 #include "tcop/utility.h"
+#include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/guc_tables.h"
+#include "utils/memutils.h"
 #include "utils/varlena.h"
 
 #include "gate.h"
 #include "proxy.h"
 
-#define MOST_SETTINGS 512
-#define PLAIN_CHARACTERS "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_.+/:-"
+#define PLAIN_PUNCTUATION "_.+/:-"
 
 /* Stands in the list like a setting, which is all that it is to an older gate. */
 #define EMPTY_NAMES "regent_proxy.empty"
@@ -28,20 +29,28 @@
 
 typedef struct config_generic Setting;
 
-typedef struct OwnSettings
-{
-	int			count;			/* may exceed MOST_SETTINGS */
-	Setting    *items[MOST_SETTINGS];
-} OwnSettings;
+/* Their checks depend on the role and the catalog, and PostgreSQL repeats them whenever it uses the value. */
+static const char *const checked_at_use[] = {
+	"default_table_access_method", "default_tablespace", "default_text_search_config", "temp_tablespaces"
+};
+
+/* regent_proxy.longest_settings.  Proxies up to 1.1.0 do not set it. */
+int			longest_settings = 0;
 
 /* Since the value was last built. */
 static bool may_have_set = false;
 
 static bool is_unreported = false;
-static char reported[SETTINGS_SIZE];
+static char *reported = NULL;	/* from malloc(); NULL is empty */
 
 /* Whether the value has a setting that another connection might refuse. */
 static bool has_privileged = false;
+
+/* A replay begins as this role. */
+static Oid	login_role = InvalidOid;
+
+/* The session has got a setting that this role may not set, through SET ROLE or SECURITY DEFINER. */
+static bool exceeds_login_role = false;
 
 /* A custom setting exists from its first use on, and is empty after a reset or a rollback. */
 static char custom_names[MOST_NAMES][2 * NAMEDATALEN];
@@ -93,70 +102,82 @@ is_named(const Setting *setting, const char *name)
 }
 
 /* Beside the two identities, RESET ALL spares only the seed and the modes of a transaction. */
-static void
-add_if_movable(OwnSettings *own, Setting *setting)
+static bool
+add_if_movable(SettingList *list, Setting *setting)
 {
 	if ((setting->flags & GUC_NO_RESET_ALL) && !is_named(setting, "role") && !is_named(setting, "session_authorization"))
-		return;
-	if (own->count < MOST_SETTINGS)
-		own->items[own->count] = setting;
-	own->count++;
+		return true;
+	if (list->count == list->capacity)
+	{
+		int			capacity = Max(2 * list->capacity, 32);
+		Setting   **items = realloc(list->items, capacity * sizeof(Setting *));
+
+		if (items == NULL)
+			return false;
+		list->items = items;
+		list->capacity = capacity;
+	}
+	list->items[list->count++] = setting;
+	return true;
 }
 
-static void
-add_if_own(OwnSettings *own, Setting *setting)
-{
-	if (setting->source == PGC_S_SESSION)
-		add_if_movable(own, setting);
-}
-
-/* Returns false if there are too many. */
 static bool
-find_own(OwnSettings *own)
+add_if_own(SettingList *own, Setting *setting)
 {
+	return setting->source != PGC_S_SESSION || add_if_movable(own, setting);
+}
+
+/* Valid until the next call.  NULL if memory is short. */
+const SettingList *
+own_settings(void)
+{
+	static SettingList own;
+	bool		is_whole = true;
 #if PG_VERSION_NUM >= 160000
 	dlist_iter	iter;
 
-	own->count = 0;
+	own.count = 0;
 	dlist_foreach(iter, nondefault_settings)
-		add_if_own(own, dlist_container(Setting, nondef_link, iter.cur));
+		is_whole &= add_if_own(&own, dlist_container(Setting, nondef_link, iter.cur));
 #else
 	Setting   **all = get_guc_variables();
 	int			count = GetNumConfigOptions();
 
-	own->count = 0;
+	own.count = 0;
 	for (int i = 0; i < count; i++)
-		add_if_own(own, all[i]);
+		is_whole &= add_if_own(&own, all[i]);
 #endif
-	return own->count <= MOST_SETTINGS;
+	return is_whole ? &own : NULL;
 }
 
 /*
  * Likewise, those that this transaction has changed.  After RESET or
  * set_config(name, NULL, ...) they are no longer the session's own.
  */
-static bool
-find_changed(OwnSettings *changed)
+static const SettingList *
+find_changed(void)
 {
+	static SettingList changed;
+	bool		is_whole = true;
 #if PG_VERSION_NUM >= 160000
 	int			level = NewGUCNestLevel();
 
 	/* The head of this list is private too, but the latest change comes first. */
 	(void) set_config_option(PROBE, "on", PGC_INTERNAL, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
-	changed->count = 0;
+	changed.count = 0;
 	for (slist_node *node = probe->stack_link.next; node != NULL; node = node->next)
-		add_if_movable(changed, slist_container(Setting, stack_link, node));
+		is_whole &= add_if_movable(&changed, slist_container(Setting, stack_link, node));
 	AtEOXact_GUC(true, level);
 #else
 	Setting   **all = get_guc_variables();
 	int			count = GetNumConfigOptions();
 
-	changed->count = 0;
+	changed.count = 0;
 	for (int i = 0; i < count; i++)
 		if (all[i]->stack != NULL)
-			add_if_movable(changed, all[i]);
+			is_whole &= add_if_movable(&changed, all[i]);
 #endif
-	return changed->count <= MOST_SETTINGS;
+	return is_whole ? &changed : NULL;
 }
 
 void
@@ -175,11 +196,10 @@ note_custom_name(const char *name)
 void
 note_custom_names(void)
 {
-	OwnSettings changed;
+	const SettingList *changed = may_have_set ? find_changed() : NULL;
 
-	if (may_have_set && find_changed(&changed))
-		for (int i = 0; i < changed.count; i++)
-			note_custom_name(changed.items[i]->name);
+	for (int i = 0; changed != NULL && i < changed->count; i++)
+		note_custom_name(changed->items[i]->name);
 }
 
 void
@@ -198,23 +218,16 @@ outlasts_transaction(const Setting *setting)
 		(before->state != GUC_LOCAL && (setting->source == PGC_S_SESSION || before->source == PGC_S_SESSION));
 }
 
-void
-settings_before_commit(void)
+static bool
+is_granted_to_login_role(const Setting *setting)
 {
-	OwnSettings changed;
-
-	if (!may_have_set)
-		return;
-	if (!find_changed(&changed))
-	{
-		is_unreported = true;
-		return;
-	}
-	for (int i = 0; i < changed.count; i++)
-	{
-		note_custom_name(changed.items[i]->name);
-		is_unreported |= outlasts_transaction(changed.items[i]);
-	}
+	if (setting->context != PGC_SUSET)
+		return true;
+#if PG_VERSION_NUM >= 150000
+	return pg_parameter_aclcheck(setting->name, login_role, ACL_SET) == ACLCHECK_OK;
+#else
+	return superuser_arg(login_role);
+#endif
 }
 
 bool
@@ -225,7 +238,18 @@ has_unreported_settings(void)
 
 /* ---------- the report ---------- */
 
-/* A privileged setting is replayed as the user or the role that has set it. */
+/* Before version 15, PostgreSQL does not note who has set it, but only superusers have privileges for settings. */
+static bool
+is_of_present_role(const Setting *setting)
+{
+#if PG_VERSION_NUM >= 150000
+	return setting->srole == GetOuterUserId() && (setting->context == PGC_SUSET || OidIsValid(GetCurrentRoleId()));
+#else
+	return setting->context == PGC_SUSET && session_auth_is_superuser;
+#endif
+}
+
+/* A setting is replayed as the role that has set it, or else as that of the login. */
 static int
 replay_rank(const Setting *setting)
 {
@@ -233,11 +257,15 @@ replay_rank(const Setting *setting)
 		return 1;
 	if (is_named(setting, "role"))
 		return 2;
-#if PG_VERSION_NUM >= 150000
-	if (setting->srole != GetOuterUserId())
-		return 0;
-#endif
-	return setting->context == PGC_SUSET ? 3 : 0;
+	return is_of_present_role(setting) ? 3 : 0;
+}
+
+/* A SECURITY DEFINER function may have set what its caller must not read, or could not set again. */
+static bool
+can_replay(const Setting *setting)
+{
+	return !(setting->flags & GUC_SUPERUSER_ONLY) &&
+		(setting->context != PGC_SUSET || !exceeds_login_role || is_of_present_role(setting));
 }
 
 static int
@@ -250,33 +278,63 @@ compare_for_replay(const void *a, const void *b)
 	return order != 0 ? order : strcmp(one->name, other->name);
 }
 
-/* Returns false if the text and its terminator do not fit. */
 static bool
-append_encoded(char *buffer, int *length, const char *text, char terminator)
+is_plain(char byte)
 {
-	for (; text != NULL && *text != '\0'; text++)
-	{
-		if (*length + sizeof("%00") > SETTINGS_SIZE)
-			return false;
-		if (strchr(PLAIN_CHARACTERS, *text) != NULL)
-			buffer[(*length)++] = *text;
-		else
-			*length += sprintf(buffer + *length, "%%%02X", (unsigned char) *text);
-	}
-	if (*length >= SETTINGS_SIZE)
+	return (byte >= 'a' && byte <= 'z') || (byte >= 'A' && byte <= 'Z') || (byte >= '0' && byte <= '9') ||
+		strchr(PLAIN_PUNCTUATION, byte) != NULL;
+}
+
+static bool
+reserve(Encoded *buffer, size_t capacity)
+{
+	char	   *text;
+
+	if (capacity <= buffer->capacity)
+		return true;
+	capacity = Max(capacity, 2 * buffer->capacity + 256);
+	text = realloc(buffer->text, capacity);
+	if (text == NULL)
 		return false;
-	buffer[(*length)++] = terminator;
+	buffer->text = text;
+	buffer->capacity = capacity;
 	return true;
 }
 
-bool
-append_assignment(char *buffer, int *length, const char *name, const char *value)
+/* Returns false if the text and its terminator do not fit. */
+static bool
+append_encoded(Encoded *buffer, const char *text, char terminator)
 {
-	return append_encoded(buffer, length, name, '=') && append_encoded(buffer, length, value, ',');
+	size_t		length = strlen(text);
+	char	   *end;
+
+	if (buffer->length + length >= buffer->limit || !reserve(buffer, buffer->length + length * strlen("%00") + sizeof(",")))
+		return false;
+	for (end = buffer->text + buffer->length; *text != '\0'; text++)
+	{
+		if (is_plain(*text))
+		{
+			*end++ = *text;
+			continue;
+		}
+		*end++ = '%';
+		*end++ = "0123456789ABCDEF"[(unsigned char) *text >> 4];
+		*end++ = "0123456789ABCDEF"[*text & 15];
+	}
+	*end++ = terminator;
+	*end = '\0';
+	buffer->length = end - buffer->text;
+	return buffer->length <= buffer->limit;
+}
+
+bool
+append_assignment(Encoded *buffer, const char *name, const char *value)
+{
+	return append_encoded(buffer, name, '=') && append_encoded(buffer, value != NULL ? value : "", ',');
 }
 
 static bool
-append_empty_names(char *buffer, int *length)
+append_empty_names(Encoded *buffer)
 {
 	for (int i = 0; i < custom_count; i++)
 	{
@@ -284,54 +342,103 @@ append_empty_names(char *buffer, int *length)
 		const char *value = GetConfigOption(name, true, false);
 
 		if ((GetConfigOptionFlags(name, true) & GUC_CUSTOM_PLACEHOLDER) && (value == NULL || *value == '\0') &&
-			!append_assignment(buffer, length, EMPTY_NAMES, name))
+			!append_assignment(buffer, EMPTY_NAMES, name))
 			return false;
 	}
+	return true;
+}
+
+/* The caller frees the text, also after a failure. */
+static bool
+encode_settings(Encoded *buffer)
+{
+	const SettingList *own = own_settings();
+
+	if (own == NULL || !append_empty_names(buffer))
+		return false;
+	has_privileged = false;
+	if (own->count > 1)
+		qsort(own->items, own->count, sizeof(Setting *), compare_for_replay);
+	for (int i = 0; i < own->count; i++)
+	{
+		const Setting *setting = own->items[i];
+		const char *value;
+
+		if (!can_replay(setting))
+			return false;
+		has_privileged |= setting->context == PGC_SUSET;
+		value = GetConfigOption(setting->name, true, false);
+		/* In older minor versions the text outlives SET SESSION AUTHORIZATION and DISCARD ALL. */
+		if (is_named(setting, "role") && !OidIsValid(GetCurrentRoleId()))
+			value = "none";
+		if (!append_assignment(buffer, setting->name, value))
+			return false;
+	}
+	if (buffer->length > 0)
+		buffer->text[--buffer->length] = '\0';
 	return true;
 }
 
 static bool
-encode_settings(char *buffer)
+can_report(void)
 {
-	OwnSettings own;
-	int			length = 0;
+	Encoded		trial = {.limit = Max(longest_settings, LONGEST_REPORT)};
+	bool		is_encoded = encode_settings(&trial);
 
-	if (!find_own(&own) || !append_empty_names(buffer, &length))
-		return false;
-	has_privileged = false;
-	qsort(own.items, own.count, sizeof(Setting *), compare_for_replay);
-	for (int i = 0; i < own.count; i++)
+	free(trial.text);
+	return is_encoded;
+}
+
+void
+settings_before_commit(void)
+{
+	const SettingList *changed;
+
+	if (!may_have_set)
+		return;
+	changed = find_changed();
+	is_unreported |= changed == NULL;
+	for (int i = 0; changed != NULL && i < changed->count; i++)
 	{
-		const Setting *setting = own.items[i];
-		const char *value = GetConfigOption(setting->name, true, false);
+		const Setting *setting = changed->items[i];
 
-		/* A SECURITY DEFINER function may have set what its caller must not read. */
-		if (setting->flags & GUC_SUPERUSER_ONLY)
-			return false;
-		has_privileged |= setting->context == PGC_SUSET || is_named(setting, "temp_buffers");
-		/* In older minor versions the text outlives SET SESSION AUTHORIZATION and DISCARD ALL. */
-		if (is_named(setting, "role") && !OidIsValid(GetCurrentRoleId()))
-			value = "none";
-		if (!append_assignment(buffer, &length, setting->name, value))
-			return false;
+		note_custom_name(setting->name);
+		if (!outlasts_transaction(setting))
+			continue;
+		is_unreported = true;
+		exceeds_login_role |= !is_granted_to_login_role(setting);
 	}
-	buffer[Max(length - 1, 0)] = '\0';
-	return true;
+	/* Pinned to a standby, a causal session would end with its next statement. */
+	if (is_unreported && is_causal_reader() && !can_report())
+		refuse_causal_pin("keep a setting that cannot move to another server");
+}
+
+static bool
+is_reported(const char *text)
+{
+	return strcmp(text != NULL ? text : "", reported != NULL ? reported : "") == 0;
 }
 
 /* Between transactions: the new value, or NULL if there is none to report. */
 const char *
-changed_settings(void)
+changed_settings(bool is_login)
 {
-	char		current[SETTINGS_SIZE];
+	Encoded		present = {.limit = Max(is_login ? 0 : longest_settings, LONGEST_REPORT)};
 
+	if (is_login)
+		login_role = GetOuterUserId();
 	if (!may_have_set)
 		return NULL;
 	may_have_set = false;
-	is_unreported = !encode_settings(current);
-	if (is_unreported || strcmp(current, reported) == 0)
+	is_unreported = !encode_settings(&present);
+	if (is_unreported || is_reported(present.text))
+	{
+		free(present.text);
 		return NULL;
-	return strcpy(reported, current);
+	}
+	free(reported);
+	reported = present.text;
+	return reported != NULL ? reported : "";
 }
 
 bool
@@ -343,7 +450,7 @@ has_privileged_settings(void)
 bool
 are_present_settings(const char *text)
 {
-	return !is_unreported && strcmp(text, reported) == 0;
+	return !is_unreported && is_reported(text);
 }
 
 /* ---------- SET regent.settings ---------- */
@@ -462,24 +569,70 @@ reset_settings(void)
 	run_set("RESET ALL", NULL);
 }
 
+/* The session has passed the check, perhaps as another role or before a DROP. */
 static void
-set_all(char *text)
+set_unchecked(const Assignment *item)
+{
+	struct config_string *setting = (struct config_string *) find_setting(item->name);
+	GucStringCheckHook check = setting->check_hook;
+
+	setting->check_hook = NULL;
+	PG_TRY();
+	{
+		set_as_user(item);
+	}
+	PG_FINALLY();
+	{
+		setting->check_hook = check;
+	}
+	PG_END_TRY();
+}
+
+/* This code makes the proxy try another connection. */
+static void
+blame_connection(void *argument)
+{
+	errcode(ERRCODE_ADMIN_SHUTDOWN);
+}
+
+/* A library that an earlier client has loaded may refuse what a new connection takes for a custom setting. */
+static void
+set_on_used_connection(const Assignment *item)
+{
+	ErrorContextCallback callback = {.previous = error_context_stack,.callback = blame_connection};
+
+	error_context_stack = &callback;
+	set_as_user(item);
+	error_context_stack = callback.previous;
+}
+
+static void
+set_all(char *text, bool is_used)
 {
 	ListCell   *cell;
 
 	foreach(cell, parse_assignments(text))
-		set_as_user(lfirst(cell));
+	{
+		const Assignment *item = lfirst(cell);
+
+		if (IS_LISTED(item->name, checked_at_use))
+			set_unchecked(item);
+		else if (is_used && strchr(item->name, '.') != NULL)
+			set_on_used_connection(item);
+		else
+			set_as_user(item);
+	}
 }
 
 /* For the next client of a pooled connection, which has not used the former one's custom settings. */
 void
-take_settings(char *text)
+take_settings(char *text, bool is_used)
 {
 	int			own_count;
 
 	reset_settings();
 	custom_count = 0;
-	set_all(text);
+	set_all(text, is_used);
 	own_count = custom_count;
 	/* No rollback can undo them now, and the new defaults apply to the client's transaction. */
 	CommitTransactionCommand();
@@ -498,6 +651,21 @@ restore_settings(Node *stmt)
 		pg_strcasecmp(set->name, "regent.settings") != 0)
 		return false;
 	reset_settings();
-	set_all(ExtractSetVariableArgs(set));
+	set_all(ExtractSetVariableArgs(set), false);
 	return true;
+}
+
+/* ---------- start ---------- */
+
+static bool
+check_longest(int *value, void **extra, GucSource source)
+{
+	return is_from_login(source);
+}
+
+void
+define_settings(void)
+{
+	DefineCustomIntVariable("regent_proxy.longest_settings", "How many bytes of a session's settings regent-proxy keeps.",
+							NULL, &longest_settings, 0, 0, MaxAllocSize / 4, PGC_BACKEND, UNLISTED, check_longest, NULL, NULL);
 }

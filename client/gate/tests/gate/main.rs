@@ -28,6 +28,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Error, NoTls};
 
 mod bound;
+mod built_ins;
 mod commits;
 mod copies;
 mod first_look;

@@ -15,6 +15,7 @@ pub struct Answer {
     pub rows: Vec<String>,
     /// SQLSTATE and routine of the first error.
     pub error: Option<String>,
+    parts: String,
 }
 
 impl Answer {
@@ -28,6 +29,10 @@ impl Answer {
         match kind {
             // It comes whenever anything has written WAL. The proxy's tests depend on it.
             b'S' if fields[0] == "regent.learned" => {}
+            b'S' if fields[0] == "regent.settings_part" => self.parts += fields[1],
+            b'S' if fields[0] == "regent.settings" => {
+                self.reports.insert("settings".into(), std::mem::take(&mut self.parts) + fields[1]);
+            }
             b'S' => self
                 .reports
                 .extend(fields[0].strip_prefix("regent.").map(|name| (name.into(), fields[1].into()))),

@@ -121,7 +121,7 @@ async fn pins_last_as_long_as_their_causes() {
         ("SELECT pg_advisory_unlock(1); DEALLOCATE q", Some("")),
         ("BEGIN; SET my.x = 1; COMMIT AND CHAIN", Some("settings")),
         ("ROLLBACK", Some("")),
-        ("SELECT set_config('my.x', repeat('é', 2000), false)", Some("settings")),
+        ("SELECT set_config('my.x', repeat('é', 40000), false)", Some("settings")),
         ("CREATE TEMP TABLE x (); LISTEN a; PREPARE p AS SELECT", Some("temp,listen,prepare,settings")),
         ("DISCARD ALL", Some("")),
         ("LOAD 'plpgsql'", Some("load")),
@@ -182,6 +182,24 @@ async fn settings_move_to_another_session_whole_or_not_at_all() {
         old.run("DISCARD ALL").await.report("settings"),
         Some("regent_proxy.empty=my.tenant" | "regent_proxy.empty=my.tenant,role=none")
     ));
+}
+
+#[tokio::test]
+async fn a_proxy_that_joins_parts_gets_settings_up_to_its_limit() {
+    let (server, _lease, _admin) = primary("").await;
+    let tier = "strong\0regent_proxy.longest_settings\u{0}1000000";
+    let mut old = Proxied::connect(&server, tier).await;
+    let mut new = Proxied::connect(&server, tier).await;
+    // Around the length of one part, and several of them.
+    for length in [196_602, 196_603, 196_604, 393_211, 999_994] {
+        let set = old.run(&format!("SELECT length(set_config('my.x', repeat('a', {length}), false))")).await;
+        assert!(set.reports["settings"] == format!("my.x={}", "a".repeat(length)), "{length}");
+        assert_eq!(set.report("bound"), None);
+        new.run(&format!("SET regent.settings = '{}'", set.reports["settings"])).await;
+        assert_eq!(new.value("SELECT length(current_setting('my.x'))").await, length.to_string());
+    }
+    let set = old.run("SELECT length(set_config('my.x', repeat('a', 999995), false))").await;
+    assert_eq!((set.report("settings"), set.report("bound")), (None, Some("settings")));
 }
 
 #[tokio::test]

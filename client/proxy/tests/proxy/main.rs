@@ -13,6 +13,7 @@ mod limits;
 mod login;
 mod one_session;
 mod pools;
+mod private;
 mod program;
 mod protocol;
 mod raw;
