@@ -6,6 +6,8 @@ use crate::wire;
 use regent_core::ids::GroupName;
 use regent_core::log::repair::{Progress, Request};
 use regent_core::log::state::Group;
+use regent_core::postgres::backup::owner::Settings;
+use regent_core::postgres::backup::request::Request as BackupRequest;
 
 #[doc(hidden)]
 impl Client {
@@ -15,7 +17,24 @@ impl Client {
     }
 
     pub async fn report_repair(&self, group: &GroupName, progress: &Progress) -> Result<Group, Error> {
-        self.connection.write(|attempt| wire::report_repair(attempt, (group.clone(), progress.clone()))).await
+        self.report_restore(group, progress, None).await
+    }
+
+    /// The same, with the settings that the group gets together with the restored database.
+    pub async fn report_restore(
+        &self,
+        group: &GroupName,
+        progress: &Progress,
+        settings: Option<&Settings>,
+    ) -> Result<Group, Error> {
+        let call =
+            |attempt| wire::report_restore(attempt, (group.clone(), progress.clone()), settings.cloned());
+        self.connection.write(call).await
+    }
+
+    /// The answer of an agent, as JSON. Each request may be repeated.
+    pub async fn backups(&self, group: &GroupName, request: BackupRequest) -> Result<String, Error> {
+        self.connection.write(|attempt| wire::backups(attempt, group.clone(), request)).await
     }
 
     /// The group with its repairs, as the asked node has it.

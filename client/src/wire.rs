@@ -4,6 +4,8 @@
 use futures::{Stream, StreamExt};
 use regent_core::ids::{GroupName, NodeId, RegionName, UnionName};
 use regent_core::log::{repair, state};
+use regent_core::postgres::backup::owner::Settings;
+use regent_core::postgres::backup::request::Request as BackupRequest;
 use regent_core::union::comparison::Comparison;
 use regent_core::union::layout::LayoutChange;
 use regent_proto::api::{
@@ -102,7 +104,6 @@ calls! {
     recovery.plan_failover(api::Failover) -> api::FailoverPlan;
     recovery.failover(api::Failover) -> Group;
     repairs.repair((GroupName, repair::Request)) -> state::Group;
-    repairs.report_repair((GroupName, repair::Progress)) -> state::Group;
     admin.create_group(NewGroup) -> Group;
     admin.switchover(SwitchoverOrder) -> Assignment;
     admin.plan_switchover(SwitchoverOrder) -> WithRemarks<SwitchoverPlan>;
@@ -167,6 +168,33 @@ pub(crate) async fn set_layout(
 ) -> Result<Group, Fault> {
     let request = attempt.request(v1::SetLayoutRequest { group: group.into(), two_regions });
     Ok(attempt.recovery().set_layout(request).await?.into_inner().try_into()?)
+}
+
+pub(crate) async fn report_restore(
+    attempt: Attempt,
+    progress: (GroupName, repair::Progress),
+    settings: Option<Settings>,
+) -> Result<state::Group, Fault> {
+    let request = v1::ReportRepairRequest { settings: settings.map(Into::into), ..progress.into() };
+    Ok(attempt.repairs().report_repair(attempt.request(request)).await?.into_inner().try_into()?)
+}
+
+pub(crate) async fn backups(
+    attempt: Attempt,
+    group: GroupName,
+    request: BackupRequest,
+) -> Result<String, Fault> {
+    let group = group.into();
+    let answer = match request {
+        BackupRequest::List => {
+            attempt.repairs().list_backups(attempt.request(v1::ListBackupsRequest { group })).await?
+        }
+        BackupRequest::Take { ticket, is_full, takes_over } => {
+            let request = v1::TakeBackupRequest { group, ticket, full: is_full, take_over: takes_over };
+            attempt.repairs().take_backup(attempt.request(request)).await?
+        }
+    };
+    Ok(answer.into_inner().result)
 }
 
 pub(crate) async fn repairs(attempt: Attempt, group: GroupName) -> Result<state::Group, Fault> {

@@ -19,6 +19,10 @@ pub struct Backup {
     pub every: String,
     pub full_every: String,
     pub keep: String,
+    /// By default, the same as `every`.
+    pub verify_every: Option<String>,
+    /// The group restores from the repository, and never writes to it.
+    pub read_only: bool,
     /// A time of day in UTC, from which `every` is counted.
     pub at: String,
     /// Options of pgBackRest, which override the agent's.
@@ -33,6 +37,7 @@ pub struct Schedule {
     pub every: u64,
     pub full_every: u64,
     pub keep: u64,
+    pub verify_every: u64,
     pub at: u64,
 }
 
@@ -56,6 +61,8 @@ impl Default for Backup {
             every: "1d".to_owned(),
             full_every: "7d".to_owned(),
             keep: "14d".to_owned(),
+            verify_every: None,
+            read_only: false,
             at: "02:00".to_owned(),
             options: BTreeMap::new(),
         }
@@ -70,7 +77,7 @@ impl fmt::Debug for Backup {
 }
 
 impl Backup {
-    /// The keys that are set, other than `options`, each with the name of the table.
+    /// The keys with a text that are set, other than `options`, each with the name of the table.
     pub fn texts(&self) -> Vec<(&'static str, &str)> {
         let all = [
             ("backup.directory", self.directory.as_ref()),
@@ -82,6 +89,7 @@ impl Backup {
             ("backup.every", Some(&self.every)),
             ("backup.full_every", Some(&self.full_every)),
             ("backup.keep", Some(&self.keep)),
+            ("backup.verify_every", self.verify_every.as_ref()),
             ("backup.at", Some(&self.at)),
         ];
         all.into_iter().filter_map(|(key, text)| Some((key, text?.as_str()))).collect()
@@ -99,7 +107,8 @@ impl Backup {
     pub fn schedule(&self) -> Schedule {
         let [every, full_every, keep] =
             [&self.every, &self.full_every, &self.keep].map(|text| seconds(text).unwrap_or(DAY_S));
-        Schedule { every, full_every, keep, at: time_of_day(&self.at).unwrap_or(0) }
+        let verify_every = self.verify_every.as_deref().and_then(seconds).unwrap_or(every);
+        Schedule { every, full_every, keep, verify_every, at: time_of_day(&self.at).unwrap_or(0) }
     }
 
     /// Each with its key. None repeats a value, which may be a secret in the wrong place.
@@ -130,6 +139,11 @@ impl Backup {
                 seconds(&self.keep).is_none_or(|keep| keep < DAY_S),
                 "backup.keep",
                 "expected at least a day, like \"14d\"",
+            ),
+            (
+                self.verify_every.as_ref().is_some_and(|text| seconds(text).is_none()),
+                "backup.verify_every",
+                "expected a time span, like \"7d\"",
             ),
             (time_of_day(&self.at).is_none(), "backup.at", "expected a time of day in UTC, like \"02:00\""),
             (

@@ -124,7 +124,7 @@ groups:
           runbook_url: 'https://{{ range printf "regent:runbook_node{cluster=%q}" $labels.cluster | query }}{{ .Labels.instance }}{{ end }}/#runbook/regentarchivelags'
 
       - alert: RegentBackupFails
-        expr: regent:problem_details{kind=~"backup_failed|backup_overdue|backup_not_shared"}
+        expr: regent:problem_details{kind=~"backup_failed|backup_overdue|backup_not_shared|backup_unrestorable|backup_damaged|backup_foreign"}
         for: 5m
         labels:
           severity: warning

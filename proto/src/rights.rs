@@ -36,7 +36,7 @@ const ADMINS: Rights = [Right::No, Right::No, Right::No, Right::No, Right::All];
 ///
 /// A node has no right to the calls of persons. It passes them on in the name of the caller, and the rights of that
 /// caller count.
-pub const TABLE: [(&str, Rights); 55] = [
+pub const TABLE: [(&str, Rights); 57] = [
     ("regent.v1.Leadership/GetPrimary", READERS),
     ("regent.v1.Leadership/Watch", READERS),
     ("regent.v1.Witness/Attend", AGENTS),
@@ -81,6 +81,8 @@ pub const TABLE: [(&str, Rights); 55] = [
     ("regent.v1.Unions/OperateUnion", ADMINS),
     ("regent.v1.Unions/GetUnionRoutes", PERSONS),
     ("regent.v1.Repairs/GetRepairs", PERSONS),
+    ("regent.v1.Repairs/ListBackups", PERSONS),
+    ("regent.v1.Repairs/TakeBackup", ADMINS),
     ("regent.v1.Repairs/Repair", ADMINS),
     ("regent.v1.Repairs/ReportRepair", [Right::No, Right::Own, Right::No, Right::No, Right::All]),
     ("regent.raft.v1.Raft/Append", NODES),

@@ -32,6 +32,26 @@ impl Admin {
         self.step(HOME, "resumes").await
     }
 
+    fn prepare(&mut self, repository: &TempDir) -> anyhow::Result<String> {
+        self.script += &fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/live/backups.sh"))?;
+        Ok(self.directory(repository.path()))
+    }
+
+    /// New nodes and an empty group with the same names.
+    async fn rebuilt(repository: &TempDir, keys: &str, steps: &[&str]) -> anyhow::Result<()> {
+        let mut admin = Box::pin(Admin::start()).await?;
+        let result = async {
+            let table = admin.prepare(repository)? + keys;
+            admin.configure_all([table.as_str(); 3]).await?;
+            for step in steps {
+                admin.step(HOME, step).await?;
+            }
+            Ok(())
+        };
+        let result = Box::pin(result).await;
+        admin.cluster.keeping_logs(result)
+    }
+
     fn directory(&mut self, path: &Path) -> String {
         self.script += &format!("\nREPOSITORY='{}'", path.display());
         format!("directory = \"{}\"\n", path.display())
@@ -47,8 +67,7 @@ fn repository() -> TempDir {
 /// `steps` gets a table with this directory, and with a schedule that adds no backup to the first.
 fn with_backups(repository: &TempDir, steps: impl AsyncFnOnce(&mut Admin, &str) -> anyhow::Result<()>) {
     administer(async |admin| {
-        admin.script += &fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/live/backups.sh"))?;
-        let table = admin.directory(repository.path()) + "every = \"100y\"";
+        let table = admin.prepare(repository)? + "every = \"100y\"";
         Box::pin(steps(admin, &table)).await
     });
 }
@@ -66,6 +85,48 @@ fn one_command_gets_a_table_back_after_the_primary_is_lost() {
         admin.cluster.kill_region(HOME)?;
         admin.step(1, "gets_item_back").await?;
         admin.step(1, "refuses_discarded_time").await
+    });
+}
+
+#[test]
+fn damage_is_reported_and_a_restore_takes_a_sound_backup() {
+    if Command::new("pgbackrest").arg("version").output().is_err() {
+        return regent_test_support::skip("pgbackrest is not installed");
+    }
+    let repository = repository();
+    with_backups(&repository, async |admin, table| {
+        let table = format!(
+            "{table}\noptions = {{ repo2-path = '{}/second', repo1-retention-full = 1, job-retry = 0 }}",
+            repository.path().display()
+        );
+        admin.configure_all([table.as_str(); 3]).await?;
+        for step in ["passes_over_damaged_files", "replaces_broken_wal", "keeps_the_last_sound_backup"] {
+            admin.step(HOME, step).await?;
+        }
+        admin.step(1, "reports_hanging_storage").await?;
+        anyhow::ensure!(
+            admin.cluster.terminate_process(1, Process::Agent)?.success(),
+            "the agent had to be killed"
+        );
+        Ok(())
+    });
+}
+
+#[test]
+fn a_drill_writes_nothing_and_a_rebuild_gets_everything_back() {
+    if Command::new("pgbackrest").arg("version").output().is_err() {
+        return regent_test_support::skip("pgbackrest is not installed");
+    }
+    const OFTEN: &str = "every = '5s'\nverify_every = '100y'";
+    let repository = repository();
+    administer(async |admin| {
+        let table = admin.prepare(&repository)? + OFTEN;
+        admin.configure_all([table.as_str(); 3]).await?;
+        admin.step(HOME, "has_own_settings").await?;
+        Box::pin(Admin::rebuilt(&repository, OFTEN, &["is_rebuilt", "stays_a_copy"])).await?;
+        admin.step(HOME, "archives_more").await?;
+        (0..3).try_for_each(|region| admin.cluster.kill_region(region).map(drop))?;
+        Box::pin(Admin::rebuilt(&repository, OFTEN, &["is_rebuilt", "becomes_the_writer"])).await
     });
 }
 

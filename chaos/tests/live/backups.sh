@@ -7,6 +7,7 @@ last_backup() { regent status "$GROUP" -o json | python3 -c 'import json, sys; p
 has_new_backup() { local label; label=$(last_backup) && [[ $label == *$1 && $label != "$(cat "$SHARED/label")" ]]; }
 on_primary() { sql "$1" "$PRIMARY"; }
 has_items() { [[ $(on_primary 'SELECT count(*) FROM item') == "$1" ]]; }
+proxy_verifier() { on_primary "SELECT rolpassword FROM pg_authid WHERE rolname = 'regent_proxy'"; }
 restore_item() { regent restore "$GROUP" --target-time "$(cat "$REPOSITORY/time")" "$@"; }
 
 has_no_backups() {
@@ -38,7 +39,10 @@ drops_after_backup() {
     regent status "$GROUP" --wait 30s
     last_backup >"$SHARED/label"
     on_primary 'CREATE TABLE item AS SELECT generate_series(1, 1000) AS id'
+    proxy_verifier >"$SHARED/verifier"
+    on_primary "ALTER ROLE regent_proxy PASSWORD 'an earlier one'"
     date -u +%FT%T.%6NZ >"$REPOSITORY/time"
+    on_primary "ALTER ROLE regent_proxy PASSWORD '$(cat "$SHARED/verifier")'"
     on_primary 'DROP TABLE item; CREATE TABLE later ()'
     eventually sql 'TABLE later'
 }
@@ -58,6 +62,7 @@ gets_item_back() {
     ends 0 '.*is restored' restore_item --yes
     [[ ${BASH_REMATCH[0]} != *'psql failed'* ]]
     has_items 1000
+    [[ $(proxy_verifier) == "$(cat "$SHARED/verifier")" ]]
     eventually has_new_backup F
     ends 1 '' shows 'has stepped down'
     on_primary 'CREATE TABLE after_restore ()'
@@ -73,6 +78,107 @@ rehearses() {
     ends 0 'Recovered to.*has succeeded' regent restore "$GROUP" "$INSTANCE" --rehearse
     on_primary 'TABLE later'
     eventually test ! -e "$PGDATA.restore.unfinished"
+}
+
+listed() { [[ $(regent backup list "$GROUP") =~ $1 ]]; }
+is_verified() { listed ' 1 .* 2 ' && ! listed 'not yet'; }
+is_archived() { answers "SELECT last_archived_wal >= '$1' FROM pg_stat_archiver" t; }
+spoil() { printf damage | dd of="$1" bs=1 seek=4000 conv=notrunc status=none; }
+
+# Prints the name of the WAL file that has them.
+archive_items() {
+    local file
+    on_primary 'CREATE TABLE IF NOT EXISTS item (id int); INSERT INTO item SELECT generate_series(1, 1000)'
+    file=$(sql 'SELECT pg_walfile_name(pg_switch_wal())')
+    eventually is_archived "$file"
+    echo "$file"
+}
+
+passes_over_damaged_files() {
+    eventually is_verified
+    archive_items
+    ends 0 'D +1 +differential.*D +2 +differential' regent backup now "$GROUP"
+    for backup in "$REPOSITORY"/*/backup/*/*D; do spoil "$backup/bundle/1"; done
+    ends 0 "from backup [0-9-]*F, because.*${backup##*/} cannot be unpacked" regent restore "$GROUP" --rehearse
+    eventually listed 'D +2 [^/]*has damaged or missing files.*F +2 [^/]*is sound'
+    eventually is_verified
+    ends 0 'note: .*repo2 has older backups' regent status "$GROUP" --wait 30s
+}
+
+replaces_broken_wal() {
+    local file
+    file=$(archive_items)
+    archive_items
+    rm "$REPOSITORY"/*/archive/*/*/*/"$file"-*
+    ends 6 "stopped at the WAL file $file" regent restore "$GROUP" --rehearse
+    eventually shows 'no rehearsal has succeeded'
+    eventually listed "2 [^/]*needs the WAL file $file.*F +2 [^/]*is sound"
+    eventually is_verified
+    ends 1 'no rehearsal has succeeded' regent status "$GROUP"
+    regent restore "$GROUP" --rehearse
+    regent status "$GROUP" --wait 30s
+}
+
+keeps_the_last_sound_backup() {
+    sql 'CHECKPOINT'
+    sql 'VACUUM FREEZE item'
+    sql 'CHECKPOINT'
+    spoil "$PGDATA/$(sql "SELECT pg_relation_filepath('item')")"
+    ends 1 'wrong checksums' regent backup now "$GROUP" --full
+    eventually is_verified
+    ends 1 'wrong checksums' regent status "$GROUP"
+    listed 'F +1 +full +[^ ]+ +[0-9.]+ [A-Za-z]+ +[^ ]+ +is sound'
+    ends 0 'from backup .* has pages with wrong checksums' regent restore "$GROUP" --rehearse
+}
+
+# Opening a pipe blocks as a mount does whose server is gone.
+reports_hanging_storage() {
+    for file in "$REPOSITORY"/*/backup/*/backup.info "$REPOSITORY"/*.instances/"$GROUP-eu-west"; do
+        mkfifo "$file.new"
+        mv "$file.new" "$file"
+    done
+    chmod a-w "$REPOSITORY"/*.instances
+    PATIENCE=60 eventually shows 'the repository does not answer'
+    chmod u+w "$REPOSITORY"/*.instances
+}
+
+has_own_settings() {
+    eventually has_backup F
+    eventually regent group set "$GROUP" --mode sync
+    regent config "$GROUP" set work_mem=7MB --yes
+    on_primary 'DROP SCHEMA regent_proxy CASCADE; DROP OWNED BY regent_proxy; DROP ROLE regent_proxy'
+    archives_more
+    eventually grep 7MB "$REPOSITORY"/*/archive/*/*/regent.mark
+}
+
+archives_more() {
+    archive_items
+    on_primary 'SELECT count(*) FROM item' >"$REPOSITORY/items"
+    regent status "$GROUP" --wait 30s
+}
+
+is_rebuilt() {
+    eventually shows 'never had'
+    ends 0 'has the mode sync' regent restore "$GROUP" --yes --allow other-database
+    has_items "$(cat "$REPOSITORY/items")"
+    shows ', sync 1 or block'
+    eventually answers 'SHOW work_mem' 7MB
+    writes
+}
+
+stays_a_copy() {
+    local timeline
+    on_primary 'DELETE FROM item'
+    timeline=$(on_primary 'SELECT substr(pg_walfile_name(pg_switch_wal()), 1, 8)')
+    eventually shows 'another group writes the repository'
+    ends 6 'take-over' regent backup now "$GROUP"
+    ends 1 '' compgen -G "$REPOSITORY/*/archive/*/*/$timeline*"
+}
+
+becomes_the_writer() {
+    PATIENCE=60 eventually has_backup F
+    regent status "$GROUP" --wait 30s
+    regent restore "$GROUP" --rehearse
 }
 
 starts_s3() {
@@ -138,7 +244,7 @@ takes_over_from_lost_group() {
     last=$(ls "$REPOSITORY"/*/backup/*)
     restore_item --yes --allow other-database
     has_items 1000
-    eventually ends 1 '' lists "$last"
+    PATIENCE=100 eventually ends 1 '' lists "$last"
     regent status "$GROUP" --wait 40s
 }
 

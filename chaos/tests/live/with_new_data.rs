@@ -19,7 +19,7 @@ pub(super) struct Admin {
 }
 
 impl Admin {
-    async fn start() -> anyhow::Result<Admin> {
+    pub(super) async fn start() -> anyhow::Result<Admin> {
         let (mut cluster, account) = setup::start(RoundTrips::parse("2,4,6")?).await?;
         let proxy = cluster.add_proxy(HOME).await?;
         let agents: Vec<String> =

@@ -6,7 +6,7 @@ sql() { psql -XqAt -v ON_ERROR_STOP=1 -c "$@"; }
 answers() { [[ $(sql "$1") == "$2" ]]; }
 
 eventually() {
-    local end=$((SECONDS + 30))
+    local end=$((SECONDS + ${PATIENCE:-30}))
     until "$@" >/dev/null 2>&1; do
         ((SECONDS < end)) || { regent status || true; "$@"; }
         sleep 0.1

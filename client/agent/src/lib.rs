@@ -339,7 +339,7 @@ async fn run_agent(mut config: Config, local: Handle) -> Result<(), AgentError> 
     let hooks = Hooks::new(&config);
     let addresses = AddressKeeper::start(server.clone(), monitor.clone(), configs.clone());
     let backups = BackupKeeper::start(server.clone(), monitor.clone(), configs.clone());
-    let union = union::start(server.clone(), monitor.clone(), configs.clone());
+    let union = union::start(server.clone(), monitor.clone(), configs.clone(), backups.desk());
     let repairer = repair::Repairer::start(server.clone(), monitor.clone(), configs.clone());
     let tasks = Tasks::new(server.clone(), &config, hooks.clone(), events.clone(), monitor);
     let fence = fenced(&config)?;

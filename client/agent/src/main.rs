@@ -11,6 +11,7 @@ use regent_runtime::{log, priority, resident, version};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 /// Manage one PostgreSQL server: start, monitor, promote, fence and rejoin it.
 #[derive(Parser)]
@@ -73,6 +74,7 @@ enum Command {
 const EXIT_USAGE: u8 = 2;
 /// It cannot be done as things stand; nothing was changed.
 const EXIT_REFUSED: u8 = 6;
+const EXIT_PATIENCE: Duration = Duration::from_millis(500);
 
 fn main() -> ExitCode {
     let flags = Flags::parse();
@@ -119,8 +121,15 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return fail(&error, 1),
     };
+    let code = carry_out(flags, &path, config, &runtime);
+    // A thread that waits for storage which hangs would never end.
+    runtime.shutdown_timeout(EXIT_PATIENCE);
+    code
+}
+
+fn carry_out(flags: Flags, path: &Path, config: Config, runtime: &tokio::runtime::Runtime) -> ExitCode {
     if flags.check {
-        return checked(&path, &runtime.block_on(check(config)));
+        return checked(path, &runtime.block_on(check(config)));
     }
     match flags.command {
         None => match tokio::runtime::Builder::new_current_thread().enable_all().build() {

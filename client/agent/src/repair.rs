@@ -6,6 +6,7 @@ use crate::{Config, with_causes};
 use regent_core::agent::{Agent, Duty, Job};
 use regent_core::log::repair::{Outcome, Plan, Progress, Replacement};
 use regent_core::log::state::Group;
+use regent_core::postgres::backup::owner::{Author, Settings};
 use regent_proto::transport::warn_rarely;
 use regent_runtime::task;
 use std::sync::Arc;
@@ -117,9 +118,18 @@ impl Worker {
         Ok(match &duty.job {
             Job::ReportCopy => Outcome::Copied,
             Job::Compare(plan) => {
-                if let Plan::Restore { directory: None, target_time, .. } = plan {
+                if let Plan::Restore { directory: None, target_time, is_rehearsal } = plan {
                     let repository = self.configs.borrow().repository();
-                    server.fetch_backup(repository, target_time.as_deref(), ticket, &live, cancel).await?;
+                    server
+                        .fetch_backup(
+                            repository,
+                            target_time.as_deref(),
+                            *is_rehearsal,
+                            ticket,
+                            &live,
+                            cancel,
+                        )
+                        .await?;
                 }
                 Outcome::Compared(server.compare_replacement(plan, ticket, &live, cancel).await?)
             }
@@ -150,6 +160,8 @@ impl Worker {
             timeline: group.timeline_of(group.last_epoch()).unwrap_or_default(),
             lease: group.longest_ttl(),
             allowed: group.repairs.active().map(Replacement::allowed).unwrap_or_default(),
+            author: Author::of(group),
+            settings: Some(Settings::of(group)),
             ..LiveGroup::default()
         };
         for (name, instance) in &group.instances {
@@ -166,10 +178,14 @@ impl Worker {
 
     async fn report(&self, duty: &Duty, outcome: Outcome) {
         let instance = self.configs.borrow().instance.clone();
+        let is_fetched = matches!(duty.job, Job::Prepare(Plan::Restore { directory: None, .. }));
+        let settings =
+            if is_fetched && outcome == Outcome::Prepared { self.server.saved_settings() } else { None };
         let progress = Progress { instance, ticket: duty.ticket, outcome };
         loop {
             let config = self.configs.borrow().clone();
-            let reported = async { config.client()?.report_repair(&config.group, &progress).await };
+            let reported =
+                async { config.client()?.report_restore(&config.group, &progress, settings.as_ref()).await };
             let Err(error) = Box::pin(reported).await else { return };
             warn_rarely(format!("a repair waits for the nodes: {error}"));
             sleep(REPORT_AGAIN).await;

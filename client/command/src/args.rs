@@ -1,5 +1,6 @@
 //! The command line.
 
+use super::backup::BackupCommand;
 use super::pki::PkiCommand;
 use super::plan::PlanArgs;
 use super::planned_change::Confirmation;
@@ -252,6 +253,9 @@ pub enum Command {
         /// The group.
         group: GroupName,
     },
+    /// List a group's backups, or take one.
+    #[command(subcommand)]
+    Backup(BackupCommand),
     /// Restore a backup (point-in-time recovery), or rehearse that. The group and its settings stay.
     Restore(RestoreArgs),
     /// Upgrade a group to a new PostgreSQL major version with pg_upgrade.

@@ -123,6 +123,9 @@ pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
         Command::Undrain { region } => drain::undrain(&run.client, run.session, &region).await,
         Command::Pause { group, lasts } => maintenance::pause(&run.client, run.session, &group, lasts).await,
         Command::Resume { group } => maintenance::resume(&run.client, run.session, &group).await,
+        Command::Backup(command) => {
+            Box::pin(super::backup::run(&patient(super::backup::PATIENCE)?, run.session, command)).await
+        }
         Command::Restore(options) => {
             let patient = patient(Duration::ZERO)?;
             Box::pin(run.planned_change(&patient, args.timeout).restore(options)).await

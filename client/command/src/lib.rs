@@ -1,6 +1,7 @@
 //! The admin's command, as a function of its arguments and its terminal. `main.rs` only passes them in.
 
 mod args;
+mod backup;
 mod changes;
 mod commands;
 mod completions;

@@ -157,6 +157,7 @@ fn changes(rpc: &str) -> bool {
         "GetUnions",
         "GetUnionRoutes",
         "GetRepairs",
+        "ListBackups",
         "CompareTable",
     ];
     let call = ["regent.v1.Admin/", "regent.v1.Recovery/", "regent.v1.Unions/", "regent.v1.Repairs/"]

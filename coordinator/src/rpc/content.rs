@@ -59,6 +59,7 @@ without_secrets! {
     DeleteGroupRequest { group }
     FailoverRequest { group, to, lost_regions }
     RejoinRequest { region }
+    TakeBackupRequest { group, ticket, full, take_over }
     SetLayoutRequest { group, two_regions }
     SwitchoverRequest { group, to, wait_ms, force }
     RestartRequest { group, instance, wait_ms, how, to }

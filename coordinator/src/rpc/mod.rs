@@ -2,6 +2,7 @@
 
 mod accept;
 mod admin;
+mod backups;
 mod calls;
 mod content;
 mod deletion;

@@ -1,11 +1,11 @@
 //! The calls about repairs. An admin begins one, and each report of an agent takes it a step further.
 
 use super::admin::{Service, Turn};
-use super::content::Auditable;
+use super::content::{Auditable, Content};
 use super::deletion::standings;
 use super::guard::Permit;
 use super::peers::Peers;
-use super::{Reply, reply, stopping};
+use super::{Reply, patience, reply, stopping};
 use crate::clock;
 use crate::node::Knowledge;
 use regent_core::ids::{GroupName, InstanceName};
@@ -14,6 +14,8 @@ use regent_core::log::level::{Level, check_agents};
 use regent_core::log::repair::{self, Outcome, Progress, Step};
 use regent_core::log::review::Consent;
 use regent_core::log::state::Group;
+use regent_core::postgres::backup::owner::Settings;
+use regent_core::postgres::backup::request::Request as BackupRequest;
 use regent_core::time::outlived;
 use regent_proto::convert::{name, outdated};
 use regent_proto::v1;
@@ -40,15 +42,19 @@ impl Repairs for Service {
 
     async fn report_repair(&self, request: Request<v1::ReportRepairRequest>) -> Reply<v1::Group> {
         let permit = Permit::of(&request)?;
-        let read = move |wire: v1::ReportRepairRequest| -> Result<(GroupName, Progress), Status> {
+        let read = move |mut wire: v1::ReportRepairRequest| -> Result<_, Status> {
+            let settings = wire.settings.take().map(Settings::try_from).transpose()?;
             permit.allow([&name::<GroupName>("group", wire.group.clone())?])?;
             let (group, progress) = <(GroupName, Progress)>::try_from(wire)?;
             permit.allow_instance(&progress.instance)?;
-            Ok((group, progress))
+            Ok((group, progress, settings))
         };
         match self.turn_to(request, read, Peers::repairs).await? {
             Turn::Pass(mut leader, request) => self.heard_newer(leader.report_repair(request).await),
-            Turn::Here((group, progress), deadline) => {
+            Turn::Here((group, progress, settings), deadline) => {
+                if let Some(settings) = settings {
+                    self.restore_settings(self.group(&group)?, &progress, settings, deadline).await?;
+                }
                 reply(self.advance_repair(self.group(&group)?, progress, deadline).await?)
             }
         }
@@ -56,6 +62,20 @@ impl Repairs for Service {
 
     async fn get_repairs(&self, request: Request<v1::GetRepairsRequest>) -> Reply<v1::Group> {
         reply(self.group(&name("group", request.into_inner().group)?)?)
+    }
+
+    async fn list_backups(&self, request: Request<v1::ListBackupsRequest>) -> Reply<v1::BackupAnswer> {
+        let patience = patience(&request);
+        let group = self.group(&name("group", request.into_inner().group)?)?;
+        reply(self.ask_about_backups(group, BackupRequest::List, patience).await?)
+    }
+
+    async fn take_backup(&self, request: Request<v1::TakeBackupRequest>) -> Reply<v1::BackupAnswer> {
+        Content::take(&request);
+        let patience = patience(&request);
+        let v1::TakeBackupRequest { group, ticket, full, take_over } = request.into_inner();
+        let request = BackupRequest::Take { ticket, is_full: full, takes_over: take_over };
+        reply(self.ask_about_backups(self.group(&name("group", group)?)?, request, patience).await?)
     }
 }
 

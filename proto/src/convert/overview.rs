@@ -124,6 +124,7 @@ impl From<Backups> for v1::Backups {
             last: backups.last.map(Into::into),
             oldest: backups.oldest.map(Into::into),
             running: backups.is_running,
+            takes_requests: backups.takes_requests,
         }
     }
 }
@@ -131,7 +132,10 @@ impl From<Backups> for v1::Backups {
 impl TryFrom<v1::Backups> for Backups {
     type Error = ConvertError;
     fn try_from(wire: v1::Backups) -> Result<Backups, ConvertError> {
-        Ok(Backups::new(nested("last", wire.last)?, nested("oldest", wire.oldest)?, wire.running))
+        let mut backups =
+            Backups::new(nested("last", wire.last)?, nested("oldest", wire.oldest)?, wire.running);
+        backups.takes_requests = wire.takes_requests;
+        Ok(backups)
     }
 }
 

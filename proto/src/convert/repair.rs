@@ -4,6 +4,7 @@ use super::MAX_INSTANCES;
 use super::field::{
     ConvertError, at_most, filled, fitting, name, names, nested, number, quoted, required, revision, text,
 };
+use super::group::{mode, policy};
 use crate::v1;
 use crate::v1::repair_request::Action;
 use crate::v1::replacement::Stage as WireStage;
@@ -14,6 +15,7 @@ use regent_core::log::repair::{
     Database, MAX_FORMER_SYSTEMS, Outcome, Plan, Progress, Repairs, Replacement, Request, Stage,
 };
 use regent_core::log::review::{Consent, Difference, Review};
+use regent_core::postgres::backup::owner::Settings;
 
 /// Release 1.0.0 reads no group whose plan lacks an absolute path. It finds no backup at this one.
 const NO_DIRECTORY: &str = "/dev/null";
@@ -255,6 +257,27 @@ impl From<(GroupName, Progress)> for v1::ReportRepairRequest {
         };
         wire.set_outcome(outcome);
         wire
+    }
+}
+
+impl From<Settings> for v1::SavedSettings {
+    fn from(Settings { mode, policy, parameters }: Settings) -> Self {
+        Self {
+            mode: mode.to_string(),
+            policy: policy.to_string(),
+            parameters: parameters.into_iter().collect(),
+        }
+    }
+}
+
+impl TryFrom<v1::SavedSettings> for Settings {
+    type Error = ConvertError;
+    fn try_from(wire: v1::SavedSettings) -> Result<Settings, ConvertError> {
+        Ok(Settings {
+            mode: mode("settings.mode", &wire.mode)?,
+            policy: policy("settings.policy", &wire.policy)?,
+            parameters: wire.parameters.into_iter().collect(),
+        })
     }
 }
 

@@ -49,6 +49,7 @@ impl From<Topic> for OfNode {
                 OfNode::Operation(v1::UnionOperation { name: operation.word().to_owned(), arguments })
             }
             Topic::Rows { table, rules } => OfNode::Rows(wire_rules(table, rules)),
+            Topic::Backups(request) => OfNode::Backups(request),
         }
     }
 }
@@ -57,6 +58,7 @@ fn read_node(message: v1::ToUnionAgent) -> Result<ToUnionAgent, ConvertError> {
     let topic = match required("message", message.message)? {
         OfNode::Orders(orders) => return orders.try_into().map(ToUnionAgent::Orders),
         OfNode::Regions(regions) => Topic::Server { regions },
+        OfNode::Backups(request) => Topic::Backups(request),
         OfNode::Table(table) => {
             Topic::Table { table: table_name(table.name)?, rules: rules(table.columns, table.first_claims)? }
         }

@@ -159,11 +159,14 @@ pub(crate) async fn look(config: &Config, server: &Server, known: bool) -> Vec<F
         }
     }
     // Storage that hangs must not hold up a reload. The status reports it.
-    if let Some(repository) = config.repository()
-        && let Ok(Err(error)) =
-            tokio::time::timeout(Duration::from_secs(5), Box::pin(server.check_backups(&repository))).await
-    {
-        found.push(fault("backup", with_causes(&error)));
+    if let Some(repository) = config.repository() {
+        match tokio::time::timeout(Duration::from_secs(5), Box::pin(server.check_backups(&repository))).await
+        {
+            Ok(checked) => found.extend(checked.err().map(|error| fault("backup", with_causes(&error)))),
+            Err(_) => {
+                found.push(Finding::Hint("[backup] is not checked: its storage does not answer".to_owned()))
+            }
+        }
     }
     if let Some(library) = server.missing_gate() {
         let what = format!(

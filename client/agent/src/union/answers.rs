@@ -3,6 +3,7 @@
 use super::operations;
 use crate::Config;
 use crate::postgres::Server;
+use crate::upkeep::backups::Desk;
 use regent_core::union::orders::Orders;
 use regent_core::union::question::{Answer, Question, Topic};
 use regent_union::{Database, Error};
@@ -15,6 +16,7 @@ const LIMITS: &str =
 /// What the agent knows when a question arrives.
 pub(super) struct Asked {
     pub server: Arc<Server>,
+    pub backups: Desk,
     pub config: Arc<Config>,
     pub orders: Option<Arc<Orders>>,
 }
@@ -38,6 +40,12 @@ pub(super) async fn answer(asked: &Asked, question: Question) -> Answer {
 async fn find(asked: &Asked, question: Question) -> Result<Answer, Error> {
     let name = &question.database;
     Ok(match question.topic {
+        Topic::Backups(request) => {
+            match Box::pin(asked.backups.answer(&asked.server, &asked.config, &request)).await {
+                Ok(result) => Answer::Result(result),
+                Err(why) => Answer::Refused(vec![why]),
+            }
+        }
         Topic::Server { regions } => {
             let facts = asked.server.facts_for_union(&asked.open(name).await?).await?;
             let reasons = facts.refusals(&asked.config.group, regions);

@@ -21,6 +21,7 @@ mod routine;
 use crate::Config;
 use crate::observe::monitor::Monitor;
 use crate::postgres::Server;
+use crate::upkeep::backups::Desk;
 use answers::Asked;
 use keeper::Keeper;
 use regent_core::ids::NodeId;
@@ -47,6 +48,7 @@ pub(crate) fn start(
     server: Arc<Server>,
     monitor: Arc<Monitor>,
     configs: watch::Receiver<Arc<Config>>,
+    backups: Desk,
 ) -> Inbox {
     let (inbox, mut messages) = mpsc::unbounded_channel::<FromNode>();
     let (newest, orders) = watch::channel(None::<Arc<Orders>>);
@@ -78,7 +80,7 @@ pub(crate) fn start(
                         }
                     }
                     ToUnionAgent::Question(number, question) => {
-                        let asked = Asked { server: server.clone(), config: configs.borrow().clone(), orders: newest.borrow().clone() };
+                        let asked = Asked { server: server.clone(), config: configs.borrow().clone(), orders: newest.borrow().clone(), backups: backups.clone() };
                         let turn = questions.clone().try_acquire_owned();
                         tokio::spawn(async move {
                             let answer = match turn {

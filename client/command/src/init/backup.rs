@@ -26,6 +26,9 @@ impl Backup {
         for (key, value) in table.texts() {
             text += &format!("{} = {}\n", key.trim_start_matches("backup."), Value::from(value));
         }
+        if table.read_only {
+            text += "read_only = true\n";
+        }
         for (name, value) in &table.options {
             text += &format!("options.{} = {}\n", Key::new(name.as_str()), Value::from(value.as_str()));
         }

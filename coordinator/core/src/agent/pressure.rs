@@ -68,6 +68,7 @@ impl Pressure {
         match kind {
             ProblemKind::CpuThrottled if !is_thin => Degree::Note,
             ProblemKind::LeaseMarginThin | ProblemKind::ProgramReplaced => Degree::Note,
+            ProblemKind::OlderBackupDamaged => Degree::Note,
             _ => Degree::Problem,
         }
     }

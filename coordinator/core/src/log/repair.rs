@@ -203,6 +203,14 @@ impl Replacement {
             || mutant::on(Mutant::ReplacedUnasked)
     }
 
+    /// Why a rehearsal up to now has failed on its source. One that was called off says nothing of the backups.
+    pub fn rehearsal_failure(&self) -> Option<&str> {
+        let is_plain = matches!(self.plan, Plan::Restore { is_rehearsal: true, target_time: None, .. });
+        let why = self.failure.as_deref().filter(|_| is_plain)?;
+        // The log names the instance before a failure that its agent has reported.
+        (self.review.is_some() || why.starts_with(&format!("{}: ", self.source))).then_some(why)
+    }
+
     pub fn allowed(&self) -> BTreeSet<Difference> {
         self.consent.as_ref().map(|consent| consent.allowed.clone()).unwrap_or_default()
     }

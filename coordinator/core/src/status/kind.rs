@@ -161,6 +161,13 @@ kinds! {
     BackupOverdue = "backup_overdue",
     /// The hosts of a group do not see the same backup directory.
     BackupNotShared = "backup_not_shared",
+    /// No backup leads up to now, or a rehearsal has failed.
+    BackupUnrestorable = "backup_unrestorable",
+    /// The newest backup is not sound.
+    BackupDamaged = "backup_damaged",
+    OlderBackupDamaged = "older_backup_damaged",
+    /// Another group writes the repository, or has written it.
+    BackupForeign = "backup_foreign",
 
     // Reported by a process about itself.
     LogBlocked = "log_blocked",

@@ -20,6 +20,8 @@ pub enum Topic {
     Rows { table: String, rules: Rules },
     /// The arguments are a JSON object, which nodes only pass on.
     Operation { operation: Operation, arguments: String },
+    /// A [`crate::postgres::backup::request::Request`] as JSON, for a group in a union or not.
+    Backups(String),
 }
 
 /// The longest result of an operation, in bytes. A longer message would end the stream that the lease needs.

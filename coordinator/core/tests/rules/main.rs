@@ -32,6 +32,7 @@ mod absence;
 mod advice;
 mod agents;
 mod awaited_wal;
+mod backups;
 mod cancel;
 mod clones;
 mod common;

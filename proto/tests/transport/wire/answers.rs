@@ -226,6 +226,7 @@ fn the_status() {
             last: Some(v1::Backup { label: "F".into(), finished_unix_ms: 5, bytes: 6 }),
             oldest: None,
             running: true,
+            takes_requests: true,
         }),
         promotion_io_us: 45_000,
         union_database: Some("shop".into()),

@@ -88,6 +88,15 @@ pub(crate) enum About {
     Gate,
     /// A failure of pgBackRest.
     Backup,
+    /// The same for reading the repository and renewing its mark.
+    BackupStorage,
+    /// Another group writes the repository.
+    BackupWriter,
+    /// Another server has left a timeline there.
+    BackupHistory,
+    BackupUnrestorable,
+    BackupDamaged,
+    BackupOlder,
     BackupAge,
     BackupSharing,
 }
@@ -107,7 +116,11 @@ impl About {
             About::Nodes => ProblemKind::NodeWithoutPromise,
             About::Reach => ProblemKind::StandbyUnreachable,
             About::Copies => ProblemKind::CopyStreams,
-            About::Backup => ProblemKind::BackupFailed,
+            About::Backup | About::BackupStorage => ProblemKind::BackupFailed,
+            About::BackupWriter | About::BackupHistory => ProblemKind::BackupForeign,
+            About::BackupUnrestorable => ProblemKind::BackupUnrestorable,
+            About::BackupDamaged => ProblemKind::BackupDamaged,
+            About::BackupOlder => ProblemKind::OlderBackupDamaged,
             About::BackupAge => ProblemKind::BackupOverdue,
             About::BackupSharing => ProblemKind::BackupNotShared,
             About::Gate => ProblemKind::ProgramReplaced,
@@ -236,6 +249,10 @@ impl Monitor {
     /// Sets the warning about this; empty for none.
     pub fn set_warning(&self, about: About, warning: String) {
         self.facts.locked().warnings.insert(about, warning);
+    }
+
+    pub fn warning(&self, about: About) -> String {
+        self.facts.locked().warnings.get(&about).cloned().unwrap_or_default()
     }
 
     /// `postmaster` is the server that they were found for: its successor has taken them over.

@@ -1,175 +1,231 @@
-//! What `pgbackrest info` tells, and the decisions that follow from it. All times are in seconds since 1970.
+//! Reads the output of `pgbackrest info`, `repo-ls` and `verify`.
 
-use regent_config::backup::Schedule;
+use std::collections::{BTreeMap, BTreeSet};
+
 use regent_core::ids::Lsn;
-use regent_core::postgres::backup::{Backup, Backups};
-use regent_core::postgres::recovered::Live;
+use regent_core::postgres::backup::catalog::{Entry, Kind};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::postgres::lsn::timeline_of_segment;
+use crate::postgres::timelines::timeline_of_history;
+
+/// A lost primary may archive for so many seconds after the next timeline has begun.
+const OVERLAP_S: u64 = 90;
 
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Catalog {
-    /// The database whose WAL the stanza accepts. `None` if there is no stanza.
-    pub system_id: Option<u64>,
+    /// The directory in the archive for each database that the stanza has had. It accepts the WAL of the last.
+    pub archives: Vec<(u64, String)>,
+    /// The last WAL file of that database.
+    pub last_wal: String,
     /// Oldest first.
     pub entries: Vec<Entry>,
 }
 
-#[derive(Clone, Debug)]
-pub(crate) struct Entry {
-    pub label: String,
-    pub system_id: u64,
-    pub bytes: u64,
-    pub end: Lsn,
-    timeline: u32,
-    kind: Kind,
-    started: u64,
-    /// Rounded down.
-    stopped: u64,
+/// A file in the JSON of `repo-ls`. A directory has neither field.
+#[derive(Deserialize, Default)]
+#[serde(default)]
+pub(super) struct File {
+    size: u64,
+    time: u64,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Kind {
-    Full,
-    Differential,
+pub(super) type Files = BTreeMap<String, File>;
+
+#[derive(Default, Debug, PartialEq)]
+pub(crate) struct Verification {
+    pub intact: BTreeSet<String>,
+    pub damaged_wal: BTreeSet<String>,
 }
 
 impl Catalog {
-    pub fn parse(json: &str) -> Result<Catalog, String> {
+    pub fn parse(json: &str, repository: u32) -> Result<Catalog, String> {
         let stanzas: Value = serde_json::from_str(json).unwrap_or_default();
         let stanza = &stanzas[0];
         let status = &stanza["repo"][0]["status"];
         // The codes up to 3 say that all is well, or that there is no stanza or no backup yet.
         if status["code"].as_u64().is_some_and(|code| code > 3) {
             let why = status["message"].as_str().and_then(|text| text.lines().next()).unwrap_or_default();
-            return Err(format!("pgBackRest cannot read the repository: {why}"));
+            return Err(format!("pgBackRest cannot read repo{repository}: {why}"));
         }
-        Catalog::read(stanza).ok_or_else(|| {
+        Catalog::read(stanza, repository).ok_or_else(|| {
             "`pgbackrest info` has an unknown format: install release 2.41 or newer".to_owned()
         })
     }
 
-    fn read(stanza: &Value) -> Option<Catalog> {
-        let databases = stanza["db"].as_array()?;
-        let entries = stanza["backup"].as_array()?.iter().map(|backup| Entry::read(backup, databases));
-        let newest = databases.iter().max_by_key(|database| database["id"].as_u64());
-        Some(Catalog {
-            system_id: newest.and_then(|database| database["system-id"].as_u64()),
-            entries: entries.collect::<Option<_>>()?,
-        })
-    }
-
-    /// Forgets the backups of this database with WAL that a failover or a restore has discarded.
-    pub fn follow(&mut self, system_id: u64, live: &Live) {
-        self.entries.retain(|entry| {
-            let is_ahead = !live.is_primary && entry.timeline > live.wal.timeline();
-            entry.system_id != system_id
-                || is_ahead
-                || live.wal.timeline_at(Lsn(entry.end.0.saturating_sub(1))) == entry.timeline
+    fn read(stanza: &Value, repository: u32) -> Option<Catalog> {
+        let mut databases: Vec<&Value> = stanza["db"].as_array()?.iter().collect();
+        databases.sort_by_key(|database| database["id"].as_u64());
+        let archives = databases.iter().map(|database| {
+            Some((
+                database["system-id"].as_u64()?,
+                format!("{}-{}", database["version"].as_str()?, database["id"]),
+            ))
         });
-    }
-
-    /// Only a target time leads back to one of the group's `former` databases.
-    pub fn choose(&self, target: Option<u64>, former: &[u64]) -> Option<&Entry> {
-        let Some(target) = target else {
-            return self.entries.iter().rfind(|entry| !former.contains(&entry.system_id));
-        };
-        // One that ended in the second of the target may be too late. PostgreSQL then refuses it.
-        let certain = self.entries.iter().rfind(|entry| entry.stopped < target);
-        certain.or_else(|| self.entries.iter().find(|entry| entry.stopped == target))
-    }
-
-    /// The backup that is due. A full one is needed on `first_timeline` or a later one.
-    pub fn due(&self, schedule: Schedule, first_timeline: u32, now: u64) -> Option<Kind> {
-        let full =
-            self.entries.iter().rfind(|entry| entry.kind == Kind::Full && entry.timeline >= first_timeline);
-        let (Some(full), Some(last)) = (full, self.entries.last()) else { return Some(Kind::Full) };
-        let [full, last, now] = [full.started, last.started, now]
-            .map(|time| time.saturating_sub(schedule.at) / schedule.every * schedule.every);
-        (last < now).then_some(if now >= full + schedule.full_every {
-            Kind::Full
-        } else {
-            Kind::Differential
+        let archives: Vec<(u64, String)> = archives.collect::<Option<_>>()?;
+        let present = archives.last().map_or("", |(_, id)| id);
+        let archive = stanza["archive"].as_array()?.iter().find(|archive| archive["id"] == present);
+        let entries = stanza["backup"].as_array()?.iter().map(|backup| entry(backup, &databases, repository));
+        Some(Catalog {
+            last_wal: archive.and_then(|archive| archive["max"].as_str()).unwrap_or_default().to_owned(),
+            entries: entries.collect::<Option<_>>()?,
+            archives,
         })
     }
 
-    pub fn report(&self) -> Backups {
-        Backups::new(self.entries.last().map(Entry::report), self.entries.first().map(Entry::report), false)
+    /// The database whose WAL the stanza accepts. `None` if there is no stanza.
+    pub fn system_id(&self) -> Option<u64> {
+        self.archives.last().map(|(system_id, _)| *system_id)
     }
 }
 
-impl Entry {
-    fn read(backup: &Value, databases: &[Value]) -> Option<Entry> {
-        let database = databases.iter().find(|database| database["id"] == backup["database"]["id"])?;
-        Some(Entry {
-            label: backup["label"].as_str()?.to_owned(),
-            system_id: database["system-id"].as_u64()?,
-            bytes: backup["info"]["size"].as_u64()?,
-            // An offline backup has neither, and so belongs to no timeline.
-            end: backup["lsn"]["stop"].as_str().and_then(|text| text.parse().ok()).unwrap_or(Lsn(0)),
-            timeline: backup["archive"]["stop"].as_str().and_then(timeline_of_segment).unwrap_or(0),
-            kind: if backup["type"] == "full" { Kind::Full } else { Kind::Differential },
-            started: backup["timestamp"]["start"].as_u64()?,
-            stopped: backup["timestamp"]["stop"].as_u64()?,
-        })
-    }
+fn entry(backup: &Value, databases: &[&Value], repository: u32) -> Option<Entry> {
+    let database = databases.iter().find(|database| database["id"] == backup["database"]["id"])?;
+    // An offline backup has no WAL, and so belongs to no timeline.
+    let [start, end] = ["start", "stop"]
+        .map(|key| backup["lsn"][key].as_str().and_then(|text| text.parse().ok()).unwrap_or(Lsn(0)));
+    Some(Entry {
+        label: backup["label"].as_str()?.to_owned(),
+        repository,
+        system_id: database["system-id"].as_u64()?,
+        bytes: backup["info"]["size"].as_u64()?,
+        kind: if backup["type"] == "full" { Kind::Full } else { Kind::Differential },
+        references: serde_json::from_value(backup["reference"].clone()).unwrap_or_default(),
+        has_damaged_pages: backup["error"] == true,
+        start,
+        end,
+        timeline: backup["archive"]["stop"].as_str().and_then(timeline_of_segment).unwrap_or(0),
+        started: backup["timestamp"]["start"].as_u64()?,
+        stopped: backup["timestamp"]["stop"].as_u64()?,
+    })
+}
 
-    /// The time is rounded up, so that a restore reaches it.
-    fn report(&self) -> Backup {
-        Backup::new(self.label.clone(), (self.stopped + 1) * 1_000, self.bytes)
+/// The name and the checksum of a path such as `0000000100000000/000000010000000000000003-CHECKSUM.zst`.
+fn wal_file(path: &str) -> Option<(&str, &str)> {
+    let (name, rest) = path.rsplit('/').next()?.split_once('-')?;
+    (timeline_of_segment(name).is_some() && !rest.ends_with(".tmp")).then_some((name, rest.get(..40)?))
+}
+
+/// pgBackRest returns neither of two WAL files with one name and different contents.
+pub(super) fn archived(listing: &str) -> BTreeSet<String> {
+    let files: BTreeSet<(&str, &str)> = listing.lines().filter_map(wal_file).collect();
+    let mut counts = BTreeMap::<&str, u32>::new();
+    for (name, _) in files {
+        *counts.entry(name).or_default() += 1;
+    }
+    let unique = counts.into_iter().filter(|(_, count)| *count == 1).map(|(name, _)| name);
+    let histories = listing.lines().filter(|name| timeline_of_history(name).is_some());
+    unique.chain(histories).map(str::to_owned).collect()
+}
+
+/// Only a directory with a manifest is a backup.
+pub(super) fn sizes(files: &Files) -> BTreeMap<String, u64> {
+    let labels = files.keys().filter_map(|path| path.strip_suffix("/backup.manifest"));
+    let mut sizes: BTreeMap<String, u64> = labels.map(|label| (label.to_owned(), 0)).collect();
+    for (path, file) in files {
+        if let Some(size) = path.split_once('/').and_then(|(label, _)| sizes.get_mut(label)) {
+            *size += file.size;
+        }
+    }
+    sizes
+}
+
+/// The timeline that has got WAL long after a higher one began, and that higher one. One group never does that.
+pub(super) fn two_writers(files: &Files) -> Option<(u32, u32)> {
+    let histories = files.iter().filter_map(|(path, file)| Some((timeline_of_history(path)?, file.time)));
+    let (highest, begun) = histories.max()?;
+    let wal =
+        files.iter().filter_map(|(path, file)| Some((file.time, timeline_of_segment(wal_file(path)?.0)?)));
+    let (written, lower) = wal.filter(|(_, timeline)| *timeline < highest).max()?;
+    (written > begun + OVERLAP_S).then_some((lower, highest))
+}
+
+impl Verification {
+    /// `verify` exits with 0 whatever it finds. Only its log names the WAL files, so their number is compared.
+    pub fn parse(output: &str) -> Result<Verification, String> {
+        let mut found = Verification::default();
+        let mut invalid = BTreeMap::new();
+        let mut is_complete = false;
+        for line in output.lines().map(str::trim) {
+            if let Some(rest) = line.strip_prefix("backup: ") {
+                is_complete = true;
+                found.intact.extend(rest.split_once(", status: valid,").map(|(label, _)| label.to_owned()));
+            } else if let Some((archive, counts)) = line.split_once(", total WAL checked: ") {
+                let counts = counts.split_once(", total valid WAL: ");
+                let counts =
+                    counts.and_then(|(all, valid)| all.parse::<usize>().ok().zip(valid.parse().ok()));
+                invalid.insert(archive, counts.map_or(usize::MAX, |(all, valid)| all.saturating_sub(valid)));
+            } else {
+                let words = line.split([' ', '\'', ':']);
+                let names = words.filter_map(|word| match wal_file(word) {
+                    Some((name, _)) => Some(name),
+                    None => line.contains("duplicate WAL").then_some(word).filter(|word| word.len() == 24),
+                });
+                found.damaged_wal.extend(names.map(str::to_owned));
+            }
+        }
+        if !is_complete || (found.damaged_wal.is_empty() && invalid.values().any(|count| *count > 0)) {
+            let result = output.rsplit_once("status: error").map_or("", |(_, result)| result);
+            let result: Vec<&str> =
+                result.lines().map(str::trim).filter(|line| !line.is_empty()).take(2).collect();
+            return Err(format!("`pgbackrest verify` has no usable result: {}", result.join("; ")));
+        }
+        Ok(found)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use regent_config::backup::DAY_S;
-    use regent_core::postgres::recovered::Wal;
 
-    fn full(system_id: u64, timeline: u32, at: u64) -> Entry {
-        Entry {
-            label: String::new(),
-            system_id,
-            bytes: 0,
-            end: Lsn(at),
-            timeline,
-            kind: Kind::Full,
-            started: at,
-            stopped: at,
+    const SUM: &str = "0123456789012345678901234567890123456789";
+
+    fn path(timeline: u32, number: u32) -> String {
+        format!("{timeline:08X}00000000/{timeline:08X}00000000{number:08X}-{SUM}.zst")
+    }
+
+    #[test]
+    fn only_whole_and_unambiguous_wal_counts_as_archived() {
+        let listing = [
+            "00000002.history".to_owned(),
+            "regent.mark".to_owned(),
+            path(1, 1),
+            path(1, 2) + ".pgbackrest.tmp",
+            path(1, 3),
+            path(1, 3).replace("789.", "999."),
+            path(1, 4).replace('-', ".partial-"),
+        ];
+        assert_eq!(
+            archived(&listing.join("\n")),
+            ["000000010000000000000001", "00000002.history"].map(String::from).into()
+        );
+    }
+
+    #[test]
+    fn wal_on_an_old_timeline_shows_a_second_writer() {
+        for (time, expected) in [(1_000 + OVERLAP_S, None), (1_001 + OVERLAP_S, Some((1, 3)))] {
+            let files = [("00000003.history".to_owned(), 1_000), (path(1, 9), time), (path(3, 5), 9_000)];
+            assert_eq!(
+                two_writers(&files.map(|(path, time)| (path, File { size: 1, time })).into()),
+                expected
+            );
         }
     }
 
     #[test]
-    fn a_restore_takes_the_last_backup_before_its_target_that_the_group_continues() {
-        let mut catalog = Catalog {
-            system_id: Some(8),
-            entries: vec![full(7, 1, 10), full(8, 2, 20), full(8, 2, 40), full(8, 5, 60)],
-        };
-        let wal = Wal { timelines: vec![(2, Lsn(0)), (5, Lsn(30))], end: Lsn(90) };
-        catalog.follow(8, &Live { instance: String::new(), is_primary: true, wal, archived: Lsn(0) });
-        for (target, expected) in [(9, None), (10, Some(10)), (20, Some(10)), (50, Some(20)), (61, Some(60))]
-        {
-            assert_eq!(catalog.choose(Some(target), &[7]).map(|entry| entry.stopped), expected, "{target}");
-        }
-        assert_eq!(catalog.choose(None, &[7]).unwrap().stopped, 60);
-        assert!(catalog.choose(None, &[7, 8]).is_none());
-    }
-
-    #[test]
-    fn backups_are_daily_at_two_and_full_after_a_week_or_a_restore() {
-        let schedule = regent_config::backup::Backup::default().schedule();
-        let two = 100 * DAY_S + 7_200;
-        let catalog = Catalog { system_id: Some(7), entries: vec![full(7, 2, two + 500)] };
-        for (first_timeline, now, expected) in [
-            (2, two - 1, None),
-            (2, two + DAY_S - 1, None),
-            (2, two + DAY_S, Some(Kind::Differential)),
-            (2, two + 7 * DAY_S - 1, Some(Kind::Differential)),
-            (2, two + 7 * DAY_S, Some(Kind::Full)),
-            (3, two + 600, Some(Kind::Full)),
-        ] {
-            assert_eq!(catalog.due(schedule, first_timeline, now), expected, "{now}");
-        }
+    fn a_verification_vouches_only_for_what_it_calls_valid() {
+        let named = format!("P01   INFO: invalid checksum '15-1/{}'\n", path(1, 3));
+        let result = "status: error\n  archiveId: 15-1, total WAL checked: 5, total valid WAL: 4\n  \
+            backup: A, status: valid, total files checked: 9\n  backup: B, status: invalid, total files checked: 9\n";
+        let found = Verification::parse(&(named + result)).unwrap();
+        assert_eq!(found.intact, ["A".to_owned()].into());
+        assert_eq!(found.damaged_wal, ["000000010000000000000003".to_owned()].into());
+        assert!(Verification::parse(result).is_err(), "a damaged file has no name");
+        assert!(
+            Verification::parse("status: error\n  No usable backup.info file")
+                .unwrap_err()
+                .contains("No usable")
+        );
     }
 }

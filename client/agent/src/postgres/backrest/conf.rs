@@ -1,10 +1,13 @@
 //! What the table `[backup]` means for pgBackRest and PostgreSQL.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 
 use regent_config::backup::{Backup, DAY_S};
+use regent_proto::lock::Lock;
 
+use super::lock::{self, Allowed};
 use crate::postgres::error::PostgresError;
 use crate::postgres::replace::MARK;
 use crate::postgres::settings::sibling;
@@ -12,12 +15,17 @@ use crate::postgres::{Settings, files};
 
 const DEFAULTS: [(&str, &str); 6] = [
     ("compress-type", "zst"),
+    ("expire-auto", "n"),
     ("log-level-console", "off"),
     ("log-level-file", "off"),
     ("log-level-stderr", "warn"),
-    ("repo1-bundle", "y"),
     ("start-fast", "y"),
 ];
+
+/// Several tasks read the repository.
+static WRITING: Mutex<()> = Mutex::new(());
+/// The ends of the options that say where a repository is.
+const LOCATION: [&str; 5] = ["-path", "-bucket", "-container", "-endpoint", "-host"];
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Repository {
@@ -32,10 +40,15 @@ impl Repository {
         let program =
             format!("{} --config={} --stanza={}", super::PROGRAM, quoted_file(data_dir), self.stanza);
         [
-            ("archive_mode", "on".to_owned()),
+            ("archive_mode", if self.table.read_only { "off" } else { "on" }.to_owned()),
             ("archive_command", format!("{program} archive-push \"%p\"")),
             ("restore_command", format!("{program} archive-get %f \"%p\"")),
         ]
+    }
+
+    /// pgBackRest's repositories: the table's own, and those that its options name.
+    pub fn numbers(&self) -> BTreeSet<u32> {
+        numbers(&self.table)
     }
 
     /// Where each agent leaves a file, to show that it sees this directory.
@@ -48,8 +61,15 @@ impl Repository {
 
     pub(super) fn write(&self, settings: &Settings) -> Result<(), PostgresError> {
         let text = self.text(settings)?;
+        let _alone = WRITING.locked();
         files::make_directory(&home(&settings.data_dir), settings.run_as)?;
-        files::write_if_different(&file(&settings.data_dir), &text, settings.run_as)
+        let path = file(&settings.data_dir);
+        // Nothing is written to a repository before it is known whose it is.
+        if !locations(&text).eq(locations(&std::fs::read_to_string(&path).unwrap_or_default())) {
+            self.allow(settings, Allowed::Reading)?;
+            files::remove_if_there(&lock::rival_file(&settings.data_dir))?;
+        }
+        files::write_if_different(&path, &text, settings.run_as)
     }
 
     pub(super) fn text(&self, settings: &Settings) -> Result<String, PostgresError> {
@@ -62,7 +82,8 @@ impl Repository {
             ("spool-path", plain(&home.join("spool"))),
         ]);
         global.extend(self.storage()?);
-        global.extend(chosen_options(&self.table));
+        let chosen = chosen_options(&self.table);
+        global.extend(chosen.iter().map(|(name, value)| (name.as_str(), value.clone())));
         let instance = [
             ("pg1-path", plain(&settings.data_dir)),
             ("pg1-socket-path", plain(&settings.socket_dir)),
@@ -70,7 +91,7 @@ impl Repository {
             ("pg1-user", settings.superuser.clone()),
         ];
         // A restore and the instance beside it must not share a queue of fetched files.
-        let fetching = [("archive-async", "n".to_owned())];
+        let fetching = [("archive-async", "n".to_owned()), ("lock-path", plain(&home.join(lock::FETCHING)))];
         let mut text = "# Written by regent-agent. Put changes into its table [backup.options].\n".to_owned();
         for (section, options) in [
             ("global", global),
@@ -122,17 +143,34 @@ impl Repository {
     }
 }
 
-/// The retention, and the operator's own options.
-fn chosen_options(table: &Backup) -> BTreeMap<&str, String> {
+fn numbers(table: &Backup) -> BTreeSet<u32> {
+    let named =
+        table.options.keys().filter_map(|name| name.strip_prefix("repo")?.split_once('-')?.0.parse().ok());
+    named.chain([1]).collect()
+}
+
+fn locations(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().filter(|line| {
+        let name = line.split_once('=').map_or("", |(name, _)| name);
+        name.starts_with("repo") && LOCATION.iter().any(|end| name.ends_with(end))
+    })
+}
+
+/// The defaults of each repository, and the operator's own options.
+fn chosen_options(table: &Backup) -> BTreeMap<String, String> {
     let mut options = BTreeMap::new();
-    // The operator's own number counts backups, as it does in pgBackRest.
-    if !table.options.contains_key("repo1-retention-full") {
-        options.insert("repo1-retention-full-type", "time".to_owned());
-        options.insert("repo1-retention-full", table.schedule().keep.div_ceil(DAY_S).to_string());
-    }
-    // Without a cipher, pgBackRest ignores the passphrase.
-    if table.options.contains_key("repo1-cipher-pass") {
-        options.insert("repo1-cipher-type", "aes-256-cbc".to_owned());
+    for number in numbers(table) {
+        let mut defaults = vec![("bundle", "y".to_owned())];
+        // The operator's own number counts backups, as it does in pgBackRest.
+        if !table.options.contains_key(&format!("repo{number}-retention-full")) {
+            defaults.push(("retention-full-type", "time".to_owned()));
+            defaults.push(("retention-full", table.schedule().keep.div_ceil(DAY_S).to_string()));
+        }
+        // Without a cipher, pgBackRest ignores the passphrase. Further repositories of 1.1.0 may be plain for that reason.
+        if number == 1 && table.options.contains_key("repo1-cipher-pass") {
+            defaults.push(("cipher-type", "aes-256-cbc".to_owned()));
+        }
+        options.extend(defaults.into_iter().map(|(name, value)| (format!("repo{number}-{name}"), value)));
     }
     for (name, value) in &table.options {
         let value = match value.as_str() {
@@ -140,7 +178,7 @@ fn chosen_options(table: &Backup) -> BTreeMap<&str, String> {
             "false" => "n",
             other => other,
         };
-        options.insert(name.as_str(), value.to_owned());
+        options.insert(name.clone(), value.to_owned());
     }
     options
 }
@@ -150,7 +188,7 @@ fn plain(path: &Path) -> String {
     path.components().collect::<PathBuf>().display().to_string()
 }
 
-fn home(data_dir: &Path) -> PathBuf {
+pub(super) fn home(data_dir: &Path) -> PathBuf {
     sibling(data_dir, "pgbackrest")
 }
 
@@ -177,6 +215,7 @@ mod tests {
         for (name, value, asked, expected) in [
             ("process-max", "2", "repo1-retention-full-type", Some("time")),
             ("repo1-retention-full", "2", "repo1-retention-full-type", None),
+            ("repo2-path", "/second", "repo2-retention-full", Some("14")),
             ("process-max", "2", "repo1-cipher-type", None),
             ("repo1-cipher-pass", "a phrase", "repo1-cipher-type", Some("aes-256-cbc")),
             ("archive-async", "true", "archive-async", Some("y")),

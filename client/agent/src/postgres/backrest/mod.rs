@@ -2,37 +2,61 @@
 
 mod catalog;
 mod conf;
+mod lock;
+mod shelf;
 
-pub(crate) use catalog::{Catalog, Entry, Kind};
 pub(crate) use conf::{Repository, without_own_path};
+pub(crate) use lock::Allowed;
+pub(crate) use shelf::Shelf;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use regent_core::postgres::backup::catalog::{Entry, Kind};
+
 use super::error::PostgresError;
 use super::files::{self, off_thread};
 use super::{Server, Settings, Tool};
+use catalog::Verification;
 
 const PROGRAM: &str = "pgbackrest";
 /// For all that copies no database. pgBackRest itself gives up on a connection after a minute, and tells why.
 const PATIENCE: Duration = Duration::from_secs(150);
+const LISTING_PATIENCE: Duration = Duration::from_secs(1_800);
+const MOST_WARNINGS: usize = 20;
+/// The first release of pgBackRest for each of the later versions of PostgreSQL.
+const FIRST_RELEASES: [(u32, [u32; 3]); 3] = [(16, [2, 46, 0]), (17, [2, 53, 1]), (18, [2, 55, 0])];
 
 impl Server {
     /// Looks for what this host lacks, without asking the repository.
     pub(crate) async fn check_backups(&self, repository: &Repository) -> Result<(), PostgresError> {
-        run(self.backup_program(PROGRAM).arg("version").timeout(PATIENCE)).await?;
-        let repository = repository.clone();
-        let settings = Settings::clone(&self.settings);
-        off_thread(move || repository.text(&settings).map(drop)).await
-    }
-
-    /// Also writes the configuration file, because the secret may have changed.
-    pub(crate) async fn read_catalog(&self, repository: &Repository) -> Result<Catalog, PostgresError> {
+        expect_release(
+            &run(self.backup_program(PROGRAM).arg("version").timeout(PATIENCE)).await?,
+            self.version(),
+        )?;
         let own = repository.clone();
         let settings = Settings::clone(&self.settings);
-        off_thread(move || own.write(&settings)).await?;
-        let tool = self.backrest(repository, "info").args(["--repo=1", "--output=json"]);
-        Catalog::parse(&run(tool.timeout(PATIENCE)).await?).map_err(PostgresError::Backup)
+        let dir = off_thread(move || {
+            let text = own.text(&settings)?;
+            let dir = tempfile::tempdir()
+                .map_err(PostgresError::file("make a directory in", std::env::temp_dir()))?;
+            files::own(dir.path(), settings.run_as)?;
+            files::write_whole(&dir.path().join("conf"), &text, settings.run_as).map(|()| dir)
+        });
+        let dir = dir.await?;
+        // The help reads the options as the command does. An unknown one is only a warning.
+        for command in ["backup", "archive-push"] {
+            let tool = self.backup_program(PROGRAM).args(["help", command, "--log-level-stderr=warn"]);
+            let tool = tool.arg(format!("--config={}", dir.path().join("conf").display()));
+            let tool = tool.arg(format!("--stanza={}", repository.stanza)).timeout(PATIENCE);
+            let said = Box::pin(tool.run()).await.map_err(explained)?;
+            if let Some(warning) =
+                warnings(&said.stderr).find(|warning| warning.contains("contains invalid option"))
+            {
+                return Err(PostgresError::Backup(format!("pgBackRest ignores an option: its {warning}")));
+            }
+        }
+        Ok(())
     }
 
     pub(crate) async fn change_stanza(
@@ -40,22 +64,61 @@ impl Server {
         repository: &Repository,
         command: &str,
     ) -> Result<(), PostgresError> {
-        run(self.backrest(repository, command).timeout(PATIENCE)).await.map(drop)
+        tracing::info!("running pgbackrest {command}");
+        run(self.unlocked(repository, command).timeout(PATIENCE)).await.map(drop)
     }
 
-    /// pgBackRest expires old backups and their WAL afterwards.
-    pub(crate) async fn back_up(&self, repository: &Repository, kind: Kind) -> Result<(), PostgresError> {
+    pub(crate) async fn back_up(
+        &self,
+        repository: &Repository,
+        number: u32,
+        kind: Kind,
+    ) -> Result<(), PostgresError> {
         let kind = if kind == Kind::Full { "--type=full" } else { "--type=diff" };
-        run(self.backrest(repository, "backup").arg(kind)).await.map(drop)
+        let tool = self.in_repository(repository, number, "backup").args([kind, "--no-expire-auto"]);
+        let said = Box::pin(tool.run()).await.map_err(explained)?;
+        for warning in warnings(&said.stderr).take(MOST_WARNINGS) {
+            tracing::warn!("pgBackRest warns: {warning}");
+        }
+        Ok(())
+    }
+
+    /// Reads all backups and WAL files, and compares their checksums.
+    pub(crate) async fn verify(
+        &self,
+        repository: &Repository,
+        number: u32,
+    ) -> Result<Verification, PostgresError> {
+        let options = ["--output=text", "--verbose", "--log-level-console=info", "--log-level-stderr=off"];
+        let output =
+            run(self.in_repository(repository, number, "verify").args(options)).await.map_err(|error| {
+                PostgresError::Backup(format!(
+                    "repo{number} cannot be verified: see docs/backup.md#damaged-backups ({error})"
+                ))
+            })?;
+        Verification::parse(&output).map_err(PostgresError::Backup)
+    }
+
+    /// Removes old backups and their WAL, unless the operator has switched that off.
+    pub(crate) async fn expire(&self, repository: &Repository, number: u32) -> Result<(), PostgresError> {
+        if repository
+            .table
+            .options
+            .get("expire-auto")
+            .is_some_and(|value| ["n", "false"].contains(&value.as_str()))
+        {
+            return Ok(());
+        }
+        run(self.in_repository(repository, number, "expire")).await.map(drop)
     }
 
     /// The number and the location of each tablespace. Older releases tell them only as text.
     pub(super) async fn tablespaces_of(
         &self,
         repository: &Repository,
-        label: &str,
+        entry: &Entry,
     ) -> Result<Vec<(u32, PathBuf)>, PostgresError> {
-        let tool = self.backrest(repository, "info").args(["--repo=1", "--set", label]);
+        let tool = self.in_repository(repository, entry.repository, "info").args(["--set", &entry.label]);
         let text = run(tool.timeout(PATIENCE)).await?;
         let lines = text.lines().skip_while(|line| line.trim() != "tablespaces:");
         let found = lines.filter_map(|line| {
@@ -126,7 +189,18 @@ impl Server {
         .await
     }
 
-    pub(super) fn backrest(&self, repository: &Repository, command: &str) -> Tool {
+    fn in_repository(&self, repository: &Repository, number: u32, command: &str) -> Tool {
+        self.backrest(repository, command).arg(format!("--repo={number}"))
+    }
+
+    /// For what the caller has decided although this instance may be locked out of the repository.
+    pub(super) fn unlocked(&self, repository: &Repository, command: &str) -> Tool {
+        let locks = conf::home(self.data_dir()).join(lock::UNLOCKED);
+        self.backrest(repository, command)
+            .arg(format!("--lock-path={}", locks.components().collect::<PathBuf>().display()))
+    }
+
+    fn backrest(&self, repository: &Repository, command: &str) -> Tool {
         let tool = self.backup_program(PROGRAM).arg(command);
         tool.arg(format!("--config={}", conf::file(self.data_dir()).display()))
             .arg(format!("--stanza={}", repository.stanza))
@@ -137,20 +211,67 @@ impl Server {
     }
 }
 
-/// An error has only its first line, because the others may quote a request.
+fn expect_release(version: &str, major: u32) -> Result<(), PostgresError> {
+    let numbers =
+        version.split(|letter: char| !letter.is_ascii_digit()).filter_map(|number| number.parse().ok());
+    let release: Vec<u32> = numbers.chain([0]).take(3).collect();
+    let needed =
+        FIRST_RELEASES.iter().rfind(|(since, _)| *since <= major).map_or([2, 41, 0], |(_, first)| *first);
+    if release[..] >= needed[..] {
+        return Ok(());
+    }
+    Err(PostgresError::Backup(format!(
+        "{} cannot back up PostgreSQL {major}: install release {} or newer",
+        version.trim(),
+        needed.map(|number| number.to_string()).join(".")
+    )))
+}
+
+fn warnings(log: &str) -> impl Iterator<Item = &str> {
+    log.lines().filter_map(|line| Some(line.split_once("WARN: ")?.1))
+}
+
 pub(super) async fn run(tool: Tool) -> Result<String, PostgresError> {
-    match Box::pin(tool.run()).await {
-        Ok(said) => Ok(said.stdout),
-        Err(PostgresError::Tool { output, status, .. }) => {
+    Box::pin(tool.run()).await.map(|said| said.stdout).map_err(explained)
+}
+
+/// An error has only its first line, because the others may quote a request.
+fn explained(error: PostgresError) -> PostgresError {
+    match error {
+        PostgresError::Tool { output, status, .. } => {
             let why = output
                 .lines()
                 .find_map(|line| line.split_once("ERROR: "))
                 .map_or(status.as_str(), |(_, why)| why);
-            Err(PostgresError::Backup(format!("pgBackRest failed: {why}")))
+            PostgresError::Backup(format!("pgBackRest failed: {why}"))
         }
-        Err(PostgresError::Spawn { source, .. }) => {
-            Err(PostgresError::Backup(format!("cannot run {PROGRAM}: {source}. Install it on this host")))
+        PostgresError::Spawn { source, .. } => {
+            PostgresError::Backup(format!("cannot run {PROGRAM}: {source}. Install it on this host"))
         }
-        Err(other) => Err(other),
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_release_that_does_not_know_the_server_is_refused() {
+        for (release, major, is_enough) in [
+            ("2.40", 14, false),
+            ("2.41", 15, true),
+            ("2.45", 16, false),
+            ("2.53", 17, false),
+            ("2.53.1", 17, true),
+            ("2.55.0", 18, true),
+            ("2.60.0dev", 18, true),
+        ] {
+            assert_eq!(
+                expect_release(&format!("pgBackRest {release}\n"), major).is_ok(),
+                is_enough,
+                "{release}"
+            );
+        }
     }
 }

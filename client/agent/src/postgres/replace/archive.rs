@@ -8,6 +8,7 @@ use regent_core::ids::Lsn;
 use regent_core::postgres::recovered::{Live, Wal};
 use tokio::io::AsyncReadExt;
 
+use super::choice::Provenance;
 use super::{LiveGroup, unfit};
 use crate::postgres::archive::ARCHIVED_FILE;
 use crate::postgres::encoding::os_string;
@@ -117,7 +118,8 @@ impl Archive<'_> {
             }
             _ => (own..=known).collect(),
         };
-        candidates.extend(known + 1..=newest);
+        let provenance = Provenance::read(self.dir);
+        candidates.extend((known + 1..=newest).filter(|timeline| !provenance.is_foreign(*timeline)));
         candidates.retain(|timeline| *timeline > own);
         while let Some(timeline) = candidates.pop() {
             if let Some(wal) = self.history(timeline).await?
@@ -194,7 +196,7 @@ pub(super) fn settle(dir: &Path, timeline: u32, owner: Option<RunAs>) -> Result<
     files::write_if_different(&dir.join(ARCHIVED_FILE), &format!("{}\n", timeline.max(settled(dir))), owner)
 }
 
-pub(super) fn wal_of(lineage: Lineage, end: Lsn) -> Wal {
+pub(in crate::postgres) fn wal_of(lineage: Lineage, end: Lsn) -> Wal {
     Wal { timelines: lineage.into_iter().map(|(timeline, begin)| (timeline, Lsn(begin.0))).collect(), end }
 }
 
@@ -212,7 +214,7 @@ pub(super) fn history_in(dir: &Path, timeline: u32) -> String {
 }
 
 /// Where the WAL file with this name begins.
-pub(super) fn begin_of(name: &str, segment: u64) -> Option<Lsn> {
+pub(in crate::postgres) fn begin_of(name: &str, segment: u64) -> Option<Lsn> {
     lsn::timeline_of_segment(name)?;
     let high = u64::from_str_radix(&name[8..16], 16).ok()?;
     Some(Lsn(high << 32 | (u64::from_str_radix(&name[16..], 16).ok()? * segment)))

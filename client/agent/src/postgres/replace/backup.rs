@@ -15,15 +15,15 @@ use regent_core::postgres::recovered::{self, Live, Origin, Wal};
 use regent_core::postgres::setup::CAPACITY_PARAMETERS;
 
 use super::archive::{self, Archive};
+use super::choice::Provenance;
 use super::journal::{self, Goal, Journal};
-use super::{LiveGroup, Parameters, unfit};
+use super::{LiveGroup, Parameters, logins, unfit};
 use crate::postgres::copy::room;
 use crate::postgres::error::PostgresError;
 use crate::postgres::files::{self, off_thread};
 use crate::postgres::restore::RESTORE;
 use crate::postgres::{
-    Cluster, Directory, Server, Settings, conf, config, directory, lineage, lockfile, own, place, recovery,
-    role,
+    Cluster, Directory, Server, conf, config, directory, lineage, lockfile, own, place, recovery,
 };
 
 /// Holds the target time of the recovery, for an attempt that finds it finished.
@@ -101,6 +101,8 @@ impl Server {
         };
         let mut review = recovered::review(&backup.replayed(), journal.last_commit.as_deref(), &origin);
         review.unexpected.extend(journal.shortfall);
+        let remarks = Provenance::read(dir).remarks;
+        review.reached = review.reached.map(|point| [vec![point], remarks].concat().join(". "));
         let earlier_target = fs::read_to_string(dir.join(TARGET_FILE)).unwrap_or_default();
         if target_time.is_none() && !earlier_target.is_empty() {
             let why = format!(
@@ -182,13 +184,18 @@ impl Server {
         expect_separate(dir, self.data_dir(), backup.needs_recovery())?;
         files::close_to_others(dir);
         let live = Box::pin(self.live_instance(group, backup.cluster.system_id, backup.segment)).await;
+        let Provenance { writer, logins: mut verifiers, .. } = Provenance::read(dir);
+        let live = live.or(writer);
+        // The proxies have the present password. Without a running server, the repository knows the last one.
+        verifiers.extend(self.logins().await.unwrap_or_default());
+        let statements = logins::statements(&self.settings, &verifiers);
         let was_complete = !backup.needs_recovery() && dir.join(super::MARK).exists();
         let journal = if backup.needs_recovery() {
             let command = Box::pin(backup.restore_command(group)).await?;
             let goal = backup.goal(target_time, &command, live.as_ref())?;
             let mut journal = Journal { command, goal, ticket, live, last_commit: None, shortfall: None };
             journal.write(dir, owner).await?;
-            journal.last_commit = Box::pin(backup.replay(&journal, target_time, group)).await?;
+            journal.last_commit = Box::pin(backup.replay(&journal, target_time, group, statements)).await?;
             journal.write(dir, owner).await?;
             Some(journal)
         } else if target_time.is_some()
@@ -199,7 +206,7 @@ impl Server {
                 dir.display()
             )));
         } else {
-            backup.server.run_single_user(dir, backup.parameters(), replication_role(&self.settings)).await?;
+            backup.server.run_single_user(dir, backup.parameters(), statements).await?;
             Journal::read(dir)?
                 .map(|last| if last.ticket == ticket { last } else { Journal { ticket, live, ..last } })
         };
@@ -327,6 +334,7 @@ impl Backup<'_> {
         journal: &Journal,
         target_time: Option<&str>,
         group: &LiveGroup,
+        statements: String,
     ) -> Result<Option<String>, PostgresError> {
         let mut parameters = self.parameters();
         if !self.is_own_timeline()? {
@@ -357,8 +365,7 @@ impl Backup<'_> {
         ]);
         parameters.extend(target_time.map(|time| (TARGET_TIME, time.to_owned())));
         let dir = self.dir.to_owned();
-        let running =
-            self.server.run_single_user(self.dir, parameters, replication_role(&self.server.settings));
+        let running = self.server.run_single_user(self.dir, parameters, statements);
         let log =
             room::guard(move || room::places(&dir), &AtomicU64::new(0), Box::pin(running)).await?.stderr;
         let line =
@@ -383,13 +390,6 @@ async fn inspect(server: &Server, dir: &Path) -> Result<Cluster, PostgresError> 
         Directory::Foreign { what } => Err(unfit(format!("{} holds {what}", dir.display()))),
         Directory::Missing | Directory::Empty => Err(unfit(format!("{} is empty", dir.display()))),
     }
-}
-
-/// The backup may be older than the role or its password. `CREATE ROLE` fails harmlessly if it is not.
-fn replication_role(settings: &Settings) -> String {
-    let mut statements = role::statements(settings);
-    statements.extend(statements.first().map(|create| create.replacen("CREATE", "ALTER", 1)));
-    statements.join("\n") + "\n"
 }
 
 /// The rename comes after writes have stopped, so it must be known to work before.

@@ -4,10 +4,11 @@ use std::time::UNIX_EPOCH;
 
 use regent_core::ids::Lsn;
 use regent_core::log::review::Difference;
-use regent_core::postgres::recovered::{ArchiveEnd, Branch, TimeTarget, Wal};
+use regent_core::postgres::recovered::{ArchiveEnd, Branch, Live, TimeTarget, Wal};
 
 use super::archive::{begin_of, history_in};
 use super::backup::Backup;
+use super::choice::Provenance;
 use super::journal::{self, Goal, Journal};
 use super::trace::Trace;
 use super::unfit;
@@ -73,6 +74,10 @@ impl Backup<'_> {
             end.has_later =
                 archive.has(&followed, wanted).await? || archive.has_after(&followed, wanted).await?;
             end.is_unverified = !archive.has_before(&followed, wanted).await?;
+        }
+        let writer = Provenance::read(self.dir).writer;
+        if let Some(writer) = writer.filter(|writer| end.live.is_some() && wanted < writer.archived) {
+            end.live = Some(Live { is_primary: true, ..writer });
         }
         Ok(end)
     }

@@ -8,15 +8,17 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use regent_core::ids::{Lsn, Revision};
 use regent_core::log::review::Difference;
+use regent_core::postgres::backup::catalog::{Condition, Entry};
+use regent_core::postgres::backup::owner;
 use regent_core::postgres::recovered::Wal;
-use regent_core::time::on_wall_clock;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::archive::Archive;
 use super::backup::TARGET_TIMELINE;
+use super::choice::{Choice, Provenance};
 use super::{LiveGroup, remove, unfit, until_canceled};
-use crate::postgres::backrest::{self, Entry, Repository};
+use crate::postgres::backrest::{self, Repository};
 use crate::postgres::copy::{elsewhere, room};
 use crate::postgres::error::PostgresError;
 use crate::postgres::files::off_thread;
@@ -26,6 +28,8 @@ use crate::postgres::{Server, Settings, own, place};
 /// How long the archive gets for the group's last WAL.
 const ARCHIVE_PATIENCE: Duration = Duration::from_secs(45);
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
+/// How many backups a message names.
+const MOST_NAMED: usize = 3;
 
 impl Server {
     /// Does nothing if this restore has recovered its backup already.
@@ -33,6 +37,7 @@ impl Server {
         &self,
         repository: Option<Repository>,
         target_time: Option<&str>,
+        is_rehearsal: bool,
         ticket: Revision,
         group: &LiveGroup,
         cancel: &CancellationToken,
@@ -46,45 +51,33 @@ impl Server {
                     .to_owned(),
             )
         })?;
-        until_canceled(cancel, Box::pin(self.fetch(&repository, target_time, group))).await
+        until_canceled(cancel, Box::pin(self.fetch(&repository, target_time, is_rehearsal, group))).await
     }
 
     async fn fetch(
         &self,
         repository: &Repository,
         target_time: Option<&str>,
+        is_rehearsal: bool,
         group: &LiveGroup,
     ) -> Result<(), PostgresError> {
         let target = target_time.map(unix_seconds).transpose()?;
         let system_id = group.system_id.unwrap_or_default();
         let live = Box::pin(self.live_instance(group, system_id, 1)).await;
-        let mut catalog = self.read_catalog(repository).await?;
-        if let Some(live) = &live {
-            catalog.follow(system_id, live);
+        let Choice { backups, mut provenance } =
+            Box::pin(self.choose_backups(repository, target, group, live.as_ref())).await?;
+        let (entry, condition) =
+            Box::pin(self.unpack_first(repository, &backups, &mut provenance.remarks)).await?;
+        if *condition == Condition::DamagedPages {
+            let why = format!("no sound backup is left, and {} {condition}", entry.label);
+            if is_rehearsal {
+                return Err(unfit(why));
+            }
+            provenance.remarks.insert(0, format!("WARNING: {why}"));
         }
-        let systems = catalog.entries.iter().map(|entry| entry.system_id);
-        let former: Vec<u64> = systems.filter(|id| *id != system_id && self.has_had(group, *id)).collect();
-        let entry = catalog.choose(target, &former).ok_or_else(|| {
-            unfit(match (target, catalog.report().oldest) {
-                (Some(_), Some(oldest)) => format!(
-                    "no backup ended before the target time: the earliest possible one is {}",
-                    on_wall_clock(oldest.finished_unix_ms)
-                ),
-                _ => "the repository has no backup of the present database: see `regent status`".to_owned(),
-            })
-        })?;
+        let (dir, owner) = (self.fetched_dir(), self.settings.run_as);
+        off_thread(move || provenance.write(&dir, owner)).await?;
         let is_present = entry.system_id == system_id;
-        if !is_present
-            && !former.contains(&entry.system_id)
-            && !group.allowed.contains(&Difference::OtherDatabase)
-        {
-            return Err(unfit(format!(
-                "backup {} is of a database that this group never had: accept that with `--allow other-database`",
-                entry.label
-            )));
-        }
-        tracing::info!("fetching backup {} into {}", entry.label, self.fetched_dir().display());
-        Box::pin(self.unpack(repository, entry)).await?;
         // PostgreSQL itself fails if it does not reach a target.
         if let Some(live) = live
             && is_present
@@ -100,8 +93,51 @@ impl Server {
         Ok(())
     }
 
+    /// Returns the first backup that can be unpacked, and names the later ones that it passes over.
+    async fn unpack_first<'a>(
+        &self,
+        repository: &Repository,
+        backups: &'a [(Entry, Condition)],
+        remarks: &mut Vec<String>,
+    ) -> Result<&'a (Entry, Condition), PostgresError> {
+        let mut passed = Vec::new();
+        for (index, judged @ (entry, _)) in backups.iter().enumerate() {
+            tracing::info!("fetching backup {} into {}", entry.label, self.fetched_dir().display());
+            match Box::pin(self.unpack(repository, entry)).await {
+                Err(PostgresError::Backup(why)) => {
+                    tracing::warn!("backup {} cannot be unpacked: {why}", entry.label);
+                    passed.push(format!("backup {} cannot be unpacked ({why})", entry.label));
+                }
+                Err(error) => return Err(error),
+                Ok(()) => {
+                    let later = backups[index..].iter().filter(|(other, _)| other.stopped > entry.stopped);
+                    let suspect = later.filter(|(_, condition)| *condition != Condition::Sound);
+                    passed.extend(
+                        suspect.map(|(other, condition)| format!("backup {} {condition}", other.label)),
+                    );
+                    if !passed.is_empty() {
+                        passed.truncate(MOST_NAMED);
+                        remarks.push(format!(
+                            "This is from backup {}, because {}",
+                            entry.label,
+                            passed.join("; ")
+                        ));
+                    }
+                    return Ok(judged);
+                }
+            }
+        }
+        passed.truncate(MOST_NAMED);
+        Err(unfit(format!("no backup can be unpacked: {}", passed.join("; "))))
+    }
+
+    /// The settings that the group gets together with the fetched backup.
+    pub(crate) fn saved_settings(&self) -> Option<owner::Settings> {
+        Provenance::read(&self.fetched_dir()).settings
+    }
+
     async fn unpack(&self, repository: &Repository, entry: &Entry) -> Result<(), PostgresError> {
-        let tablespaces = self.tablespaces_of(repository, &entry.label).await?;
+        let tablespaces = self.tablespaces_of(repository, entry).await?;
         let base = base_of(self.data_dir());
         let copy = Settings { data_dir: base.clone(), ..Settings::clone(&self.settings) };
         let data_dir = self.data_dir().to_owned();
@@ -109,8 +145,9 @@ impl Server {
         let dir = self.fetched_dir();
         // Newer releases refuse a backup that the highest timeline does not continue. The recovery chooses its own.
         let tool = self
-            .backrest(repository, "restore")
-            .args(["--repo=1", "--target-timeline=current"])
+            .unlocked(repository, "restore")
+            .arg("--target-timeline=current")
+            .arg(format!("--repo={}", entry.repository))
             .arg(format!("--set={}", entry.label))
             .arg(format!("--pg1-path={}", dir.display()))
             .args(mappings);

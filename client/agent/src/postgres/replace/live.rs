@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use regent_core::ids::Lsn;
 use regent_core::log::review::Difference;
+use regent_core::postgres::backup::owner::{Author, Settings};
 use regent_core::postgres::recovered::{Live, Wal};
 
 use super::archive::{begin_of, wal_in, wal_of};
@@ -37,6 +38,8 @@ pub struct LiveGroup {
     pub primary: Option<(String, Upstream)>,
     pub standbys: Vec<(String, Upstream)>,
     pub allowed: BTreeSet<Difference>,
+    pub author: Option<Author>,
+    pub settings: Option<Settings>,
 }
 
 impl Server {

@@ -3,15 +3,18 @@
 
 mod archive;
 mod backup;
+mod choice;
 mod dropped;
 mod evidence;
 mod fetch;
 mod journal;
 mod live;
+mod logins;
 mod trace;
 mod upgrade;
 pub(super) mod versions;
 
+pub(super) use archive::{begin_of, wal_of};
 pub use live::LiveGroup;
 pub(crate) use upgrade::stop_upgrade_servers;
 

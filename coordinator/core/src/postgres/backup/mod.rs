@@ -1,4 +1,9 @@
-//! The backups of a group, as its agents see them. Only people are told: no decision depends on them.
+//! The backups of a group, as its agents see them. No lease or failover depends on them.
+
+pub mod catalog;
+pub mod owner;
+pub mod problems;
+pub mod request;
 
 use crate::leader::view::GroupView;
 use crate::log::state::Group;
@@ -11,9 +16,13 @@ use serde::{Deserialize, Serialize};
 #[non_exhaustive]
 pub struct Backups {
     pub last: Option<Backup>,
-    /// No restore reaches a time before its end.
+    /// The oldest that is sound and has all WAL up to now, in every repository.
     pub oldest: Option<Backup>,
     pub is_running: bool,
+    /// Whether the agent answers a [`request::Request`]. That of 1.1.0 does not.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub takes_requests: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -27,7 +36,7 @@ pub struct Backup {
 
 impl Backups {
     pub fn new(last: Option<Backup>, oldest: Option<Backup>, is_running: bool) -> Backups {
-        Backups { last, oldest, is_running }
+        Backups { last, oldest, is_running, takes_requests: false }
     }
 }
 

@@ -1,0 +1,206 @@
+//! Finds out whether this group is the writer of the repository, and renews its mark on the primary.
+
+use super::{SOON, Work, unix_ms};
+use crate::observe::monitor::About;
+use crate::postgres::backrest::{Allowed, Shelf};
+use crate::postgres::{LiveGroup, PostgresError};
+use regent_core::log::state::Group;
+use regent_core::postgres::backup::Backups;
+use regent_core::postgres::backup::owner::{Access, Author, BEAT, Claimant, Mark, Record, Settings, Sign};
+use regent_proto::lock::Lock;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+
+/// With `BEAT`, storage that hangs is reported within a minute.
+const HANGS_AFTER: Duration = Duration::from_secs(25);
+/// Of two groups that take a repository over at once, both have written by then, and only one reads its own mark.
+const SETTLING: Duration = Duration::from_secs(2);
+
+impl Work<'_> {
+    fn beat(&self) -> Duration {
+        BEAT.min(self.interval())
+    }
+
+    pub(super) async fn watch_writer(&self) {
+        let mut pause = SOON;
+        let mut failures = 0;
+        loop {
+            let _ = timeout(pause, self.mark_wanted.notified()).await; // either way, it is time
+            let result = tokio::select! {
+                result = Box::pin(self.look_at_writer()) => result,
+                never = self.report_hang() => match never {},
+            };
+            if result.is_err() {
+                // The other writer may have failed to reach the storage too.
+                *self.shared.silence.locked() = None;
+            }
+            let longest = if self.situation.is_primary { self.beat() } else { self.interval() };
+            pause = self.pause_after(result, About::BackupStorage, &mut failures, longest);
+        }
+    }
+
+    async fn report_hang(&self) -> std::convert::Infallible {
+        sleep(HANGS_AFTER).await;
+        let why = "backups fail: the repository does not answer. Check its storage, and the network to it";
+        tracing::warn!("{why}");
+        self.monitor.set_warning(About::BackupStorage, why.to_owned());
+        self.shared.orders.fail(why);
+        *self.shared.silence.locked() = None;
+        std::future::pending().await
+    }
+
+    /// Returns the time until the next look.
+    async fn look_at_writer(&self) -> Result<Duration, PostgresError> {
+        let repository = &self.situation.repository;
+        let shelves = self.server.read_shelves(repository).await?;
+        let group = self.groups.borrow().clone();
+        let Some((author, system_id, group)) =
+            group.and_then(|group| Some((Author::of(&group)?, group.system_id?, group)))
+        else {
+            return Ok(SOON * 3);
+        };
+        let own_mark = shelves.iter().filter_map(|shelf| shelf.mark.as_ref());
+        let own_mark =
+            own_mark.filter(|mark| author.succeeds(&mark.author)).max_by_key(|mark| mark.at_unix_ms);
+        if !self.situation.is_primary || self.monitor.backups().is_none() {
+            let report = own_mark
+                .filter(|mark| mark.source.system_id == system_id)
+                .and_then(|mark| mark.record.report.clone());
+            self.publish(report.unwrap_or_default());
+        }
+        let former =
+            LiveGroup { former_systems: group.repairs.former_systems.clone(), ..LiveGroup::default() };
+        let mut databases = shelves.iter().filter_map(|shelf| shelf.catalog.system_id());
+        // A new group must not take over the stanza of a lost one, or it would expire the backups that are needed now.
+        let is_stranger = databases.any(|id| id != system_id && !self.server.has_had(&former, id));
+        let access = Box::pin(self.settle_access(&shelves, author.clone(), system_id, is_stranger)).await?;
+        let is_writer = access == Access::Held && !is_stranger && !repository.table.read_only;
+        if !is_writer {
+            self.held.send_replace(false);
+            self.publish(Backups::default());
+        }
+        if !self.situation.is_primary {
+            self.held.send_replace(is_writer);
+            return Ok(if is_writer { self.interval() } else { self.beat() });
+        }
+        let stanza = &repository.stanza;
+        if is_stranger {
+            return Err(PostgresError::Backup(format!(
+                "the repository belongs to a database that this group never had. Restore that with `regent restore \
+                 {stanza} --allow other-database`, or configure another repository"
+            )));
+        }
+        if repository.table.read_only {
+            return Ok(self.interval());
+        }
+        let (warning, pause) = match access {
+            Access::Held => (String::new(), self.beat()),
+            _ if access == Access::Abandoned || self.shared.orders.takes_over() => {
+                tracing::warn!("taking the repository over from its last writer");
+                Box::pin(self.renew_mark(&shelves, &group, author, system_id)).await?;
+                sleep(SETTLING).await;
+                return Ok(Duration::ZERO);
+            }
+            Access::Waiting(left) => (
+                "nothing is archived or backed up yet, because another group has written the repository. This one takes \
+                 it over within two minutes, if the other stays silent"
+                    .to_owned(),
+                left.min(self.beat()),
+            ),
+            Access::Abandoned | Access::Refused => (
+                format!(
+                    "nothing is archived or backed up, because another group writes the repository, or has later data \
+                     there. Configure another repository, or set backup.read_only for a drill. If the other group is \
+                     gone for good, run `regent backup now {stanza} --take-over`"
+                ),
+                self.beat(),
+            ),
+        };
+        if is_writer {
+            Box::pin(self.renew_mark(&shelves, &group, author, system_id)).await?;
+            self.held.send_if_modified(|is_held| !std::mem::replace(is_held, true));
+        } else {
+            self.shared.orders.fail(&warning);
+        }
+        self.warn(About::BackupWriter, warning);
+        Ok(pause)
+    }
+
+    /// Also locks or unlocks the repository for this instance.
+    async fn settle_access(
+        &self,
+        shelves: &[Shelf],
+        author: Author,
+        system_id: u64,
+        is_stranger: bool,
+    ) -> Result<Access, PostgresError> {
+        let repository = &self.situation.repository;
+        let (was_allowed, rival) = self.server.standing(repository).await?;
+        let own = Box::pin(self.server.own_control_file(system_id, 1)).await.filter(|_| !is_stranger);
+        let timeline = own.map_or(0, |own| own.wal.timeline());
+        let claimant = Claimant { author, timeline, was_allowed: was_allowed && !is_stranger };
+        let signs: Vec<Sign> = shelves.iter().map(Shelf::sign).collect();
+        let (access, rival) = match claimant.foreign(&signs, rival.as_ref()) {
+            Some(sign) => {
+                let (access, rival) = claimant.judge(sign, self.silence_of(sign), rival.as_ref());
+                (access, Some(rival))
+            }
+            None => (Access::Held, None),
+        };
+        let allowed = if is_stranger {
+            Allowed::Reading
+        } else if access == Access::Held && !repository.table.read_only {
+            Allowed::Everything
+        } else {
+            Allowed::Nothing
+        };
+        self.server.set_standing(repository, allowed, rival).await?;
+        Ok(access)
+    }
+
+    fn silence_of(&self, sign: &Sign) -> Duration {
+        let mut silence = self.shared.silence.locked();
+        silence.take_if(|(signature, _)| signature != sign.signature());
+        silence.get_or_insert_with(|| (sign.signature().to_owned(), Instant::now())).1.elapsed()
+    }
+
+    async fn renew_mark(
+        &self,
+        shelves: &[Shelf],
+        group: &Group,
+        author: Author,
+        system_id: u64,
+    ) -> Result<(), PostgresError> {
+        let repository = &self.situation.repository;
+        let databases: Vec<Option<u64>> = shelves.iter().map(|shelf| shelf.catalog.system_id()).collect();
+        if databases.contains(&None) {
+            self.server.change_stanza(repository, "stanza-create").await?;
+        }
+        if databases.iter().flatten().any(|id| *id != system_id) {
+            self.server.change_stanza(repository, "stanza-upgrade").await?;
+        }
+        let source = self.server.source(system_id).await?;
+        let logins = self.server.logins().await?;
+        let record =
+            self.record.locked().get_or_insert_with(|| inherited(shelves, group, &author, system_id)).clone();
+        let settings = Settings::of(group);
+        let mark =
+            Mark { author, at_unix_ms: unix_ms(), beat: self.beat(), source, settings, logins, record };
+        self.server.write_mark(repository, &mark).await
+    }
+}
+
+/// What is known of the files holds for any writer. Tickets and the report hold only for the same group and data.
+fn inherited(shelves: &[Shelf], group: &Group, author: &Author, system_id: u64) -> Record {
+    let marks = shelves.iter().filter_map(|shelf| shelf.mark.as_ref());
+    match marks.filter(|mark| mark.source.system_id == system_id).max_by_key(|mark| mark.at_unix_ms) {
+        Some(mark) if author.succeeds(&mark.author) && author.replaced == mark.author.replaced => {
+            mark.record.clone()
+        }
+        other => Record {
+            findings: other.map(|mark| mark.record.findings.clone()).unwrap_or_default(),
+            rehearsal: group.revision,
+            ..Record::default()
+        },
+    }
+}

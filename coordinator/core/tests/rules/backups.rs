@@ -1,0 +1,211 @@
+//! Which backups count, what follows from that, and who may write a repository.
+
+use regent_core::ids::{Epoch, Lsn, Revision};
+use regent_core::postgres::backup::catalog::{
+    Assessment, Condition, Contents, Entry, Findings, Intervals, Kind, Source, Step, choices, report,
+};
+use regent_core::postgres::backup::owner::{Access, Author, BEAT, Claimant, Rival, Sign};
+use regent_core::postgres::recovered::Wal;
+use std::time::Duration;
+
+const SEGMENT: u64 = 16 << 20;
+const DAY: u64 = 86_400;
+const TWO: u64 = 100 * DAY + 7_200;
+const DAILY: Intervals = Intervals { every: DAY, full_every: 7 * DAY, verify_every: DAY, at: 7_200 };
+
+fn file(timeline: u32, number: u64) -> String {
+    format!("{timeline:08X}00000000{number:08X}")
+}
+
+/// It begins and ends in the WAL file with that number, and so many seconds after two o'clock.
+fn backup(label: &str, timeline: u32, number: u64) -> Entry {
+    Entry {
+        label: label.to_owned(),
+        repository: 1,
+        system_id: 7,
+        bytes: 0,
+        kind: if label.starts_with('F') { Kind::Full } else { Kind::Differential },
+        references: label.strip_prefix('D').map(|base| format!("F{base}")).into_iter().collect(),
+        has_damaged_pages: false,
+        start: Lsn(number * SEGMENT + 40),
+        end: Lsn(number * SEGMENT + 400),
+        timeline,
+        started: TWO + number,
+        stopped: TWO + number,
+    }
+}
+
+struct Repository {
+    entries: Vec<Entry>,
+    contents: Contents,
+    findings: Findings,
+    source: Source,
+}
+
+impl Repository {
+    /// Timeline 3 begins within file 5, and file 9 is the last that is archived. All is verified.
+    fn sound() -> Repository {
+        let entries = vec![backup("F1", 1, 2), backup("F2", 3, 6), backup("D2", 3, 8)];
+        let wal = Wal { timelines: vec![(1, Lsn(0)), (3, Lsn(5 * SEGMENT + 9))], end: Lsn(10 * SEGMENT) };
+        let contents = Contents {
+            archived: (2..5)
+                .map(|number| file(1, number))
+                .chain((5..10).map(|number| file(3, number)))
+                .collect(),
+            sizes: entries.iter().map(|entry| (entry.label.clone(), 100)).collect(),
+        };
+        let read = contents.sizes.keys().cloned().collect();
+        let findings = Findings { verified: TWO + 20, read, ..Findings::default() };
+        let source = Source { system_id: 7, wal, segment: SEGMENT, first_timeline: 1 };
+        let mut repository = Repository { entries, contents, findings, source };
+        repository.assess();
+        repository
+    }
+
+    fn assess(&mut self) -> Assessment {
+        self.findings.note(&self.entries, &self.contents, &self.source);
+        Assessment::new(&self.entries, &self.contents, &self.findings, &self.source)
+    }
+
+    fn next(&mut self, now: u64) -> Option<Step> {
+        self.assess().next(&self.findings, DAILY, &self.source, now)
+    }
+}
+
+#[test]
+fn only_a_sound_backup_with_all_later_wal_is_restorable_or_lets_others_expire() {
+    type Fault = fn(&mut Repository);
+    let cases: [(Fault, Option<&str>, Option<Step>, bool); 11] = [
+        (|_| {}, Some("F1"), None, true),
+        (|it| assert!(it.contents.archived.remove(&file(1, 2))), Some("F2"), None, true),
+        (|it| assert!(it.contents.archived.remove(&file(3, 5))), Some("F2"), None, true),
+        (|it| assert!(it.contents.archived.remove(&file(3, 7))), Some("D2"), None, false),
+        (|it| assert!(it.contents.archived.remove(&file(3, 9))), None, Some(Step::Replace), false),
+        (|it| assert!(it.findings.damaged.insert(file(3, 8))), None, Some(Step::Replace), false),
+        (|it| assert!(it.findings.damaged.insert("F2".into())), Some("F1"), Some(Step::Replace), false),
+        (
+            |it| *it.contents.sizes.entry("D2".into()).or_default() -= 1,
+            Some("F1"),
+            Some(Step::Replace),
+            false,
+        ),
+        (|it| it.entries[2].has_damaged_pages = true, Some("F1"), Some(Step::Replace), false),
+        (|it| it.findings.read.clear(), Some("F1"), Some(Step::Verify), false),
+        (|it| it.entries.clear(), None, Some(Step::BackUp(Kind::Full)), false),
+    ];
+    for (index, (fault, oldest, step, may_expire)) in cases.into_iter().enumerate() {
+        let mut repository = Repository::sound();
+        fault(&mut repository);
+        let assessment = repository.assess();
+        assert_eq!(assessment.oldest_sound().map(|entry| entry.label.as_str()), oldest, "{index}");
+        assert_eq!(repository.next(TWO + 30), step, "{index}");
+        assert_eq!(assessment.may_expire(&repository.findings), may_expire, "{index}");
+        let both = report([&Repository::sound().assess(), &assessment].into_iter());
+        assert_eq!(both.oldest.as_ref().map(|backup| backup.label.as_str()), oldest, "{index}");
+    }
+}
+
+#[test]
+fn backups_are_daily_at_two_and_full_after_a_week_or_a_restore() {
+    for (first_timeline, now, expected) in [
+        (1, TWO + DAY - 1, None),
+        (1, TWO + DAY, Some(Kind::Differential)),
+        (1, TWO + 7 * DAY - 1, Some(Kind::Differential)),
+        (1, TWO + 7 * DAY, Some(Kind::Full)),
+        (4, TWO + 600, Some(Kind::Full)),
+    ] {
+        let mut repository = Repository::sound();
+        repository.source.first_timeline = first_timeline;
+        assert_eq!(repository.next(now), expected.map(Step::BackUp), "{now}");
+    }
+}
+
+#[test]
+fn no_differential_backup_rests_on_another_history_or_on_damaged_pages() {
+    for (timeline, has_damaged_pages, condition) in
+        [(4, false, Condition::OtherHistory), (3, true, Condition::DamagedPages)]
+    {
+        let mut repository = Repository::sound();
+        repository.entries.push(Entry { has_damaged_pages, ..backup("F3", timeline, 9) });
+        repository.contents.sizes.insert("F3".into(), 1);
+        repository.findings.read.insert("F3".into());
+        let assessment = repository.assess();
+        assert_eq!(assessment.0[3].1, condition);
+        assert!(!assessment.may_expire(&repository.findings));
+        assert_eq!(repository.next(TWO + 30), None, "the same server would deliver the same pages");
+        assert_eq!(repository.next(TWO + DAY), Some(Step::BackUp(Kind::Full)));
+    }
+}
+
+#[test]
+fn a_restore_tries_the_last_sound_backup_before_its_target_first() {
+    let entries = [
+        Entry { system_id: 6, ..backup("F0", 1, 1) },
+        backup("F1", 1, 2),
+        backup("F2", 1, 4),
+        backup("F3", 1, 6),
+    ];
+    let tried = |target: Option<u64>, suspect: &str, former: &[u64]| -> Vec<String> {
+        let found = choices(&entries, |entry| entry.label == suspect, target.map(|time| TWO + time), former);
+        found.into_iter().map(|entry| entry.label.clone()).collect()
+    };
+    assert_eq!(tried(None, "", &[6]), ["F3", "F2", "F1"]);
+    assert_eq!(tried(None, "F3", &[6]), ["F2", "F1", "F3"]);
+    assert_eq!(tried(Some(4), "", &[6]), ["F1", "F2"]);
+    assert_eq!(tried(Some(1), "", &[6]), ["F0"]);
+    assert!(tried(Some(0), "", &[6]).is_empty() && tried(None, "", &[6, 7]).is_empty());
+}
+
+fn author(origin: u64, replaced: u64, timeline_base: u32, epoch: u64, primary: &str) -> Author {
+    let primary = super::common::instance(primary);
+    Author { origin, replaced: Revision(replaced), timeline_base, epoch: Epoch(epoch), primary }
+}
+
+fn marked(signature: &str, timeline: u32, author: Author) -> Sign {
+    Sign::Marked { signature: signature.to_owned(), timeline, author, beat: BEAT }
+}
+
+#[test]
+fn only_the_same_group_goes_on_after_a_mark() {
+    let earlier = author(7, 0, 0, 2, "a");
+    for (what, later, goes_on) in [
+        ("the same primary", author(7, 0, 0, 2, "a"), true),
+        ("a failover, or a forced one", author(7, 0, 0, 3, "b"), true),
+        ("a restore", author(7, 9, 1, 4, "b"), true),
+        ("a deposed primary", author(7, 0, 0, 1, "b"), false),
+        ("the other side, forced as well", author(7, 0, 0, 2, "b"), false),
+        ("a rebuilt copy", author(8, 9, 1, 4, "a"), false),
+        ("an adopted copy", author(7, 0, 2, 3, "a"), false),
+    ] {
+        assert_eq!(later.succeeds(&earlier), goes_on, "{what}");
+    }
+}
+
+#[test]
+fn a_copy_takes_over_only_from_a_writer_that_has_been_silent_since_it_was_made() {
+    let copy = Claimant { author: author(8, 9, 1, 2, "a"), timeline: 3, was_allowed: false };
+    let sign = |signature: &str, timeline: u32| marked(signature, timeline, author(7, 0, 0, 1, "a"));
+    let long = BEAT * 4;
+    let before_restore = Rival { signature: "0".into(), replaced: Revision(0), has_gone_on: true };
+    let (access, seen) = copy.judge(&sign("1", 1), BEAT, Some(&before_restore));
+    assert_eq!(access, Access::Waiting(BEAT * 3));
+    assert_eq!(copy.judge(&sign("1", 1), long, Some(&seen)).0, Access::Abandoned);
+    assert_eq!(copy.judge(&sign("1", 4), long, Some(&seen)).0, Access::Refused, "it has a later timeline");
+
+    let (access, alive) = copy.judge(&sign("2", 1), Duration::ZERO, Some(&seen));
+    assert_eq!(access, Access::Refused);
+    assert_eq!(
+        copy.judge(&sign("2", 1), long * 100, Some(&alive)).0,
+        Access::Refused,
+        "it has rows that the copy lacks"
+    );
+    let unmarked = Sign::Unmarked { signature: String::new(), timeline: 1 };
+    for spoiled in [Sign::Empty, unmarked.clone()] {
+        assert!(copy.foreign(&[spoiled], Some(&alive)).is_some());
+    }
+
+    assert!(copy.foreign(std::slice::from_ref(&unmarked), None).is_some());
+    let upgraded = Claimant { was_allowed: true, ..copy.clone() };
+    assert!(upgraded.foreign(&[unmarked], None).is_none(), "a group of 1.1.0 keeps its repository");
+    assert!(copy.foreign(&[marked("3", 3, copy.author.clone()), Sign::Empty], Some(&alive)).is_none());
+}
