@@ -104,3 +104,103 @@ async fn a_standby_is_promoted_with_the_wal_of_another_and_with_no_foreign_wal()
     sql(&b, "insert into t values (2)").await;
     shows_rows(&c, 2).await;
 }
+
+const REPLAY_WAITS_FOR: &str =
+    "select coalesce(wait_event, '') from pg_stat_activity where backend_type = 'startup'";
+
+async fn replay_waits_for(standby: &Server, event: &str) {
+    until(event, || async { value::<String>(standby, REPLAY_WAITS_FOR).await == event }).await;
+}
+
+/// Commits a row, and returns the WAL that the standby lacks.
+async fn buffer_with_row(standby: &Server, primary: &Server) -> Arc<BufferedWal> {
+    sql(primary, "insert into t values (1)").await;
+    let end = primary.observe().await.flushed.unwrap().0;
+    let seen = standby.observe().await;
+    let flushed = ids::Lsn(seen.flushed.unwrap().0);
+    let base =
+        BufferBase { system_id: seen.system_id.unwrap(), timeline: 1, flushed, segment: seen.wal_segment };
+    let range = WalRange::after(base, 1).unwrap();
+    let read = format!(
+        "select pg_read_binary_file('pg_wal/' || pg_walfile_name(pg_current_wal_lsn()), {}, {})",
+        range.from % range.segment,
+        end - range.from
+    );
+    let bytes = value(primary, &read).await;
+    Arc::new(BufferedWal { source: InstanceName::new("c").unwrap(), range, bytes })
+}
+
+/// Leaves the replay behind the returned reader, with the last page of `pg_wal` in its memory.
+async fn hold_replay_on_last_page(standby: &Server, primary: &Server) -> tokio_postgres::Client {
+    sql(primary, "create table one (); create table two ()").await;
+    sql(primary, "select pg_switch_wal(); insert into t values (0)").await;
+    shows_rows(standby, 1).await;
+    let (first, second) = (connect(standby).await, connect(standby).await);
+    first.batch_execute("begin; lock one in access share mode").await.unwrap();
+    second.batch_execute("begin; lock two in access share mode").await.unwrap();
+    let is_awaited = async |table: &str| {
+        let awaited = format!("from pg_locks where not granted and relation = '{table}'::regclass");
+        value::<bool>(standby, &format!("select exists(select {awaited})")).await
+    };
+    sql(primary, "begin; lock one; commit").await;
+    until("the replay waits for the first reader", || is_awaited("one")).await;
+    sql(primary, "begin; lock two; commit").await;
+    catches_up(standby, primary).await;
+    // Without a receiver, the replay changes from the stream to the files.
+    standby.detach().await.unwrap();
+    first.batch_execute("rollback").await.unwrap();
+    until("the replay waits for the second reader", || is_awaited("two")).await;
+    second
+}
+
+/// The agent's promotion also ends the readers that hold it up.
+async fn rows_after_promotion(standby: &Server) -> i64 {
+    tokio::select! {
+        () = promote(standby) => count(standby).await,
+        never = standby.free_replay() => match never {},
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn appended_wal_is_replayed_although_a_reader_holds_the_replay_on_the_last_page() {
+    let (_bench, a, b) = primary_and_standby().await;
+    let _reader = hold_replay_on_last_page(&b, &a).await;
+    assert!(b.append_wal(buffer_with_row(&b, &a).await).await.unwrap() > 0);
+    assert_eq!(rows_after_promotion(&b).await, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn appended_wal_is_replayed_although_the_replay_is_paused_on_the_last_page() {
+    let (_bench, a, b) = primary_and_standby().await;
+    let reader = hold_replay_on_last_page(&b, &a).await;
+    sql(&b, "select pg_wal_replay_pause()").await;
+    reader.batch_execute("rollback").await.unwrap();
+    replay_waits_for(&b, "RecoveryPause").await;
+    assert!(b.append_wal(buffer_with_row(&b, &a).await).await.unwrap() > 0);
+    assert_eq!(rows_after_promotion(&b).await, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_promotion_does_not_wait_for_a_replay_that_is_idle() {
+    let (_bench, a, b) = primary_and_standby().await;
+    let mark_of_wait = b.settings().data_dir.join("pg_wal/regent.promotes");
+    sql(&a, "insert into t values (0)").await;
+    shows_rows(&b, 1).await;
+    let sender = value(&a, "select pid from pg_stat_replication").await;
+    send_signal(sender, nix::sys::signal::Signal::SIGSTOP);
+    replay_waits_for(&b, "RecoveryWalStream").await;
+    assert!(b.append_wal(buffer_with_row(&b, &a).await).await.unwrap() > 0);
+    assert!(!mark_of_wait.exists());
+    assert_eq!(rows_after_promotion(&b).await, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_promotion_does_not_wait_for_ever_for_a_replay_that_hangs() {
+    let (_bench, a, b) = primary_and_standby().await;
+    let _reader = hold_replay_on_last_page(&b, &a).await;
+    let startup = value(&b, "select pid from pg_stat_activity where backend_type = 'startup'").await;
+    send_signal(startup, nix::sys::signal::Signal::SIGSTOP);
+    let append = b.append_wal(buffer_with_row(&b, &a).await);
+    assert!(tokio::time::timeout(PATIENCE, append).await.unwrap().unwrap() > 0);
+    assert!(b.settings().data_dir.join("pg_wal/regent.promotes").exists());
+}

@@ -17,6 +17,7 @@ pub(super) mod probe;
 pub(super) mod process;
 mod progress;
 pub(super) mod promotion;
+mod replay;
 pub(super) mod role;
 pub(super) mod run;
 pub(super) mod session;

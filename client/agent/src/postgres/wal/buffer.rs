@@ -1,8 +1,8 @@
 //! WAL of other standbys in memory, and how a standby gets it just before its promotion.
 //!
-//! A standby that is told to promote ends its WAL receiver, and then replays whatever more `pg_wal` has
-//! (`WaitForWALToBecomeAvailable`). So the buffer is written there, behind the flushed WAL. That needs no new receiver
-//! and no reload. A receiver that still runs writes the same bytes to the same places. PostgreSQL checks each record's
+//! A standby that is told to promote while it waits for WAL ends its WAL receiver, and then replays whatever more
+//! `pg_wal` has. So the buffer is written there, behind the flushed WAL, and `replay` waits for such a moment. That needs
+//! no reload. A receiver that still runs writes the same bytes to the same places. PostgreSQL checks each record's
 //! checksum and its link to the one before, and ignores an incomplete last one.
 
 use std::collections::BTreeMap;
@@ -215,7 +215,7 @@ impl Server {
     }
 
     /// Appends what this standby lacks of the buffer, if that continues its WAL, and returns the number of bytes. Only
-    /// for an instance that has won the vote. It must not be promoted after an error.
+    /// for an instance that has won the vote. It must not be promoted after an error. This may wait for the replay.
     pub async fn append_wal(&self, wal: Arc<BufferedWal>) -> Result<u64, PostgresError> {
         let seen = self.observe().await;
         let is_same =
@@ -229,10 +229,14 @@ impl Server {
         let status = if is_archived_here { "ready" } else { "done" };
         let owner = self.settings.run_as;
         let pg_wal = self.pg_wal();
-        files::off_thread(move || {
+        let appended = files::off_thread(move || {
             if wal.continues(&pg_wal, flushed) { wal.append(&pg_wal, flushed, status, owner) } else { Ok(0) }
         })
-        .await
+        .await?;
+        if appended > 0 {
+            Box::pin(self.prepare_replay_to(Lsn(flushed + appended))).await?;
+        }
+        Ok(appended)
     }
 }
 
