@@ -31,6 +31,7 @@ impl From<Setup> for v1::Setup {
             capacity: setup.capacity.0.to_vec(),
             next_capacity: setup.next_capacity.0.to_vec(),
             needed_capacity,
+            receiver_gap: setup.receiver_gap,
             paused: setup.replay == Replay::Paused,
             held_up,
             // Without all rules, nothing can be said about a client.
@@ -70,6 +71,7 @@ impl TryFrom<v1::Setup> for Setup {
             capacity: capacity("capacity", &setup.capacity)?,
             next_capacity: capacity("next_capacity", &setup.next_capacity)?,
             replay,
+            receiver_gap: setup.receiver_gap,
             access: setup.access.map(Access::try_from).transpose()?,
             archive_parameters: values("archive_parameters", &setup.archive_parameters)?,
             missing_rights: texts("missing_rights", setup.missing_rights, usize::MAX)?,

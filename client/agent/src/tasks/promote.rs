@@ -75,10 +75,11 @@ impl Runner {
     }
 }
 
-/// The numbers differ only if another server has already used the wanted one, or a later one.
+/// The number is higher only if another server has already used the wanted one, or a later one. A lower one is from a
+/// promotion of an earlier epoch that was still under way.
 fn warn_if_other_timeline(wanted: Option<u32>, got: Option<u32>) {
     if let (Some(wanted), Some(got)) = (wanted, got)
-        && wanted != got
+        && wanted < got
     {
         tracing::warn!(
             "PostgreSQL was promoted to timeline {got} instead of {wanted}, which was in use already: \

@@ -62,7 +62,7 @@ async fn the_gate_tells_positions_and_hides_no_other_change() {
 
     from_gate(&b).await;
     let history = b.settings().data_dir.join("pg_wal/00000002.history");
-    fs::write(&history, "").unwrap();
+    fs::write(&history, "1\t0/1000000\tno reason\n").unwrap();
     assert_eq!(b.observe().await.streaming_from.unwrap().status, "turning");
     fs::remove_file(history).unwrap();
 

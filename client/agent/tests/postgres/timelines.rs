@@ -112,12 +112,39 @@ async fn a_standby_that_runs_is_not_led_astray_by_placeholders() {
     sql(&a, "insert into t values (1)").await;
     shows_rows(&c, 1).await;
     shows_rows(&b, 1).await;
+    assert_eq!(c.observe().await.streaming_from.unwrap().status, "streaming");
     kill_server(&a).await;
     promote_onto(&b, 7).await;
     c.follow(&at(&b)).await.unwrap();
     is_on(&c, &b, 7).await;
     sql(&b, "insert into t values (2)").await;
     shows_rows(&c, 2).await;
+}
+
+/// PostgreSQL would take the last placeholder for the newest timeline, and never turn to the real one below it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_gets_no_placeholders_above_the_timeline_of_its_primary() {
+    let (bench, a) = lone_primary().await;
+    let (b, c) = (bench.standby("b", &a).await, bench.standby("c", &a).await);
+    c.detach().await.unwrap();
+    let end = c.observe().await.flushed;
+    until("b is not behind", || async { b.observe().await.flushed >= end }).await;
+    kill_server(&a).await;
+    promote_onto(&b, 3).await;
+    place(&b, 4..=6);
+    c.fetch_histories(&at(&b)).await.unwrap();
+    assert_eq!([2, 3, 4].map(|timeline| history(&c, timeline).exists()), [true, true, false]);
+    c.follow(&at(&b)).await.unwrap();
+    is_on(&c, &b, 3).await;
+}
+
+/// A starved agent may get a later epoch before it has seen the end of the promotion.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_promotion_leaves_a_primary_as_it_is() {
+    let (_bench, _a, b) = primary_and_standby().await;
+    promote_onto(&b, 3).await;
+    b.promote_onto(7).await.unwrap();
+    assert!(!history(&b, 4).exists() && !b.settings().data_dir.join("promote").exists());
 }
 
 /// A promotion that is begun but not requested leaves nothing behind. A stopped server cannot be promoted.
@@ -163,4 +190,40 @@ async fn a_standby_comes_back_that_was_stopped_while_it_turned() {
     c.start(&Role::Standby { upstream: Some(at(&b)) }).await.unwrap();
     is_on(&c, &b, 2).await;
     shows_rows(&c, 20_000).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pg_receivewal_gets_no_placeholders_and_the_primary_says_so() {
+    let (bench, a, b) = primary_and_standby().await;
+    sql(&a, "select pg_switch_wal(); insert into t values (1)").await;
+    shows_rows(&b, 1).await;
+    let slots = vec!["backup".to_owned()];
+    b.change_settings(Settings { slots, ..b.settings().clone() }).await.unwrap();
+    b.keep_outside_slots(None).await.unwrap();
+    promote_onto(&b, 4).await;
+    let setup = super::setup::seen(&b, "it is described", |_| true).await;
+    assert_eq!(setup.receiver_gap, None, "there is no receiver");
+
+    for (name, slot) in [("pg_receivewal", None), ("renamed", Some("--slot=backup"))] {
+        let wal = directory(&bench, name);
+        let settings = b.settings();
+        let mut receiver = as_ordinary_user(program(&b, "pg_receivewal"));
+        receiver.args(["--no-loop", "--synchronous", "--no-password", "--directory", "."]).args(slot);
+        receiver.args([
+            "-h",
+            "127.0.0.1",
+            "-p",
+            &settings.port.to_string(),
+            "-U",
+            &settings.replication_user,
+        ]);
+        receiver.envs(settings.replication_password.iter().map(|password| ("PGPASSWORD", &password.0)));
+        let mut receiver = receiver.env("PGAPPNAME", name).current_dir(&wal).spawn().unwrap();
+        until("it has the history", || async { wal.join("00000004.history").exists() }).await;
+        super::setup::seen(&b, "the gap is reported", |setup| setup.receiver_gap == Some(4)).await;
+        assert!(history(&b, 3).exists() && !wal.join("00000003.history").exists());
+        receiver.kill().unwrap();
+        receiver.wait().unwrap();
+        super::setup::seen(&b, "the receiver is gone", |setup| setup.receiver_gap.is_none()).await;
+    }
 }

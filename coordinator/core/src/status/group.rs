@@ -55,6 +55,7 @@ pub fn group_problems(sight: Sight<'_>, group: &Group) -> Vec<Problem> {
     }
     found.extend(look.data_loss());
     found.extend(look.two_regions());
+    found.extend(look.timeline_gap());
     found.extend(crate::postgres::backup::absence(group, look.view, sight.now));
     look.find_expiring(&mut found);
     for problem in found.iter_mut().filter(|problem| problem.cause.is_none()) {
@@ -192,6 +193,18 @@ impl<'a> Look<'a> {
         };
         let text = format!("clients cannot write: the PostgreSQL of primary {primary} {state}. {remedy}");
         Some(Problem::new(ProblemKind::PrimaryDown, text).about(primary))
+    }
+
+    /// A note, because no node can tell when the last backup from before the gap has expired.
+    fn timeline_gap(&self) -> Option<Problem> {
+        let primary = self.view.current(self.group).1?;
+        let gap = self.view.setup(primary)?.receiver_gap?;
+        let timeline = self.view.fresh(self.group, primary, self.sight.now)?.position.timeline;
+        let text = format!(
+            "Barman or pg_receivewal gets no history files for skipped timelines: restore backups from before timeline \
+             {gap} with target timeline {timeline}, because `latest` silently stops early. See docs/backup.md#barman"
+        );
+        Some(Problem { degree: Degree::Note, ..Problem::new(ProblemKind::TimelineGap, text) })
     }
 
     /// The nodes and instances that are not heard.

@@ -120,6 +120,8 @@ kinds! {
     SlotsMissing = "slots_missing",
     PromotionUnlimited = "promotion_unlimited",
     UnloggedTables = "unlogged_tables",
+    /// Barman or `pg_receivewal` has no histories for skipped timeline numbers.
+    TimelineGap = "timeline_gap",
 
     // Reported by an agent: what keeps its instance from its work.
     OtherDatabase = "other_database",

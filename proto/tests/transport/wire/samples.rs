@@ -279,6 +279,7 @@ fn setup() -> impl Strategy<Value = Setup> {
         subscribers: vec(subscriber, 0..3),
         failover_slots: vec("[a-z_]{1,63}", 0..3)
     } and last_archived: option::of(("[0-9A-F]{24}", any::<u64>()).prop_map(|(file, at)| ArchivedWal::new(file, at))),
+        receiver_gap: option::of(any::<u32>()),
         backups: option::of((backup(), backup(), any::<bool>()).prop_map(|(last, oldest, runs)| Backups::new(last, oldest, runs))),
         lacks_archive: any::<bool>(),
         promotion_io: (0..1_000_000u64).prop_map(Duration::from_micros))

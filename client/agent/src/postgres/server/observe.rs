@@ -131,7 +131,8 @@ pub(crate) struct Checked {
 /// A standby with WAL from beyond the start of its upstream's timeline cannot follow. Still its receiver
 /// streams, again and again, the upstream's WAL of the old timeline. By then the standby has fetched every
 /// history up to the newer timeline. So a history with the next number exists, real or a placeholder
-/// (`timelines`).
+/// (`timelines`). A receiver fetches histories before its first message, and until then PostgreSQL shows the time of
+/// its start for both ends of the last message.
 ///
 /// Whatever changes this answer must also change `regent.progress`.
 pub(crate) const STATEMENT: &str = "
@@ -149,6 +150,7 @@ select r.recovering,
   case when w.status = 'streaming' and (pg_stat_file('pg_wal/' ||
       upper(lpad(to_hex(w.received_tli + 1), 8, '0')) || '.history', true)).size is not null
     then 'turning' else w.status end as status,
+  w.last_msg_send_time is distinct from w.last_msg_receipt_time as has_received,
   w.sender_host, w.sender_port, r.recovering and pg_last_wal_receive_lsn() is not null as whole,
   exists(select from pg_stat_get_activity(null) a where a.backend_type = 'startup'
     and a.wait_event in ('RecoveryWalStream', 'RecoveryRetrieveRetryInterval')) as asks,
@@ -236,6 +238,13 @@ impl Server {
         };
         if let Err(error) = self.fill(&mut seen, &row, checked) {
             return Ok(Err(error));
+        }
+        if row.column("has_received")
+            && let (Some(stream), Some(timeline)) = (&mut seen.streaming_from, seen.timeline)
+            && stream.status == "turning"
+            && matches!(Box::pin(self.knows_later_timeline(timeline)).await, Ok(false))
+        {
+            "streaming".clone_into(&mut stream.status);
         }
         let after = Progress::parse(&row.column::<String>("progress"));
         *session.baseline.locked() = Some(Baseline::between(before, &seen, after));

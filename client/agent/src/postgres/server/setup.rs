@@ -19,7 +19,7 @@ use super::files::off_thread;
 use super::lsn::Lsn;
 use super::service::digest;
 use super::session::Session;
-use super::wal::failover_slots;
+use super::wal::{failover_slots, receivers};
 use super::{Directory, Server, Settings, capacity, role};
 use crate::postgres::backrest::without_own_path;
 use crate::postgres::columns::Columns;
@@ -85,8 +85,16 @@ impl Server {
         // costs the server a process and a line in its log.
         let session = self.session.lock().await.clone().filter(|session| !session.client.is_closed())?;
         let asked = tokio::time::timeout(self.settings.sql_timeout, ask(&session, &self.settings)).await;
-        let Answer { row, hold_up, missing_rights, connected, proxies, subscribers, failover_slots } =
-            asked.ok()?.ok()?;
+        let Answer {
+            row,
+            hold_up,
+            missing_rights,
+            connected,
+            proxies,
+            subscribers,
+            failover_slots,
+            streamed,
+        } = asked.ok()?.ok()?;
         let capacity = read_capacity(&row)?;
         let replay = if row.column("paused") {
             self.pause(&capacity).await
@@ -105,7 +113,12 @@ impl Server {
         let next = filed.as_ref().map(|filed| capacity::configured(filed, &capacity));
         let seen = memory.clients.with(connected, Instant::now());
         let access = memory.rules(&row).map(|rules| access(&rules, seen, &self.settings));
+        let receiver_gap = match streamed {
+            Some(timeline) => self.last_leap(timeline).await,
+            None => None,
+        };
         let setup = Setup {
+            receiver_gap,
             promotion_io: Duration::ZERO,
             capacity,
             next_capacity: next.unwrap_or(capacity),
@@ -148,6 +161,8 @@ struct Answer {
     proxies: Vec<Proxy>,
     subscribers: Vec<Subscriber>,
     failover_slots: Vec<String>,
+    /// The timeline that `pg_receivewal` gets from a primary.
+    streamed: Option<u32>,
 }
 
 async fn ask(session: &Session, settings: &Settings) -> Result<Answer, tokio_postgres::Error> {
@@ -159,14 +174,16 @@ async fn ask(session: &Session, settings: &Settings) -> Result<Answer, tokio_pos
         role::ask_again(session, user).await?.map(|(role, _)| role.lacks).unwrap_or_default();
     let (mut connected, mut subscribers) = (Vec::new(), Vec::new());
     let mut proxies = Vec::new();
+    let mut streamed = None;
     if !row.column::<bool>("recovering") {
         proxies = clients::proxies(session).await?;
+        streamed = receivers::streamed_timeline(session, &settings.slots).await?;
         connected = clients::connected(session, user).await?;
         subscribers = clients::subscribers(session, settings.failover_slots).await?;
     }
     let failover_slots =
         if settings.failover_slots { failover_slots::usable(session).await? } else { Vec::new() };
-    Ok(Answer { row, hold_up, missing_rights, connected, proxies, subscribers, failover_slots })
+    Ok(Answer { row, hold_up, missing_rights, connected, proxies, subscribers, failover_slots, streamed })
 }
 
 /// The clients that were seen say something only about rules that the agent has made.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::error::PostgresError;
 use super::settings::Upstream;
-use super::timelines::{path_of, put, timeline_of_history};
+use super::timelines::{is_placeholder, path_of, put, timeline_of_history};
 use super::{Server, files};
 
 /// Interval of checking whether a standby has replayed all WAL it has.
@@ -71,7 +71,7 @@ impl Server {
             // The newest first: PostgreSQL counts up, and would take the last one before a gap for the
             // newest.
             histories.sort_by_key(|(timeline, _)| std::cmp::Reverse(*timeline));
-            for (timeline, text) in histories {
+            for (timeline, text) in histories.into_iter().skip_while(|(_, text)| is_placeholder(text)) {
                 put(&path_of(&pg_wal, timeline), &text, owner)?;
             }
             Ok(())

@@ -12,6 +12,7 @@ pub(super) mod histories;
 pub(super) mod lineage;
 pub(super) mod lsn;
 mod partial;
+pub(super) mod receivers;
 pub(super) mod restore;
 pub(super) mod slots;
 pub(super) mod stock;

@@ -9,7 +9,8 @@
 //! names the agent.
 //!
 //! PostgreSQL treats them like this:
-//! - A running standby finds that they are not children of its timeline, logs that, and stays on its own.
+//! - A running standby finds that they are not children of its timeline, logs that, and stays on its own, even if a
+//!   real history lies below them. So it gets none above the newest real history of its upstream.
 //! - A *starting* standby takes the newest history for its target, and would fail. So placeholders above its
 //!   own timeline are removed before every start. They are not needed again: the next promotion writes its
 //!   own.
@@ -64,6 +65,11 @@ impl Server {
     /// timeline.
     pub async fn promote_onto(&self, timeline: u32) -> Result<(), PostgresError> {
         self.expect_running()?;
+        // PostgreSQL has chosen its timeline when it removes this file. Placeholders would stay above that.
+        let signal = self.data_dir().join("standby.signal");
+        if files::off_thread(move || Ok(matches!(signal.try_exists(), Ok(false)))).await? {
+            return Ok(());
+        }
         let (pg_wal, owner) = (self.pg_wal(), self.settings.run_as);
         self.close_archive_to_promote().await?;
         let led = files::off_thread(move || lead_to(&pg_wal, timeline, owner)).await;
@@ -82,6 +88,23 @@ impl Server {
             self.open_archive_after_failure().await?;
         }
         asked
+    }
+
+    /// Whether `pg_wal` has the real history of a later timeline. Placeholders alone lead nowhere.
+    pub(crate) async fn knows_later_timeline(&self, timeline: u32) -> Result<bool, PostgresError> {
+        let pg_wal = self.pg_wal();
+        files::off_thread(move || {
+            let names = files::entries(pg_wal.clone());
+            let numbers = names.filter_map(|path| timeline_of_history(path.file_name()?.to_str()?));
+            let later: BTreeSet<u32> = numbers.filter(|number| *number > timeline).collect();
+            for number in later.into_iter().rev() {
+                if is_real(&path_of(&pg_wal, number))? {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        })
+        .await
     }
 
     /// Keeps the histories of an archive from a running standby: see Starts.
@@ -181,9 +204,11 @@ fn histories(pg_wal: &Path) -> Result<BTreeMap<u32, bool>, PostgresError> {
 }
 
 pub(crate) fn is_real(path: &Path) -> Result<bool, PostgresError> {
-    let text = fs::read(path).map_err(PostgresError::file("read", path))?;
-    let blank = text.iter().all(|byte| *byte == 0 || byte.is_ascii_whitespace());
-    Ok(!blank && !text.starts_with(MARK.as_bytes()))
+    Ok(!is_placeholder(&fs::read(path).map_err(PostgresError::file("read", path))?))
+}
+
+pub(super) fn is_placeholder(text: &[u8]) -> bool {
+    text.iter().all(|byte| *byte == 0 || byte.is_ascii_whitespace()) || text.starts_with(MARK.as_bytes())
 }
 
 /// The newest timeline with a real history, or 1, which never has one.
