@@ -101,6 +101,9 @@ impl Gaps {
 }
 
 /// Prints the first status without a problem, or the last one within the limit. Nodes may be away meanwhile.
+///
+/// The last report of an instance that has just died says that all is well. So a status counts only when every instance
+/// has reported again. That may exceed the limit, by the two seconds after which a silent instance is down.
 pub async fn wait(
     nodes: &Nodes<'_>,
     session: &mut Session<'_>,
@@ -108,19 +111,35 @@ pub async fn wait(
     limit: Duration,
 ) -> Outcome {
     let deadline = Instant::now() + limit;
+    let mut settled_since = None;
     loop {
+        let asked = Instant::now();
         match nodes.overview(groups).await {
-            Ok(overview) if problems::is_settled(&overview.status) => return print(&overview, session),
+            Ok(overview) if problems::is_settled(&overview.status) => {
+                let since = *settled_since.get_or_insert(asked);
+                if problems::all_reported_within(&overview.status, asked - since) {
+                    return print(&overview, session);
+                }
+            }
             Err(error) if !may_pass(&error) => return Err(error.into()),
             last if Instant::now() >= deadline => {
-                print(&last?, session)?;
-                let what = "the status above still has a problem, or an instance that lags or is no streaming standby yet";
-                session.remark(&format!("regent: after {}, {what}", span(limit)))?;
+                let last = last?;
+                print(&last, session)?;
+                session.remark(&format!("regent: after {}, {}", span(limit), still_awaited(&last)))?;
                 return Ok(Exit::Unwell);
             }
-            _ => sleep(LOOK).await,
+            _ => settled_since = None,
         }
+        sleep(LOOK).await;
     }
+}
+
+fn still_awaited(Overview { status, .. }: &Overview) -> String {
+    let names: Vec<&str> = problems::not_serving(status).iter().map(|name| name.as_str()).collect();
+    if names.is_empty() {
+        return "the status above still has a problem, or a standby that lags".to_owned();
+    }
+    format!("these instances are still down or not streaming: {}", names.join(", "))
 }
 
 /// Ends only with an error that another attempt would not cure.

@@ -4,7 +4,8 @@ use crate::outlook::is_heard;
 use regent_core::ids::InstanceName;
 use regent_core::message::Role;
 use regent_core::status::{Degree, Form, Problem, ProblemKind, texts};
-use regent_proto::api::{GroupStatus, Status};
+use regent_proto::api::{GroupStatus, InstanceStatus, Status};
+use std::time::Duration;
 
 /// All problems and notes, the most urgent first.
 pub fn all(status: &Status) -> Vec<&Problem> {
@@ -38,15 +39,39 @@ pub fn of_instance(status: &GroupStatus, instance: &InstanceName) -> Vec<String>
     texts(own, |problem| problem.text.clone())
 }
 
-/// Whether there is no problem, and no standby is without a stream or behind. That is only a note at first.
+/// Whether there is no problem, every instance serves, and no standby is behind. That is only a note at first.
 pub fn is_settled(status: &Status) -> bool {
     let may_last =
         all(status).iter().any(|note| matches!(note.kind, ProblemKind::NoStream | ProblemKind::StandbyLags));
-    is_healthy(status) && !may_last && !status.groups.iter().any(has_old_primary)
+    is_healthy(status) && !may_last && not_serving(status).is_empty()
 }
 
-/// A failover is over before the last report of the old primary is old enough to be a problem.
-fn has_old_primary(status: &GroupStatus) -> bool {
-    let mut others = status.instances.iter().filter(|other| Some(&other.name) != status.primary.as_ref());
-    others.any(|other| other.role == Some(Role::Primary) && is_heard(other))
+/// The instances that should be the primary or a streaming standby, and are not. It takes seconds until that is a
+/// problem.
+pub fn not_serving(status: &Status) -> Vec<&InstanceName> {
+    let lacking = wanted(status).filter(|(group, instance)| !serves(group, instance));
+    lacking.map(|(_, instance)| &instance.name).collect()
+}
+
+/// Whether all instances that should run have reported within this time.
+pub fn all_reported_within(status: &Status, time: Duration) -> bool {
+    wanted(status).all(|(_, instance)| instance.heard.is_some_and(|age| age < time))
+}
+
+/// All instances but those that an operator has stopped or removed.
+fn wanted(status: &Status) -> impl Iterator<Item = (&GroupStatus, &InstanceStatus)> {
+    status.groups.iter().flat_map(|group| {
+        let record = group.group.to_record();
+        group.instances.iter().filter(move |one| !record.lets_go_of(&one.name)).map(move |one| (group, one))
+    })
+}
+
+fn serves(group: &GroupStatus, instance: &InstanceStatus) -> bool {
+    let is_primary = group.primary.as_ref() == Some(&instance.name);
+    is_heard(instance)
+        && match instance.role {
+            Some(Role::Primary) => is_primary,
+            Some(Role::Standby) => !is_primary && instance.streaming,
+            _ => false,
+        }
 }

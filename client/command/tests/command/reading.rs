@@ -347,6 +347,43 @@ async fn status_waits_for_an_old_primary_before_its_silence_is_a_problem() {
 }
 
 #[tokio::test]
+async fn status_waits_for_each_instance_unless_it_was_stopped_on_purpose() {
+    let spoil: [fn(&mut v1::InstanceStatus); 4] = [
+        |one| one.streaming = false,
+        |one| (one.role, one.streaming) = (v1::Role::Stopped.into(), false),
+        |one| one.heard_ms_ago = Some(2_000),
+        |one| one.heard_ms_ago = None,
+    ];
+    for spoil in spoil {
+        let mut status = healthy();
+        status.groups[0].problems = Some(v1::Problems::default());
+        spoil(&mut status.groups[0].instances[2]);
+        let ran = regent(&node_with(status.clone()).await, &["status", "--wait", "1ms"]).await;
+        assert_eq!(ran.exit, Exit::Unwell, "{}", ran.out);
+        assert!(ran.err.contains("orders-eu-west"), "{}", ran.err);
+        status.groups[0].group.as_mut().unwrap().stopped = vec!["orders-eu-west".into()];
+        let ran = regent(&node_with(status).await, &["status", "--wait", "1ms"]).await;
+        assert_eq!(ran.exit, Exit::Ok, "{}", ran.err);
+    }
+}
+
+/// The last report of a killed instance says that all is well, and is no problem for two seconds.
+#[tokio::test]
+async fn status_waits_for_a_report_that_is_newer_than_the_command() {
+    for instance in [0, 2] {
+        let mut status = healthy();
+        status.groups[0].instances[instance].heard_ms_ago = Some(1_999);
+        let node = node_with(status).await;
+        let fall_silent = async {
+            until("it has looked", || !node.inner.lock().unwrap().calls.is_empty()).await;
+            node.inner.lock().unwrap().status.groups[0].instances[instance].heard_ms_ago = Some(2_000);
+        };
+        let (ran, ()) = tokio::join!(regent(&node, &["status", "--wait", "1ms"]), fall_silent);
+        assert_eq!(ran.exit, Exit::Unwell, "{}", ran.out);
+    }
+}
+
+#[tokio::test]
 async fn status_waits_until_there_is_no_problem() {
     let node = node_with(troubled()).await;
     let ran = regent(&node, &["status", "--wait", "300ms"]).await;
