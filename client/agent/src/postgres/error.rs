@@ -28,6 +28,9 @@ pub enum PostgresError {
         .needed >> 20, .usable >> 20, .path.display()
     )]
     CopyTooLarge { path: PathBuf, usable: u64, needed: u64 },
+    /// The error of the last copy, which is not repeated yet.
+    #[error("{0}")]
+    StillNoRoom(String),
     #[error("setting {setting}: expected {expected}, got {got:?}")]
     Setting { setting: String, expected: &'static str, got: String },
     #[error("parameter {name} is set by the agent itself: take it out of `parameters`{}", instead(.name))]

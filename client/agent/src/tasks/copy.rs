@@ -5,14 +5,64 @@ use crate::postgres::{PostgresError, Rewind, Server};
 use regent_core::agent::{Event, Upstream};
 use regent_core::ids::{Epoch, Lsn};
 use regent_core::log::tail::Tail;
-use std::time::{SystemTime, UNIX_EPOCH};
+use regent_proto::lock::Lock;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+/// Each attempt costs the source a checkpoint, and fills the disk here. The source may shrink within this time.
+const AFTER_SHORTAGE: Duration = Duration::from_secs(300);
+/// Less than this comes and goes by itself: two WAL files.
+const MORE_ROOM: u64 = 32 << 20;
+
+/// A copy that has run out of room.
+#[derive(Clone)]
+pub(super) struct Shortage {
+    why: String,
+    /// The free bytes after it was removed.
+    free: u64,
+    at: Instant,
+}
 
 impl Runner {
+    /// Fails if a copy could not replace the data of this running standby.
+    pub(super) async fn expect_copy_possible(&self, from: &Upstream) -> Result<(), PostgresError> {
+        self.expect_more_room().await?;
+        self.server.expect_place_for_copy().await?;
+        if self.options.copier.is_none() {
+            self.server.expect_readable(&self.route(from)?).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails like the last copy if that had no room, and nothing has changed.
+    async fn expect_more_room(&self) -> Result<(), PostgresError> {
+        let last = self.shortage.locked().clone();
+        match last.filter(|last| last.at.elapsed() < AFTER_SHORTAGE) {
+            Some(last) if self.server.room_for_copy().await? < last.free.saturating_add(MORE_ROOM) => {
+                Err(PostgresError::StillNoRoom(last.why))
+            }
+            _ => Ok(()),
+        }
+    }
+
     pub(super) async fn clone_from(
         &self,
         from: &Upstream,
         database: Option<u64>,
     ) -> Result<(), PostgresError> {
+        self.expect_more_room().await?;
+        let copied = Box::pin(self.copy_from(from, database)).await;
+        let shortage = match &copied {
+            Err(error @ (PostgresError::AtReserve { .. } | PostgresError::CopyTooLarge { .. })) => {
+                let free = self.server.room_for_copy().await?;
+                Some(Shortage { why: error.to_string(), free, at: Instant::now() })
+            }
+            _ => None,
+        };
+        *self.shortage.locked() = shortage;
+        copied
+    }
+
+    async fn copy_from(&self, from: &Upstream, database: Option<u64>) -> Result<(), PostgresError> {
         let (instance, events) = (from.instance.clone(), self.events.clone());
         let mut last = None;
         let mut progress = move |line: &str| match percent(line) {

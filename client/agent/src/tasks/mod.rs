@@ -88,6 +88,8 @@ pub(super) struct Known {
     pub database: Option<u64>,
     /// Whether a copy replaces the data whatever its state and version.
     pub is_outdated: bool,
+    /// The primary, if a standby is stopped only to be copied again.
+    pub reinit_source: Option<Upstream>,
     /// The timeline of the primary.
     pub timeline: Option<u32>,
     /// The newest timeline according to the log, which may be behind.
@@ -114,6 +116,8 @@ struct Runner {
     /// The server that this one was just copied from or rewound to. A start as its standby needs no check
     /// that this one can become consistent.
     copied_from: Mutex<Option<postgres::Upstream>>,
+    /// Why the last copy had no room.
+    shortage: Mutex<Option<copy::Shortage>>,
     relay: Option<Relay>,
     buffering: buffering::Buffering,
     /// The task that fetches the timeline histories of the upstream.
@@ -169,6 +173,7 @@ impl Tasks {
             patience,
             start_limit: START_LIMIT,
             copied_from: Mutex::default(),
+            shortage: Mutex::default(),
             fetching: Mutex::default(),
             freeing: Mutex::default(),
             preferring: Mutex::default(),
@@ -337,7 +342,12 @@ impl Runner {
             }
             Task::Checkpoint { within } => self.prepare_stop(*within, &known.instances).await,
             Task::StopImmediately => self.stop(Mode::Immediate, HARD_STOP).await,
-            Task::StopCleanly => self.stop(Mode::Fast, CLEAN_STOP).await,
+            Task::StopCleanly => {
+                if let Some(source) = &known.reinit_source {
+                    Box::pin(self.expect_copy_possible(source)).await?;
+                }
+                self.stop(Mode::Fast, CLEAN_STOP).await
+            }
             Task::StopFor { without, subscribers } => {
                 self.stop_for(without, *subscribers, &known.instances).await
             }

@@ -291,6 +291,71 @@ async fn a_standby_that_starts_after_the_time_limit_has_yet_to_follow_its_upstre
     until(async || b.observe().await.standbys.is_empty()).await;
 }
 
+/// Runs on a thread with mounts of its own, which the threads of its runtime inherit.
+#[test]
+fn a_copy_without_room_stops_no_standby_and_waits_for_more_room() {
+    use nix::mount::{MsFlags, mount};
+    let test = std::thread::spawn(|| {
+        let nothing: Option<&str> = None;
+        nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS)?;
+        mount(nothing, "/", nothing, MsFlags::MS_REC | MsFlags::MS_PRIVATE, nothing)?;
+        tokio::runtime::Runtime::new().unwrap().block_on(Box::pin(reinit_on_a_small_disk()));
+        nix::Result::Ok(())
+    });
+    if let Err(error) = test.join().unwrap() {
+        regent_test_support::skip(&format!("no directory can be mounted: {error}"));
+    }
+}
+
+async fn reinit_on_a_small_disk() {
+    use nix::mount::{MntFlags, MsFlags, mount, umount2};
+    let mut fixture = Fixture::new("pg_rewind", "exit 1");
+    let (a, b) = fixture.servers();
+    let gone = (KillOnDrop(&a), KillOnDrop(&b));
+    let disk = fixture.dir.path().join("disk");
+    fs::create_dir(&disk).unwrap();
+    // The reserve is 100 MiB.
+    mount(Some("test"), &disk, Some("tmpfs"), MsFlags::empty(), Some("size=400M")).unwrap();
+    symlink(disk.join("a"), &a.settings().data_dir).unwrap();
+    let b_upstream = fixture.copy(&b).await;
+    assert_eq!(fixture.done(Task::StartStandby(Some(b_upstream.clone()))).await, Ok(()));
+    fixture.observes(|seen| seen.streaming).await;
+    let filler = fs::File::create(disk.join("filler")).unwrap();
+    let free = nix::sys::statvfs::statvfs(&disk).unwrap();
+    let free = i64::try_from(free.blocks_available() * free.fragment_size()).unwrap();
+    nix::fcntl::posix_fallocate(&filler, 0, free - (110 << 20)).unwrap();
+
+    let known = Known { reinit_source: Some(b_upstream.clone()), ..Known::default() };
+    let stop = async |fixture: &mut Fixture| {
+        fixture.tasks.begin(Task::StopCleanly, known.clone());
+        fixture.end_of(Task::StopCleanly).await
+    };
+    let postmaster = a.postmaster_pid();
+    let why = stop(&mut fixture).await.unwrap_err();
+    assert!(why.contains("no room for a copy"), "{why}");
+    filler.set_len(0).unwrap();
+    let stray = b.settings().data_dir.join("stray");
+    fs::write(&stray, "of root").unwrap();
+    fs::set_permissions(&stray, fs::Permissions::from_mode(0o600)).unwrap();
+    let why = stop(&mut fixture).await.unwrap_err();
+    assert!(why.contains("stray"), "{why}");
+    assert_eq!(a.postmaster_pid(), postmaster);
+    fs::remove_file(stray).unwrap();
+    assert_eq!(stop(&mut fixture).await, Ok(()));
+
+    // The room is gone after the check. The second attempt does not even ask its source.
+    nix::fcntl::posix_fallocate(&filler, 0, free - (90 << 20)).unwrap();
+    let why = fixture.done(Task::Clone(b_upstream.clone())).await.unwrap_err();
+    assert!(why.contains("no room"), "{why}");
+    let beside = fs::metadata(&disk).unwrap().modified().unwrap();
+    assert_eq!(fixture.done(Task::Clone(b_upstream.clone())).await, Err(why));
+    assert_eq!(fs::metadata(&disk).unwrap().modified().unwrap(), beside, "no copy was begun");
+    filler.set_len(0).unwrap();
+    assert_eq!(fixture.done(Task::Clone(b_upstream)).await, Ok(()));
+    drop(gone);
+    umount2(&disk, MntFlags::MNT_DETACH).unwrap();
+}
+
 /// Begins a report that holds up the replay of a standby.
 async fn begin_report(standby: &Server, primary: &Server) -> tokio_postgres::Client {
     let writer = connect(primary).await;

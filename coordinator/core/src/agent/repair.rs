@@ -2,7 +2,7 @@
 //! The other work goes on beside them, as a [`Duty`] of the shell.
 
 use super::interface::Output;
-use super::{Agent, Task};
+use super::{Agent, Task, Upstream};
 use crate::ids::Revision;
 use crate::log::repair::{Plan, Stage};
 use crate::message::Role;
@@ -78,6 +78,13 @@ impl Agent {
     /// Whether the data must be replaced by a copy, whatever state it is in.
     pub fn is_outdated(&self) -> bool {
         self.decisions.outdated().is_some()
+    }
+
+    /// The primary that a reinit copies. The shell fails the stop of a standby if that copy cannot succeed. The
+    /// database from before a restore or upgrade stops in any case.
+    pub fn reinit_source(&self) -> Option<Upstream> {
+        let is_reinit = self.is_outdated() && !self.group()?.has_replaced_data(self.decisions.me());
+        if is_reinit { self.decisions.primary() } else { None }
     }
 
     pub(super) fn duty_needs_directory(&self) -> bool {

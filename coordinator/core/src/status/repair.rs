@@ -2,6 +2,7 @@
 
 use super::group::Look;
 use super::{Advice, Degree, Problem, ProblemKind, pause};
+use crate::ids::InstanceName;
 use crate::log::repair::{Plan, Replacement, Stage};
 use crate::log::tags::never_promoted;
 
@@ -21,12 +22,27 @@ impl Look<'_> {
         for name in group.repairs.outdated.keys().filter(|name| !group.lets_go_of(name)) {
             let text = if self.is_silent(name) || !self.has_lease() {
                 format!("{name} waits to be reinitialized from the primary")
+            } else if self.has_failed_task(name) && !group.has_replaced_data(name) {
+                format!(
+                    "{name} cannot be reinitialized, and its agent keeps trying: fix the cause, or keep its old data with \
+                     `regent instance reinit {} {name} --cancel`",
+                    group.name
+                )
+            } else if self.has_failed_task(name) {
+                format!("{name} cannot copy the primary yet, and its agent keeps trying")
             } else {
                 format!("{name} is being reinitialized from the primary")
             };
             found.push(Problem::new(ProblemKind::Reinitializing, text).about(name));
         }
         found
+    }
+
+    /// The error is a problem of its own, with the same cause.
+    fn has_failed_task(&self, name: &InstanceName) -> bool {
+        let report = self.view.last_report(name);
+        report
+            .is_some_and(|(report, _)| report.troubles.iter().any(|one| one.kind == ProblemKind::TaskFailed))
     }
 
     fn replacement(&self) -> Option<Problem> {

@@ -62,3 +62,36 @@ fn a_promotion_ends_other_tasks_but_no_rewind_that_goes_on() {
     assert_eq!(cancels(&keeping.step(with_primary(&known, "b"), NOW)), Some(Cancel::AtOnce));
     assert_eq!(cancels(&rewinding.step(with_primary(&known, "b"), NOW)), Some(Cancel::IfStalled));
 }
+
+#[test]
+fn a_standby_whose_copy_is_refused_says_so_while_it_streams_and_is_not_rewound() {
+    let mut known = begun().groups[&group()].clone();
+    known.repairs.outdated.insert(instance("b"), known.revision);
+    let mut agent = agent_in("b", &known);
+    agent.step(agent::Event::Linked(NodeId(1)), Time::ZERO);
+    let streams =
+        agent::Event::Observed(Observation { streaming: true, following: Some(upstream("a")), ..standby() });
+    assert_eq!(starts(&agent.step(streams.clone(), NOW)), Some(Task::StopCleanly));
+    assert_eq!(agent.reinit_source(), Some(upstream("a")));
+    agent.step(done(Task::StopCleanly, Err("no room")), NOW);
+    agent.step(streams.clone(), NOW);
+    let effects = agent.step(agent::Event::Wake, NOW + Duration::from_millis(200));
+    let report = reports(&effects).next().expect("a report");
+    assert!(
+        report.streaming && report.troubles.iter().any(|one| one.detail.contains("no room")),
+        "{report:?}"
+    );
+
+    let mut restored = known.clone();
+    restored.repairs.replaced = known.revision;
+    assert_eq!(agent_in("b", &restored).reinit_source(), None, "discarded data must not be served");
+
+    known.repairs.outdated.clear();
+    known.revision = known.revision.next();
+    let later = NOW + Duration::from_secs(1);
+    assert_eq!(starts(&agent.step(knows(&known), later)), None);
+    assert_eq!(starts(&agent.step(streams, later)), None);
+    agent.step(stopped(false), later);
+    let effects = agent.step(agent::Event::Wake, later + Duration::from_secs(1));
+    assert_eq!(starts(&effects), Some(Task::StartStandby(Some(upstream("a")))));
+}

@@ -33,6 +33,29 @@ fn view(reports: &[Report]) -> View {
 }
 
 #[test]
+fn a_receiver_without_histories_is_a_note_that_names_the_timeline_to_restore() {
+    let setup = Some(Setup { receiver_gap: Some(5), ..Setup::default() }.into());
+    let primary =
+        Report { setup, position: Position { timeline: 6, ..Position::default() }, ..report_of("a") };
+    let found = problems(&begun(), &view(&[primary]));
+    let note = found.iter().find(|one| one.kind == ProblemKind::TimelineGap).expect("a note");
+    assert_eq!(note.degree, Degree::Note);
+    assert!(note.text.contains("before timeline 5 with target timeline 6"), "{note:?}");
+}
+
+#[test]
+fn a_reinit_that_fails_is_not_shown_as_under_way() {
+    let mut state = begun();
+    state.groups.get_mut(&group()).expect("the group").repairs.outdated.insert(instance("c"), Revision(1));
+    let no_room = Trouble::new(ProblemKind::TaskFailed, "no room");
+    for (troubles, expected) in [(vec![], "c is being reinitialized"), (vec![no_room], "g c --cancel")] {
+        let copying = Report { troubles, role: Role::Preparing, ..report_of("c") };
+        let found = problems(&state, &view(&[report_of("a"), report_of("b"), copying]));
+        assert!(found[0].text.contains(expected), "{found:?}");
+    }
+}
+
+#[test]
 fn a_healthy_group_has_no_problem() {
     let state = begun();
     assert_eq!(problems(&state, &view(&["a", "b", "c"].map(report_of))), []);

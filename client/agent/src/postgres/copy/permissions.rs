@@ -86,13 +86,13 @@ impl Server {
     }
 
     /// A rewind that fails halfway costs a full copy, so it waits until the upstream can read its files.
-    pub(super) async fn expect_readable(&self, upstream: &Upstream) -> Result<(), PostgresError> {
+    pub(crate) async fn expect_readable(&self, upstream: &Upstream) -> Result<(), PostgresError> {
         match self.query_upstream(upstream, OPEN_FILES).await {
             Err(PostgresError::Tool { output, .. })
                 if self.query_upstream(upstream, OPEN_ONE_FILE).await.is_ok() =>
             {
                 let what = format!(
-                    "the rewind waits until that server can read all files in its data directory: {output}"
+                    "the rewind or copy waits until that server can read all files in its data directory: {output}"
                 );
                 Err(PostgresError::Upstream { upstream: upstream.clone(), what })
             }

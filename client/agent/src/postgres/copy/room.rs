@@ -11,11 +11,70 @@ use nix::sys::statvfs::statvfs;
 use regent_core::postgres::disk::reserve;
 
 use super::error::PostgresError;
+use super::{Server, files, place};
+use crate::tasks::work;
 
 /// At 1 GB/s, a copy takes less than half of the smallest usual reserve in this time.
 const LOOK: Duration = Duration::from_millis(50);
 /// Btrfs and ZFS. The size of the files does not tell how much room they take there.
 const COMPRESSING: [FsType; 2] = [BTRFS_SUPER_MAGIC, FsType(0x2FC1_2FC1)];
+
+impl Server {
+    /// Fails if a copy cannot be made beside the data of this running standby. One that streams is as large as its copy
+    /// will be. The size of any other says nothing.
+    pub(crate) async fn expect_place_for_copy(&self) -> Result<(), PostgresError> {
+        let is_current = self.observe().await.streaming_from.is_some();
+        let (data_dir, version) = (self.data_dir().to_owned(), self.version());
+        files::off_thread(move || {
+            place::expect_replaceable(&data_dir)?;
+            let mut by_device: BTreeMap<u64, (PathBuf, u64)> = BTreeMap::new();
+            for dir in directories_of_tables(&data_dir, version) {
+                let Ok(metadata) = dir.metadata() else { continue };
+                let size = if is_current && !may_compress(&dir) { size_of_tables(&dir) } else { 0 };
+                let place = dir.parent().unwrap_or(&dir).to_owned();
+                by_device.entry(metadata.dev()).or_insert((place, 0)).1 += size;
+            }
+            by_device.into_values().try_for_each(|(dir, needed)| expect(&[dir], needed))
+        })
+        .await
+    }
+
+    /// The free bytes on all file systems that a copy is known to write to.
+    pub(crate) async fn room_for_copy(&self) -> Result<u64, PostgresError> {
+        let data_dir = self.data_dir().to_owned();
+        files::off_thread(move || {
+            let beside = place::unfinished(&data_dir).parent().map(Path::to_owned);
+            let dirs = places(&data_dir).into_iter().chain(beside);
+            let free = dirs.filter_map(|dir| Some((dir.metadata().ok()?.dev(), free_and_reserve(&dir)?.0)));
+            Ok(free.collect::<BTreeMap<u64, u64>>().values().sum())
+        })
+        .await
+    }
+}
+
+/// The place of a tablespace may also have the files of other versions and of earlier copies.
+fn directories_of_tables(data_dir: &Path, version: u32) -> Vec<PathBuf> {
+    let own = format!("PG_{version}_");
+    let mut dirs = vec![data_dir.join("base"), data_dir.join("global")];
+    for dir in files::entries(data_dir.join("pg_tblspc")).flat_map(files::entries) {
+        if dir.file_name().is_some_and(|name| name.to_string_lossy().starts_with(&own)) {
+            dirs.push(dir);
+        }
+    }
+    dirs
+}
+
+/// Without the files of running queries, which no copy gets.
+fn size_of_tables(path: &Path) -> u64 {
+    work::goes_on();
+    match path.symlink_metadata() {
+        Ok(found) if found.is_file() => found.len(),
+        Ok(found) if found.is_dir() && !path.ends_with("pgsql_tmp") => {
+            files::entries(path.to_owned()).map(|below| size_of_tables(&below)).sum()
+        }
+        _ => 0,
+    }
+}
 
 /// Fails if the file system of one of these directories is down to its reserve, or if together they cannot take
 /// `needed` bytes more.

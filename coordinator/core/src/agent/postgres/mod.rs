@@ -150,11 +150,14 @@ impl Postgres {
             self.cascade.works();
         }
         self.directory.note_stream();
-        (self.vain_waits, self.failures) = (0, 0);
+        self.vain_waits = 0;
         if mutant::on(Mutant::GlimpseCounts) {
             self.failed_rewinds = 0;
         }
-        self.error = None;
+        // A standby whose copy is refused goes on streaming.
+        if decisions.outdated().is_none() {
+            (self.error, self.failures) = (None, 0);
+        }
         // Through another standby, it is not known here which primary that standby follows. Its own reports
         // say so.
         let epoch = if self.through(decisions).is_some() { Epoch(1) } else { decisions.seen() };
