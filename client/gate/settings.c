@@ -527,7 +527,7 @@ run_set(const char *text, char *name)
 static char *
 arguments_of_set(const Assignment *item)
 {
-	char	   *arguments = NULL;
+	StringInfo	arguments = makeStringInfo();
 	List	   *names;
 	ListCell   *cell;
 
@@ -535,12 +535,8 @@ arguments_of_set(const Assignment *item)
 		!SplitIdentifierString(pstrdup(item->value), ',', &names) || names == NIL)
 		return quote_literal_cstr(item->value);
 	foreach(cell, names)
-	{
-		char	   *name = quote_literal_cstr(lfirst(cell));
-
-		arguments = arguments == NULL ? name : psprintf("%s, %s", arguments, name);
-	}
-	return arguments;
+		appendStringInfo(arguments, "%s%s", arguments->len > 0 ? ", " : "", quote_literal_cstr(lfirst(cell)));
+	return arguments->data;
 }
 
 static void

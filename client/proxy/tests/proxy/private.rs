@@ -97,7 +97,6 @@ async fn caches_do_not_pass_to_another_role_or_other_settings() {
         ("SELECT typed()", "SELECT in_a()"),
         ("SET bytea_output = escape | SELECT folded()", "SELECT folded()"),
         ("SET enable_seqscan = off | SELECT scanned()", "SELECT scanned()"),
-        ("SET standard_conforming_strings = off | SELECT escaped()", "SELECT escaped()"),
         ("SET app.tenant = 1 | SELECT of_tenant()", "SET app.tenant = 2 | SELECT of_tenant()"),
     ] {
         // No earlier case helps this one, and the second client has its settings before the first one runs.
@@ -110,18 +109,20 @@ async fn caches_do_not_pass_to_another_role_or_other_settings() {
         let pooled = run(&mut client, rest).await;
         let expected = run(&mut direct(&lab).await, second).await;
         client.sql("ROLLBACK").await;
-        assert!(earlier.contains('=') && earlier != expected, "{first}: {earlier}");
-        if pooled != expected {
-            wrong.push(format!("after {first}, {second} gives {pooled} instead of {expected}"));
+        if pooled != expected || earlier == expected || !earlier.contains('=') {
+            wrong.push(format!("{first} gives {earlier}, and then {second} gives {pooled}, not {expected}"));
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
     assert_eq!(lab.raw(STRONG).await.sql(PID).await, backend);
 
     // PostgreSQL 18 keeps the parse trees of SQL functions for the life of a backend.
-    for (setting, expected) in [("off", "=2 SELECT ZI"), ("on", "=5 SELECT ZI"), ("off", "=2 SELECT ZI")] {
-        let script = format!("SET standard_conforming_strings = {setting} | SELECT sql_escaped()");
-        assert_eq!(run(&mut lab.raw(STRONG).await, &script).await, expected);
+    for function in ["escaped", "sql_escaped"] {
+        for (setting, expected) in [("off", "=2 SELECT ZI"), ("on", "=5 SELECT ZI"), ("off", "=2 SELECT ZI")]
+        {
+            let script = format!("SET standard_conforming_strings = {setting} | SELECT {function}()");
+            assert_eq!(run(&mut lab.raw(STRONG).await, &script).await, expected, "{script}");
+        }
     }
 }
 
@@ -281,11 +282,13 @@ async fn a_setting_that_postgresql_has_accepted_ends_no_session() {
         |count| format!("SELECT length(set_config('app.claims', repeat('{{\"a\":1}},', {count}), false))");
     let length = "SELECT length(current_setting('app.claims'))";
     let words = "SET ROLE tenant; SET default_text_search_config = 'tenant.words'";
+    let list = "SELECT length(set_config('local_preload_libraries', repeat('a,', 30000) || 'a', false))";
     let many = "SELECT count(set_config('app.x' || n, n::text, false)) FROM generate_series(1, 600) n";
     let mut wrong = Vec::new();
     for (set, show, expected, is_pinned) in [
         (&*claims(500), length, "4000", false),
         (&claims(8000), length, "64000", false),
+        (list, "SELECT length(current_setting('local_preload_libraries'))", "60001", false),
         (many, "SHOW app.x600", "600", false),
         (words, "SHOW default_text_search_config", "tenant.words", false),
         (&format!("{words}; RESET ROLE"), "SHOW default_text_search_config", "tenant.words", false),
