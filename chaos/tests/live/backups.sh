@@ -145,24 +145,28 @@ reports_hanging_storage() {
 has_own_settings() {
     eventually has_backup F
     eventually regent group set "$GROUP" --mode sync
-    regent config "$GROUP" set work_mem=7MB --yes
+    regent config "$GROUP" set work_mem=7MB max_locks_per_transaction=77 --yes
     on_primary 'DROP SCHEMA regent_proxy CASCADE; DROP OWNED BY regent_proxy; DROP ROLE regent_proxy'
     archives_more
     eventually grep 7MB "$REPOSITORY"/*/archive/*/*/regent.mark
 }
 
+fetches() { pgbackrest --config="$PGDATA.pgbackrest/pgbackrest.conf" --stanza="$GROUP" archive-get "$1" "$DIR/fetched" || return 1; }
+
 archives_more() {
-    archive_items
+    archive_items >"$REPOSITORY/file"
+    fetches "$(cat "$REPOSITORY/file")"
     on_primary 'SELECT count(*) FROM item' >"$REPOSITORY/items"
     regent status "$GROUP" --wait 30s
 }
 
 is_rebuilt() {
     eventually shows 'never had'
-    ends 0 'has the mode sync' regent restore "$GROUP" --yes --allow other-database
+    ends 0 'to get the mode sync.*Settings: .*, sync 1' regent restore "$GROUP" --yes --allow other-database
     has_items "$(cat "$REPOSITORY/items")"
     shows ', sync 1 or block'
-    eventually answers 'SHOW work_mem' 7MB
+    answers 'SHOW work_mem' 7MB
+    answers 'SHOW max_locks_per_transaction' 77
     writes
 }
 
@@ -173,6 +177,8 @@ stays_a_copy() {
     eventually shows 'another group writes the repository'
     ends 6 'take-over' regent backup now "$GROUP"
     ends 1 '' compgen -G "$REPOSITORY/*/archive/*/*/$timeline*"
+    # Its standbys must not take the original's WAL for their own.
+    ends 1 '' fetches "$(cat "$REPOSITORY/file")"
 }
 
 becomes_the_writer() {

@@ -531,6 +531,10 @@ fn judge_replacement(group: &Group, status: &GroupStatus, last: &Replacement) ->
         return State::Running(text);
     }
     let mut text = format!("{last}.\n");
+    // A rebuilt group has got the settings of the lost one, if they fit.
+    if last.allowed().contains(&Difference::OtherDatabase) {
+        text += &format!("Settings: {}\n", regent_status::page::terms(&status.group));
+    }
     let mut pending = Vec::new();
     for instance in &status.instances {
         let name = &instance.name;

@@ -154,6 +154,10 @@ impl Plan {
         matches!(self, Plan::Restore { is_rehearsal: true, .. })
     }
 
+    pub fn is_rehearsal_up_to_now(&self) -> bool {
+        matches!(self, Plan::Restore { is_rehearsal: true, target_time: None, .. })
+    }
+
     /// Whether release 1.0.0 would misread it, so that it is only valid in a `Propose`.
     pub fn needs_review(&self) -> bool {
         self.is_rehearsal() || matches!(self, Plan::Restore { directory: None, .. })
@@ -205,8 +209,7 @@ impl Replacement {
 
     /// Why a rehearsal up to now has failed on its source. One that was called off says nothing of the backups.
     pub fn rehearsal_failure(&self) -> Option<&str> {
-        let is_plain = matches!(self.plan, Plan::Restore { is_rehearsal: true, target_time: None, .. });
-        let why = self.failure.as_deref().filter(|_| is_plain)?;
+        let why = self.failure.as_deref().filter(|_| self.plan.is_rehearsal_up_to_now())?;
         // The log names the instance before a failure that its agent has reported.
         (self.review.is_some() || why.starts_with(&format!("{}: ", self.source))).then_some(why)
     }

@@ -121,6 +121,16 @@ fn backups_are_daily_at_two_and_full_after_a_week_or_a_restore() {
 }
 
 #[test]
+fn a_verification_that_fails_is_repeated_and_holds_up_no_backup() {
+    let mut repository = Repository::sound();
+    repository.findings.read.clear();
+    repository.findings.note_failure("a damaged header".to_owned(), TWO + 20, TWO + 30);
+    assert_eq!(repository.next(TWO + 31), None);
+    assert_eq!(repository.next(TWO + 600), Some(Step::Verify));
+    assert_eq!(repository.next(TWO + DAY), Some(Step::BackUp(Kind::Differential)));
+}
+
+#[test]
 fn no_differential_backup_rests_on_another_history_or_on_damaged_pages() {
     for (timeline, has_damaged_pages, condition) in
         [(4, false, Condition::OtherHistory), (3, true, Condition::DamagedPages)]
@@ -146,11 +156,15 @@ fn a_restore_tries_the_last_sound_backup_before_its_target_first() {
         backup("F3", 1, 6),
     ];
     let tried = |target: Option<u64>, suspect: &str, former: &[u64]| -> Vec<String> {
-        let found = choices(&entries, |entry| entry.label == suspect, target.map(|time| TWO + time), former);
+        let condition = |entry: &Entry| {
+            if entry.label == suspect { Condition::BrokenWal(file(1, 9)) } else { Condition::Sound }
+        };
+        let found = choices(&entries, condition, target.map(|time| TWO + time), former);
         found.into_iter().map(|entry| entry.label.clone()).collect()
     };
     assert_eq!(tried(None, "", &[6]), ["F3", "F2", "F1"]);
     assert_eq!(tried(None, "F3", &[6]), ["F2", "F1", "F3"]);
+    assert_eq!(tried(Some(7), "F3", &[6]), ["F2", "F1", "F3"]);
     assert_eq!(tried(Some(4), "", &[6]), ["F1", "F2"]);
     assert_eq!(tried(Some(1), "", &[6]), ["F0"]);
     assert!(tried(Some(0), "", &[6]).is_empty() && tried(None, "", &[6, 7]).is_empty());
@@ -208,4 +222,13 @@ fn a_copy_takes_over_only_from_a_writer_that_has_been_silent_since_it_was_made()
     let upgraded = Claimant { was_allowed: true, ..copy.clone() };
     assert!(upgraded.foreign(&[unmarked], None).is_none(), "a group of 1.1.0 keeps its repository");
     assert!(copy.foreign(&[marked("3", 3, copy.author.clone()), Sign::Empty], Some(&alive)).is_none());
+}
+
+#[test]
+fn the_lost_side_of_a_split_cannot_take_over_while_the_other_writes() {
+    let lost = Claimant { author: author(7, 0, 0, 1, "a"), timeline: 1, was_allowed: true };
+    let signs = [marked("1", 2, author(7, 0, 0, 2, "b"))];
+    let sign = lost.foreign(&signs, None).expect("the other side's mark");
+    assert_eq!(lost.judge(sign, BEAT, None).0, Access::Outranked);
+    assert_eq!(lost.judge(sign, BEAT * 4, None).0, Access::Refused);
 }

@@ -94,6 +94,7 @@ pub(crate) enum About {
     BackupWriter,
     /// Another server has left a timeline there.
     BackupHistory,
+    BackupUnverified,
     BackupUnrestorable,
     BackupDamaged,
     BackupOlder,
@@ -116,7 +117,7 @@ impl About {
             About::Nodes => ProblemKind::NodeWithoutPromise,
             About::Reach => ProblemKind::StandbyUnreachable,
             About::Copies => ProblemKind::CopyStreams,
-            About::Backup | About::BackupStorage => ProblemKind::BackupFailed,
+            About::Backup | About::BackupStorage | About::BackupUnverified => ProblemKind::BackupFailed,
             About::BackupWriter | About::BackupHistory => ProblemKind::BackupForeign,
             About::BackupUnrestorable => ProblemKind::BackupUnrestorable,
             About::BackupDamaged => ProblemKind::BackupDamaged,

@@ -131,13 +131,18 @@ pub(super) fn sizes(files: &Files) -> BTreeMap<String, u64> {
     sizes
 }
 
-/// The timeline that has got WAL long after a higher one began, and that higher one. One group never does that.
+/// The timeline that has gone on beside a higher one long after that began, and the higher one. One group only adds
+/// late what leads up to its next timeline.
 pub(super) fn two_writers(files: &Files) -> Option<(u32, u32)> {
     let histories = files.iter().filter_map(|(path, file)| Some((timeline_of_history(path)?, file.time)));
     let (highest, begun) = histories.max()?;
-    let wal =
-        files.iter().filter_map(|(path, file)| Some((file.time, timeline_of_segment(wal_file(path)?.0)?)));
-    let (written, lower) = wal.filter(|(_, timeline)| *timeline < highest).max()?;
+    let wal = files.iter().filter_map(|(path, file)| {
+        let name = wal_file(path)?.0;
+        Some((file.time, timeline_of_segment(name)?, &name[8..]))
+    });
+    let fork = wal.clone().filter(|(_, timeline, _)| *timeline == highest).map(|(.., number)| number).min();
+    let (written, lower, _) =
+        wal.filter(|(_, timeline, number)| *timeline < highest && Some(*number) >= fork).max()?;
     (written > begun + OVERLAP_S).then_some((lower, highest))
 }
 
@@ -204,8 +209,11 @@ mod tests {
 
     #[test]
     fn wal_on_an_old_timeline_shows_a_second_writer() {
-        for (time, expected) in [(1_000 + OVERLAP_S, None), (1_001 + OVERLAP_S, Some((1, 3)))] {
-            let files = [("00000003.history".to_owned(), 1_000), (path(1, 9), time), (path(3, 5), 9_000)];
+        for (number, time, expected) in
+            [(9, 1_000 + OVERLAP_S, None), (9, 1_001 + OVERLAP_S, Some((1, 3))), (4, 8_000, None)]
+        {
+            let files =
+                [("00000003.history".to_owned(), 1_000), (path(1, number), time), (path(3, 5), 9_000)];
             assert_eq!(
                 two_writers(&files.map(|(path, time)| (path, File { size: 1, time })).into()),
                 expected

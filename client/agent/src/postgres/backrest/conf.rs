@@ -60,7 +60,7 @@ impl Repository {
     }
 
     pub(super) fn write(&self, settings: &Settings) -> Result<(), PostgresError> {
-        let text = self.text(settings)?;
+        let mut text = self.text(settings)?;
         let _alone = WRITING.locked();
         files::make_directory(&home(&settings.data_dir), settings.run_as)?;
         let path = file(&settings.data_dir);
@@ -68,6 +68,10 @@ impl Repository {
         if !locations(&text).eq(locations(&std::fs::read_to_string(&path).unwrap_or_default())) {
             self.allow(settings, Allowed::Reading)?;
             files::remove_if_there(&lock::rival_file(&settings.data_dir))?;
+        }
+        let no_fetching = lock::no_fetching(&settings.data_dir);
+        if no_fetching.exists() {
+            text += &format!("\n[{}:archive-get]\npg1-path={}\n", self.stanza, plain(&no_fetching));
         }
         files::write_if_different(&path, &text, settings.run_as)
     }
@@ -91,7 +95,7 @@ impl Repository {
             ("pg1-user", settings.superuser.clone()),
         ];
         // A restore and the instance beside it must not share a queue of fetched files.
-        let fetching = [("archive-async", "n".to_owned()), ("lock-path", plain(&home.join(lock::FETCHING)))];
+        let fetching = [("archive-async", "n".to_owned()), ("lock-path", plain(&home.join(lock::UNLOCKED)))];
         let mut text = "# Written by regent-agent. Put changes into its table [backup.options].\n".to_owned();
         for (section, options) in [
             ("global", global),

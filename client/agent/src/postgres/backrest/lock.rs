@@ -13,9 +13,7 @@ use crate::postgres::{Server, Settings, process};
 
 /// Tells the agent's stop file from that of `pgbackrest stop`.
 const TEXT: &str = "regent-agent removes this once its group is the writer of the repository.\n";
-/// The `lock-path` of `archive-get`.
-pub(super) const FETCHING: &str = "fetch";
-/// A `lock-path` without a stop file, for a restore and a takeover.
+/// A `lock-path` without a stop file, for a takeover, and for `archive-get`, which heeds one before release 2.48.
 pub(super) const UNLOCKED: &str = "unlocked";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,8 +33,7 @@ impl Repository {
 
     /// Returns whether this has allowed writing.
     pub(super) fn allow(&self, settings: &Settings, allowed: Allowed) -> Result<bool, PostgresError> {
-        let fetching = conf::home(&settings.data_dir).join(FETCHING).join("all.stop");
-        set_stop(&fetching, allowed == Allowed::Nothing, settings)?;
+        set_stop(&no_fetching(&settings.data_dir), allowed == Allowed::Nothing, settings)?;
         set_stop(&self.stop_file(&settings.data_dir), allowed != Allowed::Everything, settings)
     }
 }
@@ -52,6 +49,12 @@ fn set_stop(path: &Path, is_wanted: bool, settings: &Settings) -> Result<bool, P
         return files::write_if_different(path, TEXT, settings.run_as).map(|()| false);
     }
     if is_ours(path) { files::remove_if_there(path).map(|()| true) } else { Ok(false) }
+}
+
+/// While this file exists, it stands in for the data directory of `archive-get`, which then fails. A restore names a
+/// directory of its own.
+pub(super) fn no_fetching(data_dir: &Path) -> PathBuf {
+    conf::home(data_dir).join("not-the-writer")
 }
 
 pub(super) fn rival_file(data_dir: &Path) -> PathBuf {
@@ -81,9 +84,13 @@ impl Server {
         let repository = repository.clone();
         let settings = Settings::clone(&self.settings);
         off_thread(move || {
+            let could_fetch = !no_fetching(&settings.data_dir).exists();
             // After a failure, the archiver waits for a minute.
             if repository.allow(&settings, allowed)? {
                 process::wake_archiver(&settings.data_dir);
+            }
+            if could_fetch == (allowed == Allowed::Nothing) {
+                repository.write(&settings)?;
             }
             let path = rival_file(&settings.data_dir);
             match rival {

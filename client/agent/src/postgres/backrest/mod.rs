@@ -90,12 +90,7 @@ impl Server {
         number: u32,
     ) -> Result<Verification, PostgresError> {
         let options = ["--output=text", "--verbose", "--log-level-console=info", "--log-level-stderr=off"];
-        let output =
-            run(self.in_repository(repository, number, "verify").args(options)).await.map_err(|error| {
-                PostgresError::Backup(format!(
-                    "repo{number} cannot be verified: see docs/backup.md#damaged-backups ({error})"
-                ))
-            })?;
+        let output = run(self.in_repository(repository, number, "verify").args(options)).await?;
         Verification::parse(&output).map_err(PostgresError::Backup)
     }
 
@@ -189,12 +184,12 @@ impl Server {
         .await
     }
 
-    fn in_repository(&self, repository: &Repository, number: u32, command: &str) -> Tool {
+    pub(super) fn in_repository(&self, repository: &Repository, number: u32, command: &str) -> Tool {
         self.backrest(repository, command).arg(format!("--repo={number}"))
     }
 
     /// For what the caller has decided although this instance may be locked out of the repository.
-    pub(super) fn unlocked(&self, repository: &Repository, command: &str) -> Tool {
+    fn unlocked(&self, repository: &Repository, command: &str) -> Tool {
         let locks = conf::home(self.data_dir()).join(lock::UNLOCKED);
         self.backrest(repository, command)
             .arg(format!("--lock-path={}", locks.components().collect::<PathBuf>().display()))

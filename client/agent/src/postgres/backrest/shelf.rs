@@ -45,7 +45,8 @@ impl Shelf {
         let Catalog { last_wal, entries, .. } = &self.catalog;
         match &self.mark {
             Some(mark) => Sign::Marked {
-                signature: mark.at_unix_ms.to_string(),
+                // A primary archives without its agent too.
+                signature: format!("{} {last_wal}", mark.at_unix_ms),
                 timeline: mark.source.wal.timeline(),
                 author: mark.author.clone(),
                 beat: mark.beat,

@@ -69,8 +69,7 @@ impl Provenance {
             (saved.mode, saved.policy) = (present.mode, present.policy);
         }
         let count = saved.parameters.len();
-        self.remarks
-            .push(format!("The restored group has the mode {}; saved parameters: {count}", saved.mode));
+        self.remarks.push(format!("The group is to get the mode {}; saved parameters: {count}", saved.mode));
         self.settings = Some(saved);
     }
 }
@@ -115,12 +114,7 @@ impl Server {
             .map(|(entry, condition)| ((entry.repository, entry.label.as_str()), condition))
             .collect();
         let condition_of = |entry: &Entry| conditions[&(entry.repository, entry.label.as_str())].clone();
-        let is_suspect = |entry: &Entry| match condition_of(entry) {
-            Condition::DamagedPages | Condition::DamagedFiles => true,
-            Condition::BrokenWal(_) => target.is_none(),
-            _ => false,
-        };
-        let chosen = catalog::choices(&entries, is_suspect, target, &former);
+        let chosen = catalog::choices(&entries, condition_of, target, &former);
         let Some(first) = chosen.first() else {
             let oldest = entries.iter().min_by_key(|entry| entry.stopped).filter(|_| target.is_some());
             return Err(unfit(match oldest {
@@ -134,6 +128,8 @@ impl Server {
             }));
         };
         let live = live.filter(|_| first.system_id == system_id);
+        // Settings and logins outlast a major upgrade, and timelines do not.
+        let last_mark = mark;
         let mark = mark.filter(|mark| mark.source.system_id == first.system_id);
         let is_other = first.system_id != system_id && !former.contains(&first.system_id);
         let is_of_other_writer = live.is_none() && mark.is_some() && !is_own_mark;
@@ -156,9 +152,9 @@ impl Server {
             }
             (None, None) => {}
         }
-        provenance.logins = mark.map(|mark| mark.logins.clone()).unwrap_or_default();
+        provenance.logins = last_mark.map(|mark| mark.logins.clone()).unwrap_or_default();
         if is_other {
-            provenance.add_settings(mark, group);
+            provenance.add_settings(last_mark, group);
         }
         let backups = chosen.iter().map(|entry| (Entry::clone(entry), condition_of(entry))).collect();
         Ok(Choice { backups, provenance })

@@ -66,10 +66,9 @@ impl Server {
         let live = Box::pin(self.live_instance(group, system_id, 1)).await;
         let Choice { backups, mut provenance } =
             Box::pin(self.choose_backups(repository, target, group, live.as_ref())).await?;
-        let (entry, condition) =
-            Box::pin(self.unpack_first(repository, &backups, &mut provenance.remarks)).await?;
-        if *condition == Condition::DamagedPages {
-            let why = format!("no sound backup is left, and {} {condition}", entry.label);
+        let (entry, _) = Box::pin(self.unpack_first(repository, &backups, &mut provenance.remarks)).await?;
+        if entry.has_damaged_pages {
+            let why = format!("no sound backup is left, and {} {}", entry.label, Condition::DamagedPages);
             if is_rehearsal {
                 return Err(unfit(why));
             }
@@ -145,9 +144,8 @@ impl Server {
         let dir = self.fetched_dir();
         // Newer releases refuse a backup that the highest timeline does not continue. The recovery chooses its own.
         let tool = self
-            .unlocked(repository, "restore")
+            .in_repository(repository, entry.repository, "restore")
             .arg("--target-timeline=current")
-            .arg(format!("--repo={}", entry.repository))
             .arg(format!("--set={}", entry.label))
             .arg(format!("--pg1-path={}", dir.display()))
             .args(mappings);

@@ -33,11 +33,12 @@ use tokio::time::timeout;
 const LOOK: Duration = Duration::from_secs(60);
 /// Lets a promotion finish before any program starts.
 const SOON: Duration = Duration::from_secs(1);
-const WARNINGS: [About; 9] = [
+const WARNINGS: [About; 10] = [
     About::BackupStorage,
     About::Backup,
     About::BackupWriter,
     About::BackupHistory,
+    About::BackupUnverified,
     About::BackupUnrestorable,
     About::BackupDamaged,
     About::BackupOlder,

@@ -4,6 +4,7 @@ use super::orders::{self, Wanted};
 use super::{SOON, Work, unix_ms};
 use crate::observe::monitor::About;
 use crate::postgres::PostgresError;
+use crate::with_causes;
 use regent_core::log::repair::Stage;
 use regent_core::log::state::Group;
 use regent_core::postgres::backup::catalog::{
@@ -99,11 +100,17 @@ impl Work<'_> {
 
     /// Returns the time until the next round.
     async fn round(&self, schedule: &mut Schedule) -> Result<Duration, PostgresError> {
-        let Some(found) = Box::pin(self.inspect(schedule)).await? else { return Ok(SOON * 3) };
-        // `archive_mode` waits for a restart, which the status shows.
+        // The status shows that restart.
         if !self.monitor.has_archive() {
-            return Ok(SOON * 3);
+            sleep(SOON * 2).await;
+            if !self.monitor.has_archive() {
+                self.shared
+                    .orders
+                    .fail("archive_mode is not on yet: restart the instances with `regent restart`");
+                return Ok(Duration::ZERO);
+            }
         }
+        let Some(found) = Box::pin(self.inspect(schedule)).await? else { return Ok(SOON * 3) };
         if let Some(wanted) = self.shared.orders.wanted() {
             return Box::pin(self.fulfill(wanted, &found, schedule)).await.map(|()| Duration::ZERO);
         }
@@ -195,6 +202,7 @@ impl Work<'_> {
     }
 
     fn show(&self, found: Problems) {
+        self.warn(About::BackupUnverified, found.unverified.join("; "));
         self.warn(About::BackupUnrestorable, found.unrestorable.join("; "));
         self.warn(About::BackupDamaged, found.damaged.join("; "));
         self.warn(About::BackupOlder, found.older.join("; "));
@@ -228,8 +236,19 @@ impl Work<'_> {
         let repository = &self.situation.repository;
         let began = unix_ms() / 1_000;
         let result = tokio::select! {
-            result = self.server.verify(repository, number) => result?,
+            result = self.server.verify(repository, number) => result,
             never = self.keep_inspecting(schedule) => match never {},
+        };
+        let result = match result {
+            Ok(result) => result,
+            // New backups go on.
+            Err(error) => {
+                let why = with_causes(&error);
+                self.with_record(|record| {
+                    record.findings.entry(number).or_default().note_failure(why, began, unix_ms() / 1_000)
+                });
+                return Ok(());
+            }
         };
         let labels = before.0.iter().map(|(entry, _)| entry.label.clone()).collect();
         self.with_record(|record| {

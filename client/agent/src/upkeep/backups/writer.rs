@@ -95,6 +95,12 @@ impl Work<'_> {
         }
         let (warning, pause) = match access {
             Access::Held => (String::new(), self.beat()),
+            Access::Outranked => (
+                "nothing is archived or backed up, because a later primary of this group writes the repository. If \
+                 this region was given up in a forced failover, see `regent rejoin`"
+                    .to_owned(),
+                self.beat(),
+            ),
             _ if access == Access::Abandoned || self.shared.orders.takes_over() => {
                 tracing::warn!("taking the repository over from its last writer");
                 Box::pin(self.renew_mark(&shelves, &group, author, system_id)).await?;
@@ -142,8 +148,10 @@ impl Work<'_> {
         let signs: Vec<Sign> = shelves.iter().map(Shelf::sign).collect();
         let (access, rival) = match claimant.foreign(&signs, rival.as_ref()) {
             Some(sign) => {
-                let (access, rival) = claimant.judge(sign, self.silence_of(sign), rival.as_ref());
-                (access, Some(rival))
+                let (access, seen) = claimant.judge(sign, self.silence_of(sign), rival.as_ref());
+                // To a new host, its own primary of 1.1.0 looks like another writer.
+                let is_certain = self.situation.is_primary || !matches!(sign, Sign::Unmarked { .. });
+                (access, if is_certain { Some(seen) } else { rival })
             }
             None => (Access::Held, None),
         };

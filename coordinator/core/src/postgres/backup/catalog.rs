@@ -65,6 +65,8 @@ pub struct Findings {
     pub damaged: BTreeSet<String>,
     pub sizes: BTreeMap<String, u64>,
     pub has_had_backup: bool,
+    /// Why the last verification gave no result, and when the next may begin.
+    pub failure: Option<(String, u64)>,
     /// The highest timeline in the archive, if that is above the writer's own; otherwise 0.
     pub foreign_timeline: u32,
 }
@@ -176,6 +178,12 @@ impl Findings {
         self.sizes.retain(|label, _| !intact.contains(label));
         self.read = labels;
         self.verified = began;
+        self.failure = None;
+    }
+
+    /// The longer an attempt took, the later is the next.
+    pub fn note_failure(&mut self, why: String, began: u64, now: u64) {
+        self.failure = Some((why, now + 10 + 4 * now.saturating_sub(began)));
     }
 }
 
@@ -249,8 +257,10 @@ impl Assessment {
         let has_unread_full =
             self.own().any(|(entry, _)| entry.kind == Kind::Full && !findings.read.contains(&entry.label));
         let every = intervals.verify_every;
-        let is_verification_due =
-            has_unread_full || intervals.slot(findings.verified, every) < intervals.slot(now, every);
+        let is_verification_due = match findings.failure {
+            Some((_, retry)) => retry <= now && !is_backup_due,
+            None => has_unread_full || intervals.slot(findings.verified, every) < intervals.slot(now, every),
+        };
         // The same server would deliver the same pages again.
         let is_hopeless = *condition == Condition::DamagedPages
             && (last.kind, last.timeline) == (Kind::Full, source.wal.timeline());
@@ -284,7 +294,7 @@ pub fn report<'a>(assessments: impl Iterator<Item = &'a Assessment> + Clone) -> 
 /// databases, and a restore never goes on to another database than that of its first choice.
 pub fn choices<'a>(
     entries: &'a [Entry],
-    is_suspect: impl Fn(&Entry) -> bool,
+    condition_of: impl Fn(&Entry) -> Condition,
     target: Option<u64>,
     former: &[u64],
 ) -> Vec<&'a Entry> {
@@ -295,7 +305,14 @@ pub fn choices<'a>(
     found.sort_by_key(|entry| (Some(entry.stopped) == target, u64::MAX - entry.stopped, entry.repository));
     let database = found.first().map(|entry| entry.system_id);
     found.retain(|entry| Some(entry.system_id) == database);
-    found.sort_by_key(|entry| is_suspect(entry));
+    found.sort_by_key(|entry| match condition_of(entry) {
+        _ if entry.has_damaged_pages => 2,
+        Condition::DamagedFiles => 2,
+        // The target may come before the gap.
+        Condition::BrokenWal(_) if target.is_some() => 1,
+        Condition::BrokenWal(_) => 2,
+        _ => 0,
+    });
     found
 }
 

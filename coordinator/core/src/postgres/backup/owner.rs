@@ -126,6 +126,8 @@ pub enum Access {
     Abandoned,
     /// Only an operator can take it over.
     Refused,
+    /// A later primary of this group still writes, and would take it back.
+    Outranked,
 }
 
 /// One agent's side of the question.
@@ -176,7 +178,10 @@ impl Claimant {
             Sign::Marked { timeline, beat, .. } => (*timeline, *beat),
         };
         let left = SHORTEST_SILENCE.max(beat.min(BEAT) * MISSED_BEATS).saturating_sub(silent_for);
-        let access = if has_gone_on || timeline > self.timeline {
+        let is_successor = matches!(foreign, Sign::Marked { author, .. } if author.succeeds(&self.author));
+        let access = if is_successor && !left.is_zero() {
+            Access::Outranked
+        } else if has_gone_on || timeline > self.timeline {
             Access::Refused
         } else if left.is_zero() {
             Access::Abandoned

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 /// The texts of each kind.
 #[derive(Default, Debug, PartialEq)]
 pub struct Problems {
+    pub unverified: Vec<String>,
     pub unrestorable: Vec<String>,
     pub damaged: Vec<String>,
     pub older: Vec<String>,
@@ -23,7 +24,7 @@ impl Record {
         self.rehearsal = last.ticket;
         let had_backup = self.report.as_ref().is_some_and(|report| report.last.is_some());
         let failure = last.rehearsal_failure().filter(|_| had_backup);
-        if failure.is_some() || (last.stage == Stage::Done && last.plan.is_rehearsal()) {
+        if failure.is_some() || (last.stage == Stage::Done && last.plan.is_rehearsal_up_to_now()) {
             self.rehearsal_failure = failure.map(str::to_owned);
             self.findings.values_mut().for_each(|findings| findings.read.clear());
         }
@@ -60,7 +61,13 @@ pub fn find(group: &str, assessments: &BTreeMap<u32, Assessment>, record: &Recor
             )),
             _ => {}
         }
-        let timeline = record.findings.get(number).map_or(0, |findings| findings.foreign_timeline);
+        let findings = record.findings.get(number);
+        found.unverified.extend(findings.and_then(|findings| findings.failure.as_ref()).map(|(why, _)| {
+            format!(
+                "{place} cannot be verified, so nothing expires: see docs/backup.md#damaged-backups ({why})"
+            )
+        }));
+        let timeline = findings.map_or(0, |findings| findings.foreign_timeline);
         if timeline > 0 {
             found.foreign.push(format!(
                 "another server has written timeline {timeline} into {place}, and a failover would mix its WAL with \
