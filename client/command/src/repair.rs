@@ -7,7 +7,7 @@ use super::planned_change::{Confirmation, PlannedChange};
 use super::print::{Failure, Outcome};
 use super::{moment, voters};
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
-use regent_client::{Error, VoterQuery};
+use regent_client::{Error, ProblemKind, VoterQuery};
 use regent_core::ids::{GroupName, InstanceName, Revision};
 use regent_core::log::repair::{Plan, Replacement, Request, Stage};
 use regent_core::log::replication::Policy;
@@ -332,6 +332,9 @@ impl PlannedChange<'_, '_> {
             let state = match self.repair_status(&group.name).await {
                 Ok(status) if status.group.revision < group.revision => State::Running(shown.clone()),
                 Ok(mut status) => {
+                    if let Goal::Copy(name) = goal {
+                        Box::pin(self.withdraw_if_refused(&status, name)).await?;
+                    }
                     if matches!(goal, Goal::Replacement(_))
                         && (group.repairs.active().is_some() || !status.leased)
                     {
@@ -379,6 +382,25 @@ impl PlannedChange<'_, '_> {
             {
                 group = newer;
             }
+        }
+    }
+
+    /// The agent checks that a copy can succeed before it stops a standby. A request that stayed would keep the standby
+    /// from taking over.
+    async fn withdraw_if_refused(&self, status: &GroupStatus, name: &InstanceName) -> Result<(), Failure> {
+        let mut instances = status.instances.iter();
+        let is_spared =
+            instances.any(|one| one.name == *name && one.streaming && one.role == Some(Role::Preparing));
+        let mut failures = status.problems.iter().filter(|problem| problem.kind == ProblemKind::TaskFailed);
+        match failures.find(|problem| problem.instance.as_ref() == Some(name)) {
+            Some(failure) if is_spared => {
+                self.client.repair(&status.group.name, Request::CancelReinit(name.clone())).await?;
+                Err(Failure::Refused(format!(
+                    "{name} is not reinitialized, and keeps streaming: {}. See docs/replicas.md#reinitialize-a-standby",
+                    words::clean(&failure.text)
+                )))
+            }
+            _ => Ok(()),
         }
     }
 
