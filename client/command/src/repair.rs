@@ -540,7 +540,9 @@ fn judge_replacement(group: &Group, status: &GroupStatus, last: &Replacement) ->
         (Stage::Done, Plan::Upgrade { is_check: true, .. } | Plan::Restore { is_rehearsal: true, .. }) => {
             return State::Finished(last.to_string());
         }
-        (Stage::Done, Plan::Restore { directory: None, .. }) => "The agent takes a new full backup.",
+        (Stage::Done, Plan::Restore { directory: None, .. }) => {
+            "The agent takes a new full backup, unless another group writes the repository."
+        }
         (Stage::Done, Plan::Restore { .. }) => "Take a new backup now.",
         (Stage::Done, Plan::Upgrade { .. }) => {
             "Now run `vacuumdb --all --analyze-in-stages` and take a new backup: see docs/upgrade.md."
