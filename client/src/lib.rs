@@ -68,6 +68,7 @@ mod failover;
 mod fault;
 mod leadership;
 mod repairs;
+mod sessions;
 mod unions;
 mod wire;
 

@@ -1,5 +1,7 @@
-//! The calls to the nodes. No other file of the library names the wire types; the functions here take and
+//! The calls to the nodes. No other module of the library names the wire types; the functions here take and
 //! return core types.
+
+pub(crate) mod sessions;
 
 use futures::{Stream, StreamExt};
 use regent_core::ids::{GroupName, NodeId, RegionName, UnionName};

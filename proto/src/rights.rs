@@ -36,13 +36,16 @@ const ADMINS: Rights = [Right::No, Right::No, Right::No, Right::No, Right::All];
 ///
 /// A node has no right to the calls of persons. It passes them on in the name of the caller, and the rights of that
 /// caller count.
-pub const TABLE: [(&str, Rights); 57] = [
+pub const TABLE: [(&str, Rights); 60] = [
     ("regent.v1.Leadership/GetPrimary", READERS),
     ("regent.v1.Leadership/Watch", READERS),
     ("regent.v1.Witness/Attend", AGENTS),
     ("regent.v1.Witness/Confer", NODES),
     ("regent.v1.Witness/GetStanding", NODES),
     ("regent.v1.Revocations/GetNewer", PROCESSES),
+    ("regent.v1.Proxies/Attach", PERSONS),
+    ("regent.v1.Proxies/ListSessions", ADMINS),
+    ("regent.v1.Proxies/EndSessions", ADMINS),
     ("regent.v1.Admin/GetStatus", READERS),
     ("regent.v1.Admin/ListGroups", PERSONS),
     ("regent.v1.Admin/GetHistory", PERSONS),

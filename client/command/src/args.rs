@@ -175,6 +175,9 @@ pub enum Command {
     /// Manage active-active replication between groups.
     #[command(subcommand)]
     Union(UnionCommand),
+    /// List or end the client sessions of proxies.
+    #[command(subcommand)]
+    Sessions(crate::sessions::SessionsCommand),
     /// Promote a standby in place of a running primary, without data loss.
     Switchover {
         /// The group.

@@ -89,6 +89,10 @@ pub async fn run(args: Args, session: &mut Session<'_>) -> Outcome {
             let patient = patient(command.patience())?;
             Box::pin(union::run(command, &run.client, &patient, run.session)).await
         }
+        Command::Sessions(command) => {
+            let patient = patient(Duration::ZERO)?;
+            Box::pin(run.planned_change(&patient, args.timeout).sessions(command, &each_node()?)).await
+        }
         Command::Primary { group, local, decided } => run.primary(&group, local, decided).await,
         Command::Replicas { group } => run.replicas(&group).await,
         Command::Watch { groups, decided } => run.watch(groups, decided).await,

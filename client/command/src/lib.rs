@@ -22,6 +22,7 @@ mod rejoin;
 mod repair;
 mod report;
 mod restart;
+mod sessions;
 mod status;
 mod switchover;
 mod union;

@@ -163,7 +163,7 @@ fn changes(rpc: &str) -> bool {
     let call = ["regent.v1.Admin/", "regent.v1.Recovery/", "regent.v1.Unions/", "regent.v1.Repairs/"]
         .iter()
         .find_map(|service| rpc.strip_prefix(service));
-    call.is_some_and(|call| !reads.contains(&call))
+    call.is_some_and(|call| !reads.contains(&call)) || rpc == "regent.v1.Proxies/EndSessions"
 }
 
 /// The headers of an answer have a code only if there is nothing else in it.

@@ -73,6 +73,7 @@ without_secrets! {
     TransferLeaderRequest { to }
     AddNodeRequest { address }
     RemoveNodeRequest { node }
+    SessionFilter { id, role, database, group }
     CreateUnionRequest { union, database, groups }
     DeleteUnionRequest { union }
     ShareTableRequest { union, table, columns, first_claims, dry_run }

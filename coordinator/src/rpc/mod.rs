@@ -17,6 +17,7 @@ mod peer_stream;
 mod peer_streams;
 pub mod peers;
 mod places;
+mod proxies;
 mod removal;
 mod repair;
 mod restart;
@@ -47,6 +48,7 @@ use regent_proto::DESCRIPTORS;
 use regent_proto::transport::TlsMode;
 use regent_proto::v1::admin_server::AdminServer;
 use regent_proto::v1::leadership_server::LeadershipServer;
+use regent_proto::v1::proxies_server::ProxiesServer;
 use regent_proto::v1::recovery_server::RecoveryServer;
 use regent_proto::v1::repairs_server::RepairsServer;
 use regent_proto::v1::revocations_server::RevocationsServer;
@@ -146,6 +148,8 @@ pub async fn mount(parts: Parts) -> Result<(Services, HealthReporter), MountErro
         hub: hub.clone(),
         stop: stop.clone(),
     };
+    let proxies = proxies::Service::new(config.cluster.clone(), stop.clone());
+    let proxies = ProxiesServer::new(proxies).max_decoding_message_size(MAX_REQUEST);
     let raft_service = raft.service();
     let revocations = revocations::Service(peers.dialer().tls().cloned());
     let admin = admin::Service { config, node, raft, hub, peers, union_agents, inquiries };
@@ -180,6 +184,7 @@ pub async fn mount(parts: Parts) -> Result<(Services, HealthReporter), MountErro
             .add_service(unions.clone())
             .add_service(revocations.clone())
             .add_service(repairs.clone())
+            .add_service(proxies.clone())
             .add_service(raft_service.clone())
             .add_service(health_service.clone())
             .add_service(reflection.clone())

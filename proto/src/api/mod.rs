@@ -6,6 +6,7 @@ mod failover;
 pub mod json;
 mod overview;
 mod request;
+mod sessions;
 mod status;
 mod union;
 mod view;
@@ -17,6 +18,7 @@ pub use request::{
     Consistency, Drain, Halt, NewElectorate, NewGroup, NewMode, NewParameters, NewPause, NewTerms,
     PrimaryQuery, Removal, Restart, RestartOrder, Switchover, SwitchoverOrder, WatchQuery,
 };
+pub use sessions::{ClientSession, ProxyOrder, ProxySessions, SessionFilter};
 pub use status::{
     Forecast, GroupStatus, InstanceStatus, NodeStatus, Protection, RoundTrip, Status, Switching,
 };

@@ -22,6 +22,7 @@ mod rejected;
 mod repair;
 mod request;
 mod service;
+mod sessions;
 mod setup;
 mod short_report;
 mod status;
